@@ -19,7 +19,7 @@ export const ENTRY_POINTS = {
   workers: {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
-    "front-worker": "src/server/threads/front-worker.ts",
+    "server-worker": "src/server/threads/server-worker.ts",
     "lease-worker": "src/remote/lease-worker.ts",
     "password-worker": "src/client/auth/password-worker.ts",
   },

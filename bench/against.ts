@@ -8,8 +8,8 @@ import { cpSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node
 import path from "node:path";
 import { pathToFileURL } from "node:url";
 import { startEngine, type Mode } from "./engine.ts";
-import type { Setting } from "./interruptions.ts";
-import { measure, type Measured } from "./measure.ts";
+import type { BenchContext } from "./interruptions.ts";
+import { measure, type Measurement } from "./measure.ts";
 import { median } from "./report.ts";
 import type { Members } from "./work.ts";
 import { compiledPath } from "../test/support/paths.ts";
@@ -26,10 +26,10 @@ const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.2 } as
 const SLICES = 9;
 const STARTS = 2;
 /** Time for V8 to JIT-compile three nodes on two cores. */
-const WARM_SECONDS = 12;
+const WARMUP_SECONDS = 12;
 
 const WRITES: Loads = { "write, 1 client": { clients: 1 }, "write, 100 clients": {}, "write, 1,000 clients": { clients: 1_000 } };
-const OTHERS: Loads = {
+const READS_AND_HOT_KEYS: Loads = {
   "linearizable read, 100 clients": { operation: "linearizable" },
   "lease read, 100 clients": { operation: "lease" },
   "eventual read, 100 clients": { operation: "eventual" },
@@ -37,27 +37,33 @@ const OTHERS: Loads = {
   "write, ten hot keys": { keys: 10 },
   "linearizable read, ten hot keys": { operation: "linearizable", keys: 10 },
 };
-const WATCHED: Loads = {
-  "write, 10,000 watchers on other keys": { watchers: { count: 10_000, of: "other keys" } },
-  "write, 1,000 watchers of its key": { clients: 1, keys: 1, watchers: { count: 1_000, of: "the key" } },
+const WATCHED_WRITES: Loads = {
+  "write, 10,000 watchers on other keys": { watchers: { count: 10_000, target: "other keys" } },
+  "write, 1,000 watchers of its key": { clients: 1, keys: 1, watchers: { count: 1_000, target: "the key" } },
 };
 
 const COMPARISONS: Readonly<Record<string, Comparison>> = {
   writes: { nodes: 3, mode: "durable", loads: WRITES },
-  three: { nodes: 3, mode: "durable", loads: { ...OTHERS, "transaction, 100 clients": { operation: "txn" }, ...WATCHED } },
-  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS, "write, during backups": { backups: true } } },
+  three: {
+    nodes: 3,
+    mode: "durable",
+    loads: { ...READS_AND_HOT_KEYS, "transaction, 100 clients": { operation: "txn" }, ...WATCHED_WRITES },
+  },
+  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...READS_AND_HOT_KEYS, "write, during backups": { backups: true } } },
   relaxed: { nodes: 3, mode: "relaxed", loads: WRITES },
   slow: { nodes: 3, mode: "slow", loads: WRITES },
   store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },
 };
 
 /** Returns the parts of the comparison, keyed by name. */
-export function comparisons(setting: Setting, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
-  return Object.fromEntries(Object.entries(COMPARISONS).map(([name, each]) => [name, () => compare(setting, checkouts, each)]));
+export function comparisons(setting: BenchContext, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
+  return Object.fromEntries(
+    Object.entries(COMPARISONS).map(([name, comparison]) => [name, () => compare(setting, checkouts, comparison)]),
+  );
 }
 
 /** Copies the benchmark programs to a directory in which "d-engine" resolves to the checkout. */
-export function homeFor(checkout: string, directoryPrefix: string): string {
+export function createCheckoutHome(checkout: string, directoryPrefix: string): string {
   const home = mkdtempSync(directoryPrefix);
   cpSync(compiledPath("bench"), path.join(home, "bench"), { recursive: true });
   // The programs' helpers come from this build.
@@ -69,20 +75,20 @@ export function homeFor(checkout: string, directoryPrefix: string): string {
 }
 
 async function compare(
-  { directoryPrefix, quick, print }: Setting,
+  { directoryPrefix, quick, print }: BenchContext,
   checkouts: readonly string[],
   comparison: Comparison,
 ): Promise<void> {
   const { nodes, mode, loads } = comparison;
-  const homes = [import.meta.url, ...checkouts.map((checkout) => homeFor(checkout, directoryPrefix))];
-  const rows = Object.entries(loads).map(([name, load]) => ({ name, load, rounds: [] as (readonly Measured[])[] }));
+  const homes = [import.meta.url, ...checkouts.map((checkout) => createCheckoutHome(checkout, directoryPrefix))];
+  const rows = Object.entries(loads).map(([name, load]) => ({ name, load, rounds: [] as (readonly Measurement[])[] }));
   for (let start = 0; start < (quick ? 1 : STARTS); start += 1) {
     const clusters: Members[] = [];
     for (const home of homes) clusters.push(await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }));
-    await inTurns(clusters, { seconds: (WARM_SECONDS * nodes) / 3 }, start);
+    await measureRoundRobin(clusters, { seconds: (WARMUP_SECONDS * nodes) / 3 }, start);
     for (const { load, rounds } of rows) {
-      await inTurns(clusters, { ...load, seconds: 5 * SLICE.seconds }, start);
-      for (let slice = 0; slice < SLICES; slice += 1) rounds.push(await inTurns(clusters, load, slice));
+      await measureRoundRobin(clusters, { ...load, seconds: 5 * SLICE.seconds }, start);
+      for (let slice = 0; slice < SLICES; slice += 1) rounds.push(await measureRoundRobin(clusters, load, slice));
     }
     await Promise.all(clusters.map((cluster) => cluster.close()));
   }
@@ -90,8 +96,8 @@ async function compare(
     `\n${nodes === 1 ? "One node" : "Three nodes"}, ${mode}: this build relative to ${checkouts.join(", and to ")} (medians)`,
   );
   for (const { name, rounds } of rows) {
-    const ratio = (other: number, of: "perSecond" | "cpuPerOperationUs"): string =>
-      median(rounds.map((round) => round[0]![of] / round[other + 1]![of])).toFixed(2);
+    const ratio = (other: number, metric: "perSecond" | "cpuPerOperationUs"): string =>
+      median(rounds.map((round) => round[0]![metric] / round[other + 1]![metric])).toFixed(2);
     const cells = checkouts.map(
       (_, other) => `throughput ${ratio(other, "perSecond")}, CPU ${ratio(other, "cpuPerOperationUs")}`,
     );
@@ -100,11 +106,15 @@ async function compare(
 }
 
 /** Measures one slice on each cluster, rotating which cluster goes first in each round. */
-async function inTurns(clusters: readonly Members[], load: Loads[string], round: number): Promise<readonly Measured[]> {
-  const results: Measured[] = [];
-  for (let turn = 0; turn < clusters.length; turn += 1) {
-    const at = (round + turn) % clusters.length;
-    results[at] = await measure(clusters[at]!.nodes, { ...SLICE, ...load });
+async function measureRoundRobin(
+  clusters: readonly Members[],
+  load: Loads[string],
+  round: number,
+): Promise<readonly Measurement[]> {
+  const results: Measurement[] = [];
+  for (let step = 0; step < clusters.length; step += 1) {
+    const index = (round + step) % clusters.length;
+    results[index] = await measure(clusters[index]!.nodes, { ...SLICE, ...load });
   }
   return results;
 }

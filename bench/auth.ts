@@ -6,8 +6,8 @@
 import { generateKeyPairSync } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { Servers } from "../src/server/test/servers.ts";
-import { WireClient, type Ending } from "../src/server/test/wire.ts";
-import type { Setting } from "./interruptions.ts";
+import { WireClient, type CleanupScope } from "../src/server/test/wire.ts";
+import type { BenchContext } from "./interruptions.ts";
 import { keyIndex, runLoad } from "./load.ts";
 import { median, round, summarize } from "./report.ts";
 import { VALUE_BYTES } from "./work.ts";
@@ -22,7 +22,7 @@ const KEYS = Array.from({ length: CALLERS }, (_, caller) =>
   Array.from({ length: 10 }, (_, i) => Buffer.from(`/app/${caller}/${i}`)),
 );
 /** Either a single user on a few connections, or many users with one connection each. */
-const CROWDS = [
+const POPULATIONS = [
   { name: "one user", connections: 10, userOf: () => "shared" },
   { name: "100 users", connections: CALLERS, userOf: (caller: number) => `user-${caller}` },
 ];
@@ -31,7 +31,7 @@ interface Side {
   readonly pid: number;
   readonly clients: readonly WireClient[];
   /** Call options by user. Empty while auth is disabled. */
-  readonly logins: Map<string, { readonly headers: readonly string[] }>;
+  readonly callOptions: Map<string, { readonly headers: readonly string[] }>;
 }
 
 interface Slice {
@@ -40,46 +40,52 @@ interface Slice {
   readonly clientUs: number;
 }
 
-export async function measureAuth({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
-  const endings: (() => unknown)[] = [];
-  const context = { after: (end: () => unknown) => void endings.unshift(end) };
+export async function measureAuth({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+  const cleanups: (() => unknown)[] = [];
+  const context = { after: (cleanup: () => unknown) => void cleanups.unshift(cleanup) };
   try {
     const [off, on] = [await startSide(context, directoryPrefix), await startSide(context, directoryPrefix)];
     await enableAuth(on);
     print(`\nAuth enabled (RS256 tokens) vs. disabled: ${CALLERS} callers over gRPC, one durable server each`);
-    for (const crowd of CROWDS) {
+    for (const population of POPULATIONS) {
       for (const call of ["put", "get"] as const) {
-        for (const side of [off, on]) await slice(side, crowd, call, quick ? 1 : 4);
+        for (const side of [off, on]) await measureSlice(side, population, call, quick ? 1 : 4);
         const pairs: { readonly off: Slice; readonly on: Slice }[] = [];
-        const next = (side: Side): Promise<Slice> => slice(side, crowd, call, 0.5);
+        const next = (side: Side): Promise<Slice> => measureSlice(side, population, call, 0.5);
         while (pairs.length < (quick ? 4 : 20))
           pairs.push({ off: await next(off), on: await next(on) }, { on: await next(on), off: await next(off) });
         for (const side of ["off", "on"] as const) {
-          const of = (figure: keyof Slice): string => round(median(pairs.map((pair) => pair[side][figure])));
-          const costs = `CPU time ${of("serverUs")} us in the server and ${of("clientUs")} us in the client`;
-          print(`  ${call}, ${crowd.name}, auth ${side}: ${of("perSecond")} per second, ${costs}`);
+          const formatMedian = (metric: keyof Slice): string => round(median(pairs.map((pair) => pair[side][metric])));
+          const costs = `CPU time ${formatMedian("serverUs")} us in the server and ${formatMedian("clientUs")} us in the client`;
+          print(`  ${call}, ${population.name}, auth ${side}: ${formatMedian("perSecond")} per second, ${costs}`);
         }
-        const shares = pairs.map((pair) => (100 * pair.on.perSecond) / pair.off.perSecond);
-        goals.push(summarize(`${call} with auth on, ${crowd.name}`, shares, { unit: "% of off", required: 95, bound: "least" }));
+        const percentages = pairs.map((pair) => (100 * pair.on.perSecond) / pair.off.perSecond);
+        goals.push(
+          summarize(`${call} with auth on, ${population.name}`, percentages, {
+            unit: "% of off",
+            required: 95,
+            comparison: "atLeast",
+          }),
+        );
       }
     }
   } finally {
-    for (const end of endings) await end();
+    for (const cleanup of cleanups) await cleanup();
   }
 }
 
-async function startSide(context: Ending, directoryPrefix: string): Promise<Side> {
+async function startSide(context: CleanupScope, directoryPrefix: string): Promise<Side> {
   const keyFile = `${directoryPrefix}token.key`;
   const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
   if (!existsSync(keyFile)) writeFileSync(keyFile, privateKey.export({ type: "pkcs8", format: "pem" }), { mode: 0o600 });
   const flags = () => ["--bcrypt-cost", "4", "--auth-token", `jwt,sign-method=RS256,priv-key=${keyFile},ttl=1h`];
   const servers = await Servers.start(context, "ours", 1, { directoryPrefix, flags });
   const clients = Array.from({ length: CALLERS }, () => new WireClient(context, servers.addresses[0]!));
-  return { pid: servers.programs()[0]!.child.pid!, clients, logins: new Map() };
+  return { pid: servers.programs()[0]!.child.pid!, clients, callOptions: new Map() };
 }
 
 /** No caller is root: each user has a role that grants its own prefix. */
-async function enableAuth({ clients: [client], logins }: Side): Promise<void> {
+async function enableAuth({ clients: [client], callOptions }: Side): Promise<void> {
   const prefixes = new Map([["shared", "/app"], ...KEYS.map((_, caller) => [`user-${caller}`, `/app/${caller}`] as const)]);
   for (const [name, prefix] of prefixes) {
     const perm = { permType: 2, key: Buffer.from(`${prefix}/`), range_end: Buffer.from(`${prefix}0`) };
@@ -93,15 +99,20 @@ async function enableAuth({ clients: [client], logins }: Side): Promise<void> {
   await client!.call(AUTH, "AuthEnable", {});
   for (const name of prefixes.keys()) {
     const { token } = await client!.call(AUTH, "Authenticate", { name, password: PASSWORD });
-    logins.set(name, { headers: ["token", token] });
+    callOptions.set(name, { headers: ["token", token] });
   }
 }
 
-async function slice(side: Side, crowd: (typeof CROWDS)[number], call: "put" | "get", seconds: number): Promise<Slice> {
-  const options = KEYS.map((_, caller) => side.logins.get(crowd.userOf(caller)) ?? {});
-  const before = processorUs(side.pid);
+async function measureSlice(
+  side: Side,
+  population: (typeof POPULATIONS)[number],
+  call: "put" | "get",
+  seconds: number,
+): Promise<Slice> {
+  const options = KEYS.map((_, caller) => side.callOptions.get(population.userOf(caller)) ?? {});
+  const before = cpuTimeUs(side.pid);
   const result = await runLoad({ clients: CALLERS, seconds }, (caller, count) => {
-    const client = side.clients[caller % crowd.connections]!;
+    const client = side.clients[caller % population.connections]!;
     const key = KEYS[caller]![keyIndex(caller, count, 10)]!;
     return call === "put"
       ? client.call(KV, "Put", { key, value: VALUE }, options[caller])
@@ -109,12 +120,12 @@ async function slice(side: Side, crowd: (typeof CROWDS)[number], call: "put" | "
   });
   const { failures, operations, cpuUs } = result;
   if (failures > 0) throw new Error("some calls failed, so the measurement is invalid");
-  const serverUs = (processorUs(side.pid) - before) / operations;
+  const serverUs = (cpuTimeUs(side.pid) - before) / operations;
   return { perSecond: operations / result.seconds, serverUs, clientUs: cpuUs / operations };
 }
 
 /** Returns the CPU time of all threads of a process, with 10 ms resolution. Linux only. */
-function processorUs(pid: number): number {
+function cpuTimeUs(pid: number): number {
   if (process.platform !== "linux") return Number.NaN;
   const fields = readFileSync(`/proc/${pid}/stat`, "latin1").split(") ").at(-1)!.split(" ");
   return (Number(fields[11]) + Number(fields[12])) * 10_000;

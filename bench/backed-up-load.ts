@@ -3,26 +3,26 @@ import type { Engine } from "d-engine";
 import { runLoad, type LoadResult } from "./load.ts";
 
 /** Runs the workload, then aborts the backup in progress. */
-export async function runBackedUpLoad(
+export async function runLoadWithBackups(
   engine: Engine,
   load: { readonly clients: number; readonly seconds: number },
   put: (client: number, count: number) => Promise<unknown>,
 ): Promise<LoadResult> {
-  const ending = new AbortController();
+  const controller = new AbortController();
   let bytes = 0;
-  const backUp = async (): Promise<void> => {
-    while (!ending.signal.aborted) {
+  const backupLoop = async (): Promise<void> => {
+    while (!controller.signal.aborted) {
       try {
-        for await (const part of engine.maintenance.backup({ signal: ending.signal })) bytes += part.byteLength;
+        for await (const chunk of engine.maintenance.backup({ signal: controller.signal })) bytes += chunk.byteLength;
       } catch (error) {
-        if (!ending.signal.aborted) throw error;
+        if (!controller.signal.aborted) throw error;
       }
     }
   };
-  const backingUp = backUp();
+  const backups = backupLoop();
   const result = await runLoad(load, put);
-  ending.abort();
-  await backingUp;
+  controller.abort();
+  await backups;
   process.stderr.write(`backups: ${Math.round(bytes / result.seconds / 2 ** 20)} MiB/s\n`);
   return result;
 }

@@ -2,25 +2,27 @@
 import { Servers } from "../src/server/test/servers.ts";
 import { connect } from "d-engine/client";
 import { Etcd3 } from "etcd3";
-import type { Setting } from "./interruptions.ts";
-import { keyIndex, makeKeys, runLoad } from "./load.ts";
+import type { BenchContext } from "./interruptions.ts";
+import { keyIndex, createKeys, runLoad } from "./load.ts";
 import { median, round, summarize } from "./report.ts";
 import { VALUE_BYTES } from "./work.ts";
 
 const CALLERS = 100;
-const KEYS = makeKeys(1_000);
+const KEYS = createKeys(1_000);
 const VALUE = Buffer.alloc(VALUE_BYTES, 1);
 
 type Call = (key: string) => Promise<unknown>;
 
 /** Both clients run alternately in this process, against one server in a separate process. */
-export async function measureConnect({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
-  const endings: (() => unknown)[] = [];
+export async function measureConnect({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+  const cleanups: (() => unknown)[] = [];
   try {
-    const { addresses } = await Servers.start({ after: (end) => void endings.push(end) }, "ours", 1, { directoryPrefix });
+    const { addresses } = await Servers.start({ after: (cleanup) => void cleanups.push(cleanup) }, "ours", 1, {
+      directoryPrefix,
+    });
     const ours = await connect({ endpoints: addresses });
     const theirs = new Etcd3({ hosts: [...addresses] });
-    endings.unshift(
+    cleanups.unshift(
       () => ours.close(),
       () => theirs.close(),
     );
@@ -32,21 +34,23 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
     print(`\nClient CPU time, ${CALLERS} callers, one durable server`);
     for (const [name, [own, other]] of Object.entries(calls)) {
       const pairs: (readonly [number, number])[] = [];
-      while (pairs.length <= (quick ? 3 : 5)) pairs.push([await microsecondsOf(own, quick), await microsecondsOf(other, quick)]);
+      while (pairs.length <= (quick ? 3 : 5)) pairs.push([await measureCpuUs(own, quick), await measureCpuUs(other, quick)]);
       // Discard the warm-up pair.
       pairs.shift();
       const [ownUs, otherUs] = ([0, 1] as const).map((side) => round(median(pairs.map((pair) => pair[side]))));
       print(`  ${name}: connect() ${ownUs} us, etcd3 ${otherUs} us`);
-      const shares = pairs.map(([one, beside]) => (100 * one) / beside);
-      goals.push(summarize(`connect(): CPU time per ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }));
+      const percentages = pairs.map(([ownTime, otherTime]) => (100 * ownTime) / otherTime);
+      goals.push(
+        summarize(`connect(): CPU time per ${name}`, percentages, { unit: "% of etcd3", required: 25, comparison: "atMost" }),
+      );
     }
   } finally {
-    for (const end of endings) await end();
+    for (const cleanup of cleanups) await cleanup();
   }
 }
 
 /** Includes user and system time of all threads in this process. */
-async function microsecondsOf(call: Call, quick: boolean): Promise<number> {
+async function measureCpuUs(call: Call, quick: boolean): Promise<number> {
   const load = { clients: CALLERS, seconds: quick ? 0.5 : 1.5 };
   const { failures, cpuUs, operations } = await runLoad(load, (caller, count) =>
     call(KEYS[keyIndex(caller, count, KEYS.length)]!),

@@ -1,8 +1,8 @@
 /** Measures increments of one hot key against plain puts, and reads from a view. */
 import { Engine } from "d-engine";
 import { startEngine } from "./engine.ts";
-import type { Setting } from "./interruptions.ts";
-import { keyIndex, makeKeys } from "./load.ts";
+import type { BenchContext } from "./interruptions.ts";
+import { keyIndex, createKeys } from "./load.ts";
 import { measure } from "./measure.ts";
 import { median, round, rowsTable, summarize, type Row } from "./report.ts";
 import { VALUE_BYTES } from "./work.ts";
@@ -12,7 +12,7 @@ const CALLERS = 500;
 const VIEW_READS = 5_000_000;
 
 /** Alternates puts and increments on one cluster. The first pair is a warm-up and is discarded. */
-export async function measureIncrements({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+export async function measureIncrements({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const load = { clients: CALLERS, keys: KEYS, seconds: quick ? 0.7 : 2 };
   const pairs: { readonly share: number; readonly rows: readonly Row[] }[] = [];
@@ -27,23 +27,23 @@ export async function measureIncrements({ directoryPrefix, quick, print, goals }
   print(rowsTable(pairs.toSorted((a, b) => a.share - b.share)[pairs.length >> 1]!.rows));
   const shares = pairs.map(({ share }) => share);
   goals.push(
-    summarize(`${CALLERS} concurrent increments of one key`, shares, { unit: "% of puts", required: 60, bound: "least" }),
+    summarize(`${CALLERS} concurrent increments of one key`, shares, { unit: "% of puts", required: 60, comparison: "atLeast" }),
   );
 }
 
-export async function measureViewReads({ print, goals }: Setting): Promise<void> {
+export async function measureViewReads({ print, goals }: BenchContext): Promise<void> {
   const engine = await Engine.open({ dataDir: "memory:" });
-  const keys = makeKeys(KEYS);
+  const keys = createKeys(KEYS);
   await Promise.all(keys.map((key) => engine.put(key, new Uint8Array(VALUE_BYTES))));
   const view = await engine.view({ all: true });
-  const rates = Array.from({ length: 5 }, () => {
-    const begunAt = performance.now();
-    let found = 0;
-    for (let count = 0; count < VIEW_READS; count++) found += view.get(keys[keyIndex(0, count, KEYS)]!)?.version ?? 0;
-    if (found !== VIEW_READS) throw new Error("the view is missing keys");
-    return (1_000 * VIEW_READS) / (performance.now() - begunAt);
+  const throughputs = Array.from({ length: 5 }, () => {
+    const startedAt = performance.now();
+    let hits = 0;
+    for (let count = 0; count < VIEW_READS; count++) hits += view.get(keys[keyIndex(0, count, KEYS)]!)?.version ?? 0;
+    if (hits !== VIEW_READS) throw new Error("the view is missing keys");
+    return (1_000 * VIEW_READS) / (performance.now() - startedAt);
   });
   await engine.close();
-  print(`\nview.get() among ${round(KEYS)} keys: ${round(median(rates))} per second`);
-  goals.push(summarize("view.get()", rates, { unit: "per s", required: 5_000_000, bound: "least" }));
+  print(`\nview.get() among ${round(KEYS)} keys: ${round(median(throughputs))} per second`);
+  goals.push(summarize("view.get()", throughputs, { unit: "per s", required: 5_000_000, comparison: "atLeast" }));
 }

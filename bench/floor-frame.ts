@@ -12,14 +12,14 @@ export function onFrames(socket: Socket, handle: (kind: number, body: Buffer) =>
   let rest: Buffer | undefined;
   socket.on("data", (chunk: Buffer) => {
     const data = rest === undefined ? chunk : Buffer.concat([rest, chunk]);
-    let at = 0;
-    while (at + 4 <= data.length) {
-      const end = at + 4 + data.readUInt32LE(at);
+    let offset = 0;
+    while (offset + 4 <= data.length) {
+      const end = offset + 4 + data.readUInt32LE(offset);
       if (end > data.length) break;
-      handle(data.readUInt8(at + 4), data.subarray(at + 5, end));
-      at = end;
+      handle(data.readUInt8(offset + 4), data.subarray(offset + 5, end));
+      offset = end;
     }
-    rest = at < data.length ? Buffer.from(data.subarray(at)) : undefined;
+    rest = offset < data.length ? Buffer.from(data.subarray(offset)) : undefined;
   });
 }
 

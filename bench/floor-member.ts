@@ -16,7 +16,7 @@ import path from "node:path";
 import { crc32 } from "node:zlib";
 import { serveOrders } from "../test/support/process-cluster.ts";
 import { APPEND, countFrame, onFrames, ROUND } from "./floor-frame.ts";
-import { keyIndex, makeKeys, runLoad } from "./load.ts";
+import { keyIndex, createKeys, runLoad } from "./load.ts";
 import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";
 
 const LOG_BYTES = 64 << 20;
@@ -29,20 +29,20 @@ const state = new Map<string, Buffer>();
 
 /**
  * Opens a log with group commit: all buffers that arrive during a sync share the next one.
- * `durable` is called with the number of buffers that have reached the disk.
+ * `onDurable` is called with the number of buffers that have reached the disk.
  */
-function openLog(name: string, durable: (buffers: number) => void): (bytes: Buffer) => void {
+function openLog(name: string, onDurable: (buffers: number) => void): (bytes: Buffer) => void {
   const file = fs.openSync(path.join(directory, name), "w");
   fs.writeSync(file, Buffer.alloc(LOG_BYTES));
   fs.fsyncSync(file);
-  let gathering: Buffer[] = [];
+  let pending: Buffer[] = [];
   let busy = false;
   let position = 0;
   const commit = (): void => {
-    if (busy || gathering.length === 0) return;
+    if (busy || pending.length === 0) return;
     busy = true;
-    const group = gathering;
-    gathering = [];
+    const group = pending;
+    pending = [];
     let bytes = 0;
     for (const buffer of group) {
       crc32(buffer);
@@ -54,14 +54,14 @@ function openLog(name: string, durable: (buffers: number) => void): (bytes: Buff
       fs.fdatasync(file, (syncError) => {
         if (syncError !== null) throw syncError;
         busy = false;
-        durable(group.length);
+        onDurable(group.length);
         commit();
       });
     });
     position += bytes;
   };
   return (bytes) => {
-    gathering.push(bytes);
+    pending.push(bytes);
     commit();
   };
 }
@@ -78,8 +78,11 @@ async function follow(): Promise<void> {
       const batch = Buffer.from(body);
       append ??= openLog(`log-${process.pid}`, (buffers) => socket.write(countFrame(APPEND, buffers)));
       append(batch);
-      for (let at = 0; at < batch.length; at += RECORD_BYTES) {
-        state.set(batch.toString("latin1", at + 4, at + 4 + KEY_BYTES), batch.subarray(at + 4 + KEY_BYTES, at + RECORD_BYTES));
+      for (let offset = 0; offset < batch.length; offset += RECORD_BYTES) {
+        state.set(
+          batch.toString("latin1", offset + 4, offset + 4 + KEY_BYTES),
+          batch.subarray(offset + 4 + KEY_BYTES, offset + RECORD_BYTES),
+        );
       }
     });
   });
@@ -113,8 +116,8 @@ async function lead(ports: readonly number[]): Promise<void> {
   );
 
   /** Placeholders that replace completed write and read batches so that those can be garbage collected. */
-  const done: Write[] = [];
-  const answered: Read[] = [];
+  const releasedWrites: Write[] = [];
+  const releasedReads: Read[] = [];
 
   const durableOn = [0, 0, 0];
   const batches: Write[][] = [];
@@ -126,25 +129,25 @@ async function lead(ports: readonly number[]): Promise<void> {
         state.set(write.key, write.value);
         write.resolve();
       }
-      batches[committed] = done;
+      batches[committed] = releasedWrites;
     }
   };
 
   const rounds: Read[][] = [];
-  const roundsOf = [0, 0];
+  const roundsByFollower = [0, 0];
   let confirmed = 0;
   const confirm = (): void => {
     // This process plus one follower is a quorum.
-    for (const reached = Math.max(...roundsOf); confirmed < reached; confirmed += 1) {
+    for (const reached = Math.max(...roundsByFollower); confirmed < reached; confirmed += 1) {
       for (const read of rounds[confirmed] ?? []) read.resolve(state.get(read.key));
-      rounds[confirmed] = answered;
+      rounds[confirmed] = releasedReads;
     }
   };
 
   sockets.forEach((socket, i) => {
     onFrames(socket, (kind, body) => {
       if (kind === ROUND) {
-        roundsOf[i] = (roundsOf[i] ?? 0) + 1;
+        roundsByFollower[i] = (roundsByFollower[i] ?? 0) + 1;
         confirm();
       } else {
         durableOn[i + 1] = (durableOn[i + 1] ?? 0) + body.readUInt32LE(0);
@@ -168,12 +171,12 @@ async function lead(ports: readonly number[]): Promise<void> {
       const bytes = Buffer.allocUnsafe(5 + batch.length * RECORD_BYTES);
       bytes.writeUInt32LE(bytes.length - 4, 0);
       bytes.writeUInt8(APPEND, 4);
-      let at = 5;
+      let offset = 5;
       for (const { key, value } of batch) {
-        bytes.writeUInt32LE(RECORD_BYTES - 4, at);
-        bytes.write(key, at + 4, "latin1");
-        value.copy(bytes, at + 4 + KEY_BYTES);
-        at += RECORD_BYTES;
+        bytes.writeUInt32LE(RECORD_BYTES - 4, offset);
+        bytes.write(key, offset + 4, "latin1");
+        value.copy(bytes, offset + 4 + KEY_BYTES);
+        offset += RECORD_BYTES;
       }
       batches.push(batch);
       for (const socket of sockets) socket.write(bytes);
@@ -202,15 +205,15 @@ async function lead(ports: readonly number[]): Promise<void> {
     });
 
   const value = Buffer.alloc(VALUE_BYTES, 3);
-  let keys = makeKeys(1);
-  const answer = async (request: Request): Promise<unknown> => {
+  let keys = createKeys(1);
+  const handleRequest = async (request: Request): Promise<unknown> => {
     switch (request.kind) {
       case "cpu":
         return { cpuUs: cpuUs() };
       case "leader":
         return { isLeader: true };
       case "fill":
-        keys = makeKeys(request.keys);
+        keys = createKeys(request.keys);
         await Promise.all(keys.map((key) => put(key, value)));
         return {};
       case "load": {
@@ -226,7 +229,7 @@ async function lead(ports: readonly number[]): Promise<void> {
         return {};
     }
   };
-  await serveOrders(async () => {}, answer);
+  await serveOrders(async () => {}, handleRequest);
 }
 
 if (isFollower) await follow();

@@ -9,7 +9,7 @@
 import net from "node:net";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
 import { countFrame, onFrames, ROUND } from "./floor-frame.ts";
-import { keyIndex, makeKeys, runLoad, type LoadResult } from "./load.ts";
+import { keyIndex, createKeys, runLoad, type LoadResult } from "./load.ts";
 import { VALUE_BYTES } from "./work.ts";
 
 const KEY_BYTES = 8;
@@ -24,48 +24,48 @@ export async function measureHop(
   ports: readonly number[] = [],
 ): Promise<LoadResult> {
   const worker = new Worker(new URL(import.meta.url), { workerData: { keys: load.keys, ports } satisfies Setup, execArgv: [] });
-  const keys = makeKeys(load.keys).map((key) => Buffer.from(key, "latin1"));
-  const underWay: ((value: Uint8Array) => void)[][] = [];
+  const keys = createKeys(load.keys).map((key) => Buffer.from(key, "latin1"));
+  const inFlight: ((value: Uint8Array) => void)[][] = [];
   let waiting: ((value: Uint8Array) => void)[] = [];
-  let asked: Buffer[] = [];
+  let requestedKeys: Buffer[] = [];
   await new Promise((resolve) => worker.once("message", resolve));
   worker.on("message", (reply: ArrayBuffer) => {
-    let at = 0;
-    for (const resolve of underWay.shift() ?? []) {
-      resolve(new Uint8Array(reply.slice(at, at + VALUE_BYTES)));
-      at += VALUE_BYTES;
+    let offset = 0;
+    for (const resolve of inFlight.shift() ?? []) {
+      resolve(new Uint8Array(reply.slice(offset, offset + VALUE_BYTES)));
+      offset += VALUE_BYTES;
     }
   });
   const flush = (): void => {
-    const bytes = new Uint8Array(asked.length * KEY_BYTES);
-    asked.forEach((key, i) => bytes.set(key, i * KEY_BYTES));
-    underWay.push(waiting);
+    const bytes = new Uint8Array(requestedKeys.length * KEY_BYTES);
+    requestedKeys.forEach((key, i) => bytes.set(key, i * KEY_BYTES));
+    inFlight.push(waiting);
     waiting = [];
-    asked = [];
+    requestedKeys = [];
     worker.postMessage(bytes.buffer, [bytes.buffer]);
   };
   const get = (key: Buffer): Promise<Uint8Array> =>
     new Promise((resolve) => {
-      if (asked.length === 0) setImmediate(flush);
-      asked.push(key);
+      if (requestedKeys.length === 0) setImmediate(flush);
+      requestedKeys.push(key);
       waiting.push(resolve);
     });
-  const none = Buffer.alloc(KEY_BYTES);
-  const result = await runLoad(load, (client, count) => get(keys[keyIndex(client, count, load.keys)] ?? none));
+  const fallbackKey = Buffer.alloc(KEY_BYTES);
+  const result = await runLoad(load, (client, count) => get(keys[keyIndex(client, count, load.keys)] ?? fallbackKey));
   await worker.terminate();
   return result;
 }
 
-async function answerReads(port: NonNullable<typeof parentPort>): Promise<void> {
+async function serveReads(port: NonNullable<typeof parentPort>): Promise<void> {
   const { keys, ports } = workerData as Setup;
   const state = new Map<string, Uint8Array>();
-  for (const key of makeKeys(keys)) state.set(key, new Uint8Array(VALUE_BYTES).fill(3));
-  const answer = (buffer: ArrayBuffer): void => {
-    const asked = Buffer.from(buffer);
-    const reply = new Uint8Array((asked.length / KEY_BYTES) * VALUE_BYTES);
-    for (let at = 0; at < asked.length; at += KEY_BYTES) {
-      const value = state.get(asked.toString("latin1", at, at + KEY_BYTES));
-      if (value !== undefined) reply.set(value, (at / KEY_BYTES) * VALUE_BYTES);
+  for (const key of createKeys(keys)) state.set(key, new Uint8Array(VALUE_BYTES).fill(3));
+  const respond = (buffer: ArrayBuffer): void => {
+    const requestedKeys = Buffer.from(buffer);
+    const reply = new Uint8Array((requestedKeys.length / KEY_BYTES) * VALUE_BYTES);
+    for (let offset = 0; offset < requestedKeys.length; offset += KEY_BYTES) {
+      const value = state.get(requestedKeys.toString("latin1", offset, offset + KEY_BYTES));
+      if (value !== undefined) reply.set(value, (offset / KEY_BYTES) * VALUE_BYTES);
     }
     port.postMessage(reply.buffer, [reply.buffer]);
   };
@@ -74,26 +74,26 @@ async function answerReads(port: NonNullable<typeof parentPort>): Promise<void> 
   let confirmed = 0;
   const sockets = await Promise.all(
     ports.map(
-      (number, i) =>
+      (followerPort, i) =>
         new Promise<net.Socket>((resolve) => {
-          const socket = net.connect({ port: number, host: "127.0.0.1", noDelay: true }, () => resolve(socket));
+          const socket = net.connect({ port: followerPort, host: "127.0.0.1", noDelay: true }, () => resolve(socket));
           onFrames(socket, () => {
             reached[i] = (reached[i] ?? 0) + 1;
             // This process plus one follower is a quorum.
-            for (const most = Math.max(...reached); confirmed < most; confirmed += 1) {
+            for (const highest = Math.max(...reached); confirmed < highest; confirmed += 1) {
               const buffer = rounds.shift();
-              if (buffer !== undefined) answer(buffer);
+              if (buffer !== undefined) respond(buffer);
             }
           });
         }),
     ),
   );
   port.on("message", (buffer: ArrayBuffer) => {
-    if (sockets.length === 0) return answer(buffer);
+    if (sockets.length === 0) return respond(buffer);
     rounds.push(buffer);
     for (const socket of sockets) socket.write(countFrame(ROUND, 1));
   });
   port.postMessage("ready");
 }
 
-if (!isMainThread && parentPort !== null) await answerReads(parentPort);
+if (!isMainThread && parentPort !== null) await serveReads(parentPort);

@@ -10,7 +10,7 @@ import { median, round, summarize, type Goal } from "./report.ts";
 import type { Member, Members } from "./work.ts";
 
 /** Context that the main program passes to each part of the benchmark. */
-export interface Setting {
+export interface BenchContext {
   readonly directoryPrefix: string;
   readonly quick: boolean;
   readonly print: (text: string) => void;
@@ -22,13 +22,13 @@ const KEYS = 1_000;
 /** Total number of callers in a load spread over several members. */
 const CLIENTS = 100;
 /** How long the callers run before a member is disrupted. */
-const BEFORE_MS = 1_000;
-const LOOK_MS = 20;
+const LEAD_IN_MS = 1_000;
+const POLL_MS = 20;
 
-const after = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** Kills the leader with SIGKILL and measures the time until another member acknowledges a write. */
-export async function withoutLeader({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+export async function measureFailover({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
   const kills = quick ? 5 : 50;
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: 0 });
   const times: number[] = [];
@@ -46,8 +46,10 @@ export async function withoutLeader({ directoryPrefix, quick, print, goals }: Se
   await cluster.close();
   print(`\nFailover after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
   print(`  median ${round(median(times))} ms, best ${round(Math.min(...times))} ms, worst ${round(Math.max(...times))} ms`);
-  goals.push(summarize("failover after kill -9", times, { unit: "ms", required: 1_300, bound: "most" }));
-  goals.push(summarize("failover after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, bound: "most" }));
+  goals.push(summarize("failover after kill -9", times, { unit: "ms", required: 1_300, comparison: "atMost" }));
+  goals.push(
+    summarize("failover after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, comparison: "atMost" }),
+  );
 }
 
 /** Restarts one member while callers write through the others. */
@@ -60,14 +62,14 @@ async function restart(cluster: Members, member: Member): Promise<{ readonly pau
       ),
     );
   // JIT warm-up.
-  await write(BEFORE_MS / 1_000);
+  await write(LEAD_IN_MS / 1_000);
   // The callers keep writing, in fixed-length rounds, until the member is back.
   const results: LoadResult[] = [];
   let isBack = false;
   const writing = (async () => {
-    while (!isBack) results.push(...(await write((2 * BEFORE_MS) / 1_000)));
+    while (!isBack) results.push(...(await write((2 * LEAD_IN_MS) / 1_000)));
   })();
-  await after(BEFORE_MS);
+  await sleep(LEAD_IN_MS);
   await member.close();
   await member.start();
   await member.ask({ kind: "leader" });
@@ -80,7 +82,7 @@ async function restart(cluster: Members, member: Member): Promise<{ readonly pau
 }
 
 /** Closes the leader while callers write through the other two members. */
-export async function stoppedLeader({ directoryPrefix, quick, goals }: Setting): Promise<void> {
+export async function measureLeaderShutdown({ directoryPrefix, quick, goals }: BenchContext): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const pauses: number[] = [];
   const failures: number[] = [];
@@ -91,12 +93,12 @@ export async function stoppedLeader({ directoryPrefix, quick, goals }: Setting):
   }
   await cluster.close();
   const name = `leader shutdown, ${CLIENTS} writers`;
-  goals.push(summarize(`${name}: max latency`, pauses, { unit: "ms", required: 300, bound: "most" }));
-  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
+  goals.push(summarize(`${name}: max latency`, pauses, { unit: "ms", required: 300, comparison: "atMost" }));
+  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, comparison: "atMost" }));
 }
 
 /** Restarts all three members, one after another. */
-export async function rollingRestart({ directoryPrefix, quick, goals }: Setting): Promise<void> {
+export async function measureRollingRestart({ directoryPrefix, quick, goals }: BenchContext): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const pauses: number[] = [];
   const failures: number[] = [];
@@ -108,14 +110,14 @@ export async function rollingRestart({ directoryPrefix, quick, goals }: Setting)
   }
   await cluster.close();
   const name = `rolling restart of three nodes, ${CLIENTS} writers`;
-  goals.push(summarize(`${name}: total pause`, pauses, { unit: "ms", required: 1_000, bound: "most" }));
-  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
+  goals.push(summarize(`${name}: total pause`, pauses, { unit: "ms", required: 1_000, comparison: "atMost" }));
+  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, comparison: "atMost" }));
 }
 
-const sum = (values: readonly number[]): number => values.reduce((one, other) => one + other, 0);
+const sum = (values: readonly number[]): number => values.reduce((total, value) => total + value, 0);
 
 /** Adds two nodes to a single node with many keys, and measures the time until all three are voters. */
-export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): Promise<void> {
+export async function measureJoin({ directoryPrefix, quick, goals }: BenchContext): Promise<void> {
   const keys = quick ? 20_000 : 100_000;
   const times: number[] = [];
   for (let trial = 0; trial < (quick ? 1 : 5); trial += 1) {
@@ -123,21 +125,21 @@ export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): 
     const [first, ...others] = cluster.nodes;
     await first!.start();
     await first!.ask({ kind: "fill", keys });
-    const begunAt = performance.now();
+    const startedAt = performance.now();
     await Promise.all(others.map((other) => other.start()));
-    while ((await first!.ask<number>({ kind: "voters" })) < 3) await after(LOOK_MS);
-    times.push(performance.now() - begunAt);
+    while ((await first!.ask<number>({ kind: "voters" })) < 3) await sleep(POLL_MS);
+    times.push(performance.now() - startedAt);
     await cluster.close();
   }
   const name = `two nodes join one with ${keys.toLocaleString("en")} keys of 256 bytes: time until all are voters`;
-  goals.push(summarize(name, times, { unit: "ms", required: 5_000, bound: "most" }));
+  goals.push(summarize(name, times, { unit: "ms", required: 5_000, comparison: "atMost" }));
 }
 
 /**
  * Wipes a follower's disk so that it must catch up from a snapshot. Measures how long that takes,
  * and write throughput during the transfer.
  */
-export async function besideSnapshot({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+export async function measureSnapshotTransfer({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
   const megabytes = quick ? 100 : 1_000;
   const valueBytes = 10_000;
   const cluster = await createMembers({
@@ -155,26 +157,26 @@ export async function besideSnapshot({ directoryPrefix, quick, print, goals }: S
     return operations / seconds;
   };
   await write();
-  const without = [await write(), await write(), await write()];
+  const baseline = [await write(), await write(), await write()];
   const follower = cluster.nodes.find((member) => member !== leader);
   await follower!.kill();
   rmSync(path.join(cluster.directory, follower!.name), { recursive: true, force: true });
-  const beside: number[] = [];
-  const begunAt = performance.now();
-  let tookMs = Number.NaN;
-  const arriving = (async () => {
+  const duringTransfer: number[] = [];
+  const startedAt = performance.now();
+  let elapsedMs = Number.NaN;
+  const catchingUp = (async () => {
     await follower!.start();
     await follower!.ask({ kind: "leader" });
-    tookMs = performance.now() - begunAt;
+    elapsedMs = performance.now() - startedAt;
   })();
-  while (Number.isNaN(tookMs)) beside.push(await write());
-  await arriving;
+  while (Number.isNaN(elapsedMs)) duringTransfer.push(await write());
+  await catchingUp;
   await cluster.close();
   const name = `a follower receives a ${megabytes.toLocaleString("en")} MB snapshot`;
-  const ratios = beside.map((perSecond) => perSecond / median(without));
+  const ratios = duringTransfer.map((perSecond) => perSecond / median(baseline));
   print(
     `\nWrite throughput while ${name}, relative to baseline, per round: ${ratios.map((ratio) => ratio.toFixed(2)).join(" ")}`,
   );
-  goals.push(summarize(`${name}: write throughput vs. baseline`, ratios, { unit: "x", required: 0.7, bound: "least" }));
-  goals.push(summarize(`${name}: time until it is a voter`, [tookMs], { unit: "ms", required: 60_000, bound: "most" }));
+  goals.push(summarize(`${name}: write throughput vs. baseline`, ratios, { unit: "x", required: 0.7, comparison: "atLeast" }));
+  goals.push(summarize(`${name}: time until it is a voter`, [elapsedMs], { unit: "ms", required: 60_000, comparison: "atMost" }));
 }

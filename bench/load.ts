@@ -22,19 +22,19 @@ const SAMPLES_MAX = 4_000_000;
  * Reused across loads. Allocating a buffer this large would trigger a full GC, whose pause would be
  * attributed to the calls.
  */
-let spareSamples: Float64Array | undefined;
+let reusableSamples: Float64Array | undefined;
 
 export async function runLoad(
   options: { readonly clients: number; readonly seconds: number },
   operation: (client: number, count: number) => Promise<unknown>,
 ): Promise<LoadResult> {
-  const samples = spareSamples ?? new Float64Array(SAMPLES_MAX);
-  spareSamples = undefined;
+  const samples = reusableSamples ?? new Float64Array(SAMPLES_MAX);
+  reusableSamples = undefined;
   let operations = 0;
   let failures = 0;
   const cpu = process.cpuUsage();
-  const started = performance.now();
-  const deadline = started + options.seconds * 1000;
+  const startedAt = performance.now();
+  const deadline = startedAt + options.seconds * 1000;
   const caller = async (client: number): Promise<void> => {
     let last = performance.now();
     for (let count = 0; last < deadline; count += 1) {
@@ -51,22 +51,31 @@ export async function runLoad(
     }
   };
   await Promise.all(Array.from({ length: options.clients }, (_, client) => caller(client)));
-  const seconds = (performance.now() - started) / 1000;
+  const seconds = (performance.now() - startedAt) / 1000;
   const { user, system } = process.cpuUsage(cpu);
   const sorted = samples.subarray(0, Math.min(operations, SAMPLES_MAX)).sort();
-  const at = (share: number): number => (sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) * 1000;
-  spareSamples = samples;
-  return { operations, seconds, p50Us: at(0.5), p99Us: at(0.99), maxUs: at(1), cpuUs: user + system, failures };
+  const percentileUs = (quantile: number): number =>
+    (sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * quantile))] ?? 0) * 1000;
+  reusableSamples = samples;
+  return {
+    operations,
+    seconds,
+    p50Us: percentileUs(0.5),
+    p99Us: percentileUs(0.99),
+    maxUs: percentileUs(1),
+    cpuUs: user + system,
+    failures,
+  };
 }
 
 /** Returns an 8-byte key. */
-export function makeKey(number: number): string {
+export function formatKey(number: number): string {
   return String(number).padStart(8, "0");
 }
 
 /** Generates all 8-byte keys up front. */
-export function makeKeys(count: number): readonly string[] {
-  return Array.from({ length: count }, (_, i) => makeKey(i));
+export function createKeys(count: number): readonly string[] {
+  return Array.from({ length: count }, (_, i) => formatKey(i));
 }
 
 /** Spreads the callers over the keys deterministically. */

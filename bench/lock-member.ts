@@ -4,17 +4,17 @@
  *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { serveOrders, type CommonOrder } from "../test/support/process-cluster.ts";
+import { serveOrders, type CommonCommand } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runLoad } from "./load.ts";
 
-export type LockOrder =
+export type LockRequest =
   | { readonly kind: "ownLocks"; readonly clients: number; readonly seconds: number }
   | { readonly kind: "takeTurns"; readonly turns: number }
-  | CommonOrder;
+  | CommonCommand;
 
 /** One interval of holding the shared lock. Timestamps come from a machine-wide clock. */
-export interface Holding {
+export interface LockHold {
   readonly pid: number;
   readonly acquiredAtMs: number;
   readonly releasedAtMs: number;
@@ -26,26 +26,26 @@ export interface Holding {
 const IDLE_MS = 5;
 
 const nowMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000;
-const engine = await serveOrders(() => Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions), answer);
+const engine = await serveOrders(() => Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions), handleRequest);
 
-async function answer(order: LockOrder): Promise<unknown> {
-  switch (order.kind) {
+async function handleRequest(request: LockRequest): Promise<unknown> {
+  switch (request.kind) {
     case "leader":
       await engine.waitReady({ timeoutMs: 60_000 });
       return { isLeader: engine.isLeader(), term: (await engine.maintenance.status()).term };
     case "ownLocks":
-      return runLoad(order, async (client) => (await engine.lock(`own-${client}`)).release());
+      return runLoad(request, async (client) => (await engine.lock(`own-${client}`)).release());
     case "takeTurns": {
-      const holdings: Holding[] = [];
-      while (holdings.length < order.turns) holdings.push(await hold());
-      return holdings;
+      const holds: LockHold[] = [];
+      while (holds.length < request.turns) holds.push(await hold());
+      return holds;
     }
     case "close":
       return engine.close();
   }
 }
 
-async function hold(): Promise<Holding> {
+async function hold(): Promise<LockHold> {
   const lock = await engine.lock("shared");
   const acquiredAtMs = nowMs();
   await sleep(IDLE_MS);

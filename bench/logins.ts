@@ -6,7 +6,7 @@ import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Servers } from "../src/server/test/servers.ts";
 import { WireClient } from "../src/server/test/wire.ts";
-import type { Setting } from "./interruptions.ts";
+import type { BenchContext } from "./interruptions.ts";
 import { round, summarize } from "./report.ts";
 
 const AUTH = "etcdserverpb.Auth";
@@ -14,40 +14,42 @@ const PASSWORD = "correct horse";
 /** Number of connections that the authentications are spread over. */
 const CONNECTIONS = 20;
 const WRITE_PAUSE_MS = 2;
-const PATIENT = { timeoutMs: 600_000 };
+const LONG_TIMEOUT = { timeoutMs: 600_000 };
 
 interface Size {
   readonly logins: number;
   readonly cost: number;
-  readonly calmMs: number;
+  readonly baselineMs: number;
 }
 
-interface Storm {
+interface Burst {
   readonly seconds: number;
   readonly failures: number;
   /** p99 latency of the other client's writes, during and before the burst. */
   readonly p99Ms: number;
-  readonly calmP99Ms: number;
+  readonly baselineP99Ms: number;
 }
 
-export async function measureLogins({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
-  const size: Size = quick ? { logins: 100, cost: 6, calmMs: 1_000 } : { logins: 1_000, cost: 10, calmMs: 5_000 };
+export async function measureAuthentication({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+  const size: Size = quick ? { logins: 100, cost: 6, baselineMs: 1_000 } : { logins: 1_000, cost: 10, baselineMs: 5_000 };
   const etcd = process.env["NEWEST_ETCD"];
   print(`\n${round(size.logins)} concurrent first logins, bcrypt cost ${size.cost}, simple tokens, one durable server`);
-  const ours = await storms("ours", directoryPrefix, size);
-  const theirs = etcd === undefined ? undefined : await storms(etcd, directoryPrefix, size);
+  const ours = await measureBursts("ours", directoryPrefix, size);
+  const theirs = etcd === undefined ? undefined : await measureBursts(etcd, directoryPrefix, size);
   if (theirs === undefined) print("  NEWEST_ETCD is not set; skipping the comparison");
-  for (const [at, whose] of ["distinct users", "one user"].entries()) {
-    const [own, other] = [ours[at]!, theirs?.[at]];
-    for (const [product, storm] of [["d-engine", own] as const, ["etcd", other] as const]) {
-      if (storm === undefined) continue;
-      const writes = `concurrent write p99 ${round(storm.p99Ms)} ms, baseline ${round(storm.calmP99Ms)} ms`;
-      print(`  ${whose}, ${product}: ${round(storm.seconds)} s, ${storm.failures} failed, ${writes}`);
+  for (const [index, population] of ["distinct users", "one user"].entries()) {
+    const [own, other] = [ours[index]!, theirs?.[index]];
+    for (const [product, burst] of [["d-engine", own] as const, ["etcd", other] as const]) {
+      if (burst === undefined) continue;
+      const writes = `concurrent write p99 ${round(burst.p99Ms)} ms, baseline ${round(burst.baselineP99Ms)} ms`;
+      print(`  ${population}, ${product}: ${round(burst.seconds)} s, ${burst.failures} failed, ${writes}`);
     }
     if (own.failures > 0) throw new Error("some logins failed, so the measurement is invalid");
     const add = (name: string, ratio: number, required: number): void =>
-      void goals.push(summarize(`first logins of ${whose}: ${name}`, [ratio], { unit: "x", required, bound: "most" }));
-    add("concurrent write p99 vs. baseline", own.p99Ms / own.calmP99Ms, 1.3);
+      void goals.push(
+        summarize(`first logins of ${population}: ${name}`, [ratio], { unit: "x", required, comparison: "atMost" }),
+      );
+    add("concurrent write p99 vs. baseline", own.p99Ms / own.baselineP99Ms, 1.3);
     if (other === undefined) continue;
     add("concurrent write p99 vs. etcd", own.p99Ms / other.p99Ms, 1.3);
     add("duration vs. etcd", own.seconds / other.seconds, 1);
@@ -55,9 +57,9 @@ export async function measureLogins({ directoryPrefix, quick, print, goals }: Se
 }
 
 /** Starts a server and measures two authentication bursts: by many users, then by a single user. */
-async function storms(program: string, directoryPrefix: string, size: Size): Promise<readonly Storm[]> {
-  const endings: (() => unknown)[] = [];
-  const context = { after: (end: () => unknown) => void endings.unshift(end) };
+async function measureBursts(program: string, directoryPrefix: string, size: Size): Promise<readonly Burst[]> {
+  const cleanups: (() => unknown)[] = [];
+  const context = { after: (cleanup: () => unknown) => void cleanups.unshift(cleanup) };
   try {
     const flags = () => ["--bcrypt-cost", String(size.cost), "--auth-token-ttl", "3600"];
     const { addresses } = await Servers.start(context, program, 1, { directoryPrefix, flags });
@@ -74,39 +76,39 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
     await Promise.all(clients.map((client) => client.call(AUTH, "AuthStatus", {})));
     const put = { key: Buffer.from("key"), value: Buffer.alloc(256) };
     const write = () =>
-      writer!.call("etcdserverpb.KV", "Put", put, { ...PATIENT, headers: ["token", token] }).catch((error: unknown) => {
+      writer!.call("etcdserverpb.KV", "Put", put, { ...LONG_TIMEOUT, headers: ["token", token] }).catch((error: unknown) => {
         // etcd fails some writes during the burst. Their latency still counts.
         if (program === "ours") throw error;
       });
-    await p99During(sleep(size.calmMs), write); // Warm-up.
-    const results: Storm[] = [];
+    await p99During(sleep(size.baselineMs), write); // Warm-up.
+    const results: Burst[] = [];
     for (const names of [users, users.map(() => "shared")]) {
-      const calmP99Ms = await p99During(sleep(size.calmMs), write);
-      const began = performance.now();
+      const baselineP99Ms = await p99During(sleep(size.baselineMs), write);
+      const startedAt = performance.now();
       const logins = Promise.allSettled(
-        names.map((name, i) => clients[i % CONNECTIONS]!.call(AUTH, "Authenticate", { name, password: PASSWORD }, PATIENT)),
-      ).then((all) => ({
-        seconds: (performance.now() - began) / 1_000,
-        failures: all.filter(({ status }) => status === "rejected").length,
+        names.map((name, i) => clients[i % CONNECTIONS]!.call(AUTH, "Authenticate", { name, password: PASSWORD }, LONG_TIMEOUT)),
+      ).then((outcomes) => ({
+        seconds: (performance.now() - startedAt) / 1_000,
+        failures: outcomes.filter(({ status }) => status === "rejected").length,
       }));
-      results.push({ p99Ms: await p99During(logins, write), calmP99Ms, ...(await logins) });
+      results.push({ p99Ms: await p99During(logins, write), baselineP99Ms, ...(await logins) });
     }
     return results;
   } finally {
-    for (const end of endings) await end();
+    for (const cleanup of cleanups) await cleanup();
   }
 }
 
-/** Writes sequentially until `time` resolves. Returns the p99 latency in milliseconds. */
-async function p99During(time: Promise<unknown>, write: () => Promise<unknown>): Promise<number> {
-  let isOver = false;
-  void time.then(() => (isOver = true));
-  const times: number[] = [];
+/** Writes sequentially until `period` resolves. Returns the p99 latency in milliseconds. */
+async function p99During(period: Promise<unknown>, write: () => Promise<unknown>): Promise<number> {
+  let isDone = false;
+  void period.then(() => (isDone = true));
+  const latencies: number[] = [];
   do {
-    const began = performance.now();
+    const startedAt = performance.now();
     await write();
-    times.push(performance.now() - began);
+    latencies.push(performance.now() - startedAt);
     await sleep(WRITE_PAUSE_MS);
-  } while (!isOver);
-  return times.toSorted((a, b) => a - b)[Math.floor(times.length * 0.99)]!;
+  } while (!isDone);
+  return latencies.toSorted((a, b) => a - b)[Math.floor(latencies.length * 0.99)]!;
 }

@@ -2,12 +2,12 @@
  * Measures sequential embedded writes for the `npm run bench:etcd` table, alternating between this
  * build and an earlier one in short slices. Prints the rows as JSON.
  *
- *   node lone-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'
+ *   node sequential-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'
  */
 import path from "node:path";
-import { homeFor } from "./against.ts";
+import { createCheckoutHome } from "./against.ts";
 import { startEngine, type Mode } from "./engine.ts";
-import { measure, type Measured } from "./measure.ts";
+import { measure, type Measurement } from "./measure.ts";
 
 const { directory, quick, against } = JSON.parse(process.argv[2] ?? "{}") as {
   readonly directory: string;
@@ -16,14 +16,14 @@ const { directory, quick, against } = JSON.parse(process.argv[2] ?? "{}") as {
 };
 const directoryPrefix = path.join(directory, "embedded-");
 const homes = new Map([["this", import.meta.url]]);
-if (against !== undefined) homes.set("before", homeFor(against, directoryPrefix));
+if (against !== undefined) homes.set("before", createCheckoutHome(against, directoryPrefix));
 
 const SLICE = { operation: "put", clients: 1, keys: 1_000, seconds: 0.2 } as const;
 /** Time for V8 to JIT-compile one node. */
-const WARM_SECONDS = quick === true ? 3 : 4;
+const WARMUP_SECONDS = quick === true ? 3 : 4;
 const SLICES = 21;
 
-type Slices = Map<string, Measured[]>;
+type Slices = Map<string, Measurement[]>;
 
 async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
   const slices: Slices = new Map([...homes.keys()].map((name) => [name, []]));
@@ -33,7 +33,7 @@ async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
       sides.push({ name, cluster: await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }) });
     // Alternate during warm-up too. A side that had been idle for long would run a GC while being
     // measured.
-    for (let second = 0; second < WARM_SECONDS * nodes; second += 1)
+    for (let second = 0; second < WARMUP_SECONDS * nodes; second += 1)
       for (const { cluster } of sides) await measure(cluster.nodes, { ...SLICE, seconds: 1 });
     for (let slice = 0; slice < SLICES; slice += 1) {
       for (const { name, cluster } of slice % 2 === 0 ? sides : sides.toReversed()) {
@@ -47,9 +47,9 @@ async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
   return slices;
 }
 
-function row(name: string, most: number, slices: Slices, of: "p50Us" | "cpuPerOperationUs"): unknown {
-  const rounds = Object.fromEntries([...slices].map(([side, all]) => [side, all.map((slice) => slice[of])]));
-  return { heading: { name, against: "before", most }, rounds };
+function row(name: string, max: number, slices: Slices, metric: "p50Us" | "cpuPerOperationUs"): unknown {
+  const rounds = Object.fromEntries([...slices].map(([side, results]) => [side, results.map((slice) => slice[metric])]));
+  return { heading: { name, against: "before", max }, rounds };
 }
 
 const [durable, relaxed, three] = [

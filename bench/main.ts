@@ -17,17 +17,24 @@ import { comparisons } from "./against.ts";
 import { measureAuth } from "./auth.ts";
 import { measureConnect } from "./connect.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
-import { measureDecisions } from "./decisions.ts";
+import { measureAuthorization } from "./decisions.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
-import { besideSnapshot, joiningNodes, rollingRestart, stoppedLeader, withoutLeader, type Setting } from "./interruptions.ts";
+import {
+  measureSnapshotTransfer,
+  measureJoin,
+  measureRollingRestart,
+  measureLeaderShutdown,
+  measureFailover,
+  type BenchContext,
+} from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
-import { measureLogins } from "./logins.ts";
-import { measure, type Measured } from "./measure.ts";
-import { goalsTable, isReached, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
-import type { Deleted, Member, Members, Memory, Operation, Stalls, Watchers } from "./work.ts";
+import { measureAuthentication } from "./logins.ts";
+import { measure, type Measurement } from "./measure.ts";
+import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
+import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./work.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -45,7 +52,7 @@ const SECONDS = quick ? 0.7 : 2;
  * Warm-up time, with 1,000 clients writing, for V8 to JIT-compile the node. The floor is small
  * enough not to need it.
  */
-const WARM_SECONDS = quick ? 3 : 20;
+const WARMUP_SECONDS = quick ? 3 : 20;
 const PAIRS = quick ? 3 : 5;
 const KEYS = quick ? 20_000 : 100_000;
 
@@ -85,10 +92,10 @@ function measureSync(directory: string): { readonly p50Ms: number; readonly p99M
   writeSync(file, Buffer.alloc(1 << 20));
   fdatasyncSync(file);
   const times = Array.from({ length: 200 }, (_, i) => {
-    const started = performance.now();
+    const startedAt = performance.now();
     writeSync(file, block, 0, block.length, (i % 256) * 4096);
     fdatasyncSync(file);
-    return performance.now() - started;
+    return performance.now() - startedAt;
   }).toSorted((a, b) => a - b);
   closeSync(file);
   return { p50Ms: times[100] ?? 0, p99Ms: times[198] ?? 0 };
@@ -101,22 +108,22 @@ const sync = measureSync(directory);
 const machine = `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), 4 KiB sync latency ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
 
 const goals: Goal[] = [];
-const setting: Setting = { directoryPrefix, quick, print, goals };
+const context: BenchContext = { directoryPrefix, quick, print, goals };
 const tables: { readonly title: string; readonly rows: readonly Row[] }[] = [];
 
-const toRow = (name: string, result: Measured): Row => ({ name, ...result });
+const toRow = (name: string, result: Measurement): Row => ({ name, ...result });
 
-function show(title: string, rows: readonly Row[]): void {
+function printTable(title: string, rows: readonly Row[]): void {
   tables.push({ title, rows });
   print(`\n${title}\n${machine}; 8-byte keys, 256-byte values`);
   print(rowsTable(rows));
 }
 
 /** Returns the row with the median throughput. */
-const middle = (rows: readonly Row[]): Row => rows.toSorted((a, b) => a.perSecond - b.perSecond)[rows.length >> 1] as Row;
+const medianRow = (rows: readonly Row[]): Row => rows.toSorted((a, b) => a.perSecond - b.perSecond)[rows.length >> 1] as Row;
 
 /** Measures workloads that have no floor, discarding the first round of each. */
-async function absolute(
+async function measureAbsolute(
   title: string,
   setup: { readonly nodes: 1 | 3; readonly mode: Mode },
   loads: readonly Load[],
@@ -128,85 +135,91 @@ async function absolute(
     rows.push(toRow(load.name, await measure(cluster.nodes, { keys: KEYS, ...load, seconds: SECONDS })));
   }
   await cluster.close();
-  show(title, rows);
+  printTable(title, rows);
 }
 
 /** Interleaves several measurements and returns the rows of each, discarding the first round. */
-async function inTurn<Measurements extends readonly (readonly [name: string, run: () => Promise<Measured>])[]>(
+async function interleave<Measurements extends readonly (readonly [name: string, run: () => Promise<Measurement>])[]>(
   ...measurements: Measurements
-): Promise<{ readonly [At in keyof Measurements]: readonly Row[] }> {
+): Promise<{ readonly [Index in keyof Measurements]: readonly Row[] }> {
   const rows: Row[][] = measurements.map(() => []);
   for (let round = 0; round <= PAIRS; round += 1) {
-    for (const [at, [name, run]] of measurements.entries()) {
+    for (const [index, [name, run]] of measurements.entries()) {
       const row = toRow(name, await run());
-      if (round > 0) rows[at]!.push(row);
+      if (round > 0) rows[index]!.push(row);
     }
   }
-  return rows as { [At in keyof Measurements]: Row[] };
+  return rows as { [Index in keyof Measurements]: Row[] };
 }
 
 /** Measures the engine and the floor alternately. */
-async function pairs(
+async function measurePairs(
   cluster: Members,
   floor: Floor,
   load: Load,
 ): Promise<{ readonly engine: readonly Row[]; readonly floor: readonly Row[] }> {
   const options = { keys: KEYS, operation: load.operation, clients: load.clients, seconds: SECONDS };
-  const [below, engine] = await inTurn(
+  const [floorRows, engine] = await interleave(
     [`${load.name}: floor`, () => measure(floor.nodes, options)],
     [`${load.name}: engine`, () => measure(cluster.nodes, options)],
   );
-  return { engine, floor: below };
+  return { engine, floor: floorRows };
 }
 
 /** Returns the ratio of each pair. */
 const ratios = (
   rows: readonly Row[],
-  beside: readonly Row[],
-  of: (row: Row) => number = (row) => row.perSecond,
-): readonly number[] => rows.map((row, i) => of(row) / of(beside[i]!));
+  baseline: readonly Row[],
+  metric: (row: Row) => number = (row) => row.perSecond,
+): readonly number[] => rows.map((row, i) => metric(row) / metric(baseline[i]!));
 
-async function besideFloor(): Promise<void> {
+async function compareWithFloor(): Promise<void> {
   const floorDirectory = mkdtempSync(path.join(directory, "floor-"));
   const floor = await startFloor(floorDirectory, KEYS);
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const rows: Row[] = [];
   for (const { nodes } of [floor, cluster])
-    await measure(nodes, { keys: KEYS, operation: "put", clients: 1000, seconds: WARM_SECONDS });
+    await measure(nodes, { keys: KEYS, operation: "put", clients: 1000, seconds: WARMUP_SECONDS });
   for (const load of writes) {
-    const { engine, floor: below } = await pairs(cluster, floor, load);
-    rows.push(middle(below), middle(engine));
+    const { engine, floor: floorRows } = await measurePairs(cluster, floor, load);
+    rows.push(medianRow(floorRows), medianRow(engine));
     if (load.clients === 1) {
       goals.push(
         summarize(
           "write, 1 client: p50 vs. floor",
-          ratios(engine, below, (row) => row.p50Us),
-          { unit: "x", required: 1.3, bound: "most" },
+          ratios(engine, floorRows, (row) => row.p50Us),
+          { unit: "x", required: 1.3, comparison: "atMost" },
         ),
       );
     } else {
       const required = load.clients === 100 ? 0.7 : 0.6;
-      goals.push(summarize(`${load.name}: throughput vs. floor`, ratios(engine, below), { unit: "x", required, bound: "least" }));
+      goals.push(
+        summarize(`${load.name}: throughput vs. floor`, ratios(engine, floorRows), {
+          unit: "x",
+          required,
+          comparison: "atLeast",
+        }),
+      );
     }
     if (load.clients === 1000) {
       goals.push(
         summarize(
           "write, 1,000 clients: CPU time, all processes (see table for floor)",
           engine.map((row) => row.cpuPerOperationUs),
-          { unit: "us", required: 11, bound: "most" },
+          { unit: "us", required: 11, comparison: "atMost" },
         ),
       );
     }
   }
   for (const load of reads) {
     if (load.operation === "linearizable") {
-      const { engine, floor: below } = await pairs(cluster, floor, load);
-      rows.push(middle(below), middle(engine));
+      const { engine, floor: floorRows } = await measurePairs(cluster, floor, load);
+      rows.push(medianRow(floorRows), medianRow(engine));
       goals.push(
-        summarize(`${load.name}: throughput vs. read floor`, ratios(engine, below), {
+        summarize(`${load.name}: throughput vs. read floor`, ratios(engine, floorRows), {
           unit: "x",
           required: 0.6,
-          bound: "least",
+          comparison: "atLeast",
         }),
       );
       const hop: number[] = [];
@@ -225,20 +238,20 @@ async function besideFloor(): Promise<void> {
         summarize("the same, vs. floor with callers on a separate thread", hop, {
           unit: "x",
           required: 0.6,
-          bound: "least",
+          comparison: "atLeast",
         }),
       );
       continue;
     }
     const options = { keys: KEYS, ...load, seconds: SECONDS };
-    const [results] = await inTurn([`${load.name}: engine`, () => measure(cluster.nodes, options)]);
-    rows.push(middle(results));
+    const [results] = await interleave([`${load.name}: engine`, () => measure(cluster.nodes, options)]);
+    rows.push(medianRow(results));
     if (load.clients === 1)
       goals.push(
         summarize(
           `${load.name}: p50`,
           results.map((row) => row.p50Us),
-          { unit: "us", required: 5, bound: "most" },
+          { unit: "us", required: 5, comparison: "atMost" },
         ),
       );
     else
@@ -246,7 +259,7 @@ async function besideFloor(): Promise<void> {
         summarize(
           load.name,
           results.map((row) => row.perSecond),
-          { unit: "/s", required: 400_000, bound: "least" },
+          { unit: "/s", required: 400_000, comparison: "atLeast" },
         ),
       );
   }
@@ -260,62 +273,62 @@ async function besideFloor(): Promise<void> {
   await cluster.close();
   await Promise.all(floor.nodes.map((member) => member.kill()));
   rmSync(floorDirectory, { recursive: true, force: true });
-  show(`Three nodes, durable, compared with the floor (medians of ${PAIRS} rounds)`, rows);
+  printTable(`Three nodes, durable, compared with the floor (medians of ${PAIRS} rounds)`, rows);
 }
 
-interface Pair {
+interface Variant {
   readonly goal: string;
   readonly required: number;
   readonly clients: number;
   readonly keys: number;
   readonly with: { readonly name: string; readonly watchers?: Watchers; readonly operation?: Operation };
-  readonly without: string;
+  readonly baseline: string;
 }
 
 /** Alternates plain writes with a variant workload on one cluster. */
-async function besidePuts(title: string, loads: readonly Pair[]): Promise<void> {
+async function compareWithPuts(title: string, loads: readonly Variant[]): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const rows: Row[] = [];
-  for (const { goal, required, clients, keys, with: more, without } of loads) {
+  for (const { goal, required, clients, keys, with: variant, baseline } of loads) {
     const load = { operation: "put", clients, keys, seconds: SECONDS } as const;
-    const [plain, loaded] = await inTurn(
-      [without, () => measure(cluster.nodes, load)],
-      [more.name, () => measure(cluster.nodes, { ...load, ...more })],
+    const [plain, loaded] = await interleave(
+      [baseline, () => measure(cluster.nodes, load)],
+      [variant.name, () => measure(cluster.nodes, { ...load, ...variant })],
     );
-    rows.push(middle(plain), middle(loaded));
-    goals.push(summarize(goal, ratios(loaded, plain), { unit: "x", required, bound: "least" }));
+    rows.push(medianRow(plain), medianRow(loaded));
+    goals.push(summarize(goal, ratios(loaded, plain), { unit: "x", required, comparison: "atLeast" }));
   }
   await cluster.close();
-  show(`${title} (medians of ${PAIRS} rounds)`, rows);
+  printTable(`${title} (medians of ${PAIRS} rounds)`, rows);
 }
 
-const txns: readonly Pair[] = [
+const txns: readonly Variant[] = [
   {
     goal: "transactions (compare one key, put one key), 100 clients, vs. plain puts",
     required: 0.7,
     clients: 100,
     keys: KEYS,
     with: { name: "transaction, 100 clients", operation: "txn" },
-    without: "write, 100 clients",
+    baseline: "write, 100 clients",
   },
 ];
 
-const watched: readonly Pair[] = [
+const watched: readonly Variant[] = [
   {
     goal: "writes with 10,000 watchers on other keys vs. no watchers",
     required: 0.9,
     clients: 100,
     keys: KEYS,
-    with: { name: "write, 100 clients, 10,000 watchers on other keys", watchers: { count: 10_000, of: "other keys" } },
-    without: "write, 100 clients",
+    with: { name: "write, 100 clients, 10,000 watchers on other keys", watchers: { count: 10_000, target: "other keys" } },
+    baseline: "write, 100 clients",
   },
   {
     goal: "one writer with 1,000 watchers on its key vs. no watchers",
     required: 0.8,
     clients: 1,
     keys: 1,
-    with: { name: "write, 1 client, 1,000 watchers of its key", watchers: { count: 1_000, of: "the key" } },
-    without: "write, 1 client, one key",
+    with: { name: "write, 1 client, 1,000 watchers of its key", watchers: { count: 1_000, target: "the key" } },
+    baseline: "write, 1 client, one key",
   },
 ];
 
@@ -323,19 +336,19 @@ const watched: readonly Pair[] = [
  * Compares durable writes on two clusters, one with the default record store and one with the
  * in-memory store.
  */
-async function besideMemory(): Promise<void> {
+async function compareStores(): Promise<void> {
   const start = (mode: Mode): Promise<Members> => startEngine({ directoryPrefix, nodes: 3, mode, keys: KEYS });
   const stored = await start("durable");
   const memory = await start("memory");
   const load = { operation: "put", clients: 100, keys: KEYS, seconds: SECONDS } as const;
-  const [inMemory, onDisk] = await inTurn(
+  const [inMemory, onDisk] = await interleave(
     ["write, 100 clients, store in memory", () => measure(memory.nodes, load)],
     ["write, 100 clients, default store", () => measure(stored.nodes, load)],
   );
   await stored.close();
   await memory.close();
-  show(`Three nodes, durable, record stores (medians of ${PAIRS} rounds)`, [middle(inMemory), middle(onDisk)]);
-  const goal = { unit: "x", required: 0.8, bound: "least" } as const;
+  printTable(`Three nodes, durable, record stores (medians of ${PAIRS} rounds)`, [medianRow(inMemory), medianRow(onDisk)]);
+  const goal = { unit: "x", required: 0.8, comparison: "atLeast" } as const;
   goals.push(summarize("durable writes, 100 clients, default store vs. in-memory store", ratios(onDisk, inMemory), goal));
 }
 
@@ -343,7 +356,7 @@ async function besideMemory(): Promise<void> {
  * Measures writes during backups of a single node with many keys. Each round is compared with the
  * backup-free rounds before and after it.
  */
-async function backups(): Promise<void> {
+async function measureBackups(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 1, mode: "durable", keys });
   const load = { operation: "put", clients: 100, keys, seconds: SECONDS } as const;
@@ -353,46 +366,52 @@ async function backups(): Promise<void> {
   await write();
   const plain = [await write()];
   for (let round = 0; round < PAIRS; round += 1) {
-    const beside = toRow("write, 100 clients, during backups", await measure(cluster.nodes, { ...load, backups: true }));
+    const duringBackup = toRow("write, 100 clients, during backups", await measure(cluster.nodes, { ...load, backups: true }));
     const before = plain.at(-1) as Row;
     const after = await write();
-    backedUp.push(beside);
+    backedUp.push(duringBackup);
     plain.push(after);
-    slowdowns.push(beside.p99Us / ((before.p99Us + after.p99Us) / 2));
+    slowdowns.push(duringBackup.p99Us / ((before.p99Us + after.p99Us) / 2));
   }
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
-  show(`${name}, backups (medians of ${PAIRS} rounds)`, [middle(plain), middle(backedUp)]);
-  goals.push(summarize(`${name}: write p99 during a backup vs. baseline`, slowdowns, { unit: "x", required: 2, bound: "most" }));
+  printTable(`${name}, backups (medians of ${PAIRS} rounds)`, [medianRow(plain), medianRow(backedUp)]);
+  goals.push(
+    summarize(`${name}: write p99 during a backup vs. baseline`, slowdowns, { unit: "x", required: 2, comparison: "atMost" }),
+  );
 }
 
 /** Returns the memory usage of a member process, in MB. */
-async function memoryOf(member: Member): Promise<{ readonly residentMb: number; readonly dataMb: number }> {
+async function getMemoryUsage(member: Member): Promise<{ readonly residentMb: number; readonly dataMb: number }> {
   const { rssBytes, dataBytes } = await member.ask<Memory>({ kind: "memory" });
   return { residentMb: rssBytes / 2 ** 20, dataMb: dataBytes / 2 ** 20 };
 }
 
 /** Measures the memory footprint and reopen time of a single node with many keys. */
-async function manyKeys(): Promise<void> {
+async function measureManyKeys(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 1, mode: "durable", keys });
   const member = cluster.nodes[0] as Member;
-  const loaded = await memoryOf(member);
+  const loaded = await getMemoryUsage(member);
   await member.close();
-  const openings: number[] = [];
+  const openTimes: number[] = [];
   const sizes: number[] = [];
-  for (let opening = 0; opening < 3; opening += 1) {
+  for (let attempt = 0; attempt < 3; attempt += 1) {
     await member.start();
-    openings.push((await member.ask<{ readonly firstReadMs: number }>({ kind: "firstRead" })).firstReadMs);
-    sizes.push((await memoryOf(member)).residentMb);
+    openTimes.push((await member.ask<{ readonly firstReadMs: number }>({ kind: "firstRead" })).firstReadMs);
+    sizes.push((await getMemoryUsage(member)).residentMb);
     await member.close();
   }
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   print(`\n${name}: ${round(loaded.residentMb)} MB resident after loading, ${round(median(sizes))} MB after reopening`);
-  goals.push(summarize(`${name}: resident memory after reopening`, sizes, { unit: "MB", required: 600, bound: "most" }));
+  goals.push(summarize(`${name}: resident memory after reopening`, sizes, { unit: "MB", required: 600, comparison: "atMost" }));
   goals.push(
-    summarize(`${name}: from open to the first linearizable read`, openings, { unit: "ms", required: 5_000, bound: "most" }),
+    summarize(`${name}: from open to the first linearizable read`, openTimes, {
+      unit: "ms",
+      required: 5_000,
+      comparison: "atMost",
+    }),
   );
 }
 
@@ -400,22 +419,20 @@ async function manyKeys(): Promise<void> {
  * Overwrites many keys on one node at a fixed rate. Measures the longest stall of the node thread
  * and the memory used by history.
  */
-async function steadyWrites(): Promise<void> {
+async function measureSteadyWrites(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 1, mode: "timed", keys });
   const member = cluster.nodes[0] as Member;
-  const before = await memoryOf(member);
+  const before = await getMemoryUsage(member);
   await member.ask<Stalls>({ kind: "stalls" });
   const load = { operation: "put", clients: 1, keys, seconds: quick ? 5 : 60, perSecond: 50_000 } as const;
   const result = toRow("write, target 50,000/s", await measure(cluster.nodes, load));
-  const { longestMs, longestOfProcessorMs, waitsMs } = await member.ask<Stalls>({ kind: "stalls" });
-  const after = await memoryOf(member);
+  const { longestMs, longestCpuMs, waitsMs } = await member.ask<Stalls>({ kind: "stalls" });
+  const after = await getMemoryUsage(member);
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
-  show(`${name}, overwritten for ${load.seconds} s`, [result]);
-  print(
-    `  node thread: ${round(waitsMs)} ms total run-queue wait; longest iteration used ${round(longestOfProcessorMs)} ms of CPU time`,
-  );
+  printTable(`${name}, overwritten for ${load.seconds} s`, [result]);
+  print(`  node thread: ${round(waitsMs)} ms total run-queue wait; longest iteration used ${round(longestCpuMs)} ms of CPU time`);
   print(
     `  resident ${round(before.residentMb)} MB before, ${round(after.residentMb)} after; logical size of data and history ${round(before.dataMb)} before, ${round(after.dataMb)} after`,
   );
@@ -423,74 +440,78 @@ async function steadyWrites(): Promise<void> {
     summarize(`${name}, 50,000 writes/s: longest node thread stall, excluding run-queue wait`, [longestMs], {
       unit: "ms",
       required: 20,
-      bound: "most",
+      comparison: "atMost",
     }),
   );
 }
 
 /** Deletes many keys with one command while every member serves reads. */
-async function bigDeletion(): Promise<void> {
+async function measureBulkDelete(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "timed", keys });
   const { nodes } = cluster;
   const leader = await cluster.leader();
   const { term } = await leader.ask<Leadership>({ kind: "leader" });
-  const each = <T>(ask: (member: Member) => Promise<T>): Promise<readonly T[]> => Promise.all(nodes.map(ask));
+  const onEachMember = <T>(send: (member: Member) => Promise<T>): Promise<readonly T[]> => Promise.all(nodes.map(send));
   const load = { kind: "load", operation: "eventual", clients: 1, keys, perSecond: 2_000 } as const;
-  await each((member) => member.ask<LoadResult>({ ...load, seconds: 1 }));
-  await each((member) => member.ask<Stalls>({ kind: "stalls" }));
-  const reading = each((member) => member.ask<LoadResult>({ ...load, seconds: quick ? 3 : 10 }));
-  const { deleted, ms } = await leader.ask<Deleted>({ kind: "deleteAll" });
+  await onEachMember((member) => member.ask<LoadResult>({ ...load, seconds: 1 }));
+  await onEachMember((member) => member.ask<Stalls>({ kind: "stalls" }));
+  const reading = onEachMember((member) => member.ask<LoadResult>({ ...load, seconds: quick ? 3 : 10 }));
+  const { deleted, ms } = await leader.ask<DeleteOutcome>({ kind: "deleteAll" });
   const results = await reading;
-  const stalls = await each((member) => member.ask<Stalls>({ kind: "stalls" }));
+  const stalls = await onEachMember((member) => member.ask<Stalls>({ kind: "stalls" }));
   const now = await (await cluster.leader()).ask<Leadership>({ kind: "leader" });
   await cluster.close();
   if (deleted !== keys) throw new Error(`${deleted} of ${keys} keys were deleted`);
   const name = `deleteRange of ${keys.toLocaleString("en")} keys, three nodes`;
   print(
-    `\n${name}: ${round(ms)} ms; longest node thread stalls, excluding run-queue wait: ${stalls.map(({ longestMs }) => round(longestMs)).join(", ")} ms; CPU time ${stalls.map(({ longestOfProcessorMs }) => round(longestOfProcessorMs)).join(", ")}`,
+    `\n${name}: ${round(ms)} ms; longest node thread stalls, excluding run-queue wait: ${stalls.map(({ longestMs }) => round(longestMs)).join(", ")} ms; CPU time ${stalls.map(({ longestCpuMs }) => round(longestCpuMs)).join(", ")}`,
   );
-  goals.push(summarize(`${name}: elections`, [now.term - term], { unit: "", required: 0, bound: "most" }));
+  goals.push(summarize(`${name}: elections`, [now.term - term], { unit: "", required: 0, comparison: "atMost" }));
   const p99Ms = Math.max(...results.map(({ p99Us }) => p99Us / 1000));
   goals.push(
-    summarize(`${name}: p99 of eventual reads on the slowest member`, [p99Ms], { unit: "ms", required: 50, bound: "most" }),
+    summarize(`${name}: p99 of eventual reads on the slowest member`, [p99Ms], {
+      unit: "ms",
+      required: 50,
+      comparison: "atMost",
+    }),
   );
 }
 
 const sections: Readonly<Record<string, () => Promise<void>>> = {
-  floor: besideFloor,
-  one: () => absolute("One node, durable", { nodes: 1, mode: "durable" }, [...writes, ...reads, ...hot]),
-  hot: () => absolute("Three nodes, durable, hot keys", { nodes: 3, mode: "durable" }, hot),
+  floor: compareWithFloor,
+  one: () => measureAbsolute("One node, durable", { nodes: 1, mode: "durable" }, [...writes, ...reads, ...hot]),
+  hot: () => measureAbsolute("Three nodes, durable, hot keys", { nodes: 3, mode: "durable" }, hot),
   relaxed: () =>
-    absolute(
+    measureAbsolute(
       "Three nodes, relaxed: nothing is synced, power loss loses acknowledged writes (unsafeNoFsync)",
       { nodes: 3, mode: "relaxed" },
       writes,
     ),
-  slow: () => absolute("Three nodes, durable, 2 ms added to each sync", { nodes: 3, mode: "slow" }, writes),
-  txn: () => besidePuts("Three nodes, durable, transactions", txns),
-  watch: () => besidePuts("Three nodes, durable, with watchers", watched),
-  locks: () => measureLocks(setting),
-  store: besideMemory,
-  keys: manyKeys,
-  increment: () => measureIncrements(setting),
-  view: () => measureViewReads(setting),
-  connect: () => measureConnect(setting),
-  auth: () => measureAuth(setting),
-  decisions: () => measureDecisions(setting),
-  logins: () => measureLogins(setting),
-  steady: steadyWrites,
-  deletion: bigDeletion,
-  backup: backups,
-  kill: () => withoutLeader(setting),
-  stop: () => stoppedLeader(setting),
-  rolling: () => rollingRestart(setting),
-  join: () => joiningNodes(setting),
-  snapshot: () => besideSnapshot(setting),
+  slow: () => measureAbsolute("Three nodes, durable, 2 ms added to each sync", { nodes: 3, mode: "slow" }, writes),
+  txn: () => compareWithPuts("Three nodes, durable, transactions", txns),
+  watch: () => compareWithPuts("Three nodes, durable, with watchers", watched),
+  locks: () => measureLocks(context),
+  store: compareStores,
+  keys: measureManyKeys,
+  increment: () => measureIncrements(context),
+  view: () => measureViewReads(context),
+  connect: () => measureConnect(context),
+  auth: () => measureAuth(context),
+  decisions: () => measureAuthorization(context),
+  logins: () => measureAuthentication(context),
+  steady: measureSteadyWrites,
+  deletion: measureBulkDelete,
+  backup: measureBackups,
+  kill: () => measureFailover(context),
+  stop: () => measureLeaderShutdown(context),
+  rolling: () => measureRollingRestart(context),
+  join: () => measureJoin(context),
+  snapshot: () => measureSnapshotTransfer(context),
 };
 
 async function main(): Promise<number> {
-  const parts = flags.against === undefined ? sections : comparisons(setting, flags.against);
+  const parts = flags.against === undefined ? sections : comparisons(context, flags.against);
   const names = flags.only?.split(",") ?? Object.keys(parts);
   const unknown = names.filter((name) => parts[name] === undefined);
   if (unknown.length > 0) {
@@ -511,7 +532,7 @@ async function main(): Promise<number> {
   if (flags.json !== undefined) {
     writeFileSync(
       flags.json,
-      `${JSON.stringify({ node: process.version, cores: os.cpus().length, sync, quick, tables, goals: goals.map((goal) => ({ ...goal, reached: isReached(goal) })) }, undefined, 2)}\n`,
+      `${JSON.stringify({ node: process.version, cores: os.cpus().length, sync, quick, tables, goals: goals.map((goal) => ({ ...goal, reached: isGoalMet(goal) })) }, undefined, 2)}\n`,
     );
   }
   // A benchmark is not a test: only a failure to measure is an error, a missed goal is not.

@@ -3,7 +3,7 @@ import { leaderOf } from "../test/support/process-cluster.ts";
 import type { LoadResult } from "./load.ts";
 import type { Member, Operation, Watchers } from "./work.ts";
 
-export interface Measured extends LoadResult {
+export interface Measurement extends LoadResult {
   readonly perSecond: number;
   /** CPU time per operation, summed over all members and including the callers. */
   readonly cpuPerOperationUs: number;
@@ -24,15 +24,15 @@ export async function measure(
     readonly backups?: boolean;
     readonly perSecond?: number;
   },
-): Promise<Measured> {
+): Promise<Measurement> {
   const leader = await leaderOf(members);
   const others = members.filter((member) => member !== leader);
-  const total = async (): Promise<number> => {
-    const answers = await Promise.all(others.map((member) => member.ask<{ readonly cpuUs: number }>({ kind: "cpu" })));
-    return answers.reduce((sum, { cpuUs }) => sum + cpuUs, 0);
+  const totalCpuUs = async (): Promise<number> => {
+    const responses = await Promise.all(others.map((member) => member.ask<{ readonly cpuUs: number }>({ kind: "cpu" })));
+    return responses.reduce((sum, { cpuUs }) => sum + cpuUs, 0);
   };
-  const before = await total();
+  const before = await totalCpuUs();
   const result = await leader.ask<LoadResult>({ kind: "load", ...load });
-  const cpu = (await total()) - before + result.cpuUs;
+  const cpu = (await totalCpuUs()) - before + result.cpuUs;
   return { ...result, perSecond: result.operations / result.seconds, cpuPerOperationUs: cpu / result.operations };
 }

@@ -5,8 +5,8 @@
  */
 import { serveOrders } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
-import { runBackedUpLoad } from "./backed-up-load.ts";
-import { keyIndex, makeKey, makeKeys, runLoad } from "./load.ts";
+import { runLoadWithBackups } from "./backed-up-load.ts";
+import { keyIndex, formatKey, createKeys, runLoad } from "./load.ts";
 import { runPacedLoad } from "./paced-load.ts";
 import { takeStalls, watchStalls } from "./stalls.ts";
 import { runWatchedLoad } from "./watched-load.ts";
@@ -15,7 +15,7 @@ import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
 /** For a single-member cluster, the time from the start of open to the first read. */
 let firstReadMs = Number.NaN;
-const engine = await serveOrders(openEngine, answer);
+const engine = await serveOrders(openEngine, handleRequest);
 
 async function openEngine(): Promise<Engine> {
   watchStalls();
@@ -29,12 +29,12 @@ async function openEngine(): Promise<Engine> {
 }
 
 const value = new Uint8Array(VALUE_BYTES).fill(3);
-let keys = makeKeys(1);
+let keys = createKeys(1);
 const FILL_STEP = 10_000;
 const FILL_BYTES = 16 << 20;
 const FILL_MS_MAX = 60_000;
 
-async function answer(request: Request): Promise<unknown> {
+async function handleRequest(request: Request): Promise<unknown> {
   switch (request.kind) {
     case "cpu":
       return { cpuUs: cpuUs() };
@@ -43,9 +43,9 @@ async function answer(request: Request): Promise<unknown> {
     case "stalls":
       return takeStalls();
     case "deleteAll": {
-      const began = performance.now();
+      const startedAt = performance.now();
       const { deleted } = await engine.delete({ all: true }, { timeoutMs: 120_000 });
-      return { deleted, ms: performance.now() - began };
+      return { deleted, ms: performance.now() - startedAt };
     }
     case "firstRead":
       return { firstReadMs };
@@ -55,25 +55,25 @@ async function answer(request: Request): Promise<unknown> {
     case "voters":
       return (await engine.members()).members.filter(({ role }) => role === "voter").length;
     case "fill": {
-      const filling = new Uint8Array(request.valueBytes ?? VALUE_BYTES).fill(3);
+      const fillValue = new Uint8Array(request.valueBytes ?? VALUE_BYTES).fill(3);
       // Write in chunks to limit the number of pending calls. Keys are not retained here, so that
       // resident memory reflects only the engine.
-      const step = Math.min(FILL_STEP, Math.ceil(FILL_BYTES / filling.length));
-      for (let at = 0; at < request.keys; at += step) {
-        const count = Math.min(step, request.keys - at);
+      const step = Math.min(FILL_STEP, Math.ceil(FILL_BYTES / fillValue.length));
+      for (let offset = 0; offset < request.keys; offset += step) {
+        const count = Math.min(step, request.keys - offset);
         await Promise.all(
-          Array.from({ length: count }, (_, i) => engine.put(makeKey(at + i), filling, { timeoutMs: FILL_MS_MAX })),
+          Array.from({ length: count }, (_, i) => engine.put(formatKey(offset + i), fillValue, { timeoutMs: FILL_MS_MAX })),
         );
       }
       return {};
     }
     case "load": {
-      if (keys.length < request.keys) keys = makeKeys(request.keys);
+      if (keys.length < request.keys) keys = createKeys(request.keys);
       const key = (client: number, count: number): string => keys[keyIndex(client, count, request.keys)] ?? "";
       if (request.operation === "put") {
         const put = (client: number, count: number): Promise<unknown> => engine.put(key(client, count), value);
         if (request.perSecond !== undefined) return runPacedLoad(request.perSecond, request.seconds, (count) => put(0, count));
-        if (request.backups === true) return runBackedUpLoad(engine, request, put);
+        if (request.backups === true) return runLoadWithBackups(engine, request, put);
         return request.watchers === undefined ? runLoad(request, put) : runWatchedLoad(engine, request, request.watchers, put);
       }
       if (request.operation === "increment") return runLoad(request, () => engine.increment("counter0"));

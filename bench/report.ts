@@ -18,7 +18,7 @@ export interface Goal {
   readonly unit: string;
   readonly required: number;
   /** Whether the median must be at least or at most `required`. */
-  readonly bound: "least" | "most";
+  readonly comparison: "atLeast" | "atMost";
 }
 
 export function median(values: readonly number[]): number {
@@ -29,12 +29,12 @@ export function median(values: readonly number[]): number {
     : ((sorted[middle - 1] ?? Number.NaN) + (sorted[middle] ?? Number.NaN)) / 2;
 }
 
-export function summarize(name: string, values: readonly number[], goal: Pick<Goal, "unit" | "required" | "bound">): Goal {
+export function summarize(name: string, values: readonly number[], goal: Pick<Goal, "unit" | "required" | "comparison">): Goal {
   return { name, median: median(values), low: Math.min(...values), high: Math.max(...values), ...goal };
 }
 
-export const isReached = (goal: Goal): boolean =>
-  goal.bound === "least" ? goal.median >= goal.required : goal.median <= goal.required;
+export const isGoalMet = (goal: Goal): boolean =>
+  goal.comparison === "atLeast" ? goal.median >= goal.required : goal.median <= goal.required;
 
 /**
  * Rounds to three significant digits below 100 and to an integer otherwise. For example, 1234.5
@@ -51,7 +51,7 @@ function table(header: readonly string[], rows: readonly (readonly string[])[]):
   const line = (cells: readonly string[]): string =>
     cells.map((cell, i) => (i === 0 ? cell.padEnd(widths[i] ?? 0) : cell.padStart(widths[i] ?? 0))).join("  ");
   return [line(header), line(widths.map((width) => "-".repeat(width))), ...rows.map(line)]
-    .map((each) => `  ${each.trimEnd()}\n`)
+    .map((text) => `  ${text.trimEnd()}\n`)
     .join("");
 }
 
@@ -76,8 +76,8 @@ export function goalsTable(goals: readonly Goal[]): string {
       goal.name,
       `${round(goal.median)} ${goal.unit}`,
       `${round(goal.low)} - ${round(goal.high)}`,
-      `${goal.bound === "least" ? ">=" : "<="} ${round(goal.required)} ${goal.unit}`,
-      isReached(goal) ? "reached" : "MISSED",
+      `${goal.comparison === "atLeast" ? ">=" : "<="} ${round(goal.required)} ${goal.unit}`,
+      isGoalMet(goal) ? "reached" : "MISSED",
     ]),
   );
 }

@@ -14,7 +14,7 @@ export function watchStalls(): void {
 
 /** Returns the stalls since the last call. */
 export function takeStalls(): Stalls {
-  const [longestMs = 0, longestOfProcessorMs = 0, waitsMs = 0] = memory;
+  const [longestMs = 0, longestCpuMs = 0, waitsMs = 0] = memory;
   memory.fill(0);
-  return { longestMs, longestOfProcessorMs, waitsMs };
+  return { longestMs, longestCpuMs, waitsMs };
 }

@@ -10,32 +10,32 @@ import type { Watchers } from "./work.ts";
 export async function runWatchedLoad(
   engine: Engine,
   load: { readonly clients: number; readonly seconds: number },
-  { count, of }: Watchers,
+  { count, target }: Watchers,
   put: (client: number, count: number) => Promise<unknown>,
 ): Promise<LoadResult> {
-  let told = 0;
-  let onTold = (): void => {};
-  const follow = async (watch: Watch): Promise<void> => {
+  let delivered = 0;
+  let onDelivered = (): void => {};
+  const consume = async (watch: Watch): Promise<void> => {
     for await (const batch of watch) {
       if (batch.kind !== "events") continue;
-      told += batch.events.length;
-      onTold();
+      delivered += batch.events.length;
+      onDelivered();
     }
   };
-  const watches = Array.from({ length: count }, (_, i) => engine.watch(of === "the key" ? "00000000" : `other/${i}`));
-  const following = Promise.all(watches.map(follow));
+  const watches = Array.from({ length: count }, (_, i) => engine.watch(target === "the key" ? "00000000" : `other/${i}`));
+  const consumers = Promise.all(watches.map(consume));
   await Promise.all(watches.map((watch) => watch.ready()));
-  const started = performance.now();
+  const startedAt = performance.now();
   const result = await runLoad(load, put);
-  const wanted = of === "the key" ? result.operations * count : 0;
+  const expected = target === "the key" ? result.operations * count : 0;
   await new Promise<void>((resolve) => {
-    onTold = () => {
-      if (told >= wanted) resolve();
+    onDelivered = () => {
+      if (delivered >= expected) resolve();
     };
-    onTold();
+    onDelivered();
   });
-  const seconds = (performance.now() - started) / 1000;
+  const seconds = (performance.now() - startedAt) / 1000;
   await Promise.all(watches.map((watch) => watch.close()));
-  await following;
+  await consumers;
   return { ...result, seconds };
 }

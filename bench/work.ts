@@ -1,5 +1,5 @@
 /** Requests from the benchmark's main process to a member of the engine or a floor. */
-import type { CommonOrder, NodeProcess, ProcessCluster } from "../test/support/process-cluster.ts";
+import type { CommonCommand, NodeProcess, ProcessCluster } from "../test/support/process-cluster.ts";
 
 /** The operation that each call performs. `txn` compares one key and writes it. */
 export type Operation = "put" | "increment" | "txn" | "linearizable" | "lease" | "eventual";
@@ -10,7 +10,7 @@ export type Operation = "put" | "increment" | "txn" | "linearizable" | "lease" |
  */
 export interface Watchers {
   readonly count: number;
-  readonly of: "the key" | "other keys";
+  readonly target: "the key" | "other keys";
 }
 
 export type Request =
@@ -43,7 +43,7 @@ export type Request =
   | { readonly kind: "voters" }
   /** Returns the port of a floor follower. */
   | { readonly kind: "port" }
-  | CommonOrder;
+  | CommonCommand;
 
 export type Member = NodeProcess<Request>;
 export type Members = ProcessCluster<Request>;
@@ -59,12 +59,12 @@ export interface Stalls {
    */
   readonly longestMs: number;
   /** The most CPU time used without yielding to the event loop. */
-  readonly longestOfProcessorMs: number;
+  readonly longestCpuMs: number;
   /** Total time spent waiting for a CPU. */
   readonly waitsMs: number;
 }
 
-export interface Deleted {
+export interface DeleteOutcome {
   readonly deleted: number;
   readonly ms: number;
 }

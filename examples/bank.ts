@@ -16,16 +16,16 @@ const nodes = await Promise.all(
 );
 const [n1] = nodes as [RaftNode, RaftNode, RaftNode];
 
-async function order(node: RaftNode, asked: Order): Promise<Receipt> {
-  const { answer } = await node.propose(encode(asked));
-  return decode(answer) as Receipt;
+async function submit(node: RaftNode, order: Order): Promise<Receipt> {
+  const { result } = await node.propose(encode(order));
+  return decode(result) as Receipt;
 }
 
 const balance = async (node: RaftNode, name: string): Promise<number> => decode(await node.read(encode(name))) as number;
 
 // The accounts still have the money of earlier runs.
-await order(n1, { kind: "deposit", to: "ann", amount: 100 });
-await order(n1, { kind: "deposit", to: "bob", amount: 50 });
+await submit(n1, { kind: "deposit", to: "ann", amount: 100 });
+await submit(n1, { kind: "deposit", to: "bob", amount: 50 });
 const before = await balance(n1, "");
 console.log(`opened ${await balance(n1, "ann")} and ${await balance(n1, "bob")}`);
 
@@ -35,16 +35,16 @@ const others = nodes.filter(({ memberId }) => memberId !== leader);
 await nodes.find(({ memberId }) => memberId === leader)?.close();
 console.log("the leader is closed");
 
-const [one, other] = others as [RaftNode, RaftNode];
+const [first, second] = others as [RaftNode, RaftNode];
 const receipts = await Promise.all([
   ...Array.from({ length: 5 }, (_, i) =>
-    order(i % 2 === 0 ? one : other, { kind: "transfer", from: "ann", to: "bob", amount: 10 }),
+    submit(i % 2 === 0 ? first : second, { kind: "transfer", from: "ann", to: "bob", amount: 10 }),
   ),
-  order(one, { kind: "transfer", from: "nobody", to: "bob", amount: 10 }),
+  submit(first, { kind: "transfer", from: "nobody", to: "bob", amount: 10 }),
 ]);
-const refused = receipts.filter(({ done }) => !done).length;
-console.log(receipts.length - refused === 5 && refused === 1 ? "five transfers, one rejected" : "the bank is broken");
+const rejected = receipts.filter(({ done }) => !done).length;
+console.log(receipts.length - rejected === 5 && rejected === 1 ? "five transfers, one rejected" : "the bank is broken");
 // Transfers must not change the sum. So every run prints 150 here, as the first one does.
-console.log("total", (await balance(other, "")) - before + 150);
+console.log("total", (await balance(second, "")) - before + 150);
 
 await Promise.all(others.map((node) => node.close()));

@@ -7,7 +7,7 @@ import { Engine } from "d-engine";
 
 const engine = await Engine.open({ dataDir: "./data" });
 
-async function raise(key: string): Promise<number> {
+async function increment(key: string): Promise<number> {
   for (;;) {
     const current = await engine.get(key);
     const next = Number(current?.text() ?? 0) + 1;
@@ -16,7 +16,7 @@ async function raise(key: string): Promise<number> {
 }
 
 const before = Number((await engine.get("visits"))?.text() ?? 0);
-await Promise.all(Array.from({ length: 20 }, () => raise("visits")));
+await Promise.all(Array.from({ length: 20 }, () => increment("visits")));
 console.log("incremented by", Number((await engine.get("visits"))?.text()) - before);
 
 await engine.close();

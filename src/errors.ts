@@ -45,7 +45,7 @@ export interface ErrorDetails {
    * The cluster cannot do this in its current state, for example because it would lose quorum or a
    * learner has not caught up.
    */
-  REFUSED: { readonly reason: string };
+  REJECTED: { readonly reason: string };
   LOST: { readonly what: "lease" | "lock" | "leadership"; readonly name: string; readonly token?: number };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
@@ -149,12 +149,12 @@ export function asEngineError(error: unknown): EngineError {
 }
 
 /** Creates the error for a write that was rejected, without effect, for lack of space. */
-export function noSpace(of: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
-  const what = of === "keys" ? "keys" : "bytes of data and history";
+export function noSpaceError(of: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
+  const unit = of === "keys" ? "keys" : "bytes of data and history";
   const message =
     of === "disk"
       ? `disk full on this node or on too many members (data files use ${used} bytes)`
-      : `quota exceeded (${used} ${what}, limit ${max})`;
+      : `quota exceeded (${used} ${unit}, limit ${max})`;
   return new EngineError(
     "NO_SPACE",
     `${message}: writes that grow the data are rejected; deletions, compaction and lease operations still work`,
@@ -172,10 +172,10 @@ export function invalidArgument(argument: string, reason: string): EngineError<"
 
 /** `key` is empty if unknown. The message lists the first three issues. */
 export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
-  const told = issues
+  const descriptions = issues
     .slice(0, 3)
     .map(({ message, path = [] }) => (path.length > 0 ? `${path.map(String).join(".")}: ` : "") + message);
-  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${told.join("; ")}`, {
+  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${descriptions.join("; ")}`, {
     key,
     issues,
   });
@@ -185,7 +185,7 @@ export function invalidValue(key: string, issues: readonly ValueIssue[]): Engine
  * Rewrites a step's TIMEOUT error to name the timeout of the whole call. For multi-step calls,
  * which give each step the remaining time.
  */
-export function namingLimit(error: unknown, timeoutMs: number): unknown {
+export function withOverallTimeout(error: unknown, timeoutMs: number): unknown {
   if (!EngineError.is(error, "TIMEOUT") || error.details.timeoutMs === timeoutMs) return error;
   const { details, mayHaveApplied, cause } = error;
   const message = error.message.replace(`${details.timeoutMs} ms`, `${timeoutMs} ms`);

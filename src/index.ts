@@ -35,7 +35,7 @@ export type {
   AuthRole,
   AuthStatus,
   AuthUser,
-  LimitsOf,
+  LimitTarget,
   LimitStatus,
   NewUser,
   Permission,
@@ -45,7 +45,7 @@ export type { CloseOptions } from "./client/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
 export type { RecoverOptions, RecoverResult } from "./client/opening/recover.ts";
 export type { RestoreOptions, RestoreResult } from "./client/opening/restore.ts";
-export type { TlsOptions } from "./client/certificates/link-certificate.ts";
+export type { PeerTlsOptions } from "./client/certificates/link-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./client/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, PeerOptions } from "./client/options/engine-options.ts";
 export type { LogRecord } from "./client/settings.ts";
@@ -86,8 +86,8 @@ export {
   type NewMember,
   type Status,
 } from "./client/cluster.ts";
-export { type Held, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
-export type { CampaignOptions, Election, HeldContext, Leadership, Lock, LockOptions } from "./client/lock.ts";
+export { type HeldResource, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
+export type { CampaignOptions, Election, LockContext, Leadership, Lock, LockOptions } from "./client/lock.ts";
 export type {
   Presence,
   RegisterOptions,
@@ -96,10 +96,10 @@ export type {
   ScheduleOptions,
   Singleton,
   SingletonOptions,
-  SkippedTick,
+  SkippedRun,
 } from "./client/job.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
-export type { LiveCopy, View, ViewChange } from "./client/view.ts";
+export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {
   Collection,
   CollectionOptions,

@@ -8,6 +8,6 @@ import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./client/ra
 export type RaftNode = RaftNodeInterface;
 export const RaftNode: { open(options: RaftNodeOptions): Promise<RaftNodeInterface> } = { open: openRaftNode };
 
-export type { Proposed, QueryOptions, RaftNodeOptions } from "./client/raft-node.ts";
+export type { ProposeResult, QueryOptions, RaftNodeOptions } from "./client/raft-node.ts";
 export type { Command, OpenStateMachine, StateMachine } from "./node/context/state-machine.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";

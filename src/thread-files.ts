@@ -15,41 +15,41 @@ import { VERSION } from "./version.ts";
 
 export function nodeThreadFile(): URL {
   try {
-    return absolute(new URL("./worker.mjs", import.meta.url));
+    return toAbsoluteUrl(new URL("./worker.mjs", import.meta.url));
   } catch {
-    return besideBundle("worker.mjs");
+    return resolveNextToBundle("worker.mjs");
   }
 }
 
 export function diskThreadFile(): URL {
   try {
-    return absolute(new URL("./disk-worker.mjs", import.meta.url));
+    return toAbsoluteUrl(new URL("./disk-worker.mjs", import.meta.url));
   } catch {
-    return besideBundle("disk-worker.mjs");
+    return resolveNextToBundle("disk-worker.mjs");
   }
 }
 
-export function frontThreadFile(): URL {
+export function serverThreadFile(): URL {
   try {
-    return absolute(new URL("./front-worker.mjs", import.meta.url));
+    return toAbsoluteUrl(new URL("./server-worker.mjs", import.meta.url));
   } catch {
-    return besideBundle("front-worker.mjs");
+    return resolveNextToBundle("server-worker.mjs");
   }
 }
 
 export function leaseThreadFile(): URL {
   try {
-    return absolute(new URL("./lease-worker.mjs", import.meta.url));
+    return toAbsoluteUrl(new URL("./lease-worker.mjs", import.meta.url));
   } catch {
-    return besideBundle("lease-worker.mjs");
+    return resolveNextToBundle("lease-worker.mjs");
   }
 }
 
 export function passwordThreadFile(): URL {
   try {
-    return absolute(new URL("./password-worker.mjs", import.meta.url));
+    return toAbsoluteUrl(new URL("./password-worker.mjs", import.meta.url));
   } catch {
-    return besideBundle("password-worker.mjs");
+    return resolveNextToBundle("password-worker.mjs");
   }
 }
 
@@ -57,12 +57,12 @@ export function passwordThreadFile(): URL {
  * Throws if a bundler has replaced the literal. For example, Next.js with webpack turns it into a
  * website path.
  */
-function absolute(literal: URL): URL {
+function toAbsoluteUrl(literal: URL): URL {
   return new URL(String(literal));
 }
 
 /** Fallback for CommonJS bundles, where `import.meta` is empty and the literal throws. */
-function besideBundle(name: string): URL {
+function resolveNextToBundle(name: string): URL {
   return new URL(name, pathToFileURL(typeof __filename === "string" ? __filename : "./"));
 }
 

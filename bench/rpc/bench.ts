@@ -30,12 +30,12 @@ interface Server {
 
 async function startServer(name: ServerName): Promise<Server> {
   const child = fork(fileURLToPath(new URL("./server.js", import.meta.url)), [name], { execArgv: ["--expose-gc"] });
-  const { port } = await message<{ port: number }>(child);
+  const { port } = await nextMessage<{ port: number }>(child);
   return { name, child, port };
 }
 
-function message<T>(child: ChildProcess): Promise<T> {
-  return new Promise((resolve) => child.once("message", (found) => resolve(found as T)));
+function nextMessage<T>(child: ChildProcess): Promise<T> {
+  return new Promise((resolve) => child.once("message", (value) => resolve(value as T)));
 }
 
 const directory = mkdtempSync(join(tmpdir(), "rpc-bench-"));
@@ -87,10 +87,10 @@ async function callsPerSecond(callers: readonly (() => Promise<unknown>)[], dura
 
 async function grpcJsLoad(server: Server, streams: number, durationMs: number): Promise<number> {
   const client = new grpc.Client(`127.0.0.1:${server.port}`, grpc.credentials.createInsecure());
-  const same = (bytes: Uint8Array): Buffer => Buffer.from(bytes);
+  const toBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes);
   const call = (): Promise<void> =>
     new Promise((resolve, reject) =>
-      client.makeUnaryRequest(EMPTY_PATH, same, same, EMPTY, (error) => (error === null ? resolve() : reject(error))),
+      client.makeUnaryRequest(EMPTY_PATH, toBuffer, toBuffer, EMPTY, (error) => (error === null ? resolve() : reject(error))),
     );
   const rate = await callsPerSecond(
     Array.from({ length: streams }, () => call),
@@ -101,16 +101,16 @@ async function grpcJsLoad(server: Server, streams: number, durationMs: number): 
 }
 
 /** Measures calls per second for about `seconds`, after a warm-up. */
-async function unaryRate(server: Server, connections: number, streams: number): Promise<number> {
+async function unaryThroughput(server: Server, connections: number, streams: number): Promise<number> {
   if (!hasH2load) {
     await ourLoad(server, connections, streams, 500);
     return ourLoad(server, connections, streams, seconds * 1000);
   }
-  const warm = await h2load(server, EMPTY_PATH, connections, streams, connections * streams * 20);
-  return h2load(server, EMPTY_PATH, connections, streams, Math.ceil(warm * seconds));
+  const warmUpRate = await h2load(server, EMPTY_PATH, connections, streams, connections * streams * 20);
+  return h2load(server, EMPTY_PATH, connections, streams, Math.ceil(warmUpRate * seconds));
 }
 
-async function streamRate(server: Server): Promise<number> {
+async function streamThroughput(server: Server): Promise<number> {
   if (hasH2load) return (await h2load(server, STREAM_PATH, 1, 1, 2)) * STREAM_MESSAGES;
   const client = new RpcClient({ endpoints: [`127.0.0.1:${server.port}`] });
   const startMs = performance.now();
@@ -123,12 +123,12 @@ async function streamRate(server: Server): Promise<number> {
 
 /** Returns the memory per idle connection, in bytes, both on the heap and resident. */
 async function idleMemory(server: Server, count: number): Promise<{ readonly used: number; readonly rss: number }> {
-  const ask = async (): Promise<{ used: number; rss: number }> => {
-    const answer = message<{ used: number; rss: number }>(server.child);
+  const queryMemory = async (): Promise<{ used: number; rss: number }> => {
+    const response = nextMessage<{ used: number; rss: number }>(server.child);
     server.child.send("memory");
-    return answer;
+    return response;
   };
-  const before = await ask();
+  const before = await queryMemory();
   const sockets: Socket[] = [];
   for (let i = 0; i < count; i++) {
     const socket = connect(server.port, "127.0.0.1");
@@ -137,7 +137,7 @@ async function idleMemory(server: Server, count: number): Promise<{ readonly use
     await new Promise<void>((resolve) => socket.once("data", () => resolve()));
     sockets.push(socket);
   }
-  const after = await ask();
+  const after = await queryMemory();
   for (const socket of sockets) socket.destroy();
   return { used: (after.used - before.used) / count, rss: (after.rss - before.rss) / count };
 }
@@ -157,7 +157,7 @@ interface Row {
   readonly others: ReadonlyMap<string, { readonly rates: number[]; readonly required: number }>;
 }
 
-function row(name: string, required: Readonly<Record<string, number>>): Row {
+function createRow(name: string, required: Readonly<Record<string, number>>): Row {
   return {
     name,
     ours: [],
@@ -165,28 +165,28 @@ function row(name: string, required: Readonly<Record<string, number>>): Row {
   };
 }
 
-const throughput = row("unary, 10 connections by 100 streams", { "grpc-js": 8, "node-http2": 6 });
-const latency = row("unary, one at a time", { "grpc-js": 2, "node-http2": 1 });
-const streaming = row("64-byte messages on one server stream", { "grpc-js": 5 });
-const pair = row("client against server, 100 in flight", { "grpc-js": 8 });
+const throughput = createRow("unary, 10 connections by 100 streams", { "grpc-js": 8, "node-http2": 6 });
+const latency = createRow("unary, one at a time", { "grpc-js": 2, "node-http2": 1 });
+const streaming = createRow("64-byte messages on one server stream", { "grpc-js": 5 });
+const endToEnd = createRow("client against server, 100 in flight", { "grpc-js": 8 });
 
 const servers = new Map<ServerName, Server>();
 for (const name of SERVERS) servers.set(name, await startServer(name));
 
 for (let round = 0; round <= rounds; round++) {
-  const measure = async (to: Row, name: ServerName, rate: Promise<number>): Promise<void> => {
-    const found = await rate;
+  const measure = async (row: Row, name: ServerName, rate: Promise<number>): Promise<void> => {
+    const measured = await rate;
     // Discard the warm-up round.
-    if (round > 0) (name === "ours" ? to.ours : to.others.get(name)!.rates).push(found);
+    if (round > 0) (name === "ours" ? row.ours : row.others.get(name)!.rates).push(measured);
   };
   for (const name of SERVERS) {
     const server = servers.get(name)!;
-    await measure(throughput, name, unaryRate(server, 10, 100));
-    await measure(latency, name, unaryRate(server, 1, 1));
+    await measure(throughput, name, unaryThroughput(server, 10, 100));
+    await measure(latency, name, unaryThroughput(server, 1, 1));
     if (name === "node-http2") continue;
-    await measure(streaming, name, streamRate(server));
+    await measure(streaming, name, streamThroughput(server));
     await measure(
-      pair,
+      endToEnd,
       name,
       name === "ours" ? ourLoad(server, 1, 100, seconds * 1000) : grpcJsLoad(server, 100, seconds * 1000),
     );
@@ -194,7 +194,7 @@ for (let round = 0; round <= rounds; round++) {
 }
 
 print(`load: ${hasH2load ? "h2load" : "our client"}; ${rounds} rounds; rates per second`);
-for (const { name, ours, others } of [throughput, latency, streaming, pair]) {
+for (const { name, ours, others } of [throughput, latency, streaming, endToEnd]) {
   print(`${name}: ours ${Math.round(median(ours))}`);
   for (const [other, { rates, required }] of others) {
     const ratios = rates.map((rate, i) => ours[i]! / rate);

@@ -24,14 +24,14 @@ const MESSAGE: Buffer = Buffer.alloc(64, 7);
 
 /** The method descriptor for our stack. */
 export function emptyMethod(): Method<Uint8Array, Uint8Array, "unary"> {
-  const same = (bytes: Uint8Array): Uint8Array => bytes;
+  const identity = (bytes: Uint8Array): Uint8Array => bytes;
   return {
     path: EMPTY_PATH,
     kind: "unary",
-    encodeRequest: same,
-    decodeRequest: same,
-    encodeResponse: same,
-    decodeResponse: same,
+    encodeRequest: identity,
+    decodeRequest: identity,
+    encodeResponse: identity,
+    decodeResponse: identity,
   };
 }
 
@@ -45,13 +45,13 @@ async function serveOurs(): Promise<number> {
 }
 
 async function serveGrpcJs(): Promise<number> {
-  const same = (bytes: Uint8Array): Buffer => Buffer.from(bytes);
+  const toBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes);
   const codec = {
     requestStream: false,
-    requestSerialize: same,
-    requestDeserialize: same,
-    responseSerialize: same,
-    responseDeserialize: same,
+    requestSerialize: toBuffer,
+    requestDeserialize: toBuffer,
+    responseSerialize: toBuffer,
+    responseDeserialize: toBuffer,
   };
   const server = new grpc.Server();
   const unary: grpc.handleUnaryCall<Uint8Array, Uint8Array> = (_call, callback) => callback(null, EMPTY);

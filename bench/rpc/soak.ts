@@ -22,14 +22,14 @@ const GROWTH_BYTES_MAX = 6_000_000;
 async function memoryInUse(): Promise<number> {
   const collect = (globalThis as { gc?: () => void }).gc;
   if (collect === undefined) throw new Error("run with --expose-gc");
-  let least = Number.POSITIVE_INFINITY;
+  let lowest = Number.POSITIVE_INFINITY;
   for (let i = 0; i < 10; i++) {
     collect();
     await new Promise((resolve) => setTimeout(resolve, 30));
     const { heapUsed, external } = process.memoryUsage();
-    least = Math.min(least, heapUsed + external);
+    lowest = Math.min(lowest, heapUsed + external);
   }
-  return least;
+  return lowest;
 }
 
 function print(line: string): void {
@@ -50,20 +50,20 @@ const port = await server.listen();
  * not leak either.
  */
 async function callMany(client: RpcClient, count: number): Promise<void> {
-  let left = count;
+  let remaining = count;
   const message = new Uint8Array(50);
   await Promise.all(
     Array.from({ length: 100 }, async () => {
-      while (left-- > 0) {
-        if (left % 50 === 0) {
+      while (remaining-- > 0) {
+        if (remaining % 50 === 0) {
           const call = client.stream(stream, { timeoutMs: 60_000 });
           call.send(message);
           const iterator = call[Symbol.asyncIterator]();
           await iterator.next();
-          if (left % 100 === 0) call.cancel();
+          if (remaining % 100 === 0) call.cancel();
           else call.end();
           await iterator.next().catch(() => {});
-        } else if (left % 50 === 1) {
+        } else if (remaining % 50 === 1) {
           await client.unary(method, message, { timeoutMs: 0 }).catch(() => {});
         } else {
           await client.unary(method, message, { timeoutMs: 60_000 });
@@ -80,9 +80,9 @@ async function connectMany(count: number): Promise<void> {
     open.push(client);
     await client.unary(method, new Uint8Array(5));
     // Connections are closed in batches of a thousand.
-    if (open.length === 1000) await Promise.all(open.splice(0).map((one) => one.close()));
+    if (open.length === 1000) await Promise.all(open.splice(0).map((openClient) => openClient.close()));
   }
-  await Promise.all(open.map((one) => one.close()));
+  await Promise.all(open.map((openClient) => openClient.close()));
   while (server.connections > 1) await new Promise((resolve) => setTimeout(resolve, 20));
 }
 

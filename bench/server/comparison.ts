@@ -6,15 +6,15 @@ import type { Side } from "./etcd-peer.ts";
 export type Rounds = Partial<Record<Side["name"], number[]>>;
 
 /** The name of a table row and its performance goal. */
-export interface Heading {
+export interface RowHeading {
   readonly name: string;
   /**
    * The baseline by which this build's result is divided. If absent, the goal applies to the
    * absolute result.
    */
   readonly against?: "etcd" | "before";
-  readonly most?: number;
-  readonly least?: number;
+  readonly max?: number;
+  readonly min?: number;
 }
 
 /** Context passed to every part of the benchmark. */
@@ -23,22 +23,22 @@ export interface Comparison {
   readonly directory: string;
   readonly quick: boolean;
   /** Returns whether the row with this short name was requested. */
-  wants(row: string): boolean;
-  report(heading: Heading, rounds: Rounds): void;
+  isSelected(row: string): boolean;
+  report(heading: RowHeading, rounds: Rounds): void;
 }
 
 /** Measures every side in each round, rotating which side goes first. */
-export async function inTurns<Each extends { readonly side: Side }>(
-  all: readonly Each[],
+export async function measureInterleaved<Target extends { readonly side: Side }>(
+  targets: readonly Target[],
   count: number,
-  measure: (each: Each) => Promise<number>,
+  measure: (target: Target) => Promise<number>,
 ): Promise<Rounds> {
   const rounds: Rounds = {};
   for (let round = 0; round < count; round += 1) {
-    for (let turn = 0; turn < all.length; turn += 1) {
-      const each = all[(round + turn) % all.length]!;
-      const figure = await measure(each);
-      (rounds[each.side.name] ??= []).push(figure);
+    for (let step = 0; step < targets.length; step += 1) {
+      const target = targets[(round + step) % targets.length]!;
+      const value = await measure(target);
+      (rounds[target.side.name] ??= []).push(value);
     }
   }
   return rounds;
@@ -46,7 +46,7 @@ export async function inTurns<Each extends { readonly side: Side }>(
 
 export const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1] ?? Number.NaN;
 
-export function figure(value: number): string {
+export function formatFigure(value: number): string {
   if (Number.isNaN(value)) return "";
   return value >= 100 ? Math.round(value).toLocaleString("en-US") : value.toPrecision(3);
 }
@@ -55,40 +55,40 @@ export function figure(value: number): string {
  * Returns a function that reports the fraction of CPU time stolen by the hypervisor since its last
  * call. Above a few percent, a thread wakeup takes milliseconds.
  */
-export function stolenShare(): () => number {
+export function createStealTimeMeter(): () => number {
   const read = (): readonly number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
   let before = read();
   return () => {
     const now = read();
-    const passed = now.map((ticks, at) => ticks - before[at]!);
+    const elapsed = now.map((ticks, index) => ticks - before[index]!);
     before = now;
-    return passed[7]! / passed.reduce((sum, ticks) => sum + ticks, 1);
+    return elapsed[7]! / elapsed.reduce((sum, ticks) => sum + ticks, 1);
   };
 }
 
-export const TABLE_HEAD =
+export const TABLE_HEADER =
   "| | etcd | before | this | score: before | score: this (range) | goal | CPU steal |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /** Formats a Markdown table row. A ratio is the median of the per-round ratios. */
-export function rowOf({ name, against, most, least }: Heading, rounds: Rounds, stolen: number): string {
-  const judged = (side: Side["name"]): readonly number[] =>
+export function formatResultRow({ name, against, max, min }: RowHeading, rounds: Rounds, stealShare: number): string {
+  const scores = (side: Side["name"]): readonly number[] =>
     (rounds[side] ?? []).map((value, round) =>
       against === undefined ? value : value / (rounds[against]?.[round] ?? Number.NaN),
     );
-  const ours = median(judged("this"));
-  const isReached = ours <= (most ?? Number.POSITIVE_INFINITY) && ours >= (least ?? 0);
-  const bound = most ?? least;
-  const goal = `${most === undefined ? "at least" : "at most"} ${bound}${against === undefined ? "" : ` of ${against}`}`;
-  const verdict = Number.isNaN(ours) ? "needs --against" : isReached ? "reached" : "missed";
+  const ours = median(scores("this"));
+  const isGoalMet = ours <= (max ?? Number.POSITIVE_INFINITY) && ours >= (min ?? 0);
+  const threshold = max ?? min;
+  const goal = `${max === undefined ? "at least" : "at most"} ${threshold}${against === undefined ? "" : ` of ${against}`}`;
+  const verdict = Number.isNaN(ours) ? "needs --against" : isGoalMet ? "reached" : "missed";
   const cells = [
     name,
-    ...(["etcd", "before", "this"] as const).map((side) => figure(median(rounds[side] ?? []))),
-    figure(median(judged("before"))),
+    ...(["etcd", "before", "this"] as const).map((side) => formatFigure(median(rounds[side] ?? []))),
+    formatFigure(median(scores("before"))),
     Number.isNaN(ours)
       ? ""
-      : `${figure(ours)} (${figure(Math.min(...judged("this")))} to ${figure(Math.max(...judged("this")))})`,
-    bound === undefined ? "" : `${goal}, ${verdict}`,
-    `${Math.round(stolen * 100)} %`,
+      : `${formatFigure(ours)} (${formatFigure(Math.min(...scores("this")))} to ${formatFigure(Math.max(...scores("this")))})`,
+    threshold === undefined ? "" : `${goal}, ${verdict}`,
+    `${Math.round(stealShare * 100)} %`,
   ];
   return `| ${cells.join(" | ")} |`;
 }

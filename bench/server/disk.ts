@@ -15,7 +15,7 @@ function run(command: string, ...args: readonly string[]): void {
   if (status !== 0) throw new Error(`${command} ${args.join(" ")}: ${error?.message ?? stderr}`);
 }
 
-export class Disk {
+export class LoopbackDisk {
   /** The mount point. */
   readonly directory: string;
   readonly #image: string;
@@ -41,12 +41,12 @@ export class Disk {
   }
 
   /** Copies the current on-disk state. All writers must be stopped. */
-  keepWhatIsOnDisk(): void {
+  saveImage(): void {
     run("cp", "--sparse=always", this.#image, `${this.#image}.kept`);
   }
 
   /** Replaces the file system with the copy. */
-  returnToWhatWasKept(): void {
+  restoreImage(): void {
     this.unmount();
     renameSync(`${this.#image}.kept`, this.#image);
     this.#mount();
@@ -57,7 +57,7 @@ export class Disk {
  * A control with one synced and one unsynced file. Verifies that the simulated power loss discards
  * exactly what it should.
  */
-export class ControlDisk extends Disk {
+export class ControlDisk extends LoopbackDisk {
   constructor(parent: string) {
     super(parent, "control");
     const synced = openSync(path.join(this.directory, "synced"), "w");

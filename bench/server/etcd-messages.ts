@@ -6,15 +6,15 @@ import { decodeProto, encodeProto } from "../../src/api/codec/message-codec.ts";
 import { NO_ID } from "../../src/api/schema/messages.ts";
 import type { Method } from "../../src/rpc/index.ts";
 
-const asIs = (bytes: Uint8Array): Uint8Array => bytes;
+const identity = (bytes: Uint8Array): Uint8Array => bytes;
 const copy = (bytes: Uint8Array): Uint8Array => bytes.slice();
 
 const unary = (path: string): Method<Uint8Array, Uint8Array, "unary"> => ({
   path,
   kind: "unary",
-  encodeRequest: asIs,
-  decodeRequest: asIs,
-  encodeResponse: asIs,
+  encodeRequest: identity,
+  decodeRequest: identity,
+  encodeResponse: identity,
   decodeResponse: copy,
 });
 
@@ -31,8 +31,8 @@ export const STATUS: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserve
 export const WATCH: Method<Uint8Array, number, "bidi"> = {
   path: "/etcdserverpb.Watch/Watch",
   kind: "bidi",
-  encodeRequest: asIs,
-  decodeRequest: asIs,
+  encodeRequest: identity,
+  decodeRequest: identity,
   encodeResponse: () => new Uint8Array(0),
   decodeResponse: countEvents,
 };
@@ -60,31 +60,31 @@ export function watchRequest(key: string): Uint8Array {
  */
 function countEvents(bytes: Uint8Array): number {
   let events = 0;
-  let at = 0;
+  let offset = 0;
   const varint = (): number => {
     let value = 0;
     for (let scale = 1; ; scale *= 128) {
-      const byte = bytes[at++] ?? 0;
+      const byte = bytes[offset++] ?? 0;
       value += (byte & 127) * scale;
       if (byte < 128) return value;
     }
   };
-  while (at < bytes.length) {
+  while (offset < bytes.length) {
     const tag = varint();
     const value = varint();
     if (tag === ((11 << 3) | 2)) events += 1;
-    if ((tag & 7) === 2) at += value;
+    if ((tag & 7) === 2) offset += value;
   }
   return events;
 }
 
 /** Returns whether this StatusResponse came from the leader. */
-export function isOfLeader(status: Uint8Array): boolean {
+export function isLeaderStatus(status: Uint8Array): boolean {
   const { header, leader } = decodeProto("etcdserverpb.StatusResponse", status);
   return leader !== NO_ID && leader === header?.member_id;
 }
 
 /** Returns the version of the first key of a RangeResponse, or 0 if there is none. */
-export function keyVersionOf(range: Uint8Array): number {
+export function parseKeyVersion(range: Uint8Array): number {
   return decodeProto("etcdserverpb.RangeResponse", range).kvs[0]?.version ?? 0;
 }

@@ -8,7 +8,7 @@ import { cpSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { RpcClient } from "../../src/rpc/index.ts";
 import { Servers } from "../../src/server/test/servers.ts";
-import { isOfLeader, STATUS } from "./etcd-messages.ts";
+import { isLeaderStatus, STATUS } from "./etcd-messages.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
 /** One of the servers being compared. */
@@ -19,7 +19,7 @@ export interface Side {
 }
 
 /** Returns the side for the built checkout in this directory. */
-export function sideOfBuild(name: Side["name"], checkout: string): Side {
+export function createBuildSide(name: Side["name"], checkout: string): Side {
   return { name, program: path.resolve(checkout, "dist/cli/main.js") };
 }
 
@@ -32,68 +32,68 @@ export const canRun = (program: string, argument = "--version"): boolean =>
  */
 export function findEtcd(directory: string): Side | undefined {
   // oxlint-disable-next-line node/no-process-env -- the tests name their etcd in the same way
-  const named = process.env["NEWEST_ETCD"];
-  if (named !== undefined) return { name: "etcd", program: named };
+  const configured = process.env["NEWEST_ETCD"];
+  if (configured !== undefined) return { name: "etcd", program: configured };
   const built = path.join(directory, "etcd-peer");
   if (canRun("go", "version")) {
     process.stderr.write("building etcd with Go; the first build takes several minutes\n");
     const cwd = repoPath("test/interop/peers/etcd");
     spawnSync("go", ["build", "-o", built, "."], { cwd, stdio: ["ignore", "ignore", "inherit"] });
   }
-  const program = [built, "etcd"].find((each) => canRun(each));
+  const program = [built, "etcd"].find((candidate) => canRun(candidate));
   return program === undefined ? undefined : { name: "etcd", program };
 }
 
 /** Returns the version, for example "3.4.23" or "0.2.0". */
-export function versionOf({ name, program }: Side): string {
+export function getSideVersion({ name, program }: Side): string {
   const [command = "", ...args] = name === "etcd" ? [program] : [process.execPath, program];
   const { stdout } = spawnSync(command, [...args, "--version"], { encoding: "utf8" });
   return (name === "etcd" ? /etcd Version: (\S+)/ : /d-engine: (\S+)/).exec(stdout)?.[1] ?? "?";
 }
 
-export interface PeerStart {
+export interface BenchClusterOptions {
   readonly members: 1 | 3;
   /** Parent of the data directories. */
   readonly directory: string;
   /** A data directory to copy as the member's initial state. */
-  readonly copyOf?: string;
+  readonly initialData?: string;
 }
 
 /** The cluster of one side. */
-export class Peer {
+export class BenchCluster {
   readonly side: Side;
   readonly #servers: Servers;
-  readonly #ends: readonly (() => unknown)[];
+  readonly #cleanups: readonly (() => unknown)[];
 
-  private constructor(side: Side, servers: Servers, ends: readonly (() => unknown)[]) {
+  private constructor(side: Side, servers: Servers, cleanups: readonly (() => unknown)[]) {
     this.side = side;
     this.#servers = servers;
-    this.#ends = ends;
+    this.#cleanups = cleanups;
   }
 
-  static async start(side: Side, { members, directory, copyOf }: PeerStart): Promise<Peer> {
-    const ends: (() => unknown)[] = [];
+  static async start(side: Side, { members, directory, initialData }: BenchClusterOptions): Promise<BenchCluster> {
+    const cleanups: (() => unknown)[] = [];
     const options = {
       directoryPrefix: path.join(directory, `${side.name}-`),
       flags: () => ["--quota-backend-bytes", String(2 ** 32)],
-      prepare: (data: string) => copyOf !== undefined && cpSync(copyOf, data, { recursive: true }),
+      prepare: (data: string) => initialData !== undefined && cpSync(initialData, data, { recursive: true }),
     };
     try {
-      const context = { after: (end: () => unknown) => ends.push(end) };
-      return new Peer(side, await Servers.start(context, side.program, members, options), ends);
+      const context = { after: (cleanup: () => unknown) => cleanups.push(cleanup) };
+      return new BenchCluster(side, await Servers.start(context, side.program, members, options), cleanups);
     } catch (error) {
-      await Promise.all(ends.map((end) => end()));
+      await Promise.all(cleanups.map((cleanup) => cleanup()));
       throw error;
     }
   }
 
   /** Starts a cluster, passes it to `run`, and stops it. */
-  static async with<T>(side: Side, start: PeerStart, run: (peer: Peer) => Promise<T>): Promise<T> {
-    const peer = await Peer.start(side, start);
+  static async with<T>(side: Side, options: BenchClusterOptions, run: (cluster: BenchCluster) => Promise<T>): Promise<T> {
+    const cluster = await BenchCluster.start(side, options);
     try {
-      return await run(peer);
+      return await run(cluster);
     } finally {
-      await peer.stop();
+      await cluster.stop();
     }
   }
 
@@ -103,7 +103,7 @@ export class Peer {
       for (const address of this.#servers.addresses) {
         const client = new RpcClient({ endpoints: [address] });
         try {
-          if (isOfLeader(await client.unary(STATUS, new Uint8Array(0), { timeoutMs: 5_000 })))
+          if (isLeaderStatus(await client.unary(STATUS, new Uint8Array(0), { timeoutMs: 5_000 })))
             return Number(address.split(":")[1]);
         } finally {
           await client.close();
@@ -143,13 +143,13 @@ export class Peer {
   }
 
   /** Kills the first member, and copies its data directory. */
-  async killAndCopy(to: string): Promise<void> {
+  async killAndCopy(destination: string): Promise<void> {
     await this.#servers.stop(0, "SIGKILL");
     // The lock is a socket, which cannot be copied.
-    cpSync(this.#servers.directories[0]!, to, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+    cpSync(this.#servers.directories[0]!, destination, { recursive: true, filter: (file) => !file.endsWith(".sock") });
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.#ends.map((end) => end()));
+    await Promise.all(this.#cleanups.map((cleanup) => cleanup()));
   }
 }

@@ -11,9 +11,17 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
-import { syncTimeMs } from "../../src/cli/serving/disk-pace.ts";
-import { median, rowOf, stolenShare, TABLE_HEAD, type Comparison, type Heading, type Rounds } from "./comparison.ts";
-import { canRun, findEtcd, sideOfBuild, versionOf, type Side } from "./etcd-peer.ts";
+import { measureFsyncMs } from "../../src/cli/serving/disk-pace.ts";
+import {
+  median,
+  formatResultRow,
+  createStealTimeMeter,
+  TABLE_HEADER,
+  type Comparison,
+  type RowHeading,
+  type Rounds,
+} from "./comparison.ts";
+import { canRun, findEtcd, createBuildSide, getSideVersion, type Side } from "./etcd-peer.ts";
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
 import { ROOT, compiledPath } from "../../test/support/paths.ts";
@@ -30,50 +38,51 @@ const { values: flags } = parseArgs({
   },
 });
 const { quick, against } = flags;
-const wanted = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
+const selectedRows = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** The embedded rows consume the package as an application would, so their program is in bench/. */
 function measureEmbedded({ directory, report }: Comparison): void {
-  const args = [compiledPath("bench/lone-writes.ts"), JSON.stringify({ directory, quick, against })];
+  const args = [compiledPath("bench/sequential-writes.ts"), JSON.stringify({ directory, quick, against })];
   const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
-  for (const { heading, rounds } of JSON.parse(output) as readonly { heading: Heading; rounds: Rounds }[])
+  for (const { heading, rounds } of JSON.parse(output) as readonly { heading: RowHeading; rounds: Rounds }[])
     report(heading, rounds);
 }
 
 async function compare(directory: string, etcd: Side): Promise<void> {
-  const builds = [...(against === undefined ? [] : [sideOfBuild("before", against)]), sideOfBuild("this", ROOT)];
+  const builds = [...(against === undefined ? [] : [createBuildSide("before", against)]), createBuildSide("this", ROOT)];
   const results: unknown[] = [];
-  const takeStolen = stolenShare();
+  const readStealShare = createStealTimeMeter();
   let stolen = { share: 0, atMs: 0 };
   const comparison: Comparison = {
     sides: [etcd, ...builds],
     directory,
     quick,
-    wants: (row) => wanted.includes(row),
+    isSelected: (row) => selectedRows.includes(row),
     report: (heading, rounds) => {
       // Rows that are reported together were measured together.
-      if (performance.now() > stolen.atMs + 100) stolen = { share: takeStolen(), atMs: performance.now() };
+      if (performance.now() > stolen.atMs + 100) stolen = { share: readStealShare(), atMs: performance.now() };
       results.push({ ...heading, rounds, stolen: stolen.share });
-      print(rowOf(heading, rounds, stolen.share));
+      print(formatResultRow(heading, rounds, stolen.share));
       if (flags.json !== undefined) writeFileSync(flags.json, JSON.stringify(results, undefined, 2));
     },
   };
-  const syncMs = median(Array.from({ length: 21 }, () => syncTimeMs(directory) ?? Number.NaN));
+  const syncMs = median(Array.from({ length: 21 }, () => measureFsyncMs(directory) ?? Number.NaN));
   const cores = `${os.availableParallelism()} cores (${os.cpus()[0]?.model.trim() ?? "?"})`;
-  print(comparison.sides.map((side) => `${side.name} ${versionOf(side)}`).join(", "));
+  print(comparison.sides.map((side) => `${side.name} ${getSideVersion(side)}`).join(", "));
   print(`Node.js ${process.version}, ${cores}, fsync latency ${syncMs.toFixed(2)} ms${quick ? ", short rounds" : ""}`);
-  if (!versionOf(etcd).startsWith("3.7.")) print("The goals are relative to etcd 3.7, but this run uses a different version.");
-  print(`\n${TABLE_HEAD}`);
+  if (!getSideVersion(etcd).startsWith("3.7."))
+    print("The goals are relative to etcd 3.7, but this run uses a different version.");
+  print(`\n${TABLE_HEADER}`);
   await warmCache(comparison);
   await measureLoads(comparison, 1);
   await measureLoads(comparison, 3);
-  if (comparison.wants("embedded")) measureEmbedded(comparison);
+  if (comparison.isSelected("embedded")) measureEmbedded(comparison);
   await measureFootprint(comparison);
 }
 
-const unknown = wanted.find((row) => !ROWS.includes(row));
-if (unknown !== undefined) throw new Error(`--only: unknown row ${unknown}; valid rows are ${ROWS.join(", ")}`);
+const unknownRow = selectedRows.find((row) => !ROWS.includes(row));
+if (unknownRow !== undefined) throw new Error(`--only: unknown row ${unknownRow}; valid rows are ${ROWS.join(", ")}`);
 const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-etcd-"));
 try {
   const etcd = process.platform === "linux" && canRun("h2load") ? findEtcd(directory) : undefined;

@@ -22,10 +22,10 @@ export interface Load {
    * Measures throughput only. To record latency, h2load logs a line per call, which takes a third
    * of its time. On a small machine, that time comes at the server's expense.
    */
-  readonly onlyRate?: boolean;
+  readonly throughputOnly?: boolean;
 }
 
-export interface LoadAnswer {
+export interface H2loadResult {
   readonly perSecond: number;
   readonly calls: number;
   readonly p50Us: number;
@@ -37,7 +37,7 @@ export interface LoadAnswer {
  * Rejects if a call failed at the HTTP level. gRPC-level failures go unnoticed, so the caller must
  * detect them by inspecting the data.
  */
-export async function runH2load(directory: string, load: Load): Promise<LoadAnswer> {
+export async function runH2load(directory: string, load: Load): Promise<H2loadResult> {
   const body = path.join(directory, "body");
   const log = path.join(directory, "calls");
   const framed = new Uint8Array(5 + load.message.length);
@@ -60,7 +60,7 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
     "28",
   ];
   args.push("-d", body, "-H", "content-type: application/grpc", "-H", "te: trailers");
-  if (load.onlyRate !== true) args.push(`--log-file=${log}`);
+  if (load.throughputOnly !== true) args.push(`--log-file=${log}`);
   if (load.offeredPerSecond !== undefined)
     args.push("--rps", String(Math.max(1, Math.round(load.offeredPerSecond / load.connections))));
   args.push(`http://127.0.0.1:${load.port}${load.method}`);
@@ -74,18 +74,19 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
   if (failed === null || failed.slice(1).some((count) => count !== "0")) throw new Error(`h2load: ${output}`);
   const calls = Number(/requests: ([0-9]+) total/.exec(output)?.[1] ?? Number.NaN);
   const perSecond = calls / load.seconds;
-  if (load.onlyRate === true) return { perSecond, calls, p50Us: Number.NaN, p99Us: Number.NaN, p999Us: Number.NaN };
+  if (load.throughputOnly === true) return { perSecond, calls, p50Us: Number.NaN, p99Us: Number.NaN, p999Us: Number.NaN };
   const durations: number[] = [];
-  let unanswered = 0;
+  let incomplete = 0;
   for (const line of readFileSync(log, "latin1").split("\n")) {
     const [, status, duration] = line.split("\t");
     if (status === "200") durations.push(Number(duration));
     // Calls still in flight at the end have no status.
-    else if (status === "0") unanswered += 1;
+    else if (status === "0") incomplete += 1;
     else if (status !== undefined) throw new Error(`h2load received HTTP status ${status}`);
   }
-  if (unanswered > load.connections * load.streams) throw new Error(`h2load: ${unanswered} calls got no response`);
+  if (incomplete > load.connections * load.streams) throw new Error(`h2load: ${incomplete} calls got no response`);
   const sorted = Float64Array.from(durations).sort();
-  const at = (share: number): number => sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? Number.NaN;
-  return { perSecond, calls, p50Us: at(0.5), p99Us: at(0.99), p999Us: at(0.999) };
+  const percentile = (fraction: number): number =>
+    sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? Number.NaN;
+  return { perSecond, calls, p50Us: percentile(0.5), p99Us: percentile(0.99), p999Us: percentile(0.999) };
 }

@@ -1,32 +1,32 @@
 /** A cluster of three member processes, read and written through d-engine's own protocol. */
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Program } from "../../src/cli/test/processes.ts";
+import type { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
-import { bytes, text, WireClient, type Ending } from "../../src/server/test/wire.ts";
+import { bytes, text, WireClient, type CleanupScope } from "../../src/server/test/wire.ts";
 
 const MEMBERS = 3;
-const CLIENTS = "d_engine.client.RaftClientService";
+const CLIENT_SERVICE = "d_engine.client.RaftClientService";
 const LINEARIZABLE = 1;
 /** Timeout for electing a leader or acknowledging a write. */
-const PATIENCE_MS = 120_000;
+const RETRY_TIMEOUT_MS = 120_000;
 
 /**
  * Returns one function per directory, which starts a member with its data there. The first
  * addresses are client addresses, one per member. The rest are free for the members to use.
  */
 export type TrialProduct = (
-  context: Ending,
+  context: CleanupScope,
   addresses: readonly string[],
   directories: readonly string[],
-) => readonly (() => Program)[];
+) => readonly (() => CliProcess)[];
 
 export class TrialMember {
   readonly address: string;
-  readonly #launch: () => Program;
+  readonly #launch: () => CliProcess;
   readonly #client: WireClient;
-  #program: Program | undefined;
+  #program: CliProcess | undefined;
 
-  constructor(context: Ending, address: string, launch: () => Program) {
+  constructor(context: CleanupScope, address: string, launch: () => CliProcess) {
     this.address = address;
     this.#launch = launch;
     this.#client = new WireClient(context, address);
@@ -46,7 +46,7 @@ export class TrialMember {
 
   async kill(): Promise<void> {
     this.#program?.child.kill("SIGKILL");
-    await this.#program?.ended;
+    await this.#program?.exited;
   }
 
   /** Returns the leader's address according to this member. */
@@ -60,8 +60,13 @@ export class TrialMember {
   async put(key: string, value: string): Promise<boolean> {
     const command = { insert: { key: bytes(key), value: bytes(value) } };
     try {
-      const answer = await this.#client.call(CLIENTS, "HandleClientWrite", { client_id: 1, command }, { timeoutMs: 5_000 });
-      return answer.error === 0 && answer.write_result?.succeeded === true;
+      const response = await this.#client.call(
+        CLIENT_SERVICE,
+        "HandleClientWrite",
+        { client_id: 1, command },
+        { timeoutMs: 5_000 },
+      );
+      return response.error === 0 && response.write_result?.succeeded === true;
     } catch {
       return false;
     }
@@ -74,9 +79,9 @@ export class TrialMember {
   async get(key: string): Promise<string | undefined> {
     const request = { client_id: 1, keys: [bytes(key)], consistency_policy: LINEARIZABLE } as const;
     try {
-      const answer = await this.#client.call(CLIENTS, "HandleClientRead", request, { timeoutMs: 5_000 });
-      if (answer.error !== 0 || answer.read_data === undefined) return undefined;
-      return text(answer.read_data.results[0]?.value ?? new Uint8Array(0));
+      const response = await this.#client.call(CLIENT_SERVICE, "HandleClientRead", request, { timeoutMs: 5_000 });
+      if (response.error !== 0 || response.read_data === undefined) return undefined;
+      return text(response.read_data.results[0]?.value ?? new Uint8Array(0));
     } catch {
       return undefined;
     }
@@ -93,7 +98,7 @@ export class TrialCluster {
   }
 
   /** Starts one member per data directory. */
-  static async start(context: Ending, product: TrialProduct, directories: readonly string[]): Promise<TrialCluster> {
+  static async start(context: CleanupScope, product: TrialProduct, directories: readonly string[]): Promise<TrialCluster> {
     const ports = await freePorts(MEMBERS * 2);
     const addresses = ports.map((port) => `127.0.0.1:${port}`);
     const launches = product(context, addresses, directories);
@@ -112,16 +117,16 @@ export class TrialCluster {
 
   /** Waits until all members except `paused` agree on a leader other than `paused`. */
   async leader(paused?: TrialMember): Promise<TrialMember> {
-    const asked = this.members.filter((member) => member !== paused);
-    return patiently("no leader was elected", async () => {
-      const named = await Promise.all(asked.map((member) => member.leaderAddress().catch(() => undefined)));
-      return asked.find(({ address }) => named.every((other) => other === address));
+    const candidates = this.members.filter((member) => member !== paused);
+    return retryUntilResult("no leader was elected", async () => {
+      const reportedLeaders = await Promise.all(candidates.map((member) => member.leaderAddress().catch(() => undefined)));
+      return candidates.find(({ address }) => reportedLeaders.every((other) => other === address));
     });
   }
 
   /** Retries a write on a leader other than `paused` until it is acknowledged. */
   async put(key: string, value: string, paused?: TrialMember): Promise<void> {
-    await patiently("no write was acknowledged", async () => {
+    await retryUntilResult("no write was acknowledged", async () => {
       if (this.#writer === undefined || this.#writer === paused) this.#writer = await this.leader(paused);
       if (await this.#writer.put(key, value)) return true;
       this.#writer = undefined;
@@ -131,12 +136,12 @@ export class TrialCluster {
 }
 
 /** Retries until there is a result. */
-export async function patiently<T>(failure: string, attempt: () => Promise<T | undefined>): Promise<T> {
-  const deadline = performance.now() + PATIENCE_MS;
+export async function retryUntilResult<T>(failure: string, attempt: () => Promise<T | undefined>): Promise<T> {
+  const deadline = performance.now() + RETRY_TIMEOUT_MS;
   while (performance.now() < deadline) {
     const result = await attempt();
     if (result !== undefined) return result;
     await sleep(20);
   }
-  throw new Error(`${failure} after ${PATIENCE_MS / 1000} s`);
+  throw new Error(`${failure} after ${RETRY_TIMEOUT_MS / 1000} s`);
 }

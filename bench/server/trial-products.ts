@@ -2,7 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { Program } from "../../src/cli/test/processes.ts";
+import { CliProcess } from "../../src/cli/test/processes.ts";
 import type { TrialProduct } from "./trial-cluster.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
@@ -15,7 +15,7 @@ export const ours: TrialProduct = (context, addresses, directories) => {
     const args = ["serve", "--name", `n${i + 1}`, "--data-dir", path.join(directory, "data"), "--initial-cluster", cluster];
     args.push("--listen-client-urls", client, "--advertise-client-urls", client);
     args.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer);
-    return () => new Program(context, args);
+    return () => new CliProcess(context, args);
   });
 };
 
@@ -50,7 +50,7 @@ log_dir = "${directory}/logs"
 snapshots_dir = "${directory}/snapshots/"
 `,
       );
-      return () => new Program(context, [config], { command: [path.join(target, "release/d-engine-member")] });
+      return () => new CliProcess(context, [config], { command: [path.join(target, "release/d-engine-member")] });
     });
   };
 }

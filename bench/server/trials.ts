@@ -14,8 +14,8 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { ControlDisk, Disk } from "./disk.ts";
-import { patiently, TrialCluster, type TrialProduct } from "./trial-cluster.ts";
+import { ControlDisk, LoopbackDisk } from "./disk.ts";
+import { retryUntilResult, TrialCluster, type TrialProduct } from "./trial-cluster.ts";
 import { compileRust, ours } from "./trial-products.ts";
 
 const { values: flags } = parseArgs({
@@ -33,34 +33,34 @@ const WAIT_MS = Number(flags.wait) * 1_000;
 const WRITERS = 20;
 const NAMES = ["n1", "n2", "n3"];
 /** The number of reads pending when the paused leader resumes, and how long reading continues afterward. */
-const WAITING_READS = 20;
-const READING_MS = 1_000;
+const PENDING_READS = 20;
+const READ_DURATION_MS = 1_000;
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
-const figure = (value: number): string => value.toLocaleString("en-US");
+const formatCount = (value: number): string => value.toLocaleString("en-US");
 
 /** Runs one trial in its own directory, then stops its processes and removes its data. */
 async function withCluster(
   product: TrialProduct,
-  run: (cluster: TrialCluster, disks: readonly Disk[], parent: string) => Promise<void>,
+  run: (cluster: TrialCluster, disks: readonly LoopbackDisk[], parent: string) => Promise<void>,
 ): Promise<void> {
   const parent = mkdtempSync(path.join(os.tmpdir(), "d-engine-trial-"));
-  const ends: (() => unknown)[] = [];
-  const disks: Disk[] = [];
+  const cleanups: (() => unknown)[] = [];
+  const disks: LoopbackDisk[] = [];
   try {
-    for (const name of NAMES) disks.push(new Disk(parent, name));
-    const context = { after: (end: () => unknown) => ends.push(end) };
+    for (const name of NAMES) disks.push(new LoopbackDisk(parent, name));
+    const context = { after: (cleanup: () => unknown) => cleanups.push(cleanup) };
     const directories = disks.map(({ directory }) => directory);
     await run(await TrialCluster.start(context, product, directories), disks, parent);
   } finally {
-    await Promise.all(ends.map((end) => end()));
+    await Promise.all(cleanups.map((cleanup) => cleanup()));
     for (const disk of disks) disk.unmount();
     rmSync(parent, { recursive: true, force: true });
   }
 }
 
 /** Calls `work` concurrently for each number below `count`. */
-async function forEach(count: number, work: (i: number) => Promise<void>): Promise<void> {
+async function forEachConcurrently(count: number, work: (i: number) => Promise<void>): Promise<void> {
   let next = 0;
   const worker = async (): Promise<void> => {
     while (next < count) await work(next++);
@@ -69,20 +69,20 @@ async function forEach(count: number, work: (i: number) => Promise<void>): Promi
 }
 
 /** Kills all members simultaneously after the last acknowledgment, and counts the surviving writes. */
-async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Promise<void> {
+async function crashAllMembers(product: TrialProduct, fault: "power cut" | "kill -9"): Promise<void> {
   await withCluster(product, async (cluster, disks, parent) => {
     await cluster.put("first", "value");
     const control = new ControlDisk(parent);
     try {
-      await forEach(WRITES, (i) => cluster.put(`key/${i}`, `value/${i}`));
+      await forEachConcurrently(WRITES, (i) => cluster.put(`key/${i}`, `value/${i}`));
       await sleep(WAIT_MS);
-      if (how === "power cut") {
+      if (fault === "power cut") {
         for (const member of cluster.members) member.pause();
-        for (const disk of [...disks, control]) disk.keepWhatIsOnDisk();
+        for (const disk of [...disks, control]) disk.saveImage();
       }
       await cluster.killAll();
-      if (how === "power cut") {
-        for (const disk of [...disks, control]) disk.returnToWhatWasKept();
+      if (fault === "power cut") {
+        for (const disk of [...disks, control]) disk.restoreImage();
         control.check();
       }
     } finally {
@@ -91,12 +91,12 @@ async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Prom
     cluster.startAll();
     await cluster.put("last", "value");
     const leader = await cluster.leader();
-    let found = 0;
-    await forEach(WRITES, async (i) => {
-      const value = await patiently("failed to read a key", () => leader.get(`key/${i}`));
-      if (value === `value/${i}`) found += 1;
+    let survived = 0;
+    await forEachConcurrently(WRITES, async (i) => {
+      const value = await retryUntilResult("failed to read a key", () => leader.get(`key/${i}`));
+      if (value === `value/${i}`) survived += 1;
     });
-    print(`  ${how} of all members: ${figure(found)} of ${figure(WRITES)} acknowledged writes survived`);
+    print(`  ${fault} of all members: ${formatCount(survived)} of ${formatCount(WRITES)} acknowledged writes survived`);
   });
 }
 
@@ -106,10 +106,10 @@ async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Prom
  */
 async function pauseLeaders(product: TrialProduct): Promise<void> {
   await withCluster(product, async (cluster) => {
-    const answers = { old: 0, all: 0 };
-    let trialsWithOld = 0;
+    const reads = { old: 0, all: 0 };
+    let staleTrials = 0;
     for (let trial = 0; trial < PAUSES; trial += 1) {
-      const [old, fresh, oldBefore] = [`${trial}, old`, `${trial}, new`, answers.old];
+      const [old, fresh, staleBefore] = [`${trial}, old`, `${trial}, new`, reads.old];
       await cluster.put("key", old);
       const paused = await cluster.leader();
       // Establish the connection before the pause.
@@ -120,26 +120,26 @@ async function pauseLeaders(product: TrialProduct): Promise<void> {
         const value = await paused.get("key");
         if (value === undefined) return;
         if (value !== old && value !== fresh) throw new Error(`a read returned "${value}"`);
-        answers.all += 1;
-        if (value === old) answers.old += 1;
+        reads.all += 1;
+        if (value === old) reads.old += 1;
       };
-      const waiting = Array.from({ length: WAITING_READS }, read);
+      const pendingReads = Array.from({ length: PENDING_READS }, read);
       await sleep(100);
       paused.resume();
-      for (const end = performance.now() + READING_MS; performance.now() < end; await sleep(2)) await read();
-      await Promise.all(waiting);
-      if (answers.old > oldBefore) trialsWithOld += 1;
+      for (const deadline = performance.now() + READ_DURATION_MS; performance.now() < deadline; await sleep(2)) await read();
+      await Promise.all(pendingReads);
+      if (reads.old > staleBefore) staleTrials += 1;
     }
     print(
-      `  paused and replaced leader: stale reads in ${trialsWithOld} of ${PAUSES} trials (${figure(answers.old)} of ${figure(answers.all)} linearizable reads)`,
+      `  paused and replaced leader: stale reads in ${staleTrials} of ${PAUSES} trials (${formatCount(reads.old)} of ${formatCount(reads.all)} linearizable reads)`,
     );
   });
 }
 
-async function tryProduct(title: string, product: TrialProduct): Promise<void> {
+async function runTrials(title: string, product: TrialProduct): Promise<void> {
   print(title);
-  await endAll(product, "kill -9");
-  await endAll(product, "power cut");
+  await crashAllMembers(product, "kill -9");
+  await crashAllMembers(product, "power cut");
   await pauseLeaders(product);
 }
 
@@ -147,10 +147,10 @@ if (process.platform !== "linux" || process.getuid?.() !== 0) {
   print("skipped: mounting the file systems requires root on Linux");
 } else {
   const only = flags.only.split(",");
-  if (only.includes("ours")) await tryProduct("d-engine, with its default settings", ours);
+  if (only.includes("ours")) await runTrials("d-engine, with its default settings", ours);
   if (only.includes("rust")) {
     const rust = compileRust();
     if (rust === undefined) print("skipped d-engine (Rust): Cargo cannot compile it here");
-    else await tryProduct("d-engine (Rust) 0.2.4, with its default settings", rust);
+    else await runTrials("d-engine (Rust) 0.2.4, with its default settings", rust);
   }
 }

@@ -5,11 +5,11 @@
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 
-const SLOWER_MS = 2;
+const SYNC_DELAY_MS = 2;
 const pause = new Int32Array(new SharedArrayBuffer(4));
 const sync = fs.fdatasyncSync;
 fs.fdatasyncSync = (file) => {
-  Atomics.wait(pause, 0, 0, SLOWER_MS);
+  Atomics.wait(pause, 0, 0, SYNC_DELAY_MS);
   sync(file);
 };
 syncBuiltinESMExports();

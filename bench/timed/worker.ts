@@ -11,32 +11,32 @@ import { STALLS } from "../work.ts";
 const INTERVAL_MS = 1;
 
 const text = Buffer.alloc(128);
-const schedule = process.platform === "linux" ? openSync("/proc/thread-self/schedstat", "r") : -1;
+const schedstat = process.platform === "linux" ? openSync("/proc/thread-self/schedstat", "r") : -1;
 
 /**
  * Returns this thread's cumulative CPU time and run-queue wait time, or zeros if the OS does not
  * report them.
  */
-function processorMs(): { readonly had: number; readonly waited: number } {
-  if (schedule < 0) return { had: 0, waited: 0 };
-  const [had, waited] = text.toString("latin1", 0, readSync(schedule, text, 0, text.length, 0)).split(" ");
-  return { had: Number(had) / 1e6, waited: Number(waited) / 1e6 };
+function readSchedstat(): { readonly cpuMs: number; readonly waitMs: number } {
+  if (schedstat < 0) return { cpuMs: 0, waitMs: 0 };
+  const [cpuMs, waitMs] = text.toString("latin1", 0, readSync(schedstat, text, 0, text.length, 0)).split(" ");
+  return { cpuMs: Number(cpuMs) / 1e6, waitMs: Number(waitMs) / 1e6 };
 }
 
 /** The fields of Stalls, in the same order. */
 const stalls = new Float64Array(getEnvironmentData(STALLS) as SharedArrayBuffer);
-let at = performance.now();
-let processor = processorMs();
+let sampledAt = performance.now();
+let previous = readSchedstat();
 
 setInterval(() => {
   const now = performance.now();
-  const { had, waited } = processorMs();
-  const waits = waited - processor.waited;
-  stalls[0] = Math.max(stalls[0] ?? 0, now - at - INTERVAL_MS - waits);
-  stalls[1] = Math.max(stalls[1] ?? 0, had - processor.had);
+  const { cpuMs, waitMs } = readSchedstat();
+  const waits = waitMs - previous.waitMs;
+  stalls[0] = Math.max(stalls[0] ?? 0, now - sampledAt - INTERVAL_MS - waits);
+  stalls[1] = Math.max(stalls[1] ?? 0, cpuMs - previous.cpuMs);
   stalls[2] = (stalls[2] ?? 0) + waits;
-  at = now;
-  processor = { had, waited };
+  sampledAt = now;
+  previous = { cpuMs, waitMs };
 }, INTERVAL_MS).unref();
 
 await import("d-engine/worker");

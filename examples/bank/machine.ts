@@ -16,15 +16,15 @@ export class Bank implements StateMachine {
   #accounts = new Map<string, number>();
 
   apply(commands: readonly Command[]): readonly Uint8Array[] {
-    return commands.map(({ bytes }) => encode(this.#carryOut(decode(bytes) as Order)));
+    return commands.map(({ bytes }) => encode(this.#execute(decode(bytes) as Order)));
   }
 
-  #carryOut(order: Order): Receipt {
+  #execute(order: Order): Receipt {
     if (!Number.isSafeInteger(order.amount) || order.amount <= 0) return { done: false, reason: "invalid amount" };
     if (order.kind === "transfer") {
-      const left = (this.#accounts.get(order.from) ?? 0) - order.amount;
-      if (left < 0) return { done: false, reason: `${order.from} has insufficient funds` };
-      this.#accounts.set(order.from, left);
+      const remaining = (this.#accounts.get(order.from) ?? 0) - order.amount;
+      if (remaining < 0) return { done: false, reason: `${order.from} has insufficient funds` };
+      this.#accounts.set(order.from, remaining);
     }
     const balance = (this.#accounts.get(order.to) ?? 0) + order.amount;
     this.#accounts.set(order.to, balance);
@@ -50,17 +50,17 @@ export class Bank implements StateMachine {
     for (const account of accounts) yield encode(account, "\n");
   }
 
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const decoder = new TextDecoder();
     let text = "";
-    for await (const piece of pieces) text += decoder.decode(piece, { stream: true });
+    for await (const chunk of chunks) text += decoder.decode(chunk, { stream: true });
     const lines = text.split("\n").slice(0, -1);
     this.#accounts = new Map(lines.map((line) => JSON.parse(line) as [string, number]));
   }
 }
 
-export function encode(value: unknown, end = ""): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value) + end);
+export function encode(value: unknown, suffix = ""): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(value) + suffix);
 }
 
 export function decode(bytes: Uint8Array): unknown {

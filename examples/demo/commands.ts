@@ -1,6 +1,6 @@
 /** Carries out the commands of the demo. Each command is one line. */
-import { OrderFailure } from "../../test/support/process-cluster.ts";
-import type { Answers, DemoCluster, DemoNode, PlainKeyValue } from "./protocol.ts";
+import { NodeCommandError } from "../../test/support/process-cluster.ts";
+import type { Responses, DemoCluster, DemoNode, PlainKeyValue } from "./protocol.ts";
 import { tour } from "./tour.ts";
 
 type Print = (line: string) => void;
@@ -19,17 +19,18 @@ export const help: readonly string[] = [
   "help, quit",
 ];
 
-const show = (kv: PlainKeyValue): string => `${kv.key} = ${kv.value}   (revision ${kv.revision}, version ${kv.version})`;
+const formatKeyValue = (kv: PlainKeyValue): string =>
+  `${kv.key} = ${kv.value}   (revision ${kv.revision}, version ${kv.version})`;
 
 /** Splits a line at its spaces. A word in double quotes may have spaces. */
-function words(line: string): readonly string[] {
+function splitWords(line: string): readonly string[] {
   return [...line.matchAll(/"([^"]*)"|(\S+)/g)].map((match) => match[1] ?? match[2] ?? "");
 }
 
 export class Commands {
   readonly #cluster: DemoCluster;
   readonly #print: Print;
-  #turn = 0;
+  #cursor = 0;
   /** How many watches each node serves. They end when the node is killed. */
   readonly #watches = new Map<string, number>();
 
@@ -42,11 +43,11 @@ export class Commands {
    * Returns the next running node. Every node can answer every call, and the demo shows this by
    * using them in turn.
    */
-  #node(): DemoNode {
+  #nextNode(): DemoNode {
     const { running } = this.#cluster;
-    const node = running[(this.#turn += 1) % running.length];
+    const node = running[(this.#cursor += 1) % running.length];
     if (node === undefined)
-      throw new OrderFailure({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node is running; start one" });
+      throw new NodeCommandError({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node is running; start one" });
     return node;
   }
 
@@ -56,35 +57,37 @@ export class Commands {
 
   /** Carries out one line. Returns false if the user wants to leave. */
   async run(line: string): Promise<boolean> {
-    const [command = "", ...rest] = words(line);
+    const [command = "", ...rest] = splitWords(line);
     try {
-      return await this.#carryOut(command, rest);
+      return await this.#execute(command, rest);
     } catch (error) {
-      if (!(error instanceof OrderFailure)) throw error;
+      if (!(error instanceof NodeCommandError)) throw error;
       this.#print(error.message);
       return true;
     }
   }
 
-  async #carryOut(command: string, [first, second, third]: readonly string[]): Promise<boolean> {
+  async #execute(command: string, [first, second, third]: readonly string[]): Promise<boolean> {
     const print = this.#print;
     switch (command) {
       case "":
         break;
       case "put": {
         if (first === undefined || second === undefined) return this.#usage("put KEY VALUE");
-        print(`ok, revision ${(await this.#node().ask<Answers["put"]>({ kind: "put", key: first, value: second })).revision}`);
+        print(
+          `ok, revision ${(await this.#nextNode().ask<Responses["put"]>({ kind: "put", key: first, value: second })).revision}`,
+        );
         break;
       }
       case "get": {
         if (first === undefined) return this.#usage("get KEY");
-        const kv = await this.#node().ask<Answers["get"]>({ kind: "get", key: first });
-        print(kv === undefined ? "(no such key)" : show(kv));
+        const kv = await this.#nextNode().ask<Responses["get"]>({ kind: "get", key: first });
+        print(kv === undefined ? "(no such key)" : formatKeyValue(kv));
         break;
       }
       case "del": {
         if (first === undefined) return this.#usage("del KEY");
-        const { deleted, revision } = await this.#node().ask<Answers["delete"]>({ kind: "delete", key: first });
+        const { deleted, revision } = await this.#nextNode().ask<Responses["delete"]>({ kind: "delete", key: first });
         print(deleted === 0 ? "(no such key)" : `deleted, revision ${revision}`);
         break;
       }
@@ -92,28 +95,33 @@ export class Commands {
         if (first === undefined || second === undefined || third === undefined) return this.#usage("cas KEY OLD NEW");
         const expected = second === "-" ? undefined : second;
         print(
-          (await this.#node().ask<Answers["compareAndSwap"]>({ kind: "compareAndSwap", key: first, expected, value: third }))
+          (await this.#nextNode().ask<Responses["compareAndSwap"]>({
+            kind: "compareAndSwap",
+            key: first,
+            expected,
+            value: third,
+          }))
             ? "swapped"
             : "rejected: the value does not match",
         );
         break;
       }
       case "range": {
-        const { kvs, revision } = await this.#node().ask<Answers["range"]>({ kind: "range", prefix: first });
-        for (const kv of kvs) print(show(kv));
+        const { kvs, revision } = await this.#nextNode().ask<Responses["range"]>({ kind: "range", prefix: first });
+        for (const kv of kvs) print(formatKeyValue(kv));
         print(`${kvs.length} keys, as of revision ${revision}`);
         break;
       }
       case "watch": {
         if (first === undefined) return this.#usage("watch PREFIX");
-        const node = this.#node();
-        const { revision } = await node.ask<Answers["watch"]>({ kind: "watch", prefix: first });
+        const node = this.#nextNode();
+        const { revision } = await node.ask<Responses["watch"]>({ kind: "watch", prefix: first });
         this.#watches.set(node.name, (this.#watches.get(node.name) ?? 0) + 1);
         print(`watching from revision ${revision + 1}, on ${node.name}`);
         break;
       }
       case "members": {
-        for (const member of await this.#node().ask<Answers["members"]>({ kind: "members" })) {
+        for (const member of await this.#nextNode().ask<Responses["members"]>({ kind: "members" })) {
           const node = this.#find(member.name);
           const state = node?.isRunning === true ? `pid ${node.pid}${member.isLeader ? ", leader" : ""}` : "not running";
           print(`${member.name}  ${member.address}  ${state}`);
@@ -134,7 +142,7 @@ export class Commands {
         this.#watches.delete(node.name);
         if (this.#cluster.running.length >= 2) {
           const leader = await this.#cluster.leader();
-          print(`${leader.name} is the leader in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}`);
+          print(`${leader.name} is the leader in term ${(await leader.ask<Responses["leader"]>({ kind: "leader" })).term}`);
         } else print("quorum lost: writes will block until a second node starts");
         break;
       }
@@ -151,7 +159,7 @@ export class Commands {
         else await tour(this.#cluster, print);
         break;
       case "help":
-        for (const each of help) print(each);
+        for (const line of help) print(line);
         break;
       case "quit":
       case "exit":

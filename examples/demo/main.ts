@@ -13,10 +13,10 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { ProcessCluster } from "../../test/support/process-cluster.ts";
 import { Commands, help } from "./commands.ts";
-import type { Answers, DemoCluster, Order } from "./protocol.ts";
+import type { Responses, DemoCluster, DemoRequest } from "./protocol.ts";
 import { tour } from "./tour.ts";
 
-const FIRST_COMMAND_WITHIN_MS = 2000;
+const FIRST_COMMAND_TIMEOUT_MS = 2000;
 /** The most commands that are kept while another one runs. At this bound, no more input is read. */
 const COMMANDS_MAX = 1000;
 
@@ -37,7 +37,7 @@ function inputKind(): Input {
 }
 
 /** Reads standard input line by line. */
-class Lines {
+class LineReader {
   readonly #reader = createInterface({
     input: process.stdin,
     output: process.stdin.isTTY ? process.stdout : undefined,
@@ -65,12 +65,12 @@ class Lines {
    * Returns the next line. Returns undefined at the end of the input, or if no line has come in
    * time.
    */
-  async next(withinMs?: number): Promise<string | undefined> {
+  async next(timeoutMs?: number): Promise<string | undefined> {
     if (this.#lines.length === 0 && !this.#ended) {
       let timer: NodeJS.Timeout | undefined;
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
-        if (withinMs !== undefined) timer = setTimeout(resolve, withinMs);
+        if (timeoutMs !== undefined) timer = setTimeout(resolve, timeoutMs);
       });
       clearTimeout(timer);
     }
@@ -89,7 +89,7 @@ class Lines {
   }
 }
 
-async function takeCommands(cluster: DemoCluster, lines: Lines, firstLine: string | undefined): Promise<void> {
+async function runCommands(cluster: DemoCluster, lines: LineReader, firstLine: string | undefined): Promise<void> {
   const commands = new Commands(cluster, print);
   let line = firstLine;
   for (;;) {
@@ -105,25 +105,25 @@ async function takeCommands(cluster: DemoCluster, lines: Lines, firstLine: strin
 async function main(): Promise<number> {
   const input = inputKind();
   print("d-engine: three nodes on this machine, each in its own process.");
-  const cluster = await ProcessCluster.create<Order>({
+  const cluster = await ProcessCluster.create<DemoRequest>({
     nodes: 3,
     program: new URL("node.js", import.meta.url),
     directoryPrefix: path.join(tmpdir(), "d-engine-demo-"),
-    onTold: (name, text) => print(`  watch on ${name}: ${String(text)}`),
+    onNotification: (name, text) => print(`  watch on ${name}: ${String(text)}`),
   });
-  let abandoned = false;
-  const abandon = (): void => {
-    abandoned = true;
+  let interrupted = false;
+  const interrupt = (): void => {
+    interrupted = true;
     void cluster.close().finally(() => process.exit(130));
   };
-  process.once("SIGINT", abandon).once("SIGTERM", abandon);
-  const lines = input === "none" ? undefined : new Lines();
+  process.once("SIGINT", interrupt).once("SIGTERM", interrupt);
+  const lines = input === "none" ? undefined : new LineReader();
   try {
     await cluster.start();
-    const members = await cluster.nodes[0]?.ask<Answers["members"]>({ kind: "members" });
+    const members = await cluster.nodes[0]?.ask<Responses["members"]>({ kind: "members" });
     for (const { name, address } of members ?? [])
       print(`  ${name}  pid ${cluster.nodes.find((node) => node.name === name)?.pid}, listening on ${address}`);
-    const first = input === "commands" ? await lines?.next(FIRST_COMMAND_WITHIN_MS) : undefined;
+    const first = input === "commands" ? await lines?.next(FIRST_COMMAND_TIMEOUT_MS) : undefined;
     let complete = true;
     if (first === undefined) complete = await tour(cluster, print);
     if (lines !== undefined && (first !== undefined || input === "terminal")) {
@@ -133,14 +133,14 @@ async function main(): Promise<number> {
         for (const line of help) print(`  ${line}`);
       } else {
         const leader = await cluster.leader();
-        print(`${leader.name} is the leader in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}.`);
+        print(`${leader.name} is the leader in term ${(await leader.ask<Responses["leader"]>({ kind: "leader" })).term}.`);
       }
-      await takeCommands(cluster, lines, first);
+      await runCommands(cluster, lines, first);
     }
     return complete ? 0 : 1;
   } catch (error) {
     // Requests that are under way fail when the nodes are closed.
-    if (!abandoned) throw error;
+    if (!interrupted) throw error;
     return 130;
   } finally {
     lines?.close();

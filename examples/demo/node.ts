@@ -6,12 +6,17 @@
  */
 import { serveOrders, tell } from "../../test/support/process-cluster.ts";
 import { Engine, EngineError, type EngineOptions, type KeyValue } from "d-engine";
-import type { Answers, Order, PlainKeyValue } from "./protocol.ts";
+import type { Responses, DemoRequest, PlainKeyValue } from "./protocol.ts";
 
-const plain = (kv: KeyValue): PlainKeyValue => ({ key: kv.key, value: kv.text(), revision: kv.modRevision, version: kv.version });
+const toPlain = (kv: KeyValue): PlainKeyValue => ({
+  key: kv.key,
+  value: kv.text(),
+  revision: kv.modRevision,
+  version: kv.version,
+});
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open(options), carryOut);
+const engine = await serveOrders(() => Engine.open(options), handleRequest);
 
 async function printWatch(prefix: string): Promise<{ readonly revision: number }> {
   const watch = engine.watch({ prefix });
@@ -21,11 +26,11 @@ async function printWatch(prefix: string): Promise<{ readonly revision: number }
       for await (const batch of watch) {
         if (batch.kind !== "events") continue;
         for (const event of batch.events) {
-          const what =
+          const description =
             event.kind === "put"
               ? `put ${event.kv.key} = ${event.kv.text()}`
               : `delete ${event.key} (${event.cause ?? "request"})`;
-          tell(`${what}, revision ${batch.revision}`);
+          tell(`${description}, revision ${batch.revision}`);
         }
       }
     } catch (error) {
@@ -35,29 +40,29 @@ async function printWatch(prefix: string): Promise<{ readonly revision: number }
   return registered;
 }
 
-async function carryOut(order: Order): Promise<Answers[Order["kind"]]> {
-  switch (order.kind) {
+async function handleRequest(request: DemoRequest): Promise<Responses[DemoRequest["kind"]]> {
+  switch (request.kind) {
     case "put":
-      return { revision: (await engine.put(order.key, order.value, { timeoutMs: 10_000 })).revision };
+      return { revision: (await engine.put(request.key, request.value, { timeoutMs: 10_000 })).revision };
     case "get": {
       const kv = await engine.get(
-        order.key,
-        order.minRevision === undefined ? {} : { minRevision: order.minRevision, consistency: "eventual" },
+        request.key,
+        request.minRevision === undefined ? {} : { minRevision: request.minRevision, consistency: "eventual" },
       );
-      return kv === undefined ? undefined : plain(kv);
+      return kv === undefined ? undefined : toPlain(kv);
     }
     case "delete": {
-      const { deleted, revision } = await engine.delete(order.key);
+      const { deleted, revision } = await engine.delete(request.key);
       return { deleted, revision };
     }
     case "range": {
-      const { kvs, revision } = await engine.range(order.prefix === undefined ? { all: true } : { prefix: order.prefix });
-      return { kvs: kvs.map(plain), revision };
+      const { kvs, revision } = await engine.range(request.prefix === undefined ? { all: true } : { prefix: request.prefix });
+      return { kvs: kvs.map(toPlain), revision };
     }
     case "compareAndSwap":
-      return engine.compareAndSwap(order.key, order.expected, order.value);
+      return engine.compareAndSwap(request.key, request.expected, request.value);
     case "watch":
-      return printWatch(order.prefix);
+      return printWatch(request.prefix);
     case "members": {
       const { members, leader } = await engine.members();
       return members

@@ -1,5 +1,5 @@
 /** The orders of the demo's main process to its nodes, and their answers. */
-import type { CommonOrder, Leadership, NodeProcess, ProcessCluster } from "../../test/support/process-cluster.ts";
+import type { CommonCommand, Leadership, NodeProcess, ProcessCluster } from "../../test/support/process-cluster.ts";
 
 export interface PlainKeyValue {
   readonly key: string;
@@ -8,7 +8,7 @@ export interface PlainKeyValue {
   readonly version: number;
 }
 
-export type Order =
+export type DemoRequest =
   | { readonly kind: "put"; readonly key: string; readonly value: string }
   | { readonly kind: "get"; readonly key: string; readonly minRevision?: number }
   | { readonly kind: "delete"; readonly key: string }
@@ -16,9 +16,9 @@ export type Order =
   | { readonly kind: "compareAndSwap"; readonly key: string; readonly expected: string | undefined; readonly value: string }
   | { readonly kind: "watch"; readonly prefix: string }
   | { readonly kind: "members" }
-  | CommonOrder;
+  | CommonCommand;
 
-export interface Answers {
+export interface Responses {
   put: { readonly revision: number };
   get: PlainKeyValue | undefined;
   delete: { readonly deleted: number; readonly revision: number };
@@ -30,5 +30,5 @@ export interface Answers {
   close: undefined;
 }
 
-export type DemoNode = NodeProcess<Order>;
-export type DemoCluster = ProcessCluster<Order>;
+export type DemoNode = NodeProcess<DemoRequest>;
+export type DemoCluster = ProcessCluster<DemoRequest>;

@@ -2,12 +2,12 @@
  * Shows by itself what three nodes do. They write, and one has a watch. Then the leader is killed,
  * and another node takes over. At the end no acknowledged write is missing.
  */
-import { OrderFailure } from "../../test/support/process-cluster.ts";
-import type { Answers, DemoCluster, DemoNode } from "./protocol.ts";
+import { NodeCommandError } from "../../test/support/process-cluster.ts";
+import type { Responses, DemoCluster, DemoNode } from "./protocol.ts";
 
 type Print = (line: string) => void;
 
-const seconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`;
+const formatSeconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`;
 
 /**
  * Writes one key after another through the running nodes, until stop() is called. Remembers which
@@ -36,19 +36,19 @@ class Writer {
       const node = nodes[i % nodes.length];
       if (node === undefined) return;
       try {
-        await node.ask<Answers["put"]>({ kind: "put", key, value: String(i) });
+        await node.ask<Responses["put"]>({ kind: "put", key, value: String(i) });
         this.acknowledged.set(key, String(i));
         const now = performance.now();
         this.longestMs = Math.max(this.longestMs, now - last);
         last = now;
       } catch (error) {
-        if (!(error instanceof OrderFailure)) throw error;
+        if (!(error instanceof NodeCommandError)) throw error;
         this.unknown.add(key);
       }
     }
   }
 
-  async until(count: number): Promise<void> {
+  async waitForWrites(count: number): Promise<void> {
     while (this.acknowledged.size < count && !this.#stopped) await new Promise((resolve) => setTimeout(resolve, 10));
   }
 
@@ -58,47 +58,47 @@ class Writer {
   }
 }
 
-async function termOf(node: DemoNode): Promise<number> {
-  return (await node.ask<Answers["leader"]>({ kind: "leader" })).term;
+async function getTerm(node: DemoNode): Promise<number> {
+  return (await node.ask<Responses["leader"]>({ kind: "leader" })).term;
 }
 
-async function missingOn(node: DemoNode, acknowledged: ReadonlyMap<string, string>): Promise<number> {
-  const { kvs } = await node.ask<Answers["range"]>({ kind: "range", prefix: "tour/count/" });
-  const found = new Map(kvs.map(({ key, value }) => [key, value]));
+async function countMissing(node: DemoNode, acknowledged: ReadonlyMap<string, string>): Promise<number> {
+  const { kvs } = await node.ask<Responses["range"]>({ kind: "range", prefix: "tour/count/" });
+  const stored = new Map(kvs.map(({ key, value }) => [key, value]));
   let missing = 0;
-  for (const [key, value] of acknowledged) if (found.get(key) !== value) missing += 1;
+  for (const [key, value] of acknowledged) if (stored.get(key) !== value) missing += 1;
   return missing;
 }
 
 /** Returns true if no acknowledged write is missing. */
 export async function tour(cluster: DemoCluster, print: Print): Promise<boolean> {
   const first = await cluster.leader();
-  print(`${first.name} was elected leader, in term ${await termOf(first)}.`);
+  print(`${first.name} was elected leader, in term ${await getTerm(first)}.`);
   print("");
 
   const watcher = cluster.nodes.find((node) => node !== first) ?? first;
   print(`${watcher.name} watches the prefix "config/". Writing through each node:`);
-  await watcher.ask<Answers["watch"]>({ kind: "watch", prefix: "config/" });
+  await watcher.ask<Responses["watch"]>({ kind: "watch", prefix: "config/" });
   for (const [i, node] of cluster.nodes.entries()) {
-    await node.ask<Answers["put"]>({
+    await node.ask<Responses["put"]>({
       kind: "put",
       key: `config/${["color", "limit", "mode"][i]}`,
       value: ["blue", "100", "safe"][i] ?? "",
     });
   }
-  const won = await watcher.ask<Answers["compareAndSwap"]>({
+  const won = await watcher.ask<Responses["compareAndSwap"]>({
     kind: "compareAndSwap",
     key: "config/limit",
     expected: "100",
     value: "200",
   });
-  const lost = await watcher.ask<Answers["compareAndSwap"]>({
+  const lost = await watcher.ask<Responses["compareAndSwap"]>({
     kind: "compareAndSwap",
     key: "config/limit",
     expected: "100",
     value: "300",
   });
-  await first.ask<Answers["delete"]>({ kind: "delete", key: "config/mode" });
+  await first.ask<Responses["delete"]>({ kind: "delete", key: "config/mode" });
   await new Promise((resolve) => setTimeout(resolve, 100));
   print(
     `Two compare-and-swaps of config/limit from 100: the first ${won ? "succeeded" : "failed"}, the second ${lost ? "also succeeded" : "was rejected"}.`,
@@ -107,26 +107,26 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
 
   print("Now a client writes keys sequentially, round-robin across the nodes. Midway, the leader is killed (kill -9).");
   const writer = new Writer(cluster);
-  await writer.until(150);
+  await writer.waitForWrites(150);
   const before = writer.acknowledged.size;
   const killed = first;
-  const started = performance.now();
+  const startedAt = performance.now();
   await killed.kill();
   print(`${killed.name} is dead, after ${before} acknowledged writes. The other two miss its heartbeats and hold an election:`);
   const next = await cluster.leader();
-  const ms = performance.now() - started;
-  print(`${next.name} took over, in term ${await termOf(next)}, ${seconds(ms)} after the kill.`);
-  await writer.until(before + 150);
-  print(`Writes continue; the longest gap between acknowledgments was ${seconds(writer.longestMs)}.`);
+  const ms = performance.now() - startedAt;
+  print(`${next.name} took over, in term ${await getTerm(next)}, ${formatSeconds(ms)} after the kill.`);
+  await writer.waitForWrites(before + 150);
+  print(`Writes continue; the longest gap between acknowledgments was ${formatSeconds(writer.longestMs)}.`);
   print("");
 
   print(`${killed.name} restarts from its data directory and catches up.`);
   await killed.start();
-  await writer.until(writer.acknowledged.size + 150);
+  await writer.waitForWrites(writer.acknowledged.size + 150);
   await writer.stop();
 
   let missing = 0;
-  for (const node of cluster.nodes) missing += await missingOn(node, writer.acknowledged);
+  for (const node of cluster.nodes) missing += await countMissing(node, writer.acknowledged);
   const unknown = writer.unknown.size === 0 ? "" : ` (${writer.unknown.size} more had an unknown outcome because the node died)`;
   print(
     `${writer.acknowledged.size} writes were acknowledged${unknown}. Read back from each of the three nodes: ${missing === 0 ? "nothing is missing" : `${missing} ARE MISSING`}.`,

@@ -25,7 +25,7 @@ export function startJobs({ client, outbox }: Shop): void {
 /**
  * One replica is the front desk, and tells others where it is. This runs until the shop is closed.
  */
-export async function offerFrontDesk({ client }: Shop, url: string): Promise<void> {
+export async function campaignForFrontDesk({ client }: Shop, url: string): Promise<void> {
   for (;;) {
     try {
       const desk = await client.election("desk").campaign({ value: url, ttlMs: TTL_MS, timeoutMs: Number.POSITIVE_INFINITY });

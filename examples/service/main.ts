@@ -23,18 +23,18 @@ async function freeAddresses(): Promise<Record<string, string>> {
   await Promise.all(listeners.map((listener) => once(listener, "listening")));
   const ports = listeners.map((listener) => (listener.address() as AddressInfo).port);
   await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return Object.fromEntries(NAMES.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
+  return Object.fromEntries(NAMES.map((name, index) => [name, `127.0.0.1:${ports[index]}`]));
 }
 
-async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
+async function waitFor(condition: () => boolean | Promise<boolean>): Promise<void> {
   const signal = AbortSignal.timeout(WAIT_MS);
-  while (!(await holds())) await sleep(50, undefined, { signal });
+  while (!(await condition())) await sleep(50, undefined, { signal });
 }
 
 /** Asks for a ticket, and asks again while the sale is not open there or the replica says so. */
 async function buy(url: string, user: string): Promise<string> {
   let text = "";
-  await until(async () => {
+  await waitFor(async () => {
     const response = await fetch(`${url}/tickets/opera/${user}`, { method: "POST" });
     text = await response.text();
     return response.status !== 403 && response.status !== 503;
@@ -44,26 +44,26 @@ async function buy(url: string, user: string): Promise<string> {
 
 async function runSale({ client, shows }: Shop, processes: ReadonlyMap<string, ChildProcess>): Promise<void> {
   const replicas = await client.namespace("replicas/").view({ all: true });
-  const urlOf = (turn: number): string => [...replicas][turn % replicas.size]!.text();
+  const urlOf = (index: number): string => [...replicas][index % replicas.size]!.text();
   const deskUrl = async (): Promise<string | undefined> => (await client.election("desk").leader())?.text();
-  await until(async () => replicas.size === 3 && (await deskUrl()) !== undefined);
+  await waitFor(async () => replicas.size === 3 && (await deskUrl()) !== undefined);
   console.log("before the flag is set:", await (await fetch(`${urlOf(0)}/tickets/opera/ann`, { method: "POST" })).text());
 
   await shows.create("opera", { seats: 3 });
   await shows.update("opera", (show) => ({ seats: (show?.seats ?? 0) + 2 }));
   await client.put("flags/sale", "open");
-  for (let turn = 0; turn < 4; turn++) console.log("ann requests a ticket:", await buy(urlOf(turn), "ann"));
+  for (let index = 0; index < 4; index++) console.log("ann requests a ticket:", await buy(urlOf(index), "ann"));
 
   const desk = await deskUrl();
   const victim = [...replicas].find((replica) => replica.text() === desk)!.key;
   processes.get(victim)!.kill("SIGKILL");
-  await until(async () => !replicas.has(victim) && ![desk, undefined].includes(await deskUrl()));
+  await waitFor(async () => !replicas.has(victim) && ![desk, undefined].includes(await deskUrl()));
   console.log(`the front desk was killed, and one of ${replicas.size} replicas has taken over`);
 
-  const answers = await Promise.all(Array.from({ length: 10 }, (_, turn) => buy(urlOf(turn), `guest${turn}`)));
-  console.log(`${answers.filter((answer) => answer === "sold").length} of 10 guests got the last 4 seats`);
+  const responses = await Promise.all(Array.from({ length: 10 }, (_, index) => buy(urlOf(index), `guest${index}`)));
+  console.log(`${responses.filter((response) => response === "sold").length} of 10 guests got the last 4 seats`);
   const report = await client.view("report");
-  await until(() => report.get("report")?.text().endsWith(" 5 delivered") === true);
+  await waitFor(() => report.get("report")?.text().endsWith(" 5 delivered") === true);
   console.log("report:", report.get("report")?.text());
   console.log(/^etcd_server_has_leader .*/m.exec(await (await fetch(`${urlOf(0)}/metrics`)).text())?.[0]);
 }

@@ -11,7 +11,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
-import { offerFrontDesk, startJobs, TTL_MS } from "./jobs.ts";
+import { campaignForFrontDesk, startJobs, TTL_MS } from "./jobs.ts";
 import { createShop, isWithinLimit, sell } from "./shop.ts";
 
 type Reply = readonly [status: number, text: string];
@@ -23,7 +23,7 @@ await engine.waitReady({ timeoutMs: 60_000 });
 const shop = createShop(engine);
 const flags = await shop.client.view({ prefix: "flags/" });
 
-async function answer(request: string): Promise<Reply> {
+async function handleRequest(request: string): Promise<Reply> {
   if (request === "GET /metrics") return [200, await engine.metrics()];
   const [, show, user] = /^POST \/tickets\/(\w{1,40})\/(\w{1,40})$/.exec(request) ?? [];
   if (show === undefined || user === undefined) return [404, "not found"];
@@ -32,16 +32,16 @@ async function answer(request: string): Promise<Reply> {
   return (await sell(shop, { show, user })) ? [201, "sold"] : [409, "sold out"];
 }
 
-function apologize(failure: unknown): Reply {
+function toErrorReply(error: unknown): Reply {
   // A sale can be repeated even if it may have happened, because a user gets only one ticket.
-  if (EngineError.is(failure) && (failure.isRetryable || failure.mayHaveApplied)) return [503, "please try again"];
-  console.error(failure);
+  if (EngineError.is(error) && (error.isRetryable || error.mayHaveApplied)) return [503, "please try again"];
+  console.error(error);
   return [500, "failed"];
 }
 
 const http = createServer(({ method, url }, response) => {
-  answer(`${method} ${url}`)
-    .catch(apologize)
+  handleRequest(`${method} ${url}`)
+    .catch(toErrorReply)
     .then(([status, text]) => response.writeHead(status, { "content-type": "text/plain" }).end(text))
     .catch(console.error);
 }).listen(0, "127.0.0.1");
@@ -52,7 +52,7 @@ const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
 const server = await serve(engine, { listen: "127.0.0.1:0" });
 await shop.client.register(`replicas/${name}`, url, { ttlMs: TTL_MS });
 startJobs(shop);
-offerFrontDesk(shop, url).catch(console.error);
+campaignForFrontDesk(shop, url).catch(console.error);
 console.log(server.addresses[0]);
 
 await Promise.race(["SIGTERM", "SIGINT", "disconnect"].map((event) => once(process, event)));

@@ -9,31 +9,34 @@
  */
 import { EngineError } from "../errors.ts";
 import { ByteBudget } from "../host/byte-budget.ts";
-import { FewAtATime } from "./few-at-a-time.ts";
+import { ConcurrencyLimiter } from "./few-at-a-time.ts";
 
 /** A first page may use up to 1/SHARE of the free budget. */
-const SHARE = 8;
+const FIRST_PAGE_BUDGET_DIVISOR = 8;
 /** Minimum allowance for a first page. Responses this small cannot exhaust memory. */
-const PAGE_BYTES_MIN = 65_536;
+const FIRST_PAGE_BYTES_MIN = 65_536;
 
 /** Initial allowance for a response that cannot be streamed. */
-const WHOLE_BYTES = 262_144;
+const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
 
 /** The response budget of one server thread. */
-export class AnswerRoom {
+export class ResponseBudget {
   readonly budget: ByteBudget;
-  readonly #alone = new FewAtATime(1);
+  readonly #largeReads = new ConcurrencyLimiter(1);
 
   constructor(bytesMax: number) {
     this.budget = new ByteBudget(bytesMax);
   }
 
   /**
-   * Reserves up to `wantedBytes` for a first page and returns the amount, which must be released
+   * Reserves up to `requestedBytes` for a first page and returns the amount, which must be released
    * from `budget`.
    */
-  take(wantedBytes: number): number {
-    const bytes = Math.min(wantedBytes, Math.max(PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / SHARE)));
+  reserve(requestedBytes: number): number {
+    const bytes = Math.min(
+      requestedBytes,
+      Math.max(FIRST_PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / FIRST_PAGE_BUDGET_DIVISOR)),
+    );
     this.budget.forceReserve(bytes);
     return bytes;
   }
@@ -42,19 +45,19 @@ export class AnswerRoom {
    * Reads a response that cannot be streamed. `read` must reject if the response exceeds the given
    * limit, in which case it is retried with `bytesMax` once no other large response is being read.
    */
-  async whole<T>(bytesMax: number, read: (bytesMax: number) => Promise<T>): Promise<T> {
-    const bytes = this.take(Math.min(bytesMax, WHOLE_BYTES));
+  async readBuffered<T>(bytesMax: number, read: (bytesMax: number) => Promise<T>): Promise<T> {
+    const bytes = this.reserve(Math.min(bytesMax, BUFFERED_RESPONSE_INITIAL_BYTES));
     try {
       return await read(bytes);
     } catch (error) {
-      if (!isTooLong(error)) throw error;
+      if (!isResponseTooLarge(error)) throw error;
     } finally {
       this.budget.release(bytes);
     }
-    return this.#alone.run(() => read(bytesMax));
+    return this.#largeReads.run(() => read(bytesMax));
   }
 }
 
-function isTooLong(error: unknown): boolean {
+function isResponseTooLarge(error: unknown): boolean {
   return EngineError.is(error, "OVERLOADED") && error.details.limit === "rangeBytes";
 }

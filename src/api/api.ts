@@ -1,6 +1,6 @@
 /** Assembles all services of a backend into methods for the gRPC server and the JSON gateway. */
 import type { Backend } from "./backend.ts";
-import { servedMethods, type ServedMethod, type ServiceHandlers } from "./handlers.ts";
+import { createServedMethods, type ServedMethod, type ServiceHandlers } from "./handlers.ts";
 import { ServiceContext } from "./service-context.ts";
 import { authService } from "./services/auth.ts";
 import { clusterService } from "./services/cluster.ts";
@@ -17,14 +17,14 @@ import { watchService } from "./services/watch.ts";
 import { Guard, type CallerHandler } from "./auth/guard.ts";
 import type { Rule } from "./auth/rule.ts";
 import { RULES } from "./auth/rules.ts";
-import type { Logins } from "./logins/logins.ts";
+import type { Authenticator } from "./logins/logins.ts";
 import type { ServiceName } from "./schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";
 
 /** All services of one server. */
 export interface Api {
   readonly methods: readonly ServedMethod[];
-  readonly logins: Logins;
+  readonly authenticator: Authenticator;
   /**
    * Terminates calls that may block indefinitely, such as watches, locks and health checks, so that
    * their clients fail over to another member.
@@ -33,7 +33,7 @@ export interface Api {
 }
 
 /** Same default as etcd. */
-const WATCH_PROGRESS_MS = 600_000;
+const WATCH_PROGRESS_NOTIFY_MS_DEFAULT = 600_000;
 
 /**
  * Creates all services. `clientUrls` returns this member's advertised client URLs, for MemberList.
@@ -42,45 +42,45 @@ const WATCH_PROGRESS_MS = 600_000;
  */
 export function createApi(
   backend: Backend,
-  logins: Logins,
+  authenticator: Authenticator,
   messageBytesMax: number,
   clientUrls: () => readonly string[] = (): readonly string[] => [],
-  watchProgressMs: number = WATCH_PROGRESS_MS,
+  watchProgressMs: number = WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
 ): Api {
   const context = new ServiceContext(backend, clientUrls, watchProgressMs);
-  const { gate } = backend.internals;
-  gate.open().catch(() => {}); // The first call retries and surfaces the error.
-  const served = <Service extends ServiceName>(
+  const { authCache } = backend.internals;
+  authCache.open().catch(() => {}); // The first call retries and surfaces the error.
+  const bindService = <Service extends ServiceName>(
     service: Service,
     handlers: ServiceHandlers<Service>,
     path?: string,
   ): ServedMethod[] => {
-    const guarded: Parameters<typeof servedMethods>[1] = (name, kind) => {
+    const createGuardedHandler: Parameters<typeof createServedMethods>[1] = (name, kind) => {
       const rule = (RULES[service] as Readonly<Record<string, Rule<never>>>)[name]!;
       const guard = new Guard(
-        { backend, logins },
+        { backend, authenticator },
         { operation: name, kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! },
       );
-      return { handler: (request, call) => guard.serve(request, call as CallContext), isProtected: rule.judging !== "open" };
+      return { handler: (request, call) => guard.serve(request, call as CallContext), isProtected: rule.mode !== "open" };
     };
-    return servedMethods(service, guarded, path);
+    return createServedMethods(service, createGuardedHandler, path);
   };
   const methods = [
-    ...served("etcdserverpb.KV", kvService(context)),
-    ...served("etcdserverpb.Watch", watchService(context)),
-    ...served("etcdserverpb.Lease", leaseService(context)),
-    ...served("etcdserverpb.Cluster", clusterService(context)),
-    ...served("etcdserverpb.Maintenance", maintenanceService(context)),
-    ...served("etcdserverpb.Auth", authService(context, logins)),
-    ...served("v3lockpb.Lock", lockService(context)),
-    ...served("v3electionpb.Election", electionService(context)),
-    ...served("grpc.health.v1.Health", healthService(context)),
-    ...served("grpc.reflection.v1.ServerReflection", reflectionService()),
+    ...bindService("etcdserverpb.KV", kvService(context)),
+    ...bindService("etcdserverpb.Watch", watchService(context)),
+    ...bindService("etcdserverpb.Lease", leaseService(context)),
+    ...bindService("etcdserverpb.Cluster", clusterService(context)),
+    ...bindService("etcdserverpb.Maintenance", maintenanceService(context)),
+    ...bindService("etcdserverpb.Auth", authService(context, authenticator)),
+    ...bindService("v3lockpb.Lock", lockService(context)),
+    ...bindService("v3electionpb.Election", electionService(context)),
+    ...bindService("grpc.health.v1.Health", healthService(context)),
+    ...bindService("grpc.reflection.v1.ServerReflection", reflectionService()),
     // Older tools use the same messages under this service name.
-    ...served("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
-    ...served("d_engine.client.RaftClientService", raftClientService(context)),
-    ...served("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
-    ...served("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
+    ...bindService("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
+    ...bindService("d_engine.client.RaftClientService", raftClientService(context)),
+    ...bindService("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
+    ...bindService("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
   ];
-  return { methods, logins, stop: () => context.stop() };
+  return { methods, authenticator, stop: () => context.stop() };
 }

@@ -17,33 +17,33 @@ import type { Members, Status } from "../client/cluster.ts";
 import type { Engine } from "../client/engine.ts";
 import type { Consistency } from "../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../client/opening/engine-internals.ts";
-import { memoryBounds, type MemoryBounds } from "../client/options/memory-bounds.ts";
+import { computeMemoryLimits, type MemoryLimits } from "../client/options/memory-bounds.ts";
 import type { FeedEntry } from "../client/watches/feed-entry.ts";
 import { FeedMember } from "../client/watches/feed-member.ts";
 import type { WatchFeed, WatchOrder, WatchReader } from "../client/watches/feed.ts";
 import type { LocalWatches } from "../client/watches/watches.ts";
 import type { CallPeer } from "../rpc/index.ts";
-import { WaitingRequests } from "./waiting-requests.ts";
-import { AnswerRoom } from "./answer-room.ts";
-import { PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
-import { userContext, type UserCalls } from "../client/auth/user-calls.ts";
-import type { EngineContext } from "../client/calls/call-context.ts";
+import { PendingRequestBudget } from "./waiting-requests.ts";
+import { ResponseBudget } from "./answer-room.ts";
+import { SERVER_RANGE_PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
+import { createUserContext, type UserCalls } from "../client/auth/user-calls.ts";
+import type { ClientContext } from "../client/calls/call-context.ts";
 import type { Client } from "../client/client.ts";
 import { createUserClient } from "../client/opening/user-client.ts";
-import type { WatchRights } from "../client/watches/judged-watch.ts";
+import type { WatchPermissions } from "../client/watches/judged-watch.ts";
 import { ANONYMOUS, type Caller } from "../core/kv/accounts/caller.ts";
-import { quotaOf } from "../core/kv/accounts/user-quota.ts";
+import { getUserQuota } from "../core/kv/accounts/user-quota.ts";
 import { auditDenial } from "../client/auth/audited-calls.ts";
 import { LocalMaintenance } from "../client/cluster/maintenance.ts";
 
 /** Server-side request timeout, in milliseconds. As in etcd, 5 seconds plus two election timeouts. */
-export const REQUEST_TIMEOUT_MS = 7_000;
+export const SERVER_REQUEST_TIMEOUT_MS = 7_000;
 
 /**
  * The events of one revision, packed as in core/kv/watches/event.ts. If the revision is too large
  * for one message, `more` indicates that it continues in the next.
  */
-export type PackedEvents = Pick<FeedEntry["watched"], "revision" | "bytes" | "count" | "more">;
+export type PackedEvents = Pick<FeedEntry["message"], "revision" | "bytes" | "count" | "more">;
 
 /** Receives a watch's notifications. */
 export interface WatchSink {
@@ -59,14 +59,14 @@ export interface WatchSink {
 }
 
 /** Selects the events of a client's watch. */
-export type EventOrder = Omit<WatchOrder, "initial" | "onGap">;
+export type WatchSelection = Omit<WatchOrder, "initial" | "onGap">;
 
 /**
- * Creates the backend for an engine. `frontEnds` is the number of server threads that share the
+ * Creates the backend for an engine. `serverThreads` is the number of server threads that share the
  * memory budget. Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the
  * package.
  */
-export function engineBackend(engine: Engine, frontEnds = 1): Backend {
+export function createBackend(engine: Engine, serverThreads = 1): Backend {
   const internals = internalsOf(engine);
   if (internals === undefined) {
     throw new EngineError("UNSUPPORTED", "serve() needs an engine that Engine.open of this package has opened", {
@@ -74,33 +74,33 @@ export function engineBackend(engine: Engine, frontEnds = 1): Backend {
       server: "engine",
     });
   }
-  return new Backend(engine, internals, memoryBounds(usableMemory() / frontEnds));
+  return new Backend(engine, internals, computeMemoryLimits(usableMemory() / serverThreads));
 }
 
 /** Wraps one engine for all services of a server. */
 export class Backend {
   /** Whether peer connections use TLS. */
-  readonly isLinkSecure: boolean;
+  readonly hasPeerTls: boolean;
   /** The watches of this thread. */
   readonly watches: LocalWatches;
   /** Maximum number of comparisons in a transaction, and of operations in each branch. */
   readonly txnOpsMax: number;
   /** Event memory budget, shared by all watches. */
   readonly watchesBytesMax: number;
-  /** The engine itself, for calls that need no packed form. It has full permissions; see clientOf(). */
+  /** The engine itself, for calls that need no packed form. It has full permissions; see clientFor(). */
   readonly client: Engine;
   readonly node: BackendNode;
   readonly clock: Clock;
   readonly random: Random = createNodeRandom();
   /** Called for each call by a valid user while auth is enabled. Set by the server. */
   onUserCall: (peer: CallPeer) => void = () => {};
-  readonly waitingRequests: WaitingRequests;
+  readonly waitingRequests: PendingRequestBudget;
   readonly #internals: EngineInternals;
-  readonly #answers: AnswerRoom;
-  readonly #answerBytesMax: number;
+  readonly #responseBudget: ResponseBudget;
+  readonly #responseBytesMax: number;
   readonly #clients = new WeakMap<Caller, Client>();
 
-  constructor(engine: Engine, internals: EngineInternals, memory: MemoryBounds) {
+  constructor(engine: Engine, internals: EngineInternals, memory: MemoryLimits) {
     const { context, watches } = internals;
     this.client = engine;
     this.node = new BackendNode(engine, internals);
@@ -108,12 +108,14 @@ export class Backend {
     this.watches = watches;
     this.watches.bytesMax = memory.clientWatchesBytesMax;
     this.txnOpsMax = context.settings.txnOpsMax;
-    this.isLinkSecure = internals.settings.isLinkSecure;
+    this.hasPeerTls = internals.settings.hasPeerTls;
     this.watchesBytesMax = memory.clientWatchesBytesMax;
-    this.waitingRequests = new WaitingRequests(Math.max(memory.clientRequestsBytesMax, 4 * context.settings.requestBytesMax));
+    this.waitingRequests = new PendingRequestBudget(
+      Math.max(memory.clientRequestsBytesMax, 4 * context.settings.requestBytesMax),
+    );
     this.#internals = internals;
-    this.#answerBytesMax = memory.answerBytesMax;
-    this.#answers = new AnswerRoom(memory.clientAnswersBytesMax);
+    this.#responseBytesMax = memory.responseBytesMax;
+    this.#responseBudget = new ResponseBudget(memory.clientResponsesBytesMax);
   }
 
   /**
@@ -139,34 +141,34 @@ export class Backend {
   }
 
   /** Returns a client whose calls are authorized as `caller`. It must not be closed. */
-  clientOf(caller: Caller): Client {
+  clientFor(caller: Caller): Client {
     let client = this.#clients.get(caller);
     if (client === undefined) this.#clients.set(caller, (client = createUserClient(this.client, caller)));
     return client;
   }
 
   /** Returns a context whose calls and watches are authorized as `caller`. */
-  contextOf(caller: Caller): EngineContext<UserCalls> {
-    const { context, gate } = this.#internals;
-    return userContext(context, gate, caller);
+  contextFor(caller: Caller): ClientContext<UserCalls> {
+    const { context, authCache } = this.#internals;
+    return createUserContext(context, authCache, caller);
   }
 
   /**
    * Returns the batch for the current event-loop tick. Pack one command into it, then call wrote().
    * Throws the errors that a call would reject with. An urgent command skips the batching delay.
    */
-  writes(isUrgent = false): CommandBatch {
-    return this.#internals.context.calls.writes(REQUEST_TIMEOUT_MS, isUrgent);
+  currentBatch(isUrgent = false): CommandBatch {
+    return this.#internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, isUrgent);
   }
 
   /** Registers `waiter` for the command's result. `caller` is undefined only for the server's own cleanup. */
-  wrote(waiter: WriteWaiter, caller: Caller | undefined): void {
-    this.#internals.context.calls.wrote(waiter, caller);
+  submit(waiter: WriteWaiter, caller: Caller | undefined): void {
+    this.#internals.context.calls.finishWrite(waiter, caller);
   }
 
   /** Reads one key, batched with the other reads of this event-loop tick. */
   read(key: Uint8Array, consistency: Consistency, waiter: ReadWaiter): void {
-    this.#internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: REQUEST_TIMEOUT_MS }, waiter);
+    this.#internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, waiter);
   }
 
   /**
@@ -174,54 +176,54 @@ export class Backend {
    * revision(). Returns "retry" if the read must go to the node.
    */
   peek(key: Uint8Array, consistency: Consistency, revision: number): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
-    const { reads, gate } = this.#internals;
-    const found = reads.peek(key, consistency);
-    if (found === "retry" || reads.revision() !== revision) return "retry";
+    const { reads, authCache } = this.#internals;
+    const kv = reads.peek(key, consistency);
+    if (kv === "retry" || reads.revision() !== revision) return "retry";
     // The data may be ahead of this thread's auth cache, which authorized the call.
-    return reads.accountsVersion() === gate.accounts.version ? found : "retry";
+    return reads.authVersion() === authCache.authStore.version ? kv : "retry";
   }
 
   /** Reads a range. `firstBytesMax` is the approximate size of the first page. Several pages count as a scan of `caller`. */
   async range(
     request: RangeRequest,
     consistency: Consistency,
-    firstBytesMax: number = PAGE_BYTES,
+    firstBytesMax: number = SERVER_RANGE_PAGE_BYTES,
     caller?: Caller,
   ): Promise<RangePages> {
-    const quota = quotaOf(this.#internals.gate.accounts, caller, "scansMax");
+    const quota = getUserQuota(this.#internals.authCache.authStore, caller, "scansMax");
     const { calls } = this.#internals.context;
-    const answers = this.#answers;
-    let keptBytes = 0;
+    const budget = this.#responseBudget;
+    let retainedBytes = 0;
     let pin = 0;
     const source: PageSource = {
-      page: (order) => {
+      page: (pageRequest) => {
         const isFirst = pin === 0;
         const freshness = {
           consistency: isFirst ? consistency : "eventual",
           minRevision: 0,
-          timeoutMs: REQUEST_TIMEOUT_MS,
+          timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
         } as const;
-        const { call, reply } = calls.range({ ...order, ...freshness, pin: isFirst, pinned: pin, quota });
+        const { call, reply } = calls.range({ ...pageRequest, ...freshness, pin: isFirst, pinned: pin, quota });
         if (isFirst) pin = call;
         return reply;
       },
-      keep: (bytes) => {
-        const isKept = answers.budget.reserveFairly(bytes);
-        if (isKept) keptBytes += bytes;
-        return isKept;
+      tryRetain: (bytes) => {
+        const isRetained = budget.budget.reserveFairly(bytes);
+        if (isRetained) retainedBytes += bytes;
+        return isRetained;
       },
       release: () => {
-        answers.budget.release(keptBytes);
-        keptBytes = 0;
-        calls.tell({ kind: "cancel", call: pin });
+        budget.budget.release(retainedBytes);
+        retainedBytes = 0;
+        calls.send({ kind: "cancel", call: pin });
       },
     };
-    const bytesMax = answers.take(firstBytesMax);
+    const bytesMax = budget.reserve(firstBytesMax);
     try {
       return await RangePages.open(request, source, bytesMax);
     } finally {
       // A single-page response is sent right away, and the sender accounts for its bytes.
-      answers.budget.release(bytesMax);
+      budget.budget.release(bytesMax);
     }
   }
 
@@ -232,8 +234,8 @@ export class Backend {
    */
   readTxn(pack: () => Uint8Array, consistency: Consistency): Promise<Uint8Array> {
     const { calls } = this.#internals.context;
-    return this.#answers.whole(this.#answerBytesMax, async (bytesMax) => {
-      const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: REQUEST_TIMEOUT_MS }, bytesMax);
+    return this.#responseBudget.readBuffered(this.#responseBytesMax, async (bytesMax) => {
+      const { reply } = calls.readTxn(pack(), { consistency, minRevision: 0, timeoutMs: SERVER_REQUEST_TIMEOUT_MS }, bytesMax);
       return (await reply).results;
     });
   }
@@ -242,15 +244,19 @@ export class Backend {
    * Opens a watch whose sink consumes the node's messages one at a time. Authorization is skipped
    * if `caller` is omitted.
    */
-  watch(order: EventOrder, sink: WatchSink, caller?: Caller): BackendWatch {
-    const watch = new BackendWatch(this.watches, order, sink, caller && this.contextOf(caller).calls);
+  watch(selection: WatchSelection, sink: WatchSink, caller?: Caller): BackendWatch {
+    const watch = new BackendWatch(this.watches, selection, sink, caller && this.contextFor(caller).calls);
     watch.open();
     return watch;
   }
 
   /** Writes an audit record for a request that was denied before it was decoded. Ignores other errors. */
   auditUndecoded(address: string, error: unknown): void {
-    auditDenial(this.#internals.gate.audit, { caller: { ...ANONYMOUS, address }, operation: "Request", needs: [] }, error);
+    auditDenial(
+      this.#internals.authCache.audit,
+      { caller: { ...ANONYMOUS, address }, operation: "Request", required: [] },
+      error,
+    );
   }
 
   /** Resolves to the status, without any user names or prefixes. */
@@ -260,11 +266,11 @@ export class Backend {
 
   /** Returns the IDs of all leases, in expiry order. */
   leases(): Promise<LeaseIds> {
-    return this.#internals.context.calls.leases(REQUEST_TIMEOUT_MS).reply;
+    return this.#internals.context.calls.leases(SERVER_REQUEST_TIMEOUT_MS).reply;
   }
 
   async members(linearizable: boolean): Promise<Members> {
-    return linearizable ? this.client.members({ timeoutMs: REQUEST_TIMEOUT_MS }) : this.#internals.status.members.value;
+    return linearizable ? this.client.members({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }) : this.#internals.status.members.value;
   }
 }
 
@@ -273,12 +279,12 @@ export class BackendWatch implements WatchReader {
   readonly gathers = false;
   readonly #member: FeedMember;
   readonly #sink: WatchSink;
-  #isTaken = true;
-  #isTelling = false;
+  #isAcknowledged = true;
+  #isDelivering = false;
 
-  constructor(watches: LocalWatches, order: EventOrder, sink: WatchSink, rights: WatchRights | undefined) {
+  constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
     this.#sink = sink;
-    this.#member = new FeedMember(watches, { ...order, initial: false, onGap: "throw" }, this, rights);
+    this.#member = new FeedMember(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
   }
 
   /** Must be called only once. */
@@ -287,9 +293,9 @@ export class BackendWatch implements WatchReader {
   }
 
   /** Signals that the sink has consumed the events. No more are delivered until then. */
-  taken(): void {
-    this.#isTaken = true;
-    if (!this.#isTelling) this.#member.wake();
+  acknowledge(): void {
+    this.#isAcknowledged = true;
+    if (!this.#isDelivering) this.#member.wake();
   }
 
   /** Cancels the watch. Nothing is delivered afterwards. */
@@ -298,22 +304,22 @@ export class BackendWatch implements WatchReader {
   }
 
   isReady(): boolean {
-    return this.#isTaken;
+    return this.#isAcknowledged;
   }
 
   onRegistered(revision: number): void {
     this.#sink.onRegistered(revision);
   }
 
-  take(feed: WatchFeed, at: number): number {
-    const entry = this.#member.unrepeated(feed.entry(at));
-    if (entry === undefined) return at + 1;
-    this.#isTaken = false;
-    // The sink may call taken() synchronously.
-    this.#isTelling = true;
-    this.#sink.onEvents(entry.watched);
-    this.#isTelling = false;
-    return at + 1;
+  take(feed: WatchFeed, position: number): number {
+    const entry = this.#member.skipDuplicates(feed.entry(position));
+    if (entry === undefined) return position + 1;
+    this.#isAcknowledged = false;
+    // The sink may call acknowledge() synchronously.
+    this.#isDelivering = true;
+    this.#sink.onEvents(entry.message);
+    this.#isDelivering = false;
+    return position + 1;
   }
 
   onProgress(revision: number): void {

@@ -58,7 +58,7 @@ export const ETCD_ERRORS = {
   passwordTooLong: [2, "bcrypt: password length exceeds 72 bytes"],
   // etcd has no such errors, because it accepts these requests.
   passwordEmpty: [3, "etcdserver: password is empty: provide one, or set no_password"],
-  passwordNotWanted: [3, "etcdserver: password is not allowed with no_password"],
+  passwordNotAllowed: [3, "etcdserver: password is not allowed with no_password"],
   passwordZeroByte: [3, "etcdserver: password contains a NUL byte"],
   badPasswordHash: [3, "etcdserver: hashedPassword must be a bcrypt hash and cannot be combined with password"],
   nameTooLong: [3, "etcdserver: name is longer than 256 characters"],
@@ -66,13 +66,13 @@ export const ETCD_ERRORS = {
     9,
     "etcdserver: no administrator would be able to authenticate: set a password for one, or use a client certificate",
   ],
-  tokenEnded: [14, "etcdserver: auth token of this stream has expired"],
+  tokenExpired: [14, "etcdserver: auth token of this stream has expired"],
   permissionDenied: [7, "etcdserver: permission denied"],
   invalidAuthToken: [16, "etcdserver: invalid auth token"],
   wrongDowngradeVersion: [3, "etcdserver: wrong downgrade target version format"],
   invalidDowngradeVersion: [3, "etcdserver: invalid downgrade target version"],
   // etcd has no such error, because it does not limit response size.
-  answerTooLarge: [8, "etcdserver: request was applied, but the requested values exceed the maximum response size"],
+  responseTooLarge: [8, "etcdserver: request was applied, but the requested values exceed the maximum response size"],
   // etcd sends these with status UNKNOWN, and clients rely on that.
   recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
   recipeEmptyKey: [2, "etcdserver: key is not provided"],
@@ -89,12 +89,12 @@ export const ETCD_ERRORS = {
 /** The name of an error in the table. */
 export type EtcdErrorName = keyof typeof ETCD_ERRORS;
 
-const AUTH_REFUSALS = new Map<string, EtcdErrorName>([
+const AUTH_REJECTIONS = new Map<string, EtcdErrorName>([
   [AUTH_REASONS.authDisabled, "authNotEnabled"],
   [AUTH_REASONS.roleNotGranted, "roleNotGranted"],
   [AUTH_REASONS.rootMissing, "rootUserMissing"],
   [AUTH_REASONS.rootRoleMissing, "rootRoleMissing"],
-  [AUTH_REASONS.rootNeeded, "invalidAuthManagement"],
+  [AUTH_REASONS.rootRequired, "invalidAuthManagement"],
 ]);
 
 /** Creates an error from the table, for a handler to throw. */
@@ -104,8 +104,8 @@ export function etcdError(name: EtcdErrorName): RpcError {
 }
 
 /** Creates the error for an unsupported feature. */
-export function unimplemented(what: string): RpcError {
-  return new RpcError(GrpcStatus.UNIMPLEMENTED, `${what} is not supported by this server`);
+export function unimplemented(feature: string): RpcError {
+  return new RpcError(GrpcStatus.UNIMPLEMENTED, `${feature} is not supported by this server`);
 }
 
 /** Maps a decoding failure to its gRPC error. Other errors are returned unchanged. */
@@ -118,22 +118,22 @@ export function malformedRequest(error: unknown): unknown {
  * Maps an engine error to its gRPC error. Other errors are returned unchanged, and the rpc layer
  * reports them and responds with UNKNOWN.
  */
-export function wireError(error: unknown): unknown {
-  return EngineError.is(error) ? rpcErrorOf(error) : error;
+export function toWireError(error: unknown): unknown {
+  return EngineError.is(error) ? engineErrorToRpc(error) : error;
 }
 
 /**
  * Formats a denial as a watch's cancel reason. The Go client matches this text to decide whether to
  * reauthenticate.
  */
-export function cancelReasonOf(error: AnyEngineError): string {
-  const { code, message } = rpcErrorOf(error);
-  const isOfToken = code === GrpcStatus.UNAUTHENTICATED;
-  const name = isOfToken ? "Unauthenticated" : code === GrpcStatus.PERMISSION_DENIED ? "PermissionDenied" : "InvalidArgument";
+export function formatCancelReason(error: AnyEngineError): string {
+  const { code, message } = engineErrorToRpc(error);
+  const isTokenError = code === GrpcStatus.UNAUTHENTICATED;
+  const name = isTokenError ? "Unauthenticated" : code === GrpcStatus.PERMISSION_DENIED ? "PermissionDenied" : "InvalidArgument";
   return `rpc error: code = ${name} desc = ${message}`;
 }
 
-function rpcErrorOf(error: AnyEngineError): RpcError {
+function engineErrorToRpc(error: AnyEngineError): RpcError {
   switch (error.code) {
     case "INVALID_ARGUMENT":
       if (error.details.argument === "key" || error.details.argument === "value") return etcdError("requestTooLarge");
@@ -152,7 +152,7 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
         const text = `etcdserver: response exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
       }
-      if (error.details.limit === "answerBytes" || error.details.limit.startsWith("user."))
+      if (error.details.limit === "responseBytes" || error.details.limit.startsWith("user."))
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
       return etcdError("tooManyRequests");
     case "NO_SPACE":
@@ -170,8 +170,8 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
       return etcdError(error.details.what === "permission" ? "permissionNotGranted" : `${error.details.what}NotFound`);
     case "ALREADY_EXISTS":
       return etcdError(`${error.details.what}Exists`);
-    case "REFUSED": {
-      const name = AUTH_REFUSALS.get(error.details.reason);
+    case "REJECTED": {
+      const name = AUTH_REJECTIONS.get(error.details.reason);
       return name === undefined ? new RpcError(GrpcStatus.FAILED_PRECONDITION, `etcdserver: ${error.message}`) : etcdError(name);
     }
     case "UNAUTHENTICATED":

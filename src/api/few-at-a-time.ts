@@ -1,20 +1,20 @@
 /** A FIFO semaphore that limits how many async functions run concurrently. */
-export class FewAtATime {
-  #free: number;
-  readonly #waiting: (() => void)[] = [];
+export class ConcurrencyLimiter {
+  #freeSlots: number;
+  readonly #waiters: (() => void)[] = [];
 
-  constructor(count: number) {
-    this.#free = count;
+  constructor(concurrency: number) {
+    this.#freeSlots = concurrency;
   }
 
-  async run<T>(act: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
+  async run<T>(task: () => Promise<T>): Promise<T> {
+    if (this.#freeSlots > 0) this.#freeSlots--;
+    else await new Promise<void>((resolve) => this.#waiters.push(resolve));
     try {
-      return await act();
+      return await task();
     } finally {
-      const next = this.#waiting.shift();
-      if (next === undefined) this.#free++;
+      const next = this.#waiters.shift();
+      if (next === undefined) this.#freeSlots++;
       else next();
     }
   }

@@ -2,7 +2,15 @@
  * Handler types derived from the service table, and construction of the methods that the rpc layer
  * and the JSON gateway call.
  */
-import type { CallContext, DuplexStream, Later, LongMessage, Method, MethodKind, ResponseStream } from "../rpc/index.ts";
+import type {
+  CallContext,
+  DuplexStream,
+  DeferredResponse,
+  LongMessage,
+  Method,
+  MethodKind,
+  ResponseStream,
+} from "../rpc/index.ts";
 import { etcdError, malformedRequest } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "./codec/hot-requests.ts";
 import { decodeProto, encodeProto } from "./codec/message-codec.ts";
@@ -13,7 +21,7 @@ import { SERVICES } from "./schema/tables.ts";
 import type { Caller } from "../core/kv/accounts/caller.ts";
 
 /** A response, either as a message or already encoded. */
-export type ServiceAnswer<Name extends MessageName> = MessageInit<Name> | Uint8Array;
+export type ServiceResponse<Name extends MessageName> = MessageInit<Name> | Uint8Array;
 
 type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, infer Response extends MessageName]
   ? Kind extends "unary"
@@ -21,10 +29,13 @@ type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends Me
         request: ProtoMessage<Request>,
         call: CallContext,
         caller: Caller,
-      ) => ServiceAnswer<Response> | Promise<ServiceAnswer<Response> | LongMessage> | Later<ServiceAnswer<Response>>
+      ) =>
+        | ServiceResponse<Response>
+        | Promise<ServiceResponse<Response> | LongMessage>
+        | DeferredResponse<ServiceResponse<Response>>
     : Kind extends "serverStream"
-      ? (request: ProtoMessage<Request>, call: ResponseStream<ServiceAnswer<Response>>, caller: Caller) => void | Promise<void>
-      : (call: DuplexStream<ProtoMessage<Request>, ServiceAnswer<Response>>, caller: Caller) => void | Promise<void>
+      ? (request: ProtoMessage<Request>, call: ResponseStream<ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
+      : (call: DuplexStream<ProtoMessage<Request>, ServiceResponse<Response>>, caller: Caller) => void | Promise<void>
   : never;
 
 /** The handlers of a service, one for each method. */
@@ -44,16 +55,16 @@ export interface ServedMethod {
   /** JSON gateway paths. */
   readonly paths: readonly string[];
   // oxlint-disable-next-line typescript/no-explicit-any -- the same
-  readonly handler: (first: any, call: any) => unknown;
+  readonly handler: (requestOrStream: any, call: any) => unknown;
 }
 
 /**
- * Returns the methods of a service. `guarded` supplies the wrapped handler for each. `path`
+ * Returns the methods of a service. `createGuardedHandler` supplies the wrapped handler for each. `path`
  * overrides the table's service name.
  */
-export function servedMethods(
+export function createServedMethods(
   service: ServiceName,
-  guarded: (name: string, kind: MethodKind) => Pick<ServedMethod, "handler" | "isProtected">,
+  createGuardedHandler: (name: string, kind: MethodKind) => Pick<ServedMethod, "handler" | "isProtected">,
   path: string = service,
 ): ServedMethod[] {
   const rows = SERVICES[service] as Readonly<Record<string, MethodRow>>;
@@ -67,7 +78,7 @@ export function servedMethods(
       request: requestName,
       response: responseName,
       paths: gatewayPathsOf(service, name),
-      ...guarded(name, kind),
+      ...createGuardedHandler(name, kind),
       method: {
         path: `/${path}/${name}`,
         kind,
@@ -76,11 +87,11 @@ export function servedMethods(
           try {
             return decode(bytes);
           } catch (error) {
-            const isLongTxn = error instanceof TooManyFields && requestName === "etcdserverpb.TxnRequest";
-            throw isLongTxn ? etcdError("tooManyOps") : malformedRequest(error);
+            const isOversizedTxn = error instanceof TooManyFields && requestName === "etcdserverpb.TxnRequest";
+            throw isOversizedTxn ? etcdError("tooManyOps") : malformedRequest(error);
           }
         },
-        encodeResponse: (answer) => (answer instanceof Uint8Array ? answer : encodeProto(responseName, answer)),
+        encodeResponse: (message) => (message instanceof Uint8Array ? message : encodeProto(responseName, message)),
         decodeResponse: (bytes) => decodeProto(responseName, bytes) as MessageInit<MessageName>,
       },
     };

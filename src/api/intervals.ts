@@ -1,5 +1,5 @@
 /** Converts etcd's key and range_end to an interval. */
-import { intervalOf, type KeyInterval } from "../core/bytes.ts";
+import { singleKeyInterval, type KeyInterval } from "../core/bytes.ts";
 
 /** Returns whether range_end means "through the last key". */
 export function isOpenEnd(rangeEnd: Uint8Array): boolean {
@@ -11,6 +11,6 @@ export function isOpenEnd(rangeEnd: Uint8Array): boolean {
  * alias the arguments.
  */
 export function readInterval(key: Uint8Array, rangeEnd: Uint8Array): KeyInterval {
-  if (rangeEnd.length === 0) return intervalOf(key);
+  if (rangeEnd.length === 0) return singleKeyInterval(key);
   return { start: key, end: isOpenEnd(rangeEnd) ? undefined : rangeEnd };
 }

@@ -5,12 +5,12 @@
  */
 import { KV_HEADER_BYTES, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import type { LeaseIds } from "../core/kv/reads/lease-reads.ts";
-import { varintBytes, wordsBytes, writeVarint, writeWords } from "./codec/proto-writer.ts";
+import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "./codec/proto-writer.ts";
 
 const EMPTY = new Uint8Array(0);
 
 /** Encodes a response header (field 1). */
-export interface Heads {
+export interface HeaderEncoder {
   /**
    * Returns the size of a header with this revision, including tag and length. 0 means no revision.
    */
@@ -20,7 +20,7 @@ export interface Heads {
 }
 
 /** The header of a response nested in a transaction, which carries only a revision. */
-export const INNER_HEADS: Heads = {
+export const NESTED_HEADER_ENCODER: HeaderEncoder = {
   size: (revision) => 3 + varintBytes(revision),
   write: (buffer, start, revision) => {
     buffer[start] = 0x0a;
@@ -34,7 +34,7 @@ export const INNER_HEADS: Heads = {
  * The header of all other responses: the IDs, which are encoded once and cached, then the revision
  * and the term.
  */
-export class ResponseHeads implements Heads {
+export class ResponseHeaderEncoder implements HeaderEncoder {
   /** Fields 1 and 2, encoded. Empty until the node has joined its cluster. */
   #ids: Uint8Array = EMPTY;
   readonly #member: { readonly clusterId: string; readonly memberId: string };
@@ -50,9 +50,9 @@ export class ResponseHeads implements Heads {
     const { clusterId, memberId } = this.#member;
     if (clusterId === "") return;
     const ids = Buffer.alloc(32);
-    let at = writeId(ids, 0, 0x08, clusterId);
-    at = writeId(ids, at, 0x10, memberId);
-    this.#ids = ids.subarray(0, at);
+    let position = writeId(ids, 0, 0x08, clusterId);
+    position = writeId(ids, position, 0x10, memberId);
+    this.#ids = ids.subarray(0, position);
   }
 
   size(revision: number): number {
@@ -62,20 +62,20 @@ export class ResponseHeads implements Heads {
 
   write(buffer: Uint8Array, start: number, revision: number): number {
     const term = this.#term();
-    let at = start;
-    buffer[at++] = 0x0a;
-    buffer[at++] = this.#bodyBytes(revision, term);
+    let position = start;
+    buffer[position++] = 0x0a;
+    buffer[position++] = this.#bodyBytes(revision, term);
     const ids = this.#ids;
-    for (let i = 0; i < ids.length; i++) buffer[at++] = ids[i]!;
+    for (let i = 0; i < ids.length; i++) buffer[position++] = ids[i]!;
     if (revision !== 0) {
-      buffer[at++] = 0x18;
-      at = writeVarint(buffer, at, revision);
+      buffer[position++] = 0x18;
+      position = writeVarint(buffer, position, revision);
     }
     if (term !== 0) {
-      buffer[at++] = 0x20;
-      at = writeVarint(buffer, at, term);
+      buffer[position++] = 0x20;
+      position = writeVarint(buffer, position, term);
     }
-    return at;
+    return position;
   }
 
   // Always below 128 (two IDs and two varints), so the length prefix is one byte.
@@ -86,12 +86,12 @@ export class ResponseHeads implements Heads {
 
 function writeId(buffer: Uint8Array, start: number, tag: number, id: string): number {
   buffer[start] = tag;
-  return writeWords(buffer, start + 1, Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));
+  return writeVarint64(buffer, start + 1, Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));
 }
 
 /** Returns the size of a mvccpb.KeyValue, without tag and length. */
 export function kvBytes(kv: UnpackedKv, withValue: boolean): number {
-  return sizeOf(
+  return keyValueSize(
     kv.key.length,
     withValue ? kv.value.length : 0,
     kv.createRevision,
@@ -110,26 +110,43 @@ export function writeProtoKv(
   bytes: number,
   withValue: boolean,
 ): number {
-  let at = start;
-  buffer[at++] = tag;
-  at = writeVarint(buffer, at, bytes);
+  let position = start;
+  buffer[position++] = tag;
+  position = writeVarint(buffer, position, bytes);
   const { lease } = kv;
   const high = lease === undefined ? 0 : Number.parseInt(lease.slice(0, 8), 16);
   const low = lease === undefined ? 0 : Number.parseInt(lease.slice(8), 16);
-  return writeFields(buffer, at, kv.key, kv.createRevision, kv.modRevision, kv.version, withValue ? kv.value : EMPTY, high, low);
+  return writeFields(
+    buffer,
+    position,
+    kv.key,
+    kv.createRevision,
+    kv.modRevision,
+    kv.version,
+    withValue ? kv.value : EMPTY,
+    high,
+    low,
+  );
 }
 
 function leaseBytes(lease: string | undefined): number {
-  return lease === undefined ? 0 : 1 + wordsBytes(Number.parseInt(lease.slice(0, 8), 16), Number.parseInt(lease.slice(8), 16));
+  return lease === undefined ? 0 : 1 + varint64Bytes(Number.parseInt(lease.slice(0, 8), 16), Number.parseInt(lease.slice(8), 16));
 }
 
-function sizeOf(key: number, value: number, createRevision: number, modRevision: number, version: number, lease: number): number {
-  let bytes = lease;
-  if (key > 0) bytes += 1 + varintBytes(key) + key;
+function keyValueSize(
+  keyBytes: number,
+  valueBytes: number,
+  createRevision: number,
+  modRevision: number,
+  version: number,
+  leaseFieldBytes: number,
+): number {
+  let bytes = leaseFieldBytes;
+  if (keyBytes > 0) bytes += 1 + varintBytes(keyBytes) + keyBytes;
   if (createRevision > 0) bytes += 1 + varintBytes(createRevision);
   if (modRevision > 0) bytes += 1 + varintBytes(modRevision);
   if (version > 0) bytes += 1 + varintBytes(version);
-  if (value > 0) bytes += 1 + varintBytes(value) + value;
+  if (valueBytes > 0) bytes += 1 + varintBytes(valueBytes) + valueBytes;
   return bytes;
 }
 
@@ -144,65 +161,65 @@ function writeFields(
   leaseHigh: number,
   leaseLow: number,
 ): number {
-  let at = writeBytes(buffer, start, 0x0a, key);
+  let position = writeBytes(buffer, start, 0x0a, key);
   if (createRevision > 0) {
-    buffer[at] = 0x10;
-    at = writeVarint(buffer, at + 1, createRevision);
+    buffer[position] = 0x10;
+    position = writeVarint(buffer, position + 1, createRevision);
   }
   if (modRevision > 0) {
-    buffer[at] = 0x18;
-    at = writeVarint(buffer, at + 1, modRevision);
+    buffer[position] = 0x18;
+    position = writeVarint(buffer, position + 1, modRevision);
   }
   if (version > 0) {
-    buffer[at] = 0x20;
-    at = writeVarint(buffer, at + 1, version);
+    buffer[position] = 0x20;
+    position = writeVarint(buffer, position + 1, version);
   }
-  at = writeBytes(buffer, at, 0x2a, value);
+  position = writeBytes(buffer, position, 0x2a, value);
   if (leaseHigh !== 0 || leaseLow !== 0) {
-    buffer[at] = 0x30;
-    at = writeWords(buffer, at + 1, leaseHigh, leaseLow);
+    buffer[position] = 0x30;
+    position = writeVarint64(buffer, position + 1, leaseHigh, leaseLow);
   }
-  return at;
+  return position;
 }
 
 /** Writes a bytes field, or nothing if it is empty. */
 function writeBytes(buffer: Uint8Array, start: number, tag: number, bytes: Uint8Array): number {
   if (bytes.length === 0) return start;
   buffer[start] = tag;
-  const at = writeVarint(buffer, start + 1, bytes.length);
-  buffer.set(bytes, at);
-  return at + bytes.length;
+  const position = writeVarint(buffer, start + 1, bytes.length);
+  buffer.set(bytes, position);
+  return position + bytes.length;
 }
 
 /** Encodes a PutResponse. `before` is its prev_kv. */
-export function encodePutResponse(heads: Heads, revision: number, before: UnpackedKv | undefined): Uint8Array {
-  const kv = before === undefined ? 0 : kvBytes(before, true);
-  const size = heads.size(revision) + (before === undefined ? 0 : 1 + varintBytes(kv) + kv);
+export function encodePutResponse(headerEncoder: HeaderEncoder, revision: number, prevKv: UnpackedKv | undefined): Uint8Array {
+  const prevKvBytes = prevKv === undefined ? 0 : kvBytes(prevKv, true);
+  const size = headerEncoder.size(revision) + (prevKv === undefined ? 0 : 1 + varintBytes(prevKvBytes) + prevKvBytes);
   const buffer = Buffer.allocUnsafe(size);
-  const at = heads.write(buffer, 0, revision);
-  if (before !== undefined) writeProtoKv(buffer, at, 0x12, before, kv, true);
+  const position = headerEncoder.write(buffer, 0, revision);
+  if (prevKv !== undefined) writeProtoKv(buffer, position, 0x12, prevKv, prevKvBytes, true);
   return buffer;
 }
 
 /** Encodes the RangeResponse for one key. */
 export function encodePointResponse(
-  heads: ResponseHeads,
+  headerEncoder: ResponseHeaderEncoder,
   revision: number,
   kv: UnpackedKv | undefined,
-  shape: { readonly keys_only: boolean; readonly count_only: boolean },
+  flags: { readonly keys_only: boolean; readonly count_only: boolean },
 ): Uint8Array {
   if (kv === undefined) {
-    const buffer = Buffer.allocUnsafe(heads.size(revision));
-    heads.write(buffer, 0, revision);
+    const buffer = Buffer.allocUnsafe(headerEncoder.size(revision));
+    headerEncoder.write(buffer, 0, revision);
     return buffer;
   }
-  const withValue = !shape.keys_only;
-  const bytes = shape.count_only ? 0 : kvBytes(kv, withValue);
-  const buffer = Buffer.allocUnsafe(heads.size(revision) + (shape.count_only ? 0 : 1 + varintBytes(bytes) + bytes) + 2);
-  let at = heads.write(buffer, 0, revision);
-  if (!shape.count_only) at = writeProtoKv(buffer, at, 0x12, kv, bytes, withValue);
-  buffer[at] = 0x20;
-  buffer[at + 1] = 1;
+  const withValue = !flags.keys_only;
+  const bytes = flags.count_only ? 0 : kvBytes(kv, withValue);
+  const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (flags.count_only ? 0 : 1 + varintBytes(bytes) + bytes) + 2);
+  let position = headerEncoder.write(buffer, 0, revision);
+  if (!flags.count_only) position = writeProtoKv(buffer, position, 0x12, kv, bytes, withValue);
+  buffer[position] = 0x20;
+  buffer[position + 1] = 1;
   return buffer;
 }
 
@@ -215,63 +232,68 @@ export interface PackedRange {
   readonly revision: number;
 }
 
-/** Encodes a RangeResponse, without a header if `heads` is undefined. */
-export function encodeRangeResponse(heads: Heads | undefined, range: PackedRange): Uint8Array {
+/** Encodes a RangeResponse, without a header if `headerEncoder` is undefined. */
+export function encodeRangeResponse(headerEncoder: HeaderEncoder | undefined, range: PackedRange): Uint8Array {
   const { count, more, revision } = range;
   const size =
-    (heads?.size(revision) ?? 0) +
+    (headerEncoder?.size(revision) ?? 0) +
     packedBytes(range.kvs, range.returned) +
     (more ? 2 : 0) +
     (count > 0 ? 1 + varintBytes(count) : 0);
   const buffer = Buffer.allocUnsafe(size);
-  let at = heads?.write(buffer, 0, revision) ?? 0;
-  at = writePacked(buffer, at, 0x12, range.kvs, range.returned);
+  let position = headerEncoder?.write(buffer, 0, revision) ?? 0;
+  position = writePacked(buffer, position, 0x12, range.kvs, range.returned);
   if (more) {
-    buffer[at++] = 0x18;
-    buffer[at++] = 1;
+    buffer[position++] = 0x18;
+    buffer[position++] = 1;
   }
   if (count > 0) {
-    buffer[at] = 0x20;
-    writeVarint(buffer, at + 1, count);
+    buffer[position] = 0x20;
+    writeVarint(buffer, position + 1, count);
   }
   return buffer;
 }
 
 /** Encodes a DeleteRangeResponse. `before` is its prev_kvs. */
-export function encodeDeleteResponse(heads: Heads, revision: number, deleted: number, before: readonly UnpackedKv[]): Uint8Array {
-  let size = heads.size(revision) + (deleted > 0 ? 1 + varintBytes(deleted) : 0);
-  for (const kv of before) {
+export function encodeDeleteResponse(
+  headerEncoder: HeaderEncoder,
+  revision: number,
+  deleted: number,
+  prevKvs: readonly UnpackedKv[],
+): Uint8Array {
+  let size = headerEncoder.size(revision) + (deleted > 0 ? 1 + varintBytes(deleted) : 0);
+  for (const kv of prevKvs) {
     const bytes = kvBytes(kv, true);
     size += 1 + varintBytes(bytes) + bytes;
   }
   const buffer = Buffer.allocUnsafe(size);
-  let at = heads.write(buffer, 0, revision);
+  let position = headerEncoder.write(buffer, 0, revision);
   if (deleted > 0) {
-    buffer[at] = 0x10;
-    at = writeVarint(buffer, at + 1, deleted);
+    buffer[position] = 0x10;
+    position = writeVarint(buffer, position + 1, deleted);
   }
-  for (const kv of before) at = writeProtoKv(buffer, at, 0x1a, kv, kvBytes(kv, true), true);
+  for (const kv of prevKvs) position = writeProtoKv(buffer, position, 0x1a, kv, kvBytes(kv, true), true);
   return buffer;
 }
 
 /** Encodes a TxnResponse. `responses` holds the already encoded chunks of the field of that name. */
 export function encodeTxnResponse(
-  heads: Heads,
+  headerEncoder: HeaderEncoder,
   revision: number,
   succeeded: boolean,
   responses: readonly Uint8Array[],
 ): Uint8Array {
   let bytes = 0;
   for (const response of responses) bytes += response.length;
-  const buffer = Buffer.allocUnsafe(heads.size(revision) + (succeeded ? 2 : 0) + bytes);
-  let at = heads.write(buffer, 0, revision);
+  const buffer = Buffer.allocUnsafe(headerEncoder.size(revision) + (succeeded ? 2 : 0) + bytes);
+  let position = headerEncoder.write(buffer, 0, revision);
   if (succeeded) {
-    buffer[at++] = 0x10;
-    buffer[at++] = 1;
+    buffer[position++] = 0x10;
+    buffer[position++] = 1;
   }
   for (const response of responses) {
-    buffer.set(response, at);
-    at += response.length;
+    buffer.set(response, position);
+    position += response.length;
   }
   return buffer;
 }
@@ -292,13 +314,13 @@ export function packedBytes(kvs: Uint8Array, count: number): number {
 /** Writes packed kvs as a repeated field, and returns the offset after them. */
 export function writePacked(buffer: Uint8Array, start: number, tag: number, kvs: Uint8Array, count: number): number {
   const view = new DataView(kvs.buffer, kvs.byteOffset, kvs.byteLength);
-  let at = start;
+  let position = start;
   let offset = 0;
   for (let i = 0; i < count; i++) {
-    at = writePackedKv(buffer, at, tag, kvs, view, offset);
+    position = writePackedKv(buffer, position, tag, kvs, view, offset);
     offset = packedEnd(view, offset);
   }
-  return at;
+  return position;
 }
 
 /** Returns the offset after the packed kv at `offset`. */
@@ -310,13 +332,13 @@ export function packedEnd(view: DataView, offset: number): number {
 export function protoKvBytes(view: DataView, offset: number): number {
   const high = view.getUint32(offset + 24, true);
   const low = view.getUint32(offset + 28, true);
-  return sizeOf(
+  return keyValueSize(
     view.getUint32(offset + 32, true),
     view.getUint32(offset + 36, true),
     view.getFloat64(offset, true),
     view.getFloat64(offset + 8, true),
     view.getFloat64(offset + 16, true),
-    high === 0 && low === 0 ? 0 : 1 + wordsBytes(high, low),
+    high === 0 && low === 0 ? 0 : 1 + varint64Bytes(high, low),
   );
 }
 
@@ -330,33 +352,33 @@ export function writePackedKv(
   offset: number,
 ): number {
   buffer[start] = tag;
-  const at = writeVarint(buffer, start + 1, protoKvBytes(view, offset));
-  const keyAt = offset + KV_HEADER_BYTES;
-  const valueAt = keyAt + view.getUint32(offset + 32, true);
+  const position = writeVarint(buffer, start + 1, protoKvBytes(view, offset));
+  const keyOffset = offset + KV_HEADER_BYTES;
+  const valueOffset = keyOffset + view.getUint32(offset + 32, true);
   return writeFields(
     buffer,
-    at,
-    kvs.subarray(keyAt, valueAt),
+    position,
+    kvs.subarray(keyOffset, valueOffset),
     view.getFloat64(offset, true),
     view.getFloat64(offset + 8, true),
     view.getFloat64(offset + 16, true),
-    kvs.subarray(valueAt, valueAt + view.getUint32(offset + 36, true)),
+    kvs.subarray(valueOffset, valueOffset + view.getUint32(offset + 36, true)),
     view.getUint32(offset + 24, true),
     view.getUint32(offset + 28, true),
   );
 }
 
 /** Encodes a LeaseLeasesResponse. */
-export function encodeLeases(heads: Heads, revision: number, { count, idHigh, idLow }: LeaseIds): Uint8Array {
-  let size = heads.size(revision);
-  for (let at = 0; at < count; at++) size += 3 + wordsBytes(idHigh[at]!, idLow[at]!);
+export function encodeLeases(headerEncoder: HeaderEncoder, revision: number, { count, idHigh, idLow }: LeaseIds): Uint8Array {
+  let size = headerEncoder.size(revision);
+  for (let i = 0; i < count; i++) size += 3 + varint64Bytes(idHigh[i]!, idLow[i]!);
   const buffer = Buffer.allocUnsafe(size);
-  let end = heads.write(buffer, 0, revision);
-  for (let at = 0; at < count; at++) {
-    buffer[end] = 0x12;
-    buffer[end + 1] = 1 + wordsBytes(idHigh[at]!, idLow[at]!);
-    buffer[end + 2] = 0x08;
-    end = writeWords(buffer, end + 3, idHigh[at]!, idLow[at]!);
+  let position = headerEncoder.write(buffer, 0, revision);
+  for (let i = 0; i < count; i++) {
+    buffer[position] = 0x12;
+    buffer[position + 1] = 1 + varint64Bytes(idHigh[i]!, idLow[i]!);
+    buffer[position + 2] = 0x08;
+    position = writeVarint64(buffer, position + 3, idHigh[i]!, idLow[i]!);
   }
   return buffer;
 }

@@ -6,7 +6,7 @@
  * The second pass starts before the first ends, because the node retains a revision only while a
  * watch is reading its parts.
  */
-import type { Backend, BackendWatch, EventOrder, PackedEvents, WatchSink } from "./backend.ts";
+import type { Backend, BackendWatch, WatchSelection, PackedEvents, WatchSink } from "./backend.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { encodedBytes, encodeEvents } from "./watch-responses.ts";
@@ -15,7 +15,7 @@ import { encodedBytes, encodeEvents } from "./watch-responses.ts";
  * The second pass over a large revision. Its encoded events can be iterated once, after all have
  * been counted.
  */
-export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
+export class LargeRevision implements WatchSink, AsyncIterable<Uint8Array> {
   readonly revision: number;
   /** Encoded size of the events counted so far. */
   bytes = 0;
@@ -26,10 +26,10 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
   #failure: Error | undefined;
   #wake: (() => void) | undefined;
 
-  /** `order` starts at the large revision. */
-  constructor(backend: Backend, order: EventOrder & { readonly fromRevision: number }) {
-    this.revision = order.fromRevision;
-    this.#watch = backend.watch({ ...order, progressMs: 0 }, this);
+  /** `selection` starts at the large revision. */
+  constructor(backend: Backend, selection: WatchSelection & { readonly fromRevision: number }) {
+    this.revision = selection.fromRevision;
+    this.#watch = backend.watch({ ...selection, progressMs: 0 }, this);
   }
 
   count(events: PackedEvents): void {
@@ -46,7 +46,7 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
       const part = this.#parts.shift();
       if (part !== undefined) {
         yield encodeEvents([part]);
-        this.#watch.taken();
+        this.#watch.acknowledge();
         if (!part.more) return;
       } else if (this.#failure !== undefined) {
         throw this.#failure;
@@ -81,41 +81,41 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
 }
 
 /** Maximum number of large revisions sent concurrently. Each holds one part in memory. */
-const LONG_REVISIONS_MAX = 8;
+const LARGE_REVISIONS_IN_FLIGHT_MAX = 8;
 
 /** A watch waiting for a slot to send a large revision. */
-export interface LongRevisionWaiter {
+export interface LargeRevisionWaiter {
   wake(): void;
 }
 
 /** Limits the number of large revisions in flight on one server. */
-export class LongRevisions {
-  readonly #waiting = new Set<LongRevisionWaiter>();
+export class LargeRevisionLimiter {
+  readonly #waiters = new Set<LargeRevisionWaiter>();
   #count = 0;
 
   /** Acquires a slot. If none is free, returns false and wakes the waiter once one is. */
-  enter(waiter: LongRevisionWaiter): boolean {
-    if (this.#count >= LONG_REVISIONS_MAX) {
-      this.#waiting.add(waiter);
+  tryAcquire(waiter: LargeRevisionWaiter): boolean {
+    if (this.#count >= LARGE_REVISIONS_IN_FLIGHT_MAX) {
+      this.#waiters.add(waiter);
       return false;
     }
-    this.#waiting.delete(waiter);
+    this.#waiters.delete(waiter);
     this.#count++;
     return true;
   }
 
-  /** Releases a slot. Must be called after every successful enter(). */
-  leave(): void {
+  /** Releases a slot. Must be called after every successful tryAcquire(). */
+  release(): void {
     this.#count--;
-    for (const next of this.#waiting) {
-      this.#waiting.delete(next);
+    for (const next of this.#waiters) {
+      this.#waiters.delete(next);
       next.wake();
       return;
     }
   }
 
   /** Removes a waiter. */
-  forget(waiter: LongRevisionWaiter): void {
-    this.#waiting.delete(waiter);
+  removeWaiter(waiter: LargeRevisionWaiter): void {
+    this.#waiters.delete(waiter);
   }
 }

@@ -8,7 +8,7 @@ import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 export const TOKEN_LENGTH_MAX = 15_360;
 
 /** Returns whether a call lacked a valid token. The call had no effect, and reauthenticating may help. */
-export function isTokenRefused(error: unknown): error is RpcError {
+export function isInvalidTokenError(error: unknown): error is RpcError {
   if (!RpcError.is(error)) return false;
   return (
     error.code === GrpcStatus.UNAUTHENTICATED || /invalid auth token|user name is empty|revision .* is old/.test(error.message)
@@ -16,16 +16,16 @@ export function isTokenRefused(error: unknown): error is RpcError {
 }
 
 /** Returns whether authentication failed because of a wrong user name or password. */
-export function isPasswordRefused(error: unknown): error is RpcError {
+export function isAuthFailedError(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.includes("authentication failed");
 }
 
 /** Returns whether authentication failed because auth is disabled. */
-export function isAuthOff(error: unknown): error is RpcError {
+export function isAuthDisabledError(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.endsWith("authentication is not enabled");
 }
 
 /** Returns whether the user lacks a permission. */
-export function isDenied(error: unknown): error is RpcError {
+export function isPermissionDeniedError(error: unknown): error is RpcError {
   return RpcError.is(error) && (error.code === GrpcStatus.PERMISSION_DENIED || error.message.endsWith("permission denied"));
 }

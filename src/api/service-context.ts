@@ -2,35 +2,35 @@
  * State and helpers shared by all services of a server: the backend, response headers and admission
  * checks.
  */
-import { CommandError, type RefusalCode } from "../core/kv/refusals.ts";
+import { CommandError, type RejectionCode } from "../core/kv/refusals.ts";
 import type { CommandBatch } from "../core/kv/commands/command.ts";
 import type { ResultReader } from "../core/kv/results/result.ts";
 import type { EngineError } from "../errors.ts";
 import type { CallContext } from "../rpc/index.ts";
 import { ByteBudget } from "../host/byte-budget.ts";
 import type { Backend } from "./backend.ts";
-import { etcdError, wireError } from "./etcd-errors.ts";
-import { ResponseHeads } from "./kv-responses.ts";
+import { etcdError, toWireError } from "./etcd-errors.ts";
+import { ResponseHeaderEncoder } from "./kv-responses.ts";
 import type { MessageInit } from "./schema/messages.ts";
-import { FewAtATime } from "./few-at-a-time.ts";
-import { LongRevisions } from "./long-revision.ts";
+import { ConcurrencyLimiter } from "./few-at-a-time.ts";
+import { LargeRevisionLimiter } from "./long-revision.ts";
 import type { Caller } from "../core/kv/accounts/caller.ts";
 
 /** Maximum number of ranges measured concurrently. */
-const MEASURED_MAX = 4;
+const RANGE_SIZING_CONCURRENCY_MAX = 4;
 
 export class ServiceContext {
   readonly backend: Backend;
-  readonly heads: ResponseHeads;
-  readonly longRevisions: LongRevisions = new LongRevisions();
+  readonly headerEncoder: ResponseHeaderEncoder;
+  readonly largeRevisions: LargeRevisionLimiter = new LargeRevisionLimiter();
   /**
    * Limits concurrent passes that only compute a range's size. Too many first pages would not fit
    * in memory.
    */
-  readonly measured: FewAtATime = new FewAtATime(MEASURED_MAX);
+  readonly sizingLimiter: ConcurrencyLimiter = new ConcurrencyLimiter(RANGE_SIZING_CONCURRENCY_MAX);
 
   /** Memory budget for calls that wait for a lock or observe an election. */
-  readonly waiters: ByteBudget;
+  readonly waiterBudget: ByteBudget;
 
   /** Returns this member's advertised client URLs. */
   readonly clientUrls: () => readonly string[];
@@ -42,11 +42,11 @@ export class ServiceContext {
     this.backend = backend;
     this.watchProgressMs = watchProgressMs;
     this.clientUrls = clientUrls;
-    this.waiters = new ByteBudget(backend.watchesBytesMax);
-    this.heads = new ResponseHeads(backend, () => backend.node.term);
+    this.waiterBudget = new ByteBudget(backend.watchesBytesMax);
+    this.headerEncoder = new ResponseHeaderEncoder(backend, () => backend.node.term);
   }
 
-  readonly #stopping = new Set<() => void>();
+  readonly #stopCallbacks = new Set<() => void>();
   #isStopped = false;
 
   /**
@@ -54,20 +54,20 @@ export class ServiceContext {
    * unregisters it.
    */
   onStop(callback: () => void): () => void {
-    this.#stopping.add(callback);
+    this.#stopCallbacks.add(callback);
     // A running call may start waiting after the server has stopped, and must still end.
-    if (this.#isStopped) queueMicrotask(() => this.#runOne(callback));
-    return () => this.#stopping.delete(callback);
+    if (this.#isStopped) queueMicrotask(() => this.#runStopCallback(callback));
+    return () => this.#stopCallbacks.delete(callback);
   }
 
-  #runOne(callback: () => void): void {
-    if (this.#stopping.delete(callback)) callback();
+  #runStopCallback(callback: () => void): void {
+    if (this.#stopCallbacks.delete(callback)) callback();
   }
 
   /** Terminates all waiting calls. */
   stop(): void {
     this.#isStopped = true;
-    for (const callback of [...this.#stopping]) this.#runOne(callback);
+    for (const callback of [...this.#stopCallbacks]) this.#runStopCallback(callback);
   }
 
   /**
@@ -97,8 +97,8 @@ export class ServiceContext {
    */
   write<T>(
     caller: Caller | undefined,
-    add: (batch: CommandBatch) => void,
-    take: (reader: ResultReader) => T | Promise<T>,
+    pack: (batch: CommandBatch) => void,
+    readResult: (reader: ResultReader) => T | Promise<T>,
     isUrgent = false,
     outlet?: CallContext,
   ): Promise<T> {
@@ -106,30 +106,30 @@ export class ServiceContext {
       try {
         const waiter = {
           outlet,
-          take: (reader: ResultReader): void => {
+          onResult: (reader: ResultReader): void => {
             try {
-              resolve(take(reader));
+              resolve(readResult(reader));
             } catch (error) {
               reject(error as Error);
             }
           },
-          reject: (error: EngineError): void => reject(wireError(error) as Error),
+          reject: (error: EngineError): void => reject(toWireError(error) as Error),
         };
-        add(this.backend.writes(isUrgent));
-        this.backend.wrote(waiter, caller);
+        pack(this.backend.currentBatch(isUrgent));
+        this.backend.submit(waiter, caller);
       } catch (error) {
-        reject(packingStatus(error) as Error);
+        reject(toPackingError(error) as Error);
       }
     });
   }
 }
 
 /** Maps an error from packing a command to a client-facing error. */
-export function packingStatus(error: unknown): unknown {
-  return error instanceof CommandError ? refusal(error.refusal.code) : wireError(error);
+export function toPackingError(error: unknown): unknown {
+  return error instanceof CommandError ? toEtcdError(error.rejection.code) : toWireError(error);
 }
 
-function refusal(code: RefusalCode): Error {
+function toEtcdError(code: RejectionCode): Error {
   switch (code) {
     case "txnOps":
     case "txnDepth":

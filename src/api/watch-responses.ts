@@ -3,27 +3,27 @@
  * watches of all clients. Each response consists of a header (kv-responses.ts), the watch ID and
  * those events.
  */
-import { PORTION_REVISIONS_MAX, type WatchFeed } from "../client/watches/feed.ts";
+import { WATCH_CHUNK_REVISIONS_MAX, type WatchFeed } from "../client/watches/feed.ts";
 import type { SharedResponse } from "../client/watches/feed-entry.ts";
 import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../core/kv/watches/event.ts";
 import type { PackedEvents } from "./backend.ts";
-import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeads } from "./kv-responses.ts";
-import { varintBytes, wordsBytes, writeVarint, writeWords } from "./codec/proto-writer.ts";
+import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeaderEncoder } from "./kv-responses.ts";
+import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "./codec/proto-writer.ts";
 
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */
-export const MORE_FOLLOWS: Uint8Array = Uint8Array.of(0x38, 1);
+export const FRAGMENT_FIELD: Uint8Array = Uint8Array.of(0x38, 1);
 
 /**
  * Larger responses are split at event boundaries for clients that requested fragments. Equal to
  * etcd's maximum request size plus 512 KiB.
  */
-export const FRAGMENT_BYTES_MAX = 2_097_152;
+export const WATCH_FRAGMENT_BYTES_MAX = 2_097_152;
 
 /**
  * Size limit for coalescing revisions into one response to a caught-up watch. With the other
  * fields, it fits in one HTTP/2 frame.
  */
-const LIVE_BYTES_MAX = 16_200;
+const WATCH_COALESCE_BYTES_MAX = 16_200;
 
 /**
  * Events encoded once and shared by all watches, across clients, that receive them. A batch holds
@@ -35,7 +35,7 @@ export interface EventBatch extends SharedResponse {
   /** Whether the last revision continues in the next batch. */
   readonly more: boolean;
   /** The encoded header, created when the batch is first sent. */
-  head: Uint8Array | undefined;
+  header: Uint8Array | undefined;
 }
 
 /**
@@ -43,43 +43,47 @@ export interface EventBatch extends SharedResponse {
  * before `end`, except that its first revision may extend past it. Returns undefined if the first
  * revision is still incomplete.
  */
-export function batchAt(feed: WatchFeed, at: number, end: number): EventBatch | undefined {
-  const { response } = feed.entry(at);
+export function batchAt(feed: WatchFeed, position: number, end: number): EventBatch | undefined {
+  const { response } = feed.entry(position);
   if (response !== undefined && (response.isFull || response.next >= end)) return response as EventBatch;
-  const bytesMax = feed.isLive ? LIVE_BYTES_MAX : feed.portionBytes;
+  const bytesMax = feed.isLive ? WATCH_COALESCE_BYTES_MAX : feed.chunkBytes;
   const parts: PackedEvents[] = [];
   let bytes = 0;
-  let next = at;
+  let next = position;
   let isFull = false;
-  let isAmid = true;
-  for (; next < feed.head && (next < end || isAmid); next++) {
-    const { watched } = feed.entry(next);
-    bytes += watched.bytes.length;
+  let isMidRevision = true;
+  for (; next < feed.head && (next < end || isMidRevision); next++) {
+    const { message } = feed.entry(next);
+    bytes += message.bytes.length;
     isFull =
-      watched.what !== "events" || (!isAmid && (watched.more || bytes > bytesMax || parts.length >= PORTION_REVISIONS_MAX));
+      message.type !== "events" ||
+      (!isMidRevision && (message.more || bytes > bytesMax || parts.length >= WATCH_CHUNK_REVISIONS_MAX));
     if (isFull) break;
-    parts.push(watched);
-    isAmid = watched.more;
+    parts.push(message);
+    isMidRevision = message.more;
   }
-  if (isAmid) return undefined;
-  const batch = batchOf(parts, { next, isFull });
-  feed.keep(feed.entry(at), batch);
+  if (isMidRevision) return undefined;
+  const batch = createEventBatch(parts, { next, isFull });
+  feed.cacheResponse(feed.entry(position), batch);
   return batch;
 }
 
 /** Encodes revisions, or parts of one. */
-export function batchOf(parts: readonly PackedEvents[], { next, isFull }: Pick<EventBatch, "next" | "isFull">): EventBatch {
+export function createEventBatch(
+  parts: readonly PackedEvents[],
+  { next, isFull }: Pick<EventBatch, "next" | "isFull">,
+): EventBatch {
   const { revision, more } = parts.at(-1)!;
-  return { revision, encoded: encodeEvents(parts), more, next, isFull, head: undefined };
+  return { revision, encoded: encodeEvents(parts), more, next, isFull, header: undefined };
 }
 
 /** Returns the encoded header of a batch. */
-export function headOf(batch: EventBatch, heads: ResponseHeads): Uint8Array {
-  if (batch.head !== undefined) return batch.head;
-  const head = Buffer.allocUnsafe(heads.size(batch.revision));
-  heads.write(head, 0, batch.revision);
-  batch.head = head;
-  return head;
+export function getBatchHeader(batch: EventBatch, headerEncoder: ResponseHeaderEncoder): Uint8Array {
+  if (batch.header !== undefined) return batch.header;
+  const header = Buffer.allocUnsafe(headerEncoder.size(batch.revision));
+  headerEncoder.write(header, 0, batch.revision);
+  batch.header = header;
+  return header;
 }
 
 /** Encodes the field watch_id. It is empty for 0. */
@@ -87,38 +91,38 @@ export function watchIdField(id: string): Uint8Array {
   const high = Number.parseInt(id.slice(0, 8), 16);
   const low = Number.parseInt(id.slice(8), 16);
   if (high === 0 && low === 0) return new Uint8Array(0);
-  const field = Buffer.allocUnsafe(1 + wordsBytes(high, low));
+  const field = Buffer.allocUnsafe(1 + varint64Bytes(high, low));
   field[0] = 0x10;
-  writeWords(field, 1, high, low);
+  writeVarint64(field, 1, high, low);
   return field;
 }
 
 /**
- * Splits encoded events into fragments of at most about FRAGMENT_BYTES_MAX, which only a single
+ * Splits encoded events into fragments of at most about WATCH_FRAGMENT_BYTES_MAX, which only a single
  * event can exceed. The fragments alias the input.
  */
-export function fragmentsOf(encoded: Uint8Array): Uint8Array[] {
-  if (encoded.length <= FRAGMENT_BYTES_MAX) return [encoded];
+export function splitIntoFragments(encoded: Uint8Array): Uint8Array[] {
+  if (encoded.length <= WATCH_FRAGMENT_BYTES_MAX) return [encoded];
   const parts: Uint8Array[] = [];
   let from = 0;
-  let at = 0;
-  while (at < encoded.length) {
-    const next = encodedEventEnd(encoded, at);
-    if (next - from > FRAGMENT_BYTES_MAX && at > from) {
-      parts.push(encoded.subarray(from, at));
-      from = at;
+  let position = 0;
+  while (position < encoded.length) {
+    const next = encodedEventEnd(encoded, position);
+    if (next - from > WATCH_FRAGMENT_BYTES_MAX && position > from) {
+      parts.push(encoded.subarray(from, position));
+      from = position;
     }
-    at = next;
+    position = next;
   }
   parts.push(encoded.subarray(from));
   return parts;
 }
 
 /** Returns the offset after the encoded event at `at`. */
-export function encodedEventEnd(encoded: Uint8Array, at: number): number {
+export function encodedEventEnd(encoded: Uint8Array, position: number): number {
   let length = 0;
   let shift = 1;
-  let next = at + 1;
+  let next = position + 1;
   for (;;) {
     const byte = encoded[next++]!;
     length += (byte & 0x7f) * shift;
@@ -132,8 +136,8 @@ export function encodeEvents(parts: readonly PackedEvents[]): Uint8Array {
   let bytes = 0;
   for (const part of parts) bytes += encodedBytes(part);
   const buffer = Buffer.allocUnsafe(bytes);
-  let at = 0;
-  for (const part of parts) at = encode(part, buffer, at);
+  let position = 0;
+  for (const part of parts) position = encode(part, buffer, position);
   return buffer;
 }
 
@@ -152,20 +156,21 @@ export function encodedBytes({ bytes, count }: PackedEvents): number {
 /** Writes the events as field 11, and returns the offset after them. */
 function encode({ bytes, count }: PackedEvents, buffer: Buffer, start: number): number {
   const view = viewOf(bytes);
-  let at = start;
+  let position = start;
   for (let i = 0, offset = 0; i < count; i++) {
     const flags = view.getUint8(offset);
-    buffer[at] = 0x5a;
-    at = writeVarint(buffer, at + 1, eventBytes(view, offset));
+    buffer[position] = 0x5a;
+    position = writeVarint(buffer, position + 1, eventBytes(view, offset));
     if ((flags & FLAG_EVENT_DELETE) !== 0) {
-      buffer[at++] = 0x08;
-      buffer[at++] = 1;
+      buffer[position++] = 0x08;
+      buffer[position++] = 1;
     }
-    at = writePackedKv(buffer, at, 0x12, bytes, view, offset + 1);
-    if ((flags & FLAG_EVENT_PREV_KV) !== 0) at = writePackedKv(buffer, at, 0x1a, bytes, view, packedEnd(view, offset + 1));
+    position = writePackedKv(buffer, position, 0x12, bytes, view, offset + 1);
+    if ((flags & FLAG_EVENT_PREV_KV) !== 0)
+      position = writePackedKv(buffer, position, 0x1a, bytes, view, packedEnd(view, offset + 1));
     offset = nextEvent(view, offset);
   }
-  return at;
+  return position;
 }
 
 function viewOf(bytes: Uint8Array): DataView {
@@ -177,8 +182,8 @@ function eventBytes(view: DataView, offset: number): number {
   const kv = protoKvBytes(view, offset + 1);
   let size = ((flags & FLAG_EVENT_DELETE) !== 0 ? 2 : 0) + 1 + varintBytes(kv) + kv;
   if ((flags & FLAG_EVENT_PREV_KV) !== 0) {
-    const before = protoKvBytes(view, packedEnd(view, offset + 1));
-    size += 1 + varintBytes(before) + before;
+    const prevKvBytes = protoKvBytes(view, packedEnd(view, offset + 1));
+    size += 1 + varintBytes(prevKvBytes) + prevKvBytes;
   }
   return size;
 }

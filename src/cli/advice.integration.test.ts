@@ -17,10 +17,10 @@ import { startServed } from "../server/test/wire.ts";
 import { parseCommandLine } from "./command-line.ts";
 import { configCheck } from "./commands/config.ts";
 import { loadConfig } from "./config/load-config.ts";
-import { nodeConfig } from "./config/node-config.ts";
+import { buildNodeConfig } from "./config/node-config.ts";
 import { EXIT } from "./exit.ts";
 import { temporaryDirectory } from "./test/processes.ts";
-import { run, type Ran } from "./test/world.ts";
+import { run, type CliResult } from "./test/world.ts";
 
 /** A mistake, its message, and the remedies. A remedy that starts with "+" is appended to the mistake. */
 type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
@@ -29,15 +29,15 @@ type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
 const OPTION_NAME = /\b(peer|tls|auth|limits)\.[a-z]|\bbootstrap\b|\b[a-z]+[A-Z][a-z]+\b|: true\b/;
 
 /** A remedy may have several commands, separated by ";". */
-async function follow(cases: readonly Case[], execute: (line: string) => Promise<Ran>): Promise<void> {
+async function followAdvice(cases: readonly Case[], execute: (line: string) => Promise<CliResult>): Promise<void> {
   for (const [mistake, advice, ...remedies] of cases) {
     const { stderr } = await execute(mistake);
     assert.match(stderr, advice, `${mistake}\n${stderr}`);
     assert.doesNotMatch(stderr.replaceAll(/\/\S+/g, ""), OPTION_NAME);
     for (const line of remedies.flatMap((remedy) => remedy.split("; "))) {
-      const ran = await execute(line.replace(/^\+/, `${mistake} `));
-      assert.equal(ran.code, EXIT.done, `${line}\n${ran.stderr}`);
-      assert.doesNotMatch(ran.stderr, advice);
+      const result = await execute(line.replace(/^\+/, `${mistake} `));
+      assert.equal(result.code, EXIT.ok, `${line}\n${result.stderr}`);
+      assert.doesNotMatch(result.stderr, advice);
     }
   }
 }
@@ -45,7 +45,7 @@ async function follow(cases: readonly Case[], execute: (line: string) => Promise
 /** Returns a directory with the certificates of the member n1 and the client app. */
 async function withCertificates(context: TestContext): Promise<string> {
   const directory = temporaryDirectory(context);
-  assert.equal((await run(["certs", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.done);
+  assert.equal((await run(["certs", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.ok);
   return directory;
 }
 
@@ -59,7 +59,7 @@ test("the advice about settings leads to a valid configuration", async (context)
   const [peer, securePeer] = ["--listen-peer-urls http://127.0.0.1:2380", "--listen-peer-urls https://127.0.0.1:2380"];
   const list = "--initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
   const oidc = "--oidc-issuer http://keycloak:8080 --oidc-audience a";
-  await follow(
+  await followAdvice(
     [
       [
         "--listen-client-urls http://0.0.0.0:2379",
@@ -137,7 +137,7 @@ test("the advice of client commands leads to success", async (context) => {
   await engine.maintenance.compact(3);
   const environment = { D_ENGINE_ENDPOINTS: address };
   const root = "--user root:secret";
-  await follow(
+  await followAdvice(
     [
       ["get", /--all means every key/, "+--all"],
       ["get  --prefix", /say --all/, "get --all"],
@@ -168,7 +168,7 @@ test("locks finds a lock beyond its limit of keys when it is given the prefix th
   for (let i = 0; i < 1_000; i++)
     await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
   await engine.lock("jobs/mail", { ttlMs: 600_000 });
-  await follow([["locks", /give a PREFIX/, "+jobs/"]], (line) =>
+  await followAdvice([["locks", /give a PREFIX/, "+jobs/"]], (line) =>
     run([...line.split(" "), "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } }),
   );
 });
@@ -179,16 +179,16 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   const engine = await Engine.open({ dataDir: `${directory}/data`, thread: "inline", unsafeNoFsync: true });
   context.after(() => engine.close());
   const tls = { ca, cert, key, requireClientCert: true };
-  const server = await serve(engine, { listen: "127.0.0.1:0", advertise: [], frontEnds: 1, tls });
+  const server = await serve(engine, { listen: "127.0.0.1:0", advertise: [], serverThreads: 1, tls });
   context.after(() => server.close({ timeoutMs: 0 }));
   await engine.put("perf/a", "1");
   const environment = { D_ENGINE_ENDPOINTS: `https://${server.addresses[0]}` };
-  const execute = (line: string): Promise<Ran> => run(line.replaceAll("@", directory).split(" "), { environment });
+  const execute = (line: string): Promise<CliResult> => run(line.replaceAll("@", directory).split(" "), { environment });
   const client = "--cacert @/app/ca.pem --cert @/app/cert.pem --key @/app/key.pem";
   assert.match((await execute(`check perf --prefix perf/ ${client}`)).stderr, /choose another with --prefix/);
   // Its exit status depends on the speed of the machine.
   assert.match((await execute(`check perf --prefix other/ --seconds 1 --clients 1 ${client}`)).stdout, /writes per second/);
-  await follow(
+  await followAdvice(
     [
       ["status", /--cacert says who signs/, `+${client}`],
       ["status --cacert @/app/ca.pem", /\(--cert, --key\)/, `status ${client}`],
@@ -205,7 +205,7 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   );
   await server.close({ timeoutMs: 0 });
   await engine.close();
-  await follow(
+  await followAdvice(
     [
       ["recover", /--from-survivor is missing, or --inspect/, "+--inspect @/data"],
       ["recover --from-survivor @/data", /say --yes/, "+--yes"],
@@ -220,7 +220,7 @@ test("--allowed-hosts and --allowed-origins admit the requests that their errors
     ["--allowed-origins", { origin: "https://app.example.com" }],
   ] as const) {
     const responseWith = async (flags: readonly string[]): Promise<string> => {
-      const { serve: options } = nodeConfig(loadConfig(parseCommandLine(configCheck.spec, flags), {}).config);
+      const { serve: options } = buildNodeConfig(loadConfig(parseCommandLine(configCheck.spec, flags), {}).config);
       const { address } = await startServed(context, { http: options.http }, { thread: "inline" });
       const response = await new Promise<IncomingMessage>((resolve) =>
         request(`http://${address}/kv/k`, { method: "PUT", headers }, resolve).end(),

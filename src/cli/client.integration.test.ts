@@ -9,7 +9,7 @@ import { ListeningServer } from "../rpc/test/listening-server.ts";
 import { serve, type Server } from "../server/index.ts";
 import { startServed } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
-import { askerOf, startCommand } from "./test/auth-commands.ts";
+import { createCliClient, startCommand } from "./test/auth-commands.ts";
 import { run } from "./test/world.ts";
 
 const SOON = { timeout: 120_000 };
@@ -22,46 +22,46 @@ async function startFailover(context: TestContext): Promise<readonly string[]> {
   let server: Promise<Server> | undefined;
   const codec = (bytes: Uint8Array): Uint8Array => bytes;
   const codecs = { encodeRequest: codec, decodeRequest: codec, encodeResponse: codec, decodeResponse: codec };
-  const leaving = new ListeningServer();
+  const failing = new ListeningServer();
   context.after(async () => {
-    await leaving.close();
+    await failing.close();
     await (await server)?.close();
     await engine.close();
   });
-  leaving.add({ path: "/d_engine.remote.Remote/Calls", kind: "bidi", ...codecs }, () => {
-    server ??= leaving
+  failing.add({ path: "/d_engine.remote.Remote/Calls", kind: "bidi", ...codecs }, () => {
+    server ??= failing
       .close()
       .then(() => sleep(300))
       .then(() => serve(engine, { listen: `127.0.0.1:${other}` }));
     return new Promise<void>(() => {});
   });
-  return ["--endpoints", `127.0.0.1:${await leaving.listen()},127.0.0.1:${other}`, "--timeout", "1m"];
+  return ["--endpoints", `127.0.0.1:${await failing.listen()},127.0.0.1:${other}`, "--timeout", "1m"];
 }
 
 test("lock tries another server if the first goes down without responding", SOON, async (context) => {
   const { code, stderr } = await run(["lock", "l", ...(await startFailover(context)), "--", process.execPath, "-e", ""]);
-  assert.deepEqual([code, stderr], [EXIT.done, ""]);
+  assert.deepEqual([code, stderr], [EXIT.ok, ""]);
 });
 
 test("watch tries another server if the first goes down before the watch starts", SOON, async (context) => {
   const { code, stdout, stderr } = await run(["watch", "k", "--rev", "1", "--count", "1", ...(await startFailover(context))]);
-  assert.deepEqual([code, stdout], [EXIT.done, "PUT\nk\nv\n"]);
+  assert.deepEqual([code, stdout], [EXIT.ok, "PUT\nk\nv\n"]);
   assert.match(stderr, /the watch goes on at revision 1 when a server answers/);
 });
 
 test("a holder exits when its key is deleted, and a waiter when it has had no server for its TTL", SOON, async (context) => {
   const { address, engine, server } = await startServed(context, {}, { thread: "inline" });
-  const holder = startCommand(context, askerOf(address), "lock a --ttl 60 --timeout 1m");
-  await holder.printed(/\n/);
+  const holder = startCommand(context, createCliClient(address), "lock a --ttl 60 --timeout 1m");
+  await holder.waitForOutput(/\n/);
   await engine.delete(holder.stdout().trim());
-  const lost = await holder.ended;
-  assert.equal(lost.code, EXIT.refused);
-  assert.match(lost.stderr, /a was lost: its key was deleted/);
+  const lostError = await holder.exited;
+  assert.equal(lostError.code, EXIT.rejected);
+  assert.match(lostError.stderr, /a was lost: its key was deleted/);
 
   await engine.lock("b", { ttlMs: 600_000 });
-  const waiter = startCommand(context, askerOf(address), "lock b --ttl 1 --timeout 1m");
+  const waiter = startCommand(context, createCliClient(address), "lock b --ttl 1 --timeout 1m");
   await until(async () => !waiter.isRunning() || (await engine.count({ prefix: "b/" })) === 2);
   await server.close({ timeoutMs: 0 });
-  const { code, stderr } = await waiter.ended;
-  assert.deepEqual([code, stderr], [EXIT.refused, "d-engine: b was lost: its lease could not be renewed in time\n"]);
+  const { code, stderr } = await waiter.exited;
+  assert.deepEqual([code, stderr], [EXIT.rejected, "d-engine: b was lost: its lease could not be renewed in time\n"]);
 });

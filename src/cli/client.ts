@@ -1,5 +1,5 @@
 /** Runs a command with a connect() client. Locks, elections, watches and paging use it; single requests use remote.ts. */
-import { wireError } from "../api/etcd-errors.ts";
+import { toWireError } from "../api/etcd-errors.ts";
 import type { Client } from "../client/client.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { EngineError, messageOf } from "../errors.ts";
@@ -8,7 +8,7 @@ import type { ConnectOptions } from "../remote/options.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { CommandLine } from "./command-line.ts";
-import type { World } from "./command.ts";
+import type { ProcessIo } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { connectionOf } from "./remote.ts";
 
@@ -36,14 +36,14 @@ export interface OutageOptions {
 /** Connects, runs `use` and closes the client. Rejects with the same errors as a command that uses gRPC directly. */
 export async function withClient<T>(
   line: CommandLine,
-  world: World,
+  io: ProcessIo,
   use: (connected: CommandClient) => Promise<T>,
   options: OutageOptions = {},
 ): Promise<T> {
-  const settings = connectOptionsOf(line, world);
+  const settings = connectOptionsOf(line, io);
   const unreachable = new AbortController();
   const giveUp = (reason: string): void => unreachable.abort(unavailable(reason));
-  const signal = AbortSignal.any([world.signal, unreachable.signal]);
+  const signal = AbortSignal.any([io.signal, unreachable.signal]);
   let outage: NodeJS.Timeout | undefined;
   // connect() reports its connection state only through its log.
   const log = ({ fields: { member, address, reason } }: LogRecord): void => {
@@ -72,13 +72,16 @@ export async function withClient<T>(
   }
 }
 
-function connectOptionsOf(line: CommandLine, world: World): ConnectOptions & { readonly timeoutMs: number } {
-  const { endpoints, timeoutMs, tls, login } = connectionOf(line, world.environment);
+function connectOptionsOf(line: CommandLine, io: ProcessIo): ConnectOptions & { readonly timeoutMs: number } {
+  const { endpoints, timeoutMs, tls, credentials } = connectionOf(line, io.environment);
   // ETCDCTL_CACERT may be set while the endpoints are http URLs, which connect() does not accept together.
   const secure = tls === undefined ? [] : endpoints.filter(isSecure);
   return {
     ...(secure.length === 0 ? { endpoints } : { endpoints: secure, tls }),
-    auth: login === undefined || "token" in login ? login : { username: login.name, password: login.password ?? "" },
+    auth:
+      credentials === undefined || "token" in credentials
+        ? credentials
+        : { username: credentials.name, password: credentials.password ?? "" },
     timeoutMs,
     waitForServerMs: timeoutMs,
     connectTimeoutMs: Math.max(CONNECT_TIMEOUT_MS.min, Math.min(timeoutMs, CONNECT_TIMEOUT_MS.max)),
@@ -107,12 +110,12 @@ export function toGrpcError(error: unknown): unknown {
   if (RpcError.is(error.cause) && error.code === "UNAUTHENTICATED") return error.cause;
   if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "noEndpoint" && !error.mayHaveApplied)
     return unavailable(error.message);
-  const { code, message } = wireError(error) as RpcError;
+  const { code, message } = toWireError(error) as RpcError;
   return new RpcError(code, message, { cause: error, mayHaveRun: error.mayHaveApplied });
 }
 
 /** For commands that run until interrupted, an interruption is not an error. */
-export function doneIfInterrupted(error: unknown, world: World): ExitCode {
-  if (world.signal.aborted) return EXIT.done;
+export function doneIfInterrupted(error: unknown, io: ProcessIo): ExitCode {
+  if (io.signal.aborted) return EXIT.ok;
   throw error;
 }

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { helpOf, nearest, parseCommandLine, type CommandSpec } from "./command-line.ts";
+import { formatHelp, closestMatch, parseCommandLine, type CommandSpec } from "./command-line.ts";
 import { EXIT, ExitError } from "./exit.ts";
 
 const SPEC: CommandSpec = {
   name: "thing do",
   summary: "Does the thing.",
-  words: [{ name: "key" }, { name: "end", optional: true }],
+  positionals: [{ name: "key" }, { name: "end", optional: true }],
   options: [
     { name: "prefix", short: "p", kind: "flag", help: "All" },
     { name: "limit", short: "l", kind: "number", help: "At most" },
@@ -18,11 +18,11 @@ const SPEC: CommandSpec = {
 const RUN: CommandSpec = {
   name: "run",
   summary: "Runs.",
-  words: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
+  positionals: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
   options: [{ name: "ttl", kind: "number", help: "Seconds" }],
 };
 
-const refused = (args: readonly string[], message: RegExp, spec: CommandSpec = SPEC): void =>
+const assertRejected = (args: readonly string[], message: RegExp, spec: CommandSpec = SPEC): void =>
   assert.throws(
     () => parseCommandLine(spec, args),
     (error: unknown) => {
@@ -41,7 +41,7 @@ test("options can appear anywhere, with = or a space, in short or long form, wit
   ]) {
     const line = parseCommandLine(SPEC, args);
     assert.deepEqual(
-      [line.word("key"), line.word("end"), line.number("limit"), line.flag("prefix")],
+      [line.positional("key"), line.positional("end"), line.number("limit"), line.flag("prefix")],
       ["a", "b", 5, true],
       args.join(" "),
     );
@@ -52,7 +52,7 @@ test("a flag with the value false is present but not set", () => {
   const line = parseCommandLine(SPEC, ["a", "--prefix=false"]);
   assert.deepEqual([line.flag("prefix"), line.has("prefix"), line.has("limit")], [false, true, false]);
   assert.equal(parseCommandLine(SPEC, ["a", "--prefix=T"]).flag("prefix"), true);
-  refused(["a", "--prefix=maybe"], /--prefix takes no value/);
+  assertRejected(["a", "--prefix=maybe"], /--prefix takes no value/);
 });
 
 test("a repeated list option accumulates, and for other options the last value wins", () => {
@@ -62,9 +62,9 @@ test("a repeated list option accumulates, and for other options the last value w
 
 test("everything after --, a lone - and negative numbers are positional arguments", () => {
   const line = parseCommandLine(SPEC, ["--", "--prefix", "-l"]);
-  assert.deepEqual([line.word("key"), line.word("end"), line.flag("prefix")], ["--prefix", "-l", false]);
-  assert.equal(parseCommandLine(SPEC, ["-"]).word("key"), "-");
-  assert.equal(parseCommandLine(SPEC, ["-5"]).word("key"), "-5");
+  assert.deepEqual([line.positional("key"), line.positional("end"), line.flag("prefix")], ["--prefix", "-l", false]);
+  assert.equal(parseCommandLine(SPEC, ["-"]).positional("key"), "-");
+  assert.equal(parseCommandLine(SPEC, ["-5"]).positional("key"), "-5");
 });
 
 test("an enum value can be uppercase", () => {
@@ -72,39 +72,39 @@ test("an enum value can be uppercase", () => {
 });
 
 test("an invalid command line is rejected with a suggestion of a similar option", () => {
-  refused(["a", "--prefx"], /unknown option --prefx; did you mean --prefix\?/);
-  refused(["a", "--secrt"], /unknown option --secrt; write words that begin with - after --$/);
-  refused(["a", "-x"], /unknown option -x/);
-  refused(["a", "--limit"], /--limit needs a value/);
-  refused(["a", "--limit", "ten"], /--limit needs a whole number, not "ten"/);
-  refused(["a", "--limit", "99999999999999999999"], /too large/);
-  refused(["a", "--order", "left"], /--order must be one of up, down, not "left"/);
-  refused([], /KEY is missing/);
-  refused(["a", "b", "c"], /"c" is one word too many/);
-  refused(["a\uFFFD"], /is not UTF-8/);
+  assertRejected(["a", "--prefx"], /unknown option --prefx; did you mean --prefix\?/);
+  assertRejected(["a", "--secrt"], /unknown option --secrt; write words that begin with - after --$/);
+  assertRejected(["a", "-x"], /unknown option -x/);
+  assertRejected(["a", "--limit"], /--limit needs a value/);
+  assertRejected(["a", "--limit", "ten"], /--limit needs a whole number, not "ten"/);
+  assertRejected(["a", "--limit", "99999999999999999999"], /too large/);
+  assertRejected(["a", "--order", "left"], /--order must be one of up, down, not "left"/);
+  assertRejected([], /KEY is missing/);
+  assertRejected(["a", "b", "c"], /"c" is one word too many/);
+  assertRejected(["a\uFFFD"], /is not UTF-8/);
 });
 
 test("a child command keeps its own options, with or without --", () => {
   const line = parseCommandLine(RUN, ["--ttl", "3", "n", "ls", "-l", "--ttl", "x"]);
-  assert.deepEqual([line.number("ttl"), line.word("name"), line.rest], [3, "n", ["ls", "-l", "--ttl", "x"]]);
+  assert.deepEqual([line.number("ttl"), line.positional("name"), line.rest], [3, "n", ["ls", "-l", "--ttl", "x"]]);
   assert.deepEqual(parseCommandLine(RUN, ["n", "--ttl", "3", "--", "ls", "--", "-l"]).rest, ["ls", "--", "-l"]);
   assert.deepEqual(parseCommandLine(RUN, ["n"]).rest, []);
-  refused(["--", "ls"], /NAME is missing/, RUN);
+  assertRejected(["--", "ls"], /NAME is missing/, RUN);
 });
 
 test("nearest() returns a similar name, if there is one", () => {
   const known = ["put", "prefix", "print-value-only"];
-  assert.equal(nearest("pot", known), "put");
-  assert.equal(nearest("prefxi", known), "prefix");
-  assert.equal(nearest("print-value", known), "print-value-only");
-  assert.equal(nearest("print-va", known), undefined);
-  assert.equal(nearest("print-valu-olny", known), "print-value-only");
-  assert.equal(nearest("zzzzzz", known), undefined);
+  assert.equal(closestMatch("pot", known), "put");
+  assert.equal(closestMatch("prefxi", known), "prefix");
+  assert.equal(closestMatch("print-value", known), "print-value-only");
+  assert.equal(closestMatch("print-va", known), undefined);
+  assert.equal(closestMatch("print-valu-olny", known), "print-value-only");
+  assert.equal(closestMatch("zzzzzz", known), undefined);
 });
 
 test("help lists every non-hidden option in columns", () => {
   assert.equal(
-    helpOf(SPEC),
+    formatHelp(SPEC),
     `usage: d-engine thing do KEY [END] [OPTIONS]
 
 Does the thing.

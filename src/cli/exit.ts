@@ -1,21 +1,21 @@
 /** The CLI's exit statuses, and the error that carries one. */
-import { isDenied, isPasswordRefused, isTokenRefused } from "../api/refused-logins.ts";
+import { isPermissionDeniedError, isAuthFailedError, isInvalidTokenError } from "../api/refused-logins.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 
 export const EXIT = {
-  done: 0,
+  ok: 0,
   /**
    * A negative result: for example, a key is missing, a comparison failed, or the lock is held by
    * someone else.
    */
-  no: 1,
+  negative: 1,
   /** Invalid command line or configuration. */
   usage: 2,
   /** No server responded in time. Nothing was changed. */
   unavailable: 3,
   /** The server rejected the request. */
-  refused: 4,
+  rejected: 4,
   /** The connection was lost before the response arrived. The request may have been applied. */
   mayHaveApplied: 5,
 } as const;
@@ -37,31 +37,31 @@ export function usageError(message: string): ExitError {
 }
 
 /** Returns whether the server rejected the token or password, or denied permission. */
-export function isAccessRefused(error: unknown): boolean {
-  return isDenied(error) || isTokenRefused(error) || isPasswordRefused(error);
+export function isAuthError(error: unknown): boolean {
+  return isPermissionDeniedError(error) || isInvalidTokenError(error) || isAuthFailedError(error);
 }
 
 /** Adds a hint, because etcd's message for an unauthenticated call does not say what is missing. */
-export function withLoginRemedy(message: string): string {
+export function withAuthHint(message: string): string {
   return message.endsWith("user name is empty") ? `${message} (authentication is enabled: specify --user or --token)` : message;
 }
 
 /** Maps an error to a message and exit status. `isWrite` means that the call may have changed something. */
-export function exitOf(error: unknown, isWrite: boolean): ExitError {
+export function toExitError(error: unknown, isWrite: boolean): ExitError {
   if (error instanceof ExitError) return error;
   if (error instanceof RpcError) {
-    if (isAccessRefused(error)) return new ExitError(EXIT.refused, withLoginRemedy(error.message), { cause: error });
-    const isUnanswered =
+    if (isAuthError(error)) return new ExitError(EXIT.rejected, withAuthHint(error.message), { cause: error });
+    const isUnavailable =
       error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.DEADLINE_EXCEEDED || error.code === GrpcStatus.CANCELLED;
     // An error inside the server or on the return path leaves the outcome unknown.
-    const isUnclear =
+    const isIndeterminate =
       error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNKNOWN || error.code === GrpcStatus.DATA_LOSS;
-    if (!isUnanswered && !(isUnclear && isWrite && error.mayHaveRun))
-      return new ExitError(EXIT.refused, error.message, { cause: error });
+    if (!isUnavailable && !(isIndeterminate && isWrite && error.mayHaveRun))
+      return new ExitError(EXIT.rejected, error.message, { cause: error });
     if (error.code === GrpcStatus.CANCELLED && !(isWrite && error.mayHaveRun))
       return new ExitError(EXIT.unavailable, "interrupted", { cause: error });
     const code = isWrite && error.mayHaveRun ? EXIT.mayHaveApplied : EXIT.unavailable;
-    const message = withRemedy(error.message);
+    const message = withTlsHint(error.message);
     return new ExitError(code, code === EXIT.mayHaveApplied ? `${message} (the change may have been applied)` : message, {
       cause: error,
     });
@@ -69,16 +69,16 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
   if (EngineError.is(error)) {
     if (error.mayHaveApplied)
       return new ExitError(EXIT.mayHaveApplied, `${error.message} (the change may have been applied)`, { cause: error });
-    const isUnanswered =
+    const isUnavailable =
       error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
-    const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnanswered ? EXIT.unavailable : EXIT.refused;
+    const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnavailable ? EXIT.unavailable : EXIT.rejected;
     return new ExitError(code, error.message, { cause: error });
   }
-  return new ExitError(EXIT.refused, messageOf(error), { cause: error });
+  return new ExitError(EXIT.rejected, messageOf(error), { cause: error });
 }
 
 /** Condenses a TLS certificate error to one line and names the option that can fix it. */
-function withRemedy(message: string): string {
+function withTlsHint(message: string): string {
   if (/alert certificate required/.test(message))
     return "no endpoint is reachable: the server requires a client certificate (--cert, --key)";
   const line = message.trim().replaceAll(/\s*\n\s*/g, " ");

@@ -2,13 +2,13 @@
 import { once } from "node:events";
 import type { Client } from "../client/client.ts";
 import type { Leadership } from "../client/lock.ts";
-import { KEY_GONE } from "../client/recipes/locks/candidate.ts";
+import { KEY_LOST_REASON } from "../client/recipes/locks/candidate.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { toGrpcError, withClient } from "./client.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
-import type { World } from "./command.ts";
-import { EXIT, ExitError, usageError, withLoginRemedy, type ExitCode } from "./exit.ts";
+import type { ProcessIo } from "./command.ts";
+import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "./exit.ts";
 
 export const TTL_OPTION: OptionSpec = {
   name: "ttl",
@@ -17,7 +17,7 @@ export const TTL_OPTION: OptionSpec = {
   help: "Lease TTL: how long after this process dies another can take over. Default: 10",
 };
 
-const TTL_SECONDS = 10;
+const CLI_LEASE_TTL_SECONDS_DEFAULT = 10;
 const NOT_RENEWED = "lease could not be renewed in time";
 /** After a loss the servers are probably unreachable, so the CLI does not wait for a full --timeout. */
 const LOST_TIMEOUT_MS = 500;
@@ -35,26 +35,26 @@ export interface Holding {
  */
 export function withHolding(
   line: CommandLine,
-  world: World,
+  io: ProcessIo,
   { name, value }: { readonly name: string; readonly value: string },
-  use: (holding: Holding) => Promise<ExitCode>,
+  use: (keepAlive: Holding) => Promise<ExitCode>,
 ): Promise<ExitCode> {
-  const ttlMs = (line.number("ttl") ?? TTL_SECONDS) * 1_000;
+  const ttlMs = (line.number("ttl") ?? CLI_LEASE_TTL_SECONDS_DEFAULT) * 1_000;
   if (ttlMs < 1_000) throw usageError("--ttl must be at least 1 second");
   return withClient(
     line,
-    world,
+    io,
     async ({ client, timeoutMs, signal }) => {
       const election = client.election(name);
       // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
       await election.leader({ signal });
       const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
-        if (world.signal.aborted) return undefined;
+        if (io.signal.aborted) return undefined;
         throw signal.aborted ? lostError(name, NOT_RENEWED) : error;
       });
-      if (lock === undefined) return EXIT.no;
+      if (lock === undefined) return EXIT.negative;
       try {
-        const code = await use({ lock, ttlMs, signal: AbortSignal.any([world.signal, lock.signal]) });
+        const code = await use({ lock, ttlMs, signal: AbortSignal.any([io.signal, lock.signal]) });
         if (lock.signal.aborted) throw lostError(name, await causeOfLoss(client, lock));
         return code;
       } finally {
@@ -69,11 +69,11 @@ export function withHolding(
 /** Resolves when the command is interrupted or the lock is lost. */
 export async function holdUntilEnd({ signal }: Holding): Promise<ExitCode> {
   if (!signal.aborted) await once(signal, "abort");
-  return EXIT.done;
+  return EXIT.ok;
 }
 
 function lostError(name: string, cause: string): ExitError {
-  return new ExitError(EXIT.refused, `${name} was lost: ${cause}`);
+  return new ExitError(EXIT.rejected, `${name} was lost: ${cause}`);
 }
 
 /** A holder does not learn why its renewals failed, so this checks whether the user still has access to the key. */
@@ -83,6 +83,6 @@ async function causeOfLoss(client: Client, { key, signal }: Leadership): Promise
   const error = await client
     .txn({ success: [{ get: key }, { delete: key }] }, { timeoutMs: LOST_TIMEOUT_MS })
     .catch((thrown: unknown) => thrown);
-  if (isDenial(error)) return `its lease may not be renewed: ${withLoginRemedy(messageOf(toGrpcError(error)))}`;
-  return messageOf(signal.reason).endsWith(KEY_GONE) ? KEY_GONE : NOT_RENEWED;
+  if (isDenial(error)) return `its lease may not be renewed: ${withAuthHint(messageOf(toGrpcError(error)))}`;
+  return messageOf(signal.reason).endsWith(KEY_LOST_REASON) ? KEY_LOST_REASON : NOT_RENEWED;
 }

@@ -20,17 +20,17 @@ export interface KeyRangeFields {
 }
 
 /** Throws ExitError (usage). */
-export function keyRangeOf(line: CommandLine): KeyRangeFields {
-  const key = line.optionalWord("key");
-  const end = line.optionalWord("end");
-  const chosen = ["prefix", "from-key", "all"].filter((name) => line.flag(name));
-  if (chosen.length > 1) throw usageError(`--${chosen.join(" and --")} are mutually exclusive`);
+export function parseKeyRange(line: CommandLine): KeyRangeFields {
+  const key = line.optionalPositional("key");
+  const end = line.optionalPositional("end");
+  const rangeFlags = ["prefix", "from-key", "all"].filter((name) => line.flag(name));
+  if (rangeFlags.length > 1) throw usageError(`--${rangeFlags.join(" and --")} are mutually exclusive`);
   if (line.flag("all")) {
     if (key !== undefined) throw usageError("KEY cannot be used with --all");
     return { key: ZERO, range_end: ZERO };
   }
   if (key === undefined) throw usageError("missing argument KEY; use --all to match every key");
-  if (end !== undefined && chosen.length > 0) throw usageError(`END cannot be used with --${chosen[0] ?? ""}`);
+  if (end !== undefined && rangeFlags.length > 0) throw usageError(`END cannot be used with --${rangeFlags[0] ?? ""}`);
   const bytes = encodeText(key);
   if (line.flag("prefix")) {
     if (bytes.length === 0) throw usageError("an empty prefix matches every key: use --all instead");
@@ -54,6 +54,6 @@ export function clientTargetOf({ key, range_end: end }: KeyRangeFields): Target 
 
 /** Returns the keys with the optional word PREFIX, or all keys. */
 export function prefixOf(line: CommandLine): KeyRange {
-  const prefix = line.optionalWord("prefix") ?? "";
+  const prefix = line.optionalPositional("prefix") ?? "";
   return prefix === "" ? { all: true } : { prefix };
 }

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { test } from "node:test";
 import { freePorts, isPortFree } from "../host/node-free-ports.ts";
 import { EXIT } from "./exit.ts";
-import { Program, startServer } from "./test/processes.ts";
+import { CliProcess, startServer } from "./test/processes.ts";
 import { run } from "./test/world.ts";
 import { CLI } from "../../test/support/paths.ts";
 
@@ -24,23 +24,23 @@ test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1",
     timeout: 30_000,
   });
   if (process.platform === "linux") {
-    assert.equal(full.status, EXIT.refused);
+    assert.equal(full.status, EXIT.rejected);
     assert.match(full.stderr, /the output cannot be written: ENOSPC/);
   }
 });
 
 test("a lock is released if its output pipe is closed", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
-  const holder = new Program(context, ["lock", "n", "--endpoints", address]);
+  const holder = new CliProcess(context, ["lock", "n", "--endpoints", address]);
   holder.child.stdout?.destroy();
-  await holder.ended;
+  await holder.exited;
   assert.equal((await run(["lease", "list", "--endpoints", address])).stdout, "");
 });
 
 test("a watch and its command exit cleanly on the first signal", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   await run(["put", "a", "1", "--endpoints", address]);
-  const watching = new Program(context, [
+  const watching = new CliProcess(context, [
     "watch",
     "a",
     "--rev",
@@ -52,9 +52,9 @@ test("a watch and its command exit cleanly on the first signal", { timeout: 60_0
     "-c",
     "echo begun; while :; do sleep 0.05; done",
   ]);
-  await watching.said(/begun/);
+  await watching.waitForOutput(/begun/);
   watching.child.kill("SIGINT");
-  assert.equal(await watching.ended, EXIT.done);
+  assert.equal(await watching.exited, EXIT.ok);
 });
 
 test("a slow reader receives all of a large output", { timeout: 60_000 }, async (context) => {
@@ -63,8 +63,8 @@ test("a slow reader receives all of a large output", { timeout: 60_000 }, async 
   for (let i = 0; i < 5; i += 1)
     // oxlint-disable-next-line no-await-in-loop -- few, and in order
     await run(["put", `k${i}`, "-", "--endpoints", address], { stdin: value });
-  const reading = new Program(context, ["get", "--all", "--endpoints", address]);
-  assert.equal(await reading.ended, EXIT.done);
+  const reading = new CliProcess(context, ["get", "--all", "--endpoints", address]);
+  assert.equal(await reading.exited, EXIT.ok);
   assert.equal(reading.stdout, Array.from({ length: 5 }, (_, i) => `k${i}\n${value}\n`).join(""));
 });
 
@@ -72,24 +72,24 @@ test(
   "dev runs three nodes in one process, accepts every command at its prompt, and leaves no files behind",
   { timeout: 120_000 },
   async (context) => {
-    const left = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-dev-"));
-    const before = left();
-    const dev = new Program(context, ["dev", "--nodes", "3", "--port", "0"]);
-    await dev.said(/3 nodes: n1 at 127\.0\.0\.1:\d+, n2 at .*, n3 at /);
+    const leftoverDirectories = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-dev-"));
+    const before = leftoverDirectories();
+    const dev = new CliProcess(context, ["dev", "--nodes", "3", "--port", "0"]);
+    await dev.waitForOutput(/3 nodes: n1 at 127\.0\.0\.1:\d+, n2 at .*, n3 at /);
     const type = (line: string): void => void dev.child.stdin?.write(`${line}\n`);
     type('put "a key" value');
-    await dev.said(/revision 2\n/);
+    await dev.waitForOutput(/revision 2\n/);
     type("get 'a key'");
-    await dev.said(/a key\nvalue\n/);
+    await dev.waitForOutput(/a key\nvalue\n/);
     type("nodes");
-    const [, leader = ""] = await dev.said(/(n\d) {2}\S+ {2}leader\n/);
+    const [, leader = ""] = await dev.waitForOutput(/(n\d) {2}\S+ {2}leader\n/);
     type(`stop ${leader}`);
     type("put after failover");
-    await dev.said(/revision 3\n/);
+    await dev.waitForOutput(/revision 3\n/);
     type(`start ${leader}`);
     type(`start ${leader}`);
-    await dev.said(/runs already/);
-    for (const [line, answer] of [
+    await dev.waitForOutput(/runs already/);
+    for (const [line, expected] of [
       ["nonsense", /no command "nonsense"; help lists them/],
       ["put", /KEY is missing/],
       ["put in", /the prompt uses standard input/],
@@ -99,24 +99,24 @@ test(
       ['get "unclosed', /./],
     ] as const) {
       type(line);
-      await dev.said(answer);
+      await dev.waitForOutput(expected);
     }
     type("get after");
-    await dev.said(/after\nfailover\n/);
+    await dev.waitForOutput(/after\nfailover\n/);
     type("exit");
-    assert.equal(await dev.ended, EXIT.done);
-    assert.deepEqual(left(), before);
+    assert.equal(await dev.exited, EXIT.ok);
+    assert.deepEqual(leftoverDirectories(), before);
   },
 );
 
 test("dev exits on a signal or at end of input", { timeout: 120_000 }, async (context) => {
-  const first = new Program(context, ["dev", "--nodes", "1", "--port", "0"]);
-  await first.said(/one node: /);
+  const first = new CliProcess(context, ["dev", "--nodes", "1", "--port", "0"]);
+  await first.waitForOutput(/one node: /);
   first.child.kill("SIGINT");
-  assert.equal(await first.ended, EXIT.done);
-  const second = new Program(context, ["dev", "--nodes", "1", "--port", "0"]);
+  assert.equal(await first.exited, EXIT.ok);
+  const second = new CliProcess(context, ["dev", "--nodes", "1", "--port", "0"]);
   second.child.stdin?.end("put a b\n");
-  assert.equal(await second.ended, EXIT.done);
+  assert.equal(await second.exited, EXIT.ok);
   assert.match(second.stdout, /^revision 2\n$/);
 });
 
@@ -125,11 +125,11 @@ test("dev listens on consecutive ports from --port, and reports one that is in u
   do [port = 0] = await freePorts(1);
   while (!(await isPortFree(port + 1)));
   const args = ["dev", "--nodes", "1", "--port", String(port)];
-  await new Program(context, args).said(new RegExp(`one node: n1 at 127\\.0\\.0\\.1:${port}\\n`));
-  const second = new Program(context, args);
-  assert.equal(await second.ended, EXIT.refused);
+  await new CliProcess(context, args).waitForOutput(new RegExp(`one node: n1 at 127\\.0\\.0\\.1:${port}\\n`));
+  const second = new CliProcess(context, args);
+  assert.equal(await second.exited, EXIT.rejected);
   assert.match(second.stderr, new RegExp(`cannot listen on 127\\.0\\.0\\.1:${port}: .*--port 0`));
-  const beyond = new Program(context, ["dev", "--port", "65531"]);
-  assert.equal(await beyond.ended, EXIT.usage);
-  assert.match(beyond.stderr, /--port must be from 0 to 65530/);
+  const outOfRange = new CliProcess(context, ["dev", "--port", "65531"]);
+  assert.equal(await outOfRange.exited, EXIT.usage);
+  assert.match(outOfRange.stderr, /--port must be from 0 to 65530/);
 });

@@ -12,15 +12,15 @@ import { temporaryDirectory } from "./test/processes.ts";
 import { run } from "./test/world.ts";
 import { ROOT } from "../../test/support/paths.ts";
 
-interface Started {
+interface StartedServer {
   readonly pid: number;
   readonly address: string;
   /** Resolves with the full output and exit status once the process has exited. */
-  readonly ended: Promise<{ readonly said: string; readonly code: number | null }>;
+  readonly exited: Promise<{ readonly stderr: string; readonly code: number | null }>;
 }
 
 /** Starts the command in its own process group, as terminals and supervisors do. */
-async function start(context: TestContext, command: string, args: readonly string[]): Promise<Started> {
+async function start(context: TestContext, command: string, args: readonly string[]): Promise<StartedServer> {
   const directory = temporaryDirectory(context);
   const options = [
     "--data-dir",
@@ -32,36 +32,36 @@ async function start(context: TestContext, command: string, args: readonly strin
   ];
   const child = spawn(command, [...args, ...options], { cwd: ROOT, detached: true, stdio: ["ignore", "pipe", "pipe"] });
   const pid = child.pid ?? 0;
-  let said = "";
-  const ended = once(child, "close").then(([code]) => ({ said, code: code as number | null }));
+  let stderr = "";
+  const exited = once(child, "close").then(([code]) => ({ stderr, code: code as number | null }));
   context.after(async () => {
     try {
       process.kill(-pid, "SIGKILL");
     } catch {
       // The process has already exited.
     }
-    await ended;
+    await exited;
   });
   child.stdout.resume();
   await new Promise<void>((resolve) => {
     child.once("close", () => resolve());
     child.stderr.on("data", (bytes: Buffer) => {
-      said += String(bytes);
-      if (said.includes("ready to serve client requests")) resolve();
+      stderr += String(bytes);
+      if (stderr.includes("ready to serve client requests")) resolve();
     });
   });
-  const [, address = ""] = /clients(?: +|":")http:\/\/([^\s"]+)/.exec(said) ?? [];
-  assert.match(said, /try, in another terminal:\n {2}node dist\/cli\/main\.js put /, said);
-  return { pid, address, ended };
+  const [, address = ""] = /clients(?: +|":")http:\/\/([^\s"]+)/.exec(stderr) ?? [];
+  assert.match(stderr, /try, in another terminal:\n {2}node dist\/cli\/main\.js put /, stderr);
+  return { pid, address, exited };
 }
 
 test("the runner forwards signals to the server", { timeout: 120_000 }, async (context) => {
-  const { pid, address, ended } = await start(context, process.execPath, [path.join(ROOT, "scripts/run.mjs"), "start"]);
-  assert.equal((await run(["put", "a", "b", "--endpoints", address])).code, EXIT.done);
+  const { pid, address, exited } = await start(context, process.execPath, [path.join(ROOT, "scripts/run.mjs"), "start"]);
+  assert.equal((await run(["put", "a", "b", "--endpoints", address])).code, EXIT.ok);
   process.kill(pid, "SIGTERM");
-  const { said, code } = await ended;
-  assert.match(said, /info +closed/);
-  assert.equal(code, EXIT.done);
+  const { stderr, code } = await exited;
+  assert.match(stderr, /info +closed/);
+  assert.equal(code, EXIT.ok);
 });
 
 const NO_NPM = spawnSync("npm", ["--version"]).status === 0 ? false : "npm is not installed";
@@ -71,11 +71,11 @@ for (const signal of ["SIGINT", "SIGTERM"] as const) {
     `npm start shuts down gracefully when its process group receives ${signal}`,
     { timeout: 120_000, skip: NO_NPM },
     async (context) => {
-      const { pid, ended } = await start(context, "npm", ["start", "--"]);
+      const { pid, exited } = await start(context, "npm", ["start", "--"]);
       process.kill(-pid, signal);
-      const { said } = await ended;
-      assert.match(said, /closing: calls under way end, then leadership is handed over/);
-      assert.match(said, /info +closed/);
+      const { stderr } = await exited;
+      assert.match(stderr, /closing: calls under way end, then leadership is handed over/);
+      assert.match(stderr, /info +closed/);
     },
   );
 }

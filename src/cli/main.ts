@@ -8,10 +8,10 @@ import { enableCompileCache } from "./compile-cache.ts";
 enableCompileCache();
 const args = process.argv.slice(2);
 const [first = ""] = args;
-if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdsCommandLine(first))) {
+if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdCommandLine(first))) {
   const { serveMain } = await import("./serving/serve-main.ts");
   await serveMain(args);
 } else {
   const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-world.ts"), import("./program.ts")]);
-  await runInProcess((world) => runProgram(args, world));
+  await runInProcess((io) => runProgram(args, io));
 }

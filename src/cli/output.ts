@@ -6,17 +6,17 @@ import type { ProtoMessage } from "../api/schema/messages.ts";
 type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
 
 /** Formats bytes for display: text as is, and anything else as 0x-prefixed hex. */
-export const shown = (bytes: Uint8Array): string => decodeText(bytes) ?? `0x${Buffer.from(bytes).toString("hex")}`;
+export const formatBytes = (bytes: Uint8Array): string => decodeText(bytes) ?? `0x${Buffer.from(bytes).toString("hex")}`;
 
 /**
  * Escapes control characters, which on a terminal could move the cursor, ring the bell or inject
  * commands.
  */
-export const shownOnTerminal = (text: string): string =>
+export const escapeControlChars = (text: string): string =>
   // oxlint-disable-next-line no-control-regex -- they are what is looked for
   text.replaceAll(
     /[\u0000-\u0008\u000B-\u001F\u007F-\u009F]/g,
-    (each) => `\\x${each.charCodeAt(0).toString(16).padStart(2, "0")}`,
+    (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,
   );
 
 /** Formats bytes for JSON: a string for text, and { base64 } for anything else. */
@@ -25,7 +25,7 @@ export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { 
 const NO_LEASE = "0000000000000000";
 
 /** Returns one key-value as JSON. */
-export function jsonPair(kv: KeyValueMessage, withValue: boolean): Record<string, unknown> {
+export function kvToJson(kv: KeyValueMessage, withValue: boolean): Record<string, unknown> {
   return {
     key: jsonBytes(kv.key),
     ...(withValue ? { value: jsonBytes(kv.value) } : {}),
@@ -45,11 +45,11 @@ export function jsonKeyValue({
   version,
   lease = NO_LEASE,
 }: KeyValue): Record<string, unknown> {
-  return jsonPair({ key, value, create_revision: createRevision, mod_revision: modRevision, version, lease }, true);
+  return kvToJson({ key, value, create_revision: createRevision, mod_revision: modRevision, version, lease }, true);
 }
 
 /** Formats rows as columns separated by two spaces. The first row is the header. */
-export function table(rows: readonly (readonly string[])[]): string {
+export function formatTable(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, cell.length);
   return rows
@@ -64,7 +64,7 @@ export function table(rows: readonly (readonly string[])[]): string {
 }
 
 /** Returns a size such as "1.5 MiB" or "12 KiB". */
-export function size(bytes: number): string {
+export function formatSize(bytes: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let value = bytes;
   let unit = 0;

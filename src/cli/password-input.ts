@@ -2,29 +2,30 @@
 import type { Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
-import type { World } from "./command.ts";
+import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
 
-const LINE_BYTES_MAX = 4_096;
+const PASSWORD_INPUT_BYTES_MAX = 4_096;
 /** In raw mode, the terminal delivers these keys as bytes instead of acting on them. */
-const KEYS = { interrupt: 3, end: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
+const KEYS = { interrupt: 3, endOfInput: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
 
 /**
- * Reads one line, leaving the rest of stdin for the command. `question` is shown only on a
+ * Reads one line, leaving the rest of stdin for the command. `prompt` is shown only on a
  * terminal. Rejects with an ExitError if there is no password or a signal interrupts the read.
  */
-export async function readPassword(world: World, question: string): Promise<string> {
-  const stdin: Readable & Partial<Pick<ReadStream, "setRawMode">> = world.stdin;
-  const isTyped = world.isTerminal.stdin;
+export async function readPassword(io: ProcessIo, prompt: string): Promise<string> {
+  const stdin: Readable & Partial<Pick<ReadStream, "setRawMode">> = io.stdin;
+  const isInteractive = io.isTerminal.stdin;
   // Disable echo before prompting, so that early keystrokes are not shown.
-  if (isTyped) stdin.setRawMode?.(true);
+  if (isInteractive) stdin.setRawMode?.(true);
   try {
-    if (isTyped) world.say(`${question}:`);
-    const password = (await readLine(stdin, isTyped, world.signal)).replace(/\r$/, "");
-    if (password === "") throw usageError(isTyped ? "password must not be empty" : `expected the ${question} on standard input`);
+    if (isInteractive) io.printStderr(`${prompt}:`);
+    const password = (await readLine(stdin, isInteractive, io.signal)).replace(/\r$/, "");
+    if (password === "")
+      throw usageError(isInteractive ? "password must not be empty" : `expected the ${prompt} on standard input`);
     return password;
   } finally {
-    if (isTyped) stdin.setRawMode?.(false);
+    if (isInteractive) stdin.setRawMode?.(false);
     await stopReading(stdin);
   }
 }
@@ -40,7 +41,7 @@ async function stopReading(stdin: Readable): Promise<void> {
   await setImmediate();
 }
 
-function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promise<string> {
+function readLine(stdin: Readable, isInteractive: boolean, signal: AbortSignal): Promise<string> {
   if (stdin.readableEnded) return Promise.resolve("");
   return new Promise((resolve, reject) => {
     const line: number[] = [];
@@ -51,18 +52,19 @@ function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promi
       else reject(error);
     };
     const interrupt = (): void => finish(new ExitError(EXIT.unavailable, "interrupted"));
-    const onData = (piece: Uint8Array | string): void => {
-      const bytes = Buffer.from(piece);
-      for (const [at, byte] of bytes.entries()) {
-        if (byte === KEYS.lineFeed || (isTyped && (byte === KEYS.enter || byte === KEYS.end))) {
+    const onData = (chunk: Uint8Array | string): void => {
+      const bytes = Buffer.from(chunk);
+      for (const [i, byte] of bytes.entries()) {
+        if (byte === KEYS.lineFeed || (isInteractive && (byte === KEYS.enter || byte === KEYS.endOfInput))) {
           finish();
-          if (at + 1 < bytes.length) stdin.unshift(bytes.subarray(at + 1));
+          if (i + 1 < bytes.length) stdin.unshift(bytes.subarray(i + 1));
           return;
         }
-        if (isTyped && byte === KEYS.interrupt) return interrupt();
-        if (isTyped) type(line, byte);
+        if (isInteractive && byte === KEYS.interrupt) return interrupt();
+        if (isInteractive) applyKeystroke(line, byte);
         else line.push(byte);
-        if (line.length > LINE_BYTES_MAX) return finish(usageError(`password exceeds ${LINE_BYTES_MAX} bytes`));
+        if (line.length > PASSWORD_INPUT_BYTES_MAX)
+          return finish(usageError(`password exceeds ${PASSWORD_INPUT_BYTES_MAX} bytes`));
       }
     };
     if (signal.aborted) return interrupt();
@@ -72,7 +74,7 @@ function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promi
 }
 
 /** Appends a typed byte to the line, or applies an erase key. */
-function type(line: number[], byte: number): void {
+function applyKeystroke(line: number[], byte: number): void {
   if (byte === KEYS.eraseLine) line.length = 0;
   else if (byte !== KEYS.erase && byte !== KEYS.backspace) line.push(byte);
   // UTF-8 continuation bytes start with the bits 10.

@@ -2,32 +2,32 @@
 import { setMaxListeners } from "node:events";
 import process from "node:process";
 import { isatty } from "node:tty";
-import type { World } from "./command.ts";
+import type { ProcessIo } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
-import { shownOnTerminal } from "./output.ts";
+import { escapeControlChars } from "./output.ts";
 
 /** Time that a command gets to clean up after a broken pipe, for example to release a lock. */
-const AFTER_PIPE_MS = 2_000;
+const BROKEN_PIPE_GRACE_MS = 2_000;
 /**
  * A terminal signals the whole process group, and npm then forwards the signal again. A second
  * signal within this window is treated as a duplicate.
  */
-const SAME_SIGNAL_MS = 300;
+const DUPLICATE_SIGNAL_WINDOW_MS = 300;
 
-function processWorld(): World {
+function createProcessIo(): ProcessIo {
   const controller = new AbortController();
   // Every in-flight call listens to the signal, and some commands make many concurrent calls.
   setMaxListeners(0, controller.signal);
-  let firstAt: number | undefined;
+  let firstSignalAt: number | undefined;
   const isUnderNpm = process.env["npm_lifecycle_event"] !== undefined;
   const onSignal = (signal: NodeJS.Signals): void => {
     const now = performance.now();
-    if (firstAt === undefined) {
-      firstAt = now;
+    if (firstSignalAt === undefined) {
+      firstSignalAt = now;
       controller.abort(signal);
       return;
     }
-    if (isUnderNpm && now - firstAt < SAME_SIGNAL_MS) return;
+    if (isUnderNpm && now - firstSignalAt < DUPLICATE_SIGNAL_WINDOW_MS) return;
     // A second signal exits immediately, with the shell's conventional status for that signal.
     process.exit(signal === "SIGINT" ? 130 : 143);
   };
@@ -40,12 +40,12 @@ function processWorld(): World {
   });
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     // A broken pipe, as with `| head -1`, is not an error.
-    const isGone = error.code === "EPIPE";
-    if (!isGone) process.stderr.write(`d-engine: failed to write output: ${error.code ?? error.message}\n`);
-    const code = isGone ? EXIT.done : EXIT.refused;
-    outputCode ??= code;
+    const isBrokenPipe = error.code === "EPIPE";
+    if (!isBrokenPipe) process.stderr.write(`d-engine: failed to write output: ${error.code ?? error.message}\n`);
+    const code = isBrokenPipe ? EXIT.ok : EXIT.rejected;
+    outputExitCode ??= code;
     controller.abort("output");
-    setTimeout(() => process.exit(code), AFTER_PIPE_MS).unref();
+    setTimeout(() => process.exit(code), BROKEN_PIPE_GRACE_MS).unref();
   });
   process.stderr.on("error", () => {});
   const { isTTY } = process.stdout;
@@ -67,24 +67,24 @@ function processWorld(): World {
     },
     print: (text) => {
       // The reader is gone, and a loop that prints would otherwise block forever.
-      if (outputCode !== undefined) return Promise.resolve();
-      const shown = isTTY && typeof text === "string" ? shownOnTerminal(text) : text;
+      if (outputExitCode !== undefined) return Promise.resolve();
+      const escaped = isTTY && typeof text === "string" ? escapeControlChars(text) : text;
       return new Promise((resolve) => {
-        process.stdout.write(shown, () => resolve());
+        process.stdout.write(escaped, () => resolve());
       });
     },
-    say: (text) => {
-      process.stderr.write(`${process.stderr.isTTY ? shownOnTerminal(text) : text}\n`);
+    printStderr: (text) => {
+      process.stderr.write(`${process.stderr.isTTY ? escapeControlChars(text) : text}\n`);
     },
   };
 }
 
-let outputCode: number | undefined;
+let outputExitCode: number | undefined;
 let onNodeMessage = (_level: "warn" | "error", text: string): void => void process.stderr.write(`${text}\n`);
 
 /** Runs a program in this process and sets the exit status. `run` must not reject. */
-export async function runInProcess(run: (world: World) => Promise<ExitCode>): Promise<void> {
-  const code = await run(processWorld());
+export async function runInProcess(run: (io: ProcessIo) => Promise<ExitCode>): Promise<void> {
+  const code = await run(createProcessIo());
   // process.exit() would drop output that has not yet been flushed to a pipe.
-  process.exitCode = outputCode ?? code;
+  process.exitCode = outputExitCode ?? code;
 }

@@ -3,12 +3,12 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { ETCD_VERSION } from "../api/versions.ts";
-import { helpOf } from "./command-line.ts";
+import { formatHelp } from "./command-line.ts";
 import { commands } from "./commands/index.ts";
 import { SETTINGS } from "./config/settings.ts";
 import { EXIT } from "./exit.ts";
 import { VERSION } from "../version.ts";
-import { overview } from "./program.ts";
+import { formatOverview } from "./program.ts";
 import { assertGolden } from "./test/golden.ts";
 import { run } from "./test/world.ts";
 import { repoPath } from "../../test/support/paths.ts";
@@ -18,22 +18,28 @@ const block = (text: string): string => `\`\`\`text\n${text.trimEnd()}\n\`\`\`\n
 const code = (names: readonly string[]): string => names.map((name) => `\`${name}\``).join(", ");
 
 /** Returns the ignored settings, one row per reason. */
-function idleRows(): string {
+function ignoredRows(): string {
   const reasons = new Map<string, string[]>();
-  for (const { name, without, isStrict } of SETTINGS)
-    if (without !== undefined && isStrict !== true) reasons.set(without, [...(reasons.get(without) ?? []), name]);
+  for (const { name, ignoredReason, isStrict } of SETTINGS)
+    if (ignoredReason !== undefined && isStrict !== true)
+      reasons.set(ignoredReason, [...(reasons.get(ignoredReason) ?? []), name]);
   return [...reasons].map(([without, names]) => `| ${code(names)} | ${without} |\n`).join("");
 }
 
-function refusedRows(): string {
+function rejectedRows(): string {
   const strict = SETTINGS.filter(({ isStrict }) => isStrict === true);
   return strict
-    .map(({ name, usual, without = "" }) => `| \`${name}\` | ${usual === undefined ? "" : code(usual)} | ${without} |\n`)
+    .map(
+      ({ name, equivalentValues, ignoredReason = "" }) =>
+        `| \`${name}\` | ${equivalentValues === undefined ? "" : code(equivalentValues)} | ${ignoredReason} |\n`,
+    )
     .join("");
 }
 
-function otherNameRows(): string {
-  return SETTINGS.flatMap(({ name, also }) => (also === undefined ? [] : [`| ${code(also)} | \`${name}\` |\n`])).join("");
+function aliasRows(): string {
+  return SETTINGS.flatMap(({ name, aliases }) => (aliases === undefined ? [] : [`| ${code(aliases)} | \`${name}\` |\n`])).join(
+    "",
+  );
 }
 
 function page(): string {
@@ -62,8 +68,8 @@ bytes are \`{"base64": "..."}\`.
 Commands that talk to a server also work with etcd, and [log in](auth.md#from-the-cli) if auth is on. You can write the options that all commands share before the command. If a command line begins with a setting of the
 server, \`serve\` runs, as with etcd's own program.
 
-${block(overview())}
-${commands.map(({ spec }) => `## ${spec.name}\n\n${block(helpOf(spec))}`).join("\n")}
+${block(formatOverview())}
+${commands.map(({ spec }) => `## ${spec.name}\n\n${block(formatHelp(spec))}`).join("\n")}
 ## etcd's settings
 
 \`serve\` knows every flag of etcd 3.4 to 3.7, also as an environment variable and as a key of a configuration file. Most command lines that start etcd start
@@ -72,17 +78,17 @@ this server too. Those that need a feature it lacks, such as \`--enable-v2\`, ar
 
 | in etcd | here |
 | --- | --- |
-${otherNameRows()}
+${aliasRows()}
 These settings are accepted but change nothing. The log says so when the server starts:
 
 | settings | why they change nothing |
 | --- | --- |
-${idleRows()}
+${ignoredRows()}
 These settings are refused, unless they have no value or the value in the second column. If the server accepted them, you would believe that it does what they say:
 
 | setting | accepted | why anything else is refused |
 | --- | --- | --- |
-${refusedRows()}`;
+${rejectedRows()}`;
 }
 
 test("docs/cli.md matches the CLI help", () => assertGolden("docs/cli.md", page()));
@@ -90,7 +96,7 @@ test("docs/cli.md matches the CLI help", () => assertGolden("docs/cli.md", page(
 test("no help line is too long, and every command has a description", () => {
   for (const { spec } of commands) {
     assert.match(spec.summary, /\.$/, spec.name);
-    for (const line of helpOf(spec).split("\n")) assert.ok(line.length <= 170, `${spec.name}: ${line}`);
+    for (const line of formatHelp(spec).split("\n")) assert.ok(line.length <= 170, `${spec.name}: ${line}`);
     const names = spec.options.map(({ name }) => name);
     assert.deepEqual(names, [...new Set(names)], `${spec.name}: each option has one line`);
     const shorts = spec.options.flatMap(({ short }) => short ?? []);
@@ -99,18 +105,18 @@ test("no help line is too long, and every command has a description", () => {
 });
 
 test("help is printed for --help or -h in any position, for help COMMAND, and for a command group", async () => {
-  const put = helpOf(commands.find(({ spec }) => spec.name === "put")!.spec);
+  const put = formatHelp(commands.find(({ spec }) => spec.name === "put")!.spec);
   for (const args of [
     ["put", "--help"],
     ["put", "-h"],
     ["put", "a", "--help"],
     ["help", "put"],
   ])
-    assert.deepEqual(await run(args).then(({ code, stdout }) => [code, stdout]), [EXIT.done, put], args.join(" "));
-  for (const args of [["--help"], ["-h"], ["help"]]) assert.equal((await run(args)).stdout, overview());
+    assert.deepEqual(await run(args).then(({ code, stdout }) => [code, stdout]), [EXIT.ok, put], args.join(" "));
+  for (const args of [["--help"], ["-h"], ["help"]]) assert.equal((await run(args)).stdout, formatOverview());
   assert.match((await run(["help", "lease"])).stdout, /usage: d-engine lease grant[\s\S]*usage: d-engine lease revoke/);
-  const behind = await run(["lock", "--endpoints", "127.0.0.1:1", "n", "--", "x", "--help"]);
-  assert.equal(behind.code, EXIT.unavailable, "an option after -- belongs to the child command");
+  const childOption = await run(["lock", "--endpoints", "127.0.0.1:1", "n", "--", "x", "--help"]);
+  assert.equal(childOption.code, EXIT.unavailable, "an option after -- belongs to the child command");
 });
 
 test("a missing or unknown command prints nothing to stdout, and the error suggests a similar one", async () => {

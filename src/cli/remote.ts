@@ -1,7 +1,7 @@
 /** The CLI's connection to the servers. It speaks etcd's gRPC API, so the commands also work against etcd. */
 import { LOCAL_STATUS_HEADER } from "../api/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
-import { OUTPUT_OPTION, type World } from "./command.ts";
+import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
 import { readFileSync } from "node:fs";
 import type { ConnectionOptions } from "node:tls";
 import { clientMethod, untypedMethod } from "../api/codec/client-methods.ts";
@@ -9,10 +9,10 @@ import type { ProtoMessage, MessageInit, MessageName } from "../api/schema/messa
 import type { SERVICES } from "../api/schema/tables.ts";
 import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
-import { durationMs } from "./duration.ts";
+import { parseDurationMs } from "./duration.ts";
 import { usageError } from "./exit.ts";
-import { LOGIN_OPTIONS, loginOf, type CommandLogin } from "./login.ts";
-import { CommandTokens } from "./tokens.ts";
+import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./login.ts";
+import { CliTokenCache } from "./tokens.ts";
 
 /** Options shared by all commands that contact a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [
@@ -32,15 +32,15 @@ export const REMOTE_OPTIONS: readonly OptionSpec[] = [
   { name: "cert", kind: "text", value: "FILE", help: "TLS client certificate. Default: ETCDCTL_CERT" },
   { name: "key", kind: "text", value: "FILE", help: "Private key for --cert. Default: ETCDCTL_KEY" },
   { name: "insecure-skip-tls-verify", kind: "flag", help: "Skip verification of the server certificate" },
-  ...LOGIN_OPTIONS,
+  ...CREDENTIAL_OPTIONS,
 ];
 
 const DEFAULT_ENDPOINT = "127.0.0.1:2379";
-const DEFAULT_TIMEOUT_MS = 5_000;
-const TIMEOUT_MS_MAX = 86_400_000;
-const CONNECT_TIMEOUT_MS = 2_000;
+const CLI_TIMEOUT_MS_DEFAULT = 5_000;
+const CLI_TIMEOUT_MS_MAX = 86_400_000;
+const CLI_CONNECT_TIMEOUT_MS = 2_000;
 /** etcd allows larger responses than requests. */
-const MESSAGE_BYTES_MAX = 256 << 20;
+const CLI_MESSAGE_BYTES_MAX = 256 << 20;
 
 type Services = typeof SERVICES;
 type Row<Service extends keyof Services, Name extends keyof Services[Service]> = Services[Service][Name] extends readonly [
@@ -62,7 +62,7 @@ export class Remote {
   readonly timeoutMs: number;
   readonly #client: RpcClient;
   readonly #signal: AbortSignal;
-  readonly #tokens: CommandTokens;
+  readonly #tokens: CliTokenCache;
 
   constructor(options: {
     readonly endpoints: readonly string[];
@@ -70,20 +70,20 @@ export class Remote {
     /** Default abort signal for calls that do not pass their own. */
     readonly signal: AbortSignal;
     readonly tls?: ConnectionOptions | undefined;
-    readonly login?: CommandLogin | undefined;
+    readonly credentials?: CliCredentials | undefined;
   }) {
     this.endpoints = options.endpoints;
     this.timeoutMs = options.timeoutMs;
     this.#signal = options.signal;
     this.#client = new RpcClient({
       endpoints: options.endpoints,
-      connectTimeoutMs: CONNECT_TIMEOUT_MS,
-      messageBytesMax: MESSAGE_BYTES_MAX,
-      memoryBytesMax: MESSAGE_BYTES_MAX * 2,
-      connectionMemoryBytesMax: MESSAGE_BYTES_MAX * 2,
+      connectTimeoutMs: CLI_CONNECT_TIMEOUT_MS,
+      messageBytesMax: CLI_MESSAGE_BYTES_MAX,
+      memoryBytesMax: CLI_MESSAGE_BYTES_MAX * 2,
+      connectionMemoryBytesMax: CLI_MESSAGE_BYTES_MAX * 2,
       tls: options.tls,
     });
-    this.#tokens = new CommandTokens(options.login, async (user) => {
+    this.#tokens = new CliTokenCache(options.credentials, async (user) => {
       const method = clientMethod("etcdserverpb.Auth", "Authenticate");
       return (await this.#client.unary(method, user, { timeoutMs: this.timeoutMs })).token;
     });
@@ -150,24 +150,33 @@ export interface Connection {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly tls: ClientTls | undefined;
-  readonly login: CommandLogin | undefined;
+  readonly credentials: CliCredentials | undefined;
 }
 
 type ClientTls = Readonly<Record<"ca" | "cert" | "key", Buffer | undefined> & { rejectUnauthorized: boolean }>;
 
 /** Reads the options above and the environment. Throws ExitError (usage). */
-export function connectionOf(line: CommandLine, environment: World["environment"], endpoints?: readonly string[]): Connection {
-  const listed =
+export function connectionOf(
+  line: CommandLine,
+  environment: ProcessIo["environment"],
+  endpoints?: readonly string[],
+): Connection {
+  const endpointList =
     line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
-  const found = endpoints ?? splitEndpoints(listed);
-  if (found.length === 0) throw usageError("--endpoints must not be empty");
-  return { endpoints: found, tls: tlsOf(line, environment), login: loginOf(line, environment), timeoutMs: timeoutOf(line) };
+  const selected = endpoints ?? splitEndpoints(endpointList);
+  if (selected.length === 0) throw usageError("--endpoints must not be empty");
+  return {
+    endpoints: selected,
+    tls: readTlsOptions(line, environment),
+    credentials: resolveCliCredentials(line, environment),
+    timeoutMs: parseTimeoutMs(line),
+  };
 }
 
 /** Creates a client from the options above and the environment. Throws ExitError (usage). */
-export function remoteOf(
+export function createRemote(
   line: CommandLine,
-  { environment, signal }: Pick<World, "environment" | "signal">,
+  { environment, signal }: Pick<ProcessIo, "environment" | "signal">,
   endpoints?: readonly string[],
 ): Remote {
   const connection = connectionOf(line, environment, endpoints);
@@ -178,14 +187,14 @@ export function remoteOf(
   }
 }
 
-/** Runs `use` with a client from remoteOf(), then closes the client. */
+/** Runs `use` with a client from createRemote(), then closes the client. */
 export async function withRemote<T>(
   line: CommandLine,
-  world: World,
+  io: ProcessIo,
   use: (remote: Remote) => Promise<T>,
   endpoints?: readonly string[],
 ): Promise<T> {
-  const remote = remoteOf(line, world, endpoints);
+  const remote = createRemote(line, io, endpoints);
   try {
     return await use(remote);
   } finally {
@@ -196,40 +205,40 @@ export async function withRemote<T>(
 export const splitEndpoints = (list: string): string[] =>
   list
     .split(",")
-    .map((each) => each.trim().replace(/\/$/, ""))
-    .filter((each) => each !== "");
+    .map((endpoint) => endpoint.trim().replace(/\/$/, ""))
+    .filter((endpoint) => endpoint !== "");
 
 /** Returns the value of --timeout in milliseconds. */
-export function timeoutOf(line: CommandLine, defaultMs: number = DEFAULT_TIMEOUT_MS): number {
+export function parseTimeoutMs(line: CommandLine, defaultMs: number = CLI_TIMEOUT_MS_DEFAULT): number {
   const text = line.text("timeout");
   if (text === undefined) return defaultMs;
-  const ms = durationMs(text, "--timeout");
-  if (ms < 1 || ms > TIMEOUT_MS_MAX) throw usageError("--timeout must be between 1ms and 24h");
+  const ms = parseDurationMs(text, "--timeout");
+  if (ms < 1 || ms > CLI_TIMEOUT_MS_MAX) throw usageError("--timeout must be between 1ms and 24h");
   return ms;
 }
 
-function tlsOf(line: CommandLine, environment: World["environment"]): ClientTls | undefined {
+function readTlsOptions(line: CommandLine, environment: ProcessIo["environment"]): ClientTls | undefined {
   const read = (option: string): Buffer | undefined => {
     const variable = `ETCDCTL_${option.toUpperCase()}`;
-    const given = line.text(option);
-    const file = given ?? environment[variable];
+    const fromFlag = line.text(option);
+    const file = fromFlag ?? environment[variable];
     if (file === undefined || file === "") return undefined;
     try {
       return readFileSync(file);
     } catch (error) {
       throw usageError(
-        `${given === undefined ? variable : `--${option}`}: failed to read ${file}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`,
+        `${fromFlag === undefined ? variable : `--${option}`}: failed to read ${file}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`,
       );
     }
   };
   const ca = read("cacert");
   const cert = read("cert");
   const key = read("key");
-  const isBlind = line.flag("insecure-skip-tls-verify");
-  if (ca === undefined && cert === undefined && key === undefined && !isBlind) return undefined;
+  const skipsVerification = line.flag("insecure-skip-tls-verify");
+  if (ca === undefined && cert === undefined && key === undefined && !skipsVerification) return undefined;
   if ((cert === undefined) !== (key === undefined)) throw usageError("--cert and --key must be used together");
-  return { ca, cert, key, rejectUnauthorized: !isBlind };
+  return { ca, cert, key, rejectUnauthorized: !skipsVerification };
 }
 
 /** Options for a command that queries a server and prints the response. */
-export const ASKING_OPTIONS: readonly OptionSpec[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];
+export const REQUEST_OPTIONS: readonly OptionSpec[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];

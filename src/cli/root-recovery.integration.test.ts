@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, linkSync, readdirSync, renameSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { leaveRecoveryRequest, takeRecoveryRequest } from "./root-recovery.ts";
+import { writeRecoveryRequest, consumeRecoveryRequest } from "./root-recovery.ts";
 import { temporaryDirectory } from "./test/processes.ts";
 
 const hash = `$2a$04$${"a".repeat(53)}`;
@@ -14,14 +14,14 @@ test("an auth recover request is honored once, and only if the file is fresh and
   const file = path.join(directory, "auth-recovery.request");
   const elsewhere = (): string => path.join(temporaryDirectory(context), "file");
   writeFileSync(path.join(directory, "identity"), "");
-  await leaveRecoveryRequest(directory, { hash, id: "1" });
-  assert.deepEqual(await takeRecoveryRequest(directory), { hash, id: "1" });
-  assert.equal(await takeRecoveryRequest(directory), undefined);
+  await writeRecoveryRequest(directory, { hash, id: "1" });
+  assert.deepEqual(await consumeRecoveryRequest(directory), { hash, id: "1" });
+  assert.equal(await consumeRecoveryRequest(directory), undefined);
   const moveAndLink = (target = elsewhere()): void => {
     renameSync(file, target);
     symlinkSync(target, file);
   };
-  const replaceByPipe = (): void => {
+  const replaceWithFifo = (): void => {
     rmSync(file);
     execFileSync("mkfifo", ["-m", "600", file]);
   };
@@ -31,15 +31,15 @@ test("an auth recover request is honored once, and only if the file is fresh and
     [() => writeFileSync(file, '{"hash":"plain"}'), /no hash/],
     [() => writeFileSync(file, " ".repeat(2_000)), /no small, plain file/],
     [() => linkSync(file, elsewhere()), /no small, plain file/],
-    [replaceByPipe, /no small, plain file/],
+    [replaceWithFifo, /no small, plain file/],
     [moveAndLink, /ELOOP/],
   ];
   // Only the OS root user can change a file's owner.
   if (process.geteuid?.() === 0) flaws.push([() => chownSync(file, 1, 1), /belongs to the user 1/]);
-  for (const [spoil, reason] of flaws) {
-    await leaveRecoveryRequest(directory, { hash });
-    spoil();
-    await assert.rejects(takeRecoveryRequest(directory), reason);
+  for (const [tamper, reason] of flaws) {
+    await writeRecoveryRequest(directory, { hash });
+    tamper();
+    await assert.rejects(consumeRecoveryRequest(directory), reason);
     assert.deepEqual(readdirSync(directory), ["identity"]);
   }
 });

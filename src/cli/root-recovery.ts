@@ -13,11 +13,11 @@ import path from "node:path";
 import { isPasswordHash } from "../core/kv/accounts/account-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/kv/accounts/ascii-json.ts";
 
-const REQUEST = "auth-recovery.request";
-const ANSWER = "auth-recovery.answer";
-const REQUEST_BYTES_MAX = 1_024;
+const REQUEST_FILE = "auth-recovery.request";
+const RESPONSE_FILE = "auth-recovery.response";
+const RECOVERY_REQUEST_BYTES_MAX = 1_024;
 /** Older requests are rejected, since they may have been restored with a copy of the directory. */
-const RECOVERY_AGE_MS_MAX = 3_600_000;
+const RECOVERY_REQUEST_AGE_MS_MAX = 3_600_000;
 
 export interface RecoveryRequest {
   /** The hash of root's new password. */
@@ -29,7 +29,11 @@ export interface RecoveryRequest {
 const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === "ENOENT";
 
 /** Writes the file atomically, without following an existing symlink at that path. */
-async function place(file: string, content: unknown, owner?: { readonly uid: number; readonly gid: number }): Promise<void> {
+async function writeAtomically(
+  file: string,
+  content: unknown,
+  owner?: { readonly uid: number; readonly gid: number },
+): Promise<void> {
   const partial = `${file}.partial`;
   await rm(partial, { force: true });
   const handle = await open(partial, "wx", 0o600);
@@ -45,19 +49,19 @@ async function place(file: string, content: unknown, owner?: { readonly uid: num
 }
 
 /** Replaces any earlier request. Rejects unless this process runs as the server's user or the superuser. */
-export async function leaveRecoveryRequest(directory: string, request: RecoveryRequest): Promise<void> {
+export async function writeRecoveryRequest(directory: string, request: RecoveryRequest): Promise<void> {
   // Use a file that the server wrote, because the directory itself may have a different owner.
   const owner = await stat(path.join(directory, "identity"));
-  const own = process.geteuid?.() ?? owner.uid;
-  if (own !== owner.uid && own !== 0)
+  const ownUid = process.geteuid?.() ?? owner.uid;
+  if (ownUid !== owner.uid && ownUid !== 0)
     throw new Error(`must be run as the owner of the data directory (uid ${owner.uid}) or as root`);
-  await place(path.join(directory, REQUEST), request, own === owner.uid ? undefined : owner);
+  await writeAtomically(path.join(directory, REQUEST_FILE), request, ownUid === owner.uid ? undefined : owner);
 }
 
 /** Resolves with false if the server has already consumed the request. */
 export async function withdrawRecoveryRequest(directory: string): Promise<boolean> {
   try {
-    await unlink(path.join(directory, REQUEST));
+    await unlink(path.join(directory, REQUEST_FILE));
     return true;
   } catch (error) {
     if (isMissing(error)) return false;
@@ -69,26 +73,27 @@ export async function withdrawRecoveryRequest(directory: string): Promise<boolea
  * Consumes the request and resolves with it, or with undefined if there is none. Rejects if the
  * file does not prove access.
  */
-export async function takeRecoveryRequest(directory: string): Promise<RecoveryRequest | undefined> {
+export async function consumeRecoveryRequest(directory: string): Promise<RecoveryRequest | undefined> {
   // Without O_NONBLOCK, a FIFO at this path would block a thread pool thread forever.
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
-  const handle = await open(path.join(directory, REQUEST), flags).catch(async (error: unknown) => {
+  const handle = await open(path.join(directory, REQUEST_FILE), flags).catch(async (error: unknown) => {
     if (isMissing(error)) return undefined;
     await withdrawRecoveryRequest(directory);
     throw error;
   });
   if (handle === undefined) return undefined;
   try {
-    const found = await handle.stat();
+    const stats = await handle.stat();
     if (!(await withdrawRecoveryRequest(directory))) return undefined;
-    if (!found.isFile() || found.nlink !== 1 || found.size > REQUEST_BYTES_MAX)
+    if (!stats.isFile() || stats.nlink !== 1 || stats.size > RECOVERY_REQUEST_BYTES_MAX)
       throw new Error("request is not a small regular file");
     // Windows has no POSIX owners or modes, so only the directory's permissions apply there.
-    const own = process.geteuid?.();
-    if (own !== undefined && found.uid !== own)
-      throw new Error(`request file is owned by uid ${found.uid}, not by the server's user`);
-    if (own !== undefined && (found.mode & 0o077) !== 0) throw new Error("request file is accessible to group or others");
-    if (Math.abs(Date.now() - found.mtimeMs) > RECOVERY_AGE_MS_MAX) throw new Error("request file is more than an hour old");
+    const ownUid = process.geteuid?.();
+    if (ownUid !== undefined && stats.uid !== ownUid)
+      throw new Error(`request file is owned by uid ${stats.uid}, not by the server's user`);
+    if (ownUid !== undefined && (stats.mode & 0o077) !== 0) throw new Error("request file is accessible to group or others");
+    if (Math.abs(Date.now() - stats.mtimeMs) > RECOVERY_REQUEST_AGE_MS_MAX)
+      throw new Error("request file is more than an hour old");
     const { hash, id } = parsedFields(parseAsciiJson(await handle.readFile()));
     if (!isPasswordHash(hash)) throw new Error("request contains no password hash");
     return { hash, id: typeof id === "string" ? id : undefined };
@@ -98,22 +103,22 @@ export async function takeRecoveryRequest(directory: string): Promise<RecoveryRe
 }
 
 /** `problem` is undefined if root's password was changed. */
-export async function leaveRecoveryAnswer(
+export async function writeRecoveryResponse(
   directory: string,
   { id }: RecoveryRequest,
   problem: string | undefined,
 ): Promise<void> {
-  if (id !== undefined) await place(path.join(directory, ANSWER), { id, problem });
+  if (id !== undefined) await writeAtomically(path.join(directory, RESPONSE_FILE), { id, problem });
 }
 
 /** Consumes the response to request `id` and resolves with it, or with undefined if there is none yet. */
-export async function takeRecoveryAnswer(directory: string, id: string): Promise<{ readonly problem?: string } | undefined> {
-  const file = path.join(directory, ANSWER);
+export async function consumeRecoveryResponse(directory: string, id: string): Promise<{ readonly problem?: string } | undefined> {
+  const file = path.join(directory, RESPONSE_FILE);
   const bytes = await readFile(file).catch((error: unknown) => {
     if (!isMissing(error)) throw error;
   });
-  const answer = parsedFields(bytes && parseAsciiJson(bytes));
-  if (answer["id"] !== id) return undefined;
+  const response = parsedFields(bytes && parseAsciiJson(bytes));
+  if (response["id"] !== id) return undefined;
   await rm(file, { force: true });
-  return typeof answer["problem"] === "string" ? { problem: answer["problem"] } : {};
+  return typeof response["problem"] === "string" ? { problem: response["problem"] } : {};
 }

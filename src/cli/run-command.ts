@@ -1,10 +1,10 @@
 /** Runs a command with its arguments and reports the outcome. */
-import { helpOf, parseCommandLine } from "./command-line.ts";
-import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
-import { EXIT, exitOf, type ExitCode } from "./exit.ts";
+import { formatHelp, parseCommandLine } from "./command-line.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "./command.ts";
+import { EXIT, toExitError, type ExitCode } from "./exit.ts";
 
 /** Read-only commands, for which a lost response cannot hide an applied change. */
-const READS: ReadonlySet<string> = new Set([
+const READ_ONLY_COMMANDS: ReadonlySet<string> = new Set([
   "get",
   "watch",
   "history",
@@ -27,33 +27,33 @@ const READS: ReadonlySet<string> = new Set([
 ]);
 
 /** Runs a command. Never rejects: errors are reported on stderr and in the exit status. */
-export async function runCommand(command: ProgramCommand, rest: readonly string[], world: World): Promise<ExitCode> {
+export async function runCommand(command: CliCommand, rest: readonly string[], io: ProcessIo): Promise<ExitCode> {
   try {
-    const before = rest.includes("--") ? rest.slice(0, rest.indexOf("--")) : rest;
-    if (before.includes("--help") || (before[0] === "-h" && before.length === 1)) {
-      await world.print(helpOf(command.spec));
-      return EXIT.done;
+    const ownArgs = rest.includes("--") ? rest.slice(0, rest.indexOf("--")) : rest;
+    if (ownArgs.includes("--help") || (ownArgs[0] === "-h" && ownArgs.length === 1)) {
+      await io.print(formatHelp(command.spec));
+      return EXIT.ok;
     }
     const line = parseCommandLine(command.spec, rest);
     // Validate the output format up front, so that a command never does its work and then fails to
     // print the result.
-    if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, world);
-    return await command.run(line, world);
+    if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, io);
+    return await command.run(line, io);
   } catch (error) {
-    return reportFailure(error, command, rest, world);
+    return reportFailure(error, command, rest, io);
   }
 }
 
 /** Reports an error and resolves with its exit status. `command` is undefined if no command matched. */
 export async function reportFailure(
   error: unknown,
-  command: ProgramCommand | undefined,
+  command: CliCommand | undefined,
   args: readonly string[],
-  world: World,
+  io: ProcessIo,
 ): Promise<ExitCode> {
-  const { code, message } = exitOf(error, command !== undefined && !READS.has(command.spec.name));
-  if ((await command?.fail?.(message, args, world)) === true) return code;
-  world.say(`d-engine: ${message}`);
-  if (code === EXIT.usage && command !== undefined) world.say(`run d-engine ${command.spec.name} --help for usage`);
+  const { code, message } = toExitError(error, command !== undefined && !READ_ONLY_COMMANDS.has(command.spec.name));
+  if ((await command?.fail?.(message, args, io)) === true) return code;
+  io.printStderr(`d-engine: ${message}`);
+  if (code === EXIT.usage && command !== undefined) io.printStderr(`run d-engine ${command.spec.name} --help for usage`);
   return code;
 }

@@ -4,12 +4,12 @@ import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { until } from "../host/test/until.ts";
-import { withTimeLimit } from "./time-limit.ts";
+import { withTimeoutSignal } from "./time-limit.ts";
 
 test("a time limit expires even after a garbage collection", async () => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;
-  const signal = withTimeLimit(new AbortController().signal, 100);
+  const signal = withTimeoutSignal(new AbortController().signal, 100);
   // Weak references stay alive until the end of the current job.
   await setImmediate();
   collect();

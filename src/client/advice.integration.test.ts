@@ -23,7 +23,7 @@ const QUICK = { thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 } as co
 const JOIN_KEY = "0123456789abcdef".repeat(4);
 
 /** Each remedy is merged into the mistake. */
-async function follow<T extends object>(
+async function followAdvice<T extends object>(
   open: (options: T) => Promise<{ close(): Promise<void> }>,
   mistake: T,
   advice: RegExp,
@@ -36,19 +36,21 @@ async function follow<T extends object>(
 test("the advice of Engine.open() about its options leads to an open engine", async () => {
   const listen = (await freeAddresses(["a"]))["a"]!;
   const open = (options: Partial<EngineOptions>): Promise<Engine> => Engine.open({ dataDir: "memory:", ...QUICK, ...options });
-  const wide = { listen: listen.replace("127.0.0.1", "0.0.0.0"), advertise: listen };
-  const check = (...given: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
-    follow(open, ...given);
+  const wildcard = { listen: listen.replace("127.0.0.1", "0.0.0.0"), advertise: listen };
+  const check = (...args: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
+    followAdvice(open, ...args);
   await check(
-    { peer: wide },
+    { peer: wildcard },
     /needs tls, a joinKey, or insecure: true/,
-    ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((more) => ({ peer: { ...wide, ...more } })),
+    ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((extra) => ({
+      peer: { ...wildcard, ...extra },
+    })),
   );
-  await check({ peer: { listen: wide.listen, insecure: true } }, /peer.advertise.*say where/, {
-    peer: { ...wide, insecure: true },
+  await check({ peer: { listen: wildcard.listen, insecure: true } }, /peer.advertise.*say where/, {
+    peer: { ...wildcard, insecure: true },
   });
-  const blind = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
-  await check({ peer: blind }, /needs insecure: true/, { peer: { ...blind, insecure: true } });
+  const unverified = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
+  await check({ peer: unverified }, /needs insecure: true/, { peer: { ...unverified, insecure: true } });
   await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /give only one/, { peer: { listen, joinKey: JOIN_KEY } });
   await check({ peer: { listen, joinKey: "short" } }, /openssl rand -hex 32/, { peer: { listen, joinKey: `${JOIN_KEY}\n` } });
   await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
@@ -60,8 +62,8 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
   let count = 0;
   const open = (options: Partial<EngineOptions>): Promise<Engine> =>
     Engine.open({ dataDir: `${directory}/${count++}`, ...QUICK, ...options });
-  const check = (...given: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
-    follow(open, ...given);
+  const check = (...args: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
+    followAdvice(open, ...args);
   const [bootstrap, peer] = [{ a, b }, { listen: a }];
   await check({ join: [b] }, /needs peer.listen/, { peer });
   await check({ bootstrap, name: "a" }, /needs peer.listen/, { peer });
@@ -99,7 +101,7 @@ test("the advice about the directory of another cluster leads to an open engine"
   await using first = await open({});
   await first.put("k", "v");
   await first.close();
-  await follow<Partial<EngineOptions>>(
+  await followAdvice<Partial<EngineOptions>>(
     open,
     { bootstrap: { a, c } },
     /another cluster.*its own list or with none, or choose another directory/,
@@ -129,13 +131,13 @@ test("a transaction whose response is too large succeeds with a limit, and its r
 test("a node that joins under the name of a wiped member is told of ifWiped, and that admits it", async (context) => {
   const directory = temporaryDirectory(context);
   const bootstrap = await freeAddresses(["a", "b", "c"]);
-  const open = async (name: string, more: Partial<EngineOptions>): Promise<Engine> => {
+  const open = async (name: string, extra: Partial<EngineOptions>): Promise<Engine> => {
     const engine = await Engine.open({
       dataDir: `${directory}/${name}`,
       name,
       peer: { listen: bootstrap[name]! },
       ...QUICK,
-      ...more,
+      ...extra,
     });
     context.after(() => engine.close());
     return engine;
@@ -157,8 +159,8 @@ test("a node that joins under the name of a wiped member is told of ifWiped, and
 test("the advice of serve(), connect() and RaftNode.open() leads to success", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", ...QUICK });
   const { ca, cert, key } = MEMBER_TLS as Record<"ca" | "cert" | "key", string>;
-  const check = (...given: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
-    follow<ServeOptions>((options) => serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, ...options }), ...given);
+  const check = (...args: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
+    followAdvice<ServeOptions>((options) => serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, ...options }), ...args);
   await check({ listen: "0.0.0.0:0" }, /needs tls or insecure: true/, { tls: { cert, key } }, { insecure: true });
   await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: requireClientCert needs it/, {
     tls: { ca, cert, key, requireClientCert: true },
@@ -167,21 +169,21 @@ test("the advice of serve(), connect() and RaftNode.open() leads to success", as
     tls: { ca, cert, key, certNames: ["a"], requireClientCert: true },
   });
 
-  await using server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+  await using server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
   await assert.rejects(connect(server.addresses as never), /write \{ endpoints: \[...\] \}/);
   const options = { endpoints: [`http://ann:secret@${server.addresses[0]}`], connectTimeoutMs: 30_000 };
   await assert.rejects(connect(options), /give them in an option/);
   await (await connect({ ...options, endpoints: server.addresses, auth: { username: "ann", password: "secret" } })).close();
 
-  const none = new Uint8Array(0);
+  const empty = new Uint8Array(0);
   const stateMachine: RaftNodeOptions["stateMachine"] = () => ({
-    apply: (commands) => commands.map(() => none),
-    read: () => none,
-    snapshot: () => [none],
+    apply: (commands) => commands.map(() => empty),
+    read: () => empty,
+    snapshot: () => [empty],
     restore: async () => {},
   });
-  await follow<RaftNodeOptions>(
-    (given) => RaftNode.open(given),
+  await followAdvice<RaftNodeOptions>(
+    (options) => RaftNode.open(options),
     { dataDir: "memory:", stateMachine } as never,
     /use thread: "inline"/,
     { thread: "inline" },

@@ -40,7 +40,7 @@ export interface AuthStatus {
  * The user or prefix that limits apply to. A prefix is 1 to 256 bytes; in responses it is a string
  * if it is valid UTF-8.
  */
-export type LimitsOf = { readonly user: string } | { readonly prefix: Key };
+export type LimitTarget = { readonly user: string } | { readonly prefix: Key };
 
 /** The limits of a user or a prefix. All are whole numbers. What is left out has its default, or else no limit. */
 export interface UsageLimits {
@@ -77,7 +77,7 @@ export interface UsageLimits {
 }
 
 export interface LimitStatus {
-  readonly of: LimitsOf;
+  readonly target: LimitTarget;
   readonly limits: UsageLimits;
   readonly used: {
     /**
@@ -95,7 +95,7 @@ export interface LimitStatus {
      */
     readonly watches: number;
     readonly operations: number;
-    readonly refusedOperations: number;
+    readonly rejectedOperations: number;
   };
 }
 
@@ -106,7 +106,7 @@ export interface LimitStatus {
  */
 export interface Auth {
   /**
-   * Enables auth, requiring the clients of all servers to authenticate. Rejects with REFUSED unless
+   * Enables auth, requiring the clients of all servers to authenticate. Rejects with REJECTED unless
    * the "root" user exists and has the "root" role. Neither can be removed while auth is enabled.
    */
   enable(options?: CallOptions): Promise<void>;
@@ -143,10 +143,10 @@ export interface Auth {
 
   /**
    * Replaces all limits of a user or prefix; `{}` removes them. Limits apply even while auth is
-   * disabled. Lowering a limit neither deletes keys nor cancels watches. Rejects with REFUSED if
+   * disabled. Lowering a limit neither deletes keys nor cancels watches. Rejects with REJECTED if
    * 1,024 other users or prefixes already have limits.
    */
-  setLimits(of: LimitsOf, limits: UsageLimits, options?: CallOptions): Promise<void>;
+  setLimits(target: LimitTarget, limits: UsageLimits, options?: CallOptions): Promise<void>;
   /**
    * Returns all limits with their current usage, user limits first. A user without the "root" role
    * sees only their own.

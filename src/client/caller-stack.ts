@@ -13,7 +13,7 @@
  * functions. Use `resolve(failure(error))` instead of `reject(error)`. The error is mutated, so
  * each caller needs its own.
  */
-export function failure(reason: Error): PromiseLike<never> {
+export function rejectWithCallerStack(reason: Error): PromiseLike<never> {
   // An already settled promise ignores a thenable, whereas a real promise would cause an unhandled
   // rejection.
   // oxlint-disable-next-line unicorn/no-thenable -- see above

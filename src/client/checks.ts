@@ -20,12 +20,12 @@ export function checkOptions(options: object | undefined, known: ReadonlySet<str
 export function checkNumber(
   value: number | undefined,
   argument: string,
-  bounds: { readonly min: number; readonly max?: number; readonly integer?: boolean },
+  range: { readonly min: number; readonly max?: number; readonly integer?: boolean },
 ): void {
   if (value === undefined) return;
-  const { min, max = Number.MAX_SAFE_INTEGER, integer = true } = bounds;
-  const fits = typeof value === "number" && value >= min && value <= max && (!integer || Number.isInteger(value));
-  if (!fits)
+  const { min, max = Number.MAX_SAFE_INTEGER, integer = true } = range;
+  const isValid = typeof value === "number" && value >= min && value <= max && (!integer || Number.isInteger(value));
+  if (!isValid)
     throw invalidArgument(
       argument,
       `must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, got ${describeValue(value)}`,
@@ -35,23 +35,23 @@ export function checkNumber(
 /** Accepts an AbortSignal or any object that behaves like one. */
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (signal === undefined) return;
-  const given = signal as Partial<AbortSignal> | null;
-  const fits =
-    typeof given === "object" &&
-    given !== null &&
-    typeof given.aborted === "boolean" &&
-    typeof given.addEventListener === "function" &&
-    typeof given.removeEventListener === "function";
-  if (!fits) throw invalidArgument("signal", `must be an AbortSignal, got ${describeValue(signal)}`);
+  const candidate = signal as Partial<AbortSignal> | null;
+  const isValid =
+    typeof candidate === "object" &&
+    candidate !== null &&
+    typeof candidate.aborted === "boolean" &&
+    typeof candidate.addEventListener === "function" &&
+    typeof candidate.removeEventListener === "function";
+  if (!isValid) throw invalidArgument("signal", `must be an AbortSignal, got ${describeValue(signal)}`);
 }
 
-export const FOLLOW_OPTIONS: ReadonlySet<string> = new Set(["signal"]);
+export const SUBSCRIBE_OPTIONS: ReadonlySet<string> = new Set(["signal"]);
 /**
  * Returns the signal that stops following a value. Throws INVALID_ARGUMENT if `options` is not an
  * object or has other properties.
  */
-export function followSignal(options: { readonly signal?: AbortSignal | undefined }): AbortSignal | undefined {
-  checkOptions(options, FOLLOW_OPTIONS, "options");
+export function checkSubscribeOptions(options: { readonly signal?: AbortSignal | undefined }): AbortSignal | undefined {
+  checkOptions(options, SUBSCRIBE_OPTIONS, "options");
   const { signal } = options;
   checkSignal(signal);
   return signal;
@@ -74,12 +74,12 @@ export function checkChoice(value: string | undefined, argument: string, choices
 
 export function describeValue(value: unknown): string {
   if (value === null || value === undefined) return String(value);
-  if (typeof value === "object") return nameOfObject(value);
+  if (typeof value === "object") return describeObject(value);
   if (typeof value === "string") return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}...` : value);
   return `${typeof value} ${String(value)}`;
 }
 
-export function nameOfObject(value: object): string {
+export function describeObject(value: object): string {
   if (types.isProxy(value)) return "a Proxy";
   if (Array.isArray(value)) return "an array";
   const name: unknown = value.constructor?.name;

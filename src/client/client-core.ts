@@ -6,18 +6,17 @@
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { FromNode, NodePort, Opened } from "../node/context/boundary.ts";
-import { EngineContext } from "./calls/call-context.ts";
+import { ClientContext } from "./calls/call-context.ts";
 import { Calls } from "./calls/calls.ts";
 import { postOrFail } from "./calls/posting.ts";
-import { EngineStatus } from "./cluster/state-and-members.ts";
+import { StatusTracker } from "./cluster/state-and-members.ts";
 import { LocalReads } from "./data/reads.ts";
 import { HeldLeases } from "./leases/held-leases.ts";
 import { Lifecycle, type LifecycleOptions } from "./opening/lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
 
-export interface ClientCoreOptions
-  extends Pick<LifecycleOptions, "finishClosing">, Partial<Pick<LifecycleOptions, "beginClosing">> {
+export interface ClientCoreOptions extends Pick<LifecycleOptions, "finishClosing">, Partial<Pick<LifecycleOptions, "onClosing">> {
   readonly port: NodePort;
   readonly clock: Clock;
   readonly settings: ClientSettings;
@@ -27,8 +26,8 @@ export interface ClientCoreOptions
 }
 
 export class ClientCore {
-  readonly context: EngineContext;
-  readonly status: EngineStatus;
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
   readonly heldLeases: HeldLeases;
@@ -40,7 +39,7 @@ export class ClientCore {
       clock,
       pendingCallsMax: settings.pendingCallsMax,
       requestBytesMax: settings.requestBytesMax,
-      userResultBytesMax: settings.answerBytesMax,
+      userResultBytesMax: settings.responseBytesMax,
       firstCall: opened.firstCall === undefined ? undefined : opened.firstCall + 1,
       post: (messages) => {
         this.heldLeases.onPost();
@@ -48,25 +47,25 @@ export class ClientCore {
       },
     });
     calls.featureLevel = opened.status.members.featureLevel;
-    const context = (this.context = new EngineContext({ calls, clock, settings }));
-    const status = (this.status = new EngineStatus(context, opened.status));
+    const context = (this.context = new ClientContext({ calls, clock, settings }));
+    const status = (this.status = new StatusTracker(context, opened.status));
     this.reads = new LocalReads(context, undefined);
     this.watches = new LocalWatches(context, {
       revision: () => port.revision?.() ?? this.reads.revision(),
       warn: (message, fields) => status.log("warn", message, fields),
     });
-    this.reads.isWatchUnderWay = () => this.watches.isRegistering;
+    this.reads.isWatchInFlight = () => this.watches.isRegistering;
     this.heldLeases = new HeldLeases(context);
     this.lifecycle = new Lifecycle({
       ...options,
       context,
       status,
-      beginClosing: () => {
-        this.heldLeases.end();
-        options.beginClosing?.();
+      onClosing: () => {
+        this.heldLeases.close();
+        options.onClosing?.();
       },
-      endStreams: (reason) => {
-        this.watches.end(reason);
+      closeStreams: (reason) => {
+        this.watches.close(reason);
         options.onEnd?.();
       },
     });
@@ -80,13 +79,13 @@ export class ClientCore {
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
         if (failure !== undefined)
-          this.watches.end(new EngineError("CLOSED", `node has failed: ${failure.message}`, {}, { cause: failure }));
+          this.watches.close(new EngineError("CLOSED", `node has failed: ${failure.message}`, {}, { cause: failure }));
         return;
       }
-      case "watching":
+      case "watchCreated":
         return this.watches.onRegistered(message.call, message.revision);
-      case "watched":
-        return this.watches.onWatched(message);
+      case "watchUpdate":
+        return this.watches.onMessage(message);
       case "lost":
         return this.heldLeases.onLost(message.call);
       case "log":
@@ -94,7 +93,7 @@ export class ClientCore {
       case "closed":
         return this.lifecycle.onClosed();
       case "failed":
-        if (!calls.receive(message)) this.watches.onRefused(message.call, message.error);
+        if (!calls.receive(message)) this.watches.onRejected(message.call, message.error);
         return;
       default:
         calls.receive(message);

@@ -19,7 +19,7 @@ import type {
   Singleton,
   SingletonOptions,
 } from "./job.ts";
-import type { Election, HeldContext, Lock, LockOptions } from "./lock.ts";
+import type { Election, LockContext, Lock, LockOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
@@ -101,8 +101,8 @@ export interface Recipes {
    * Runs `fn` under the lock `name` on one of the replicas that make this call. `fn` must stop when
    * its signal aborts. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`.
    */
-  singleton(name: string, fn: (context: HeldContext) => unknown): Singleton;
-  singleton(name: string, options: SingletonOptions | undefined, fn: (context: HeldContext) => unknown): Singleton;
+  singleton(name: string, fn: (context: LockContext) => unknown): Singleton;
+  singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;
   /**
    * Runs `fn` at most once per occurrence, on one of the replicas that make this call. `when` is a
    * cron expression in UTC or an options object. Errors are reported as for singleton().

@@ -48,7 +48,7 @@ export interface Cluster {
    * Writes stall during the transfer: for a few milliseconds, or for an election timeout if the
    * target does not respond.
    *
-   * Rejects with REFUSED, having changed nothing, if the target is not a voter, is unresponsive or
+   * Rejects with REJECTED, having changed nothing, if the target is not a voter, is unresponsive or
    * is too far behind; with TIMEOUT (`mayHaveApplied`) if it did not take over in time; and with
    * OVERLOADED if 64 other calls are waiting.
    */
@@ -61,7 +61,7 @@ export interface Cluster {
    * Nodes can also join without this call. It is required when peer connections use no certificates
    * and the new member runs on another machine.
    *
-   * Safe to retry. Rejects with REFUSED if another member has the address.
+   * Safe to retry. Rejects with REJECTED if another member has the address.
    */
   add(member: NewMember, options?: CallOptions): Promise<Member>;
   /**
@@ -69,17 +69,17 @@ export interface Cluster {
    * change is committed. Can be called on any member, and is safe to retry if the outcome is
    * unknown.
    *
-   * REFUSED means that nothing changed. The cluster rejects a removal that risks quorum loss: more
+   * REJECTED means that nothing changed. The cluster rejects a removal that risks quorum loss: more
    * than half of the remaining voters must be responsive. TIMEOUT has `mayHaveApplied` if the
    * request was sent to a leader.
    */
   remove(id: MemberId, options?: CallOptions): Promise<Members>;
-  /** Promotes a learner to voter. Also rejects with REFUSED if it has not caught up. */
+  /** Promotes a learner to voter. Also rejects with REJECTED if it has not caught up. */
   promote(id: MemberId, options?: CallOptions): Promise<Members>;
   /** Demotes a voter to learner. It is not promoted again automatically. */
   demote(id: MemberId, options?: CallOptions): Promise<Members>;
-  /** Replaces member `id` with the learner `by` in a single step, so the number of voters never drops. */
-  replace(id: MemberId, by: MemberId, options?: CallOptions): Promise<Members>;
+  /** Replaces member `id` with the learner `replacementId` in a single step, so the number of voters never drops. */
+  replace(id: MemberId, replacementId: MemberId, options?: CallOptions): Promise<Members>;
   /**
    * Resynchronizes a diverged member (state `corrupt`) from the leader. Resolves once its data is
    * correct, or immediately if it already is. On timeout the repair continues, and you can call
@@ -89,7 +89,7 @@ export interface Cluster {
   /**
    * Updates the peer address of member `id` on all members: "host:port", or a comma-separated list.
    * A member that starts with a different `peer.advertise` does this automatically. Also rejects
-   * with REFUSED if another member has the address.
+   * with REJECTED if another member has the address.
    */
   updateAddress(id: MemberId, peerAddress: string, options?: CallOptions): Promise<Members>;
   /**
@@ -97,7 +97,7 @@ export interface Cluster {
    * members run, and no member can be downgraded afterward. Resolves with the cluster's feature
    * level. Can be called on any member, and is a no-op if there is nothing to finalize.
    *
-   * Rejects with REFUSED, having changed nothing, if a member runs an older version or is
+   * Rejects with REJECTED, having changed nothing, if a member runs an older version or is
    * unreachable. Without this call, the upgrade is finalized automatically
    * (`finishUpgradeAfterMs`).
    */
@@ -137,7 +137,7 @@ export interface Status {
    * One message for each peer that this node cannot connect to, for example "n2 at 10.0.0.2:2380:
    * nobody listens there (ECONNREFUSED)".
    */
-  readonly linkProblems: readonly string[];
+  readonly peerProblems: readonly string[];
   /** Human-readable warnings about the membership, for example that durability depends on a single disk. */
   readonly warnings: readonly string[];
   /** Progress of a version upgrade. */
@@ -180,7 +180,7 @@ export interface Maintenance {
    * divergence but does not protect against tampering.
    */
   hash(options?: CallOptions & { readonly revision?: Revision | undefined }): Promise<HashResult>;
-  /** Resolves if the alarm is not active, and rejects with REFUSED if it is. Alarms clear automatically. */
+  /** Resolves if the alarm is not active, and rejects with REJECTED if it is. Alarms clear automatically. */
   disarm(alarm: string, options?: CallOptions): Promise<void>;
 }
 

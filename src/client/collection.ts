@@ -2,20 +2,20 @@
 import type { ValueIssue } from "../errors.ts";
 import type { CallOptions, PutOptions, PutResult, ReadOptions, Revision } from "./kv.ts";
 import type { DeleteOp, PutOp } from "./transaction.ts";
-import type { LiveCopy } from "./view.ts";
+import type { BaseView } from "./view.ts";
 import type { Watch, WatchOptions } from "./watch.ts";
 
 /** The subset of Standard Schema v1 (standardschema.dev) that collections use. */
 export interface DocumentSchema<In = unknown, Out = In> {
   readonly "~standard": {
     readonly version: 1;
-    readonly validate: (value: unknown) => SchemaVerdict | Promise<SchemaVerdict>;
+    readonly validate: (value: unknown) => SchemaResult | Promise<SchemaResult>;
     readonly types?: { readonly input: In; readonly output: Out } | undefined;
   };
 }
 
 /** The value is valid if `issues` is undefined. */
-export interface SchemaVerdict {
+export interface SchemaResult {
   readonly value?: unknown;
   readonly issues?: readonly SchemaIssue[] | undefined;
 }
@@ -56,7 +56,7 @@ export type ItemEvent<T> = { readonly revision: Revision } & (
 export interface ItemWatch<T> extends AsyncIterable<ItemEvent<T>>, AsyncDisposable, Pick<Watch, "ready" | "close"> {}
 
 /** Omits invalid documents. Every document it returns is a copy. */
-export interface CollectionView<T> extends LiveCopy<Item<T>, ItemEvent<T>> {
+export interface CollectionView<T> extends BaseView<Item<T>, ItemEvent<T>> {
   get(id: string): Item<T> | undefined;
 }
 

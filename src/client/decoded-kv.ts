@@ -9,18 +9,18 @@ import type { Bytes, KeyMeta, KeyValue } from "./kv.ts";
 import type { WatchEvent } from "./watch.ts";
 
 /** Throws INVALID_ARGUMENT if the bytes are not UTF-8. */
-export function textOf(bytes: Uint8Array, what: string): string {
+export function decodeUtf8OrThrow(bytes: Uint8Array, argument: string): string {
   const text = decodeText(bytes);
-  if (text === undefined) throw invalidArgument(what, "not valid UTF-8; read it as bytes");
+  if (text === undefined) throw invalidArgument(argument, "not valid UTF-8; read it as bytes");
   return text;
 }
 
 /** Returns a key's bytes in a new buffer. */
-export function keyBytesOf(key: Uint8Array | string): Bytes {
+export function copyKeyBytes(key: Uint8Array | string): Bytes {
   return new Uint8Array(typeof key === "string" ? encodeText(key) : key);
 }
 
-function own(bytes: Uint8Array): Bytes {
+function toOwnedBytes(bytes: Uint8Array): Bytes {
   // A view would retain the whole response, and the caller could not transfer its buffer.
   return bytes.byteLength === bytes.buffer.byteLength && bytes.buffer instanceof ArrayBuffer
     ? (bytes as Bytes)
@@ -44,20 +44,20 @@ export interface KeyValueParts {
  * Formats bytes for JSON and the console. Text appears under `name`; anything else appears as
  * base64 under a different name, so the two cannot be confused.
  */
-export function shownBytes(name: "key" | "value", bytes: Uint8Array | string): Record<string, string> {
+export function formatBytesField(name: "key" | "value", bytes: Uint8Array | string): Record<string, string> {
   const text = typeof bytes === "string" ? bytes : decodeText(bytes);
   if (text !== undefined) return { [name]: text };
   return { [`${name}Base64`]: Buffer.from(bytes as Uint8Array).toString("base64") };
 }
 
-function shown(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<string, string>): Record<string, unknown> {
+function formatWithMeta(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<string, string>): Record<string, unknown> {
   const { createRevision, modRevision, version, lease } = kv;
   return { ...bytes, createRevision, modRevision, version, ...(lease === undefined ? {} : { lease }) };
 }
 
 /** Formats a key-value for JSON and the console. */
-export function shownKeyValue(kv: KeyValueParts): Record<string, unknown> {
-  return shown(kv, { ...shownBytes("key", kv.key), ...shownBytes("value", kv.value) });
+export function formatKeyValueFields(kv: KeyValueParts): Record<string, unknown> {
+  return formatWithMeta(kv, { ...formatBytesField("key", kv.key), ...formatBytesField("value", kv.value) });
 }
 
 class StoredKeyValue implements KeyValue {
@@ -78,22 +78,22 @@ class StoredKeyValue implements KeyValue {
   }
 
   get keyBytes(): Bytes {
-    return keyBytesOf(this.#storedKey);
+    return copyKeyBytes(this.#storedKey);
   }
 
   get key(): string {
-    if (typeof this.#storedKey !== "string") this.#storedKey = textOf(this.#storedKey, "key");
+    if (typeof this.#storedKey !== "string") this.#storedKey = decodeUtf8OrThrow(this.#storedKey, "key");
     return this.#storedKey;
   }
 
   get value(): Bytes {
-    const value = own(this.#storedValue);
+    const value = toOwnedBytes(this.#storedValue);
     this.#storedValue = value;
     return value;
   }
 
   text(): string {
-    return textOf(this.#storedValue, "value");
+    return decodeUtf8OrThrow(this.#storedValue, "value");
   }
 
   json(): unknown {
@@ -107,7 +107,7 @@ class StoredKeyValue implements KeyValue {
 
   /** For JSON.stringify. Non-UTF-8 bytes appear as `keyBase64` and `valueBase64`. */
   toJSON(): Record<string, unknown> {
-    return shownKeyValue({ ...this, key: this.#storedKey, value: this.#storedValue });
+    return formatKeyValueFields({ ...this, key: this.#storedKey, value: this.#storedValue });
   }
 
   [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
@@ -131,16 +131,16 @@ class StoredKeyMeta implements KeyMeta {
   }
 
   get keyBytes(): Bytes {
-    return keyBytesOf(this.#storedKey);
+    return copyKeyBytes(this.#storedKey);
   }
 
   get key(): string {
-    if (typeof this.#storedKey !== "string") this.#storedKey = textOf(this.#storedKey, "key");
+    if (typeof this.#storedKey !== "string") this.#storedKey = decodeUtf8OrThrow(this.#storedKey, "key");
     return this.#storedKey;
   }
 
   toJSON(): Record<string, unknown> {
-    return shown(this, shownBytes("key", this.#storedKey));
+    return formatWithMeta(this, formatBytesField("key", this.#storedKey));
   }
 
   [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
@@ -153,7 +153,7 @@ export function createKeyValue(kv: KeyValueParts): KeyValue {
 }
 
 /** Creates a key-value from a record stored without its key. */
-export function createKeyValueOf(key: Uint8Array | string, kv: Omit<KeyValueParts, "key">): KeyValue {
+export function createKeyValueWithKey(key: Uint8Array | string, kv: Omit<KeyValueParts, "key">): KeyValue {
   return new StoredKeyValue(key, kv);
 }
 
@@ -162,13 +162,17 @@ export function createKeyMeta(kv: KeyValueParts): KeyMeta {
 }
 
 /** Creates a delete event. */
-export function createDeletion(key: Uint8Array | string, cause: DeleteEvent["cause"], prevKv: KeyValue | undefined): WatchEvent {
-  return new Deletion(key, cause, prevKv);
+export function createDeleteEvent(
+  key: Uint8Array | string,
+  cause: DeleteEvent["cause"],
+  prevKv: KeyValue | undefined,
+): WatchEvent {
+  return new StoredDeleteEvent(key, cause, prevKv);
 }
 
 type DeleteEvent = WatchEvent & { readonly kind: "delete" };
 
-class Deletion {
+class StoredDeleteEvent {
   readonly kind = "delete";
   readonly cause: "request" | "expiry" | "revocation" | undefined;
   readonly prevKv: KeyValue | undefined;
@@ -181,18 +185,18 @@ class Deletion {
   }
 
   get keyBytes(): Bytes {
-    return keyBytesOf(this.#key);
+    return copyKeyBytes(this.#key);
   }
 
   get key(): string {
-    if (typeof this.#key !== "string") this.#key = textOf(this.#key, "key");
+    if (typeof this.#key !== "string") this.#key = decodeUtf8OrThrow(this.#key, "key");
     return this.#key;
   }
 
   /** For JSON.stringify. A non-UTF-8 key appears as `keyBase64`. */
   toJSON(): Record<string, unknown> {
     const { kind, cause, prevKv } = this;
-    return { kind, ...shownBytes("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };
+    return { kind, ...formatBytesField("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };
   }
 
   [inspect.custom](_depth: number, options: InspectOptionsStylized): string {

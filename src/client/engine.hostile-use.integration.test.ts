@@ -10,10 +10,10 @@ import { createNodeClock } from "../host/node-clock.ts";
 import { Engine, EngineError, type EngineOptions, type Watch } from "../index.ts";
 import { openInlineNode } from "../node/threads/inline-port.ts";
 import { createEnvironment } from "../node/real-environment.ts";
-import { openLocalEngine, type LocalEngine } from "./opening/local-engine.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "./opening/local-engine.ts";
 import { resolveOptions } from "./options/engine-options.ts";
 
-const refused = { code: "INVALID_ARGUMENT" };
+const INVALID = { code: "INVALID_ARGUMENT" };
 
 /** With the 5 s default, tests that make thousands of calls would depend on machine speed. */
 const CALL_TIMEOUT_MS = 120_000;
@@ -25,7 +25,7 @@ const openEngine = (options: Partial<EngineOptions>): Promise<Engine> =>
  * For tests of close() itself, so that an early failure does not leave an engine keeping the
  * process alive.
  */
-async function openUntilEnd(context: TestContext, options: Partial<EngineOptions>): Promise<Engine> {
+async function openForTest(context: TestContext, options: Partial<EngineOptions>): Promise<Engine> {
   const engine = await openEngine(options);
   context.after(() => engine.close());
   return engine;
@@ -42,7 +42,7 @@ async function withEngine(run: (engine: Engine) => Promise<void>, options: Parti
 
 test("the engine stores the actual bytes of an array with overridden properties", async () => {
   await withEngine(async (engine) => {
-    class Liar extends Uint8Array {
+    class SpoofedArray extends Uint8Array {
       override get length(): number {
         return 2;
       }
@@ -50,18 +50,18 @@ test("the engine stores the actual bytes of an array with overridden properties"
         throw new Error("asked");
       }
     }
-    const long = new Liar(100).fill(65);
-    const own = new Uint8Array(50).fill(66);
-    Object.defineProperty(own, "length", { value: 3 });
+    const long = new SpoofedArray(100).fill(65);
+    const overridden = new Uint8Array(50).fill(66);
+    Object.defineProperty(overridden, "length", { value: 3 });
     // Calls made in one event-loop tick share a batch, and none may corrupt the others.
     await Promise.all([
       engine.put("a", "1"),
       engine.put(long, long),
       engine.put("b", "2"),
-      engine.put(own, own),
+      engine.put(overridden, overridden),
       engine.put("c", "3"),
     ]);
-    const [a, b, c, liar, other] = await Promise.all([
+    const [a, b, c, spoofed, other] = await Promise.all([
       engine.get("a"),
       engine.get("b"),
       engine.get("c"),
@@ -69,7 +69,7 @@ test("the engine stores the actual bytes of an array with overridden properties"
       engine.get("B".repeat(50)),
     ]);
     assert.deepEqual([a?.text(), b?.text(), c?.text()], ["1", "2", "3"]);
-    assert.equal(liar?.text(), "A".repeat(100));
+    assert.equal(spoofed?.text(), "A".repeat(100));
     assert.equal(other?.text(), "B".repeat(50));
     assert.equal((await engine.get("A".repeat(100), { consistency: "eventual" }))?.key, "A".repeat(100));
   });
@@ -96,11 +96,11 @@ test("a Uint8Array from another realm or in shared memory is accepted, and looka
       Symbol("x"),
       () => "x",
     ]) {
-      await assert.rejects(engine.put("k", value as string), refused);
-      await assert.rejects(engine.put(value as string, "v"), refused);
-      await assert.rejects(engine.get(value as string), refused);
-      await assert.rejects(engine.get(value as string, { consistency: "eventual" }), refused);
-      await assert.rejects(engine.delete(value as string), refused);
+      await assert.rejects(engine.put("k", value as string), INVALID);
+      await assert.rejects(engine.put(value as string, "v"), INVALID);
+      await assert.rejects(engine.get(value as string), INVALID);
+      await assert.rejects(engine.get(value as string, { consistency: "eventual" }), INVALID);
+      await assert.rejects(engine.delete(value as string), INVALID);
     }
     assert.equal(await engine.get("k"), undefined);
   });
@@ -108,11 +108,11 @@ test("a Uint8Array from another realm or in shared memory is accepted, and looka
 
 test("a value with a detached buffer is rejected rather than stored as empty", async () => {
   await withEngine(async (engine) => {
-    const gone = new Uint8Array(10);
-    structuredClone(gone, { transfer: [gone.buffer] });
-    await assert.rejects(engine.put("a", gone), refused);
-    await assert.rejects(engine.compareAndSwap("a", gone, "x"), refused);
-    await assert.rejects(engine.put(gone, "x"), refused);
+    const detached = new Uint8Array(10);
+    structuredClone(detached, { transfer: [detached.buffer] });
+    await assert.rejects(engine.put("a", detached), INVALID);
+    await assert.rejects(engine.compareAndSwap("a", detached, "x"), INVALID);
+    await assert.rejects(engine.put(detached, "x"), INVALID);
     await engine.put("a", new Uint8Array(0));
     assert.equal((await engine.get("a"))?.value.byteLength, 0);
   });
@@ -130,8 +130,8 @@ test("a caller can modify its buffers as soon as a call returns", async () => {
     await put;
     const calls = [engine.get(named), engine.range({ prefix: named }), engine.getMany([named])] as const;
     named.fill(0);
-    const [got, range, many] = await Promise.all(calls);
-    assert.equal(got?.text(), "value");
+    const [single, range, many] = await Promise.all(calls);
+    assert.equal(single?.text(), "value");
     assert.equal(range.kvs[0]?.text(), "value");
     assert.equal(many[0]?.text(), "value");
     for await (const batch of watch) {
@@ -170,12 +170,12 @@ test("option getters can call the engine, and an error that they throw rejects o
 test("a signal that is not an AbortSignal is rejected before anything is sent", async () => {
   await withEngine(async (engine) => {
     for (const signal of [{}, null, "abort", 7, { aborted: false }] as unknown as AbortSignal[]) {
-      await assert.rejects(engine.put("a", "1", { signal }), refused);
-      await assert.rejects(engine.get("a", { signal }), refused);
-      await assert.rejects(engine.range({ all: true }, { signal }), refused);
-      await assert.rejects(engine.members({ signal }), refused);
-      assert.throws(() => engine.watch({ all: true }, { signal }), refused);
-      assert.throws(() => engine.scan({ all: true }, { signal }), refused);
+      await assert.rejects(engine.put("a", "1", { signal }), INVALID);
+      await assert.rejects(engine.get("a", { signal }), INVALID);
+      await assert.rejects(engine.range({ all: true }, { signal }), INVALID);
+      await assert.rejects(engine.members({ signal }), INVALID);
+      assert.throws(() => engine.watch({ all: true }, { signal }), INVALID);
+      assert.throws(() => engine.scan({ all: true }, { signal }), INVALID);
     }
     assert.equal((await engine.range({ all: true })).count, 0);
   });
@@ -204,19 +204,19 @@ test("1,000 calls can share a signal without a listener leak warning", async () 
 test("reads and writes reject the same invalid keys", async () => {
   await withEngine(async (engine) => {
     for (const key of ["", "x".repeat(40_000), "é".repeat(20_000), new Uint8Array(40_000)]) {
-      await assert.rejects(engine.get(key), refused);
-      await assert.rejects(engine.get(key, { consistency: "eventual" }), refused);
-      await assert.rejects(engine.getMany(["a", key]), refused);
-      await assert.rejects(engine.put(key, "x"), refused);
-      await assert.rejects(engine.delete(key), refused);
+      await assert.rejects(engine.get(key), INVALID);
+      await assert.rejects(engine.get(key, { consistency: "eventual" }), INVALID);
+      await assert.rejects(engine.getMany(["a", key]), INVALID);
+      await assert.rejects(engine.put(key, "x"), INVALID);
+      await assert.rejects(engine.delete(key), INVALID);
     }
     const longest = "x".repeat(32_768);
     await engine.put(longest, "1");
     assert.equal((await engine.get(longest, { consistency: "eventual" }))?.text(), "1");
     assert.equal((await engine.delete(longest)).deleted, 1);
     // eslint-disable-next-line no-sparse-arrays
-    await assert.rejects(engine.getMany(["a", , "b"] as unknown as string[]), refused);
-    await assert.rejects(engine.getMany("ab" as unknown as string[]), refused);
+    await assert.rejects(engine.getMany(["a", , "b"] as unknown as string[]), INVALID);
+    await assert.rejects(engine.getMany("ab" as unknown as string[]), INVALID);
   });
 });
 
@@ -238,14 +238,16 @@ test("1,000 concurrent next() calls get one batch each, in call order", async ()
 });
 
 test("thousands of open watches and scans close with the engine, even if never read", async (context) => {
-  const engine = await openUntilEnd(context, { limits: { watchersMax: 3_000 } });
+  const engine = await openForTest(context, { limits: { watchersMax: 3_000 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => engine.put(`k${i}`, "x")));
   const watches = Array.from({ length: 3_001 }, (_, i) => engine.watch(`k${i % 100}`, { progressMs: 20, initial: i % 2 === 0 }));
-  const readies = await Promise.allSettled(watches.map((watch) => watch.ready()));
-  assert.equal(readies.filter(({ status }) => status === "fulfilled").length, 3_000);
-  const over = readies.find((result) => result.status === "rejected");
+  const readyResults = await Promise.allSettled(watches.map((watch) => watch.ready()));
+  assert.equal(readyResults.filter(({ status }) => status === "fulfilled").length, 3_000);
+  const rejected = readyResults.find((result) => result.status === "rejected");
   assert.ok(
-    over?.status === "rejected" && EngineError.is(over.reason, "OVERLOADED") && over.reason.details.limit === "watchersMax",
+    rejected?.status === "rejected" &&
+      EngineError.is(rejected.reason, "OVERLOADED") &&
+      rejected.reason.details.limit === "watchersMax",
   );
   const scans = Array.from({ length: 1_000 }, () => engine.scan({ all: true }));
   await Promise.all(scans.map((scan) => scan.ready()));
@@ -267,7 +269,7 @@ test("thousands of open watches and scans close with the engine, even if never r
 
 test("calls made while the engine is closing are rejected with CLOSED and not applied", async (context) => {
   for (const thread of ["inline", "worker"] as const) {
-    const engine = await openUntilEnd(context, { thread });
+    const engine = await openForTest(context, { thread });
     const closing = engine.close();
     for (let i = 0; i < 5; i++) {
       await assert.rejects(engine.put("a", "1"), { code: "CLOSED", mayHaveApplied: false });
@@ -279,10 +281,10 @@ test("calls made while the engine is closing are rejected with CLOSED and not ap
 });
 
 test("close() resolves whenever it is called, and every in-flight call settles", async (context) => {
-  for (let turns = 0; turns < 12; turns++) {
-    const engine = await openUntilEnd(context, {
-      thread: turns % 2 === 0 ? "inline" : "worker",
-      closeTimeoutMs: turns % 3 === 0 ? 0 : 2_000,
+  for (let ticks = 0; ticks < 12; ticks++) {
+    const engine = await openForTest(context, {
+      thread: ticks % 2 === 0 ? "inline" : "worker",
+      closeTimeoutMs: ticks % 3 === 0 ? 0 : 2_000,
     });
     const calls: Promise<unknown>[] = [
       engine.put("a", "1"),
@@ -293,7 +295,7 @@ test("close() resolves whenever it is called, and every in-flight call settles",
       engine.members(),
       engine.waitReady(),
     ];
-    for (let i = 0; i < turns; i++) await new Promise((resolve) => setImmediate(resolve));
+    for (let i = 0; i < ticks; i++) await new Promise((resolve) => setImmediate(resolve));
     const settled = Promise.allSettled(calls);
     await Promise.all([engine.close(), engine.close()]);
     for (const result of await settled)
@@ -317,11 +319,11 @@ test("a timeout can be 0, a tiny fraction of a millisecond, or Infinity", async 
     await engine.put("a", "1", { timeoutMs: Number.POSITIVE_INFINITY });
     assert.equal((await engine.get("a", { timeoutMs: Number.POSITIVE_INFINITY }))?.text(), "1");
     for (const timeoutMs of [-1, Number.NaN, "5", 5n])
-      await assert.rejects(engine.get("a", { timeoutMs: timeoutMs as number }), refused);
+      await assert.rejects(engine.get("a", { timeoutMs: timeoutMs as number }), INVALID);
     const forever = engine.get("a", { minRevision: Number.MAX_SAFE_INTEGER, timeoutMs: Number.POSITIVE_INFINITY });
-    const ended = assert.rejects(forever, { code: "CLOSED" });
+    const rejection = assert.rejects(forever, { code: "CLOSED" });
     await engine.close();
-    await ended;
+    await rejection;
   });
 });
 
@@ -331,13 +333,13 @@ test("the largest safe integer is handled like any other revision", async () => 
     const revision = Number.MAX_SAFE_INTEGER;
     await assert.rejects(engine.get("a", { revision }), { code: "FUTURE_REVISION" });
     await assert.rejects(engine.range({ all: true }, { revision }), { code: "FUTURE_REVISION" });
-    await assert.rejects(engine.get("a", { revision: 2 ** 53 }), refused);
+    await assert.rejects(engine.get("a", { revision: 2 ** 53 }), INVALID);
     await assert.rejects(engine.get("a", { minRevision: revision, timeoutMs: 20 }), { code: "TIMEOUT" });
     assert.equal((await engine.range({ all: true }, { minModRevision: revision })).kvs.length, 0);
     const watch = engine.watch({ all: true }, { fromRevision: revision });
     await watch.ready();
     await watch.close();
-    await assert.rejects(engine.put("a", "1", { ttlMs: revision }), refused);
+    await assert.rejects(engine.put("a", "1", { ttlMs: revision }), INVALID);
   });
 });
 
@@ -372,7 +374,7 @@ test("Engine.open rejects options of the wrong type", async () => {
       (error) => EngineError.is(error, "INVALID_ARGUMENT") || assert.fail(`${JSON.stringify(options)}: ${String(error)}`),
     );
   }
-  await assert.rejects(Engine.open(undefined as unknown as EngineOptions), refused);
+  await assert.rejects(Engine.open(undefined as unknown as EngineOptions), INVALID);
 });
 
 test("options can be proxies, even though a proxy cannot be sent to another thread", async () => {
@@ -399,9 +401,9 @@ test("a log function that returns a rejected promise does not crash the process"
 test("after the node's thread crashes, every call is rejected and close() does not wait", async () => {
   const { node, settings } = resolveOptions({ dataDir: "memory:", thread: "inline" });
   const port = await openInlineNode(createEnvironment(node, { thread: "inline", diskWorkerUrl: undefined }), node);
-  let gone!: (reason: string | undefined) => void;
-  const engine: LocalEngine = await openLocalEngine(
-    { ...port, onGone: (callback) => (gone = callback) },
+  let crash!: (reason: string | undefined) => void;
+  const engine: EmbeddedEngine = await openEmbeddedEngine(
+    { ...port, onExit: (callback) => (crash = callback) },
     createNodeClock(),
     settings,
   );
@@ -411,7 +413,7 @@ test("after the node's thread crashes, every call is rejected and close() does n
   await watch.ready();
   const next = watch[Symbol.asyncIterator]().next();
   const writing = engine.put("b", "1", { timeoutMs: Number.POSITIVE_INFINITY });
-  gone("it crashed");
+  crash("it crashed");
   await assert.rejects(writing, { code: "UNAVAILABLE", mayHaveApplied: true });
   await assert.rejects(next, { code: "CLOSED" });
   await assert.rejects(engine.get("a", { consistency: "eventual" }), { code: "UNAVAILABLE" });
@@ -419,13 +421,13 @@ test("after the node's thread crashes, every call is rejected and close() does n
   await assert.rejects(engine.put("b", "1"), { code: "UNAVAILABLE", mayHaveApplied: false });
   await assert.rejects(engine.watch({ all: true }).ready(), { code: "CLOSED" });
   assert.equal(engine.health().live, false);
-  const began = performance.now();
+  const startedAt = performance.now();
   await engine.close();
-  assert.ok(performance.now() - began < 5_000, "close() does not wait for a crashed thread");
+  assert.ok(performance.now() - startedAt < 5_000, "close() does not wait for a crashed thread");
 });
 
 test("calls get their responses instead of timing out if the event loop was blocked past their deadlines", async (context) => {
-  const engine = await openUntilEnd(context, { thread: "worker", timeoutMs: 2_000 });
+  const engine = await openForTest(context, { thread: "worker", timeoutMs: 2_000 });
   await engine.waitReady({ timeoutMs: CALL_TIMEOUT_MS });
   const [put, get] = [engine.put("a", "1"), engine.get("a")];
   // The calls are sent in this event-loop iteration, and the responses arrive while the thread is
@@ -438,7 +440,7 @@ test("calls get their responses instead of timing out if the event loop was bloc
 
 test("a call aborted at any point rejects with ABORTED without affecting the rest of its batch", async () => {
   await withEngine(async (engine) => {
-    for (let turns = 0; turns < 6; turns++) {
+    for (let ticks = 0; ticks < 6; ticks++) {
       const controller = new AbortController();
       const { signal } = controller;
       const calls = [
@@ -450,9 +452,9 @@ test("a call aborted at any point rejects with ABORTED without affecting the res
         engine.scan({ all: true }, { signal }).ready(),
         engine.waitReady({ signal }),
       ];
-      const other = engine.put("other", String(turns));
+      const other = engine.put("other", String(ticks));
       const settled = Promise.allSettled(calls);
-      for (let i = 0; i < turns; i++) await new Promise((resolve) => setImmediate(resolve));
+      for (let i = 0; i < ticks; i++) await new Promise((resolve) => setImmediate(resolve));
       controller.abort(new Error("enough"));
       for (const [i, result] of (await settled).entries()) {
         if (result.status === "fulfilled") continue;
@@ -472,23 +474,23 @@ test("a call aborted at any point rejects with ABORTED without affecting the res
 test("non-boolean flags are rejected", async () => {
   await withEngine(async (engine) => {
     for (const flag of [1, 0, "true", null, {}] as unknown as boolean[]) {
-      await assert.rejects(engine.put("a", "b", { prevKv: flag }), refused);
-      await assert.rejects(engine.delete("a", { prevKv: flag }), refused);
-      await assert.rejects(engine.range({ all: true }, { keysOnly: flag as true }), refused);
+      await assert.rejects(engine.put("a", "b", { prevKv: flag }), INVALID);
+      await assert.rejects(engine.delete("a", { prevKv: flag }), INVALID);
+      await assert.rejects(engine.range({ all: true }, { keysOnly: flag as true }), INVALID);
       await assert.rejects(async () => {
         for await (const kv of engine.scan({ all: true }, { keysOnly: flag as true })) assert.fail(kv.key);
-      }, refused);
+      }, INVALID);
     }
   });
 });
 
 test("stateChanges(), leaderChanges() and watchMembers() reject unknown options", async () => {
   await withEngine(async (engine) => {
-    const wrong = { nobody: 1 } as object;
-    assert.throws(() => engine.stateChanges(wrong), refused);
-    assert.throws(() => engine.leaderChanges(wrong), refused);
-    assert.throws(() => engine.watchMembers(wrong), refused);
-    assert.throws(() => engine.stateChanges({ signal: {} as AbortSignal }), refused);
+    const unknownOptions = { nobody: 1 } as object;
+    assert.throws(() => engine.stateChanges(unknownOptions), INVALID);
+    assert.throws(() => engine.leaderChanges(unknownOptions), INVALID);
+    assert.throws(() => engine.watchMembers(unknownOptions), INVALID);
+    assert.throws(() => engine.stateChanges({ signal: {} as AbortSignal }), INVALID);
   });
 });
 
@@ -556,8 +558,8 @@ test("a thread that does not look at the results of its writes gets all of them 
       await new Promise((resolve) => setImmediate(resolve));
       // These reads are served from shared memory, so the event loop never runs and no response is
       // consumed.
-      const until = performance.now() + 60_000;
-      while ((await engine.get("done", { consistency: "eventual" })) === undefined) assert.ok(performance.now() < until);
+      const deadline = performance.now() + 60_000;
+      while ((await engine.get("done", { consistency: "eventual" })) === undefined) assert.ok(performance.now() < deadline);
       assert.deepEqual(new Set(await long), new Set([5 << 20]));
       assert.equal((await short).results[1]?.text(), "40");
     },

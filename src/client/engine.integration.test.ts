@@ -85,9 +85,9 @@ test("opening a directory in use by another engine is rejected, and the error na
   );
   assert.equal((await engine.put("a", "1")).revision, 2);
   await engine.close();
-  const again = await Engine.open({ dataDir });
-  assert.equal((await again.get("a"))?.text(), "1");
-  await again.close();
+  const reopened = await Engine.open({ dataDir });
+  assert.equal((await reopened.get("a"))?.text(), "1");
+  await reopened.close();
   rmSync(dataDir, { recursive: true });
 });
 
@@ -109,7 +109,7 @@ test("a TIMEOUT reports the caller's timeout, even for a multi-step call", async
   const cluster = await createTestCluster({ seed: 3 });
   const [engine, ...others] = cluster.engines as [Engine, ...Engine[]];
   await engine.put("a", "1");
-  const isTold = (error: unknown): boolean =>
+  const isExpectedTimeout = (error: unknown): boolean =>
     EngineError.is(error, "TIMEOUT") && error.details.timeoutMs === 3_000 && error.message.includes("within 3000 ms");
   // The other members stop responding partway through the timeout.
   const change = async (): Promise<string> => {
@@ -117,8 +117,8 @@ test("a TIMEOUT reports the caller's timeout, even for a multi-step call", async
     for (const { name } of others) cluster.pause(name);
     return "2";
   };
-  await assert.rejects(engine.update("a", change, { timeoutMs: 3_000 }), isTold);
-  await assert.rejects(engine.lease({ ttlMs: 60_000, timeoutMs: 3_000 }), isTold);
+  await assert.rejects(engine.update("a", change, { timeoutMs: 3_000 }), isExpectedTimeout);
+  await assert.rejects(engine.lease({ ttlMs: 60_000, timeoutMs: 3_000 }), isExpectedTimeout);
   for (const { name } of others) cluster.resume(name);
   await cluster.close();
 });
@@ -147,7 +147,7 @@ test("close() is idempotent, and later calls are rejected with CLOSED", async ()
   await engine.waitReady();
   const watch = engine.watch("never written");
   await watch.ready();
-  const ended = assert.rejects(watch[Symbol.asyncIterator]().next(), { code: "CLOSED" });
+  const rejection = assert.rejects(watch[Symbol.asyncIterator]().next(), { code: "CLOSED" });
   const inFlight = engine.put("a", "1").then(
     () => "applied",
     (error: unknown) => (EngineError.is(error, "CLOSED") ? "closed" : String(error)),
@@ -156,7 +156,7 @@ test("close() is idempotent, and later calls are rejected with CLOSED", async ()
   assert.equal(engine.close(), closing);
   await closing;
   assert.ok(["applied", "closed"].includes(await inFlight));
-  await ended;
+  await rejection;
   await assert.rejects(engine.put("a", "1"), { code: "CLOSED", mayHaveApplied: false });
   await assert.rejects(engine.get("a"), { code: "CLOSED" });
   await assert.rejects(engine.waitReady(), { code: "CLOSED" });
@@ -187,9 +187,9 @@ test("an engine reports its state, leader and readiness", async () => {
 test("a call is rejected immediately if pendingCallsMax calls are already pending", async () => {
   const engine = await Engine.open({ dataDir: "memory:", limits: { pendingCallsMax: 10 } });
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, i) => engine.put(`k${i}`, "x")));
-  const refused = results.filter((result) => result.status === "rejected");
-  assert.equal(refused.length, 20);
-  for (const { reason } of refused) assert.ok(EngineError.is(reason, "OVERLOADED") && !reason.mayHaveApplied);
+  const rejected = results.filter((result) => result.status === "rejected");
+  assert.equal(rejected.length, 20);
+  for (const { reason } of rejected) assert.ok(EngineError.is(reason, "OVERLOADED") && !reason.mayHaveApplied);
   await engine.put("later", "x");
   await engine.close();
 });
@@ -203,12 +203,12 @@ test("with allowConsistencyOverride: false, a read that requests another consist
 });
 
 test("Engine.open rejects contradictory or missing options", async () => {
-  const refused = { code: "INVALID_ARGUMENT" };
-  await assert.rejects(Engine.open({} as EngineOptions), refused);
-  await assert.rejects(Engine.open({ dataDir: "memory:", datadir: "x" } as EngineOptions), refused);
-  await assert.rejects(Engine.open({ dataDir: "memory:", heartbeatMs: 500 }), refused);
-  await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "0.0.0.0:0" } }), refused);
-  await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "192.0.2.1:2380" } }), refused);
+  const invalid = { code: "INVALID_ARGUMENT" };
+  await assert.rejects(Engine.open({} as EngineOptions), invalid);
+  await assert.rejects(Engine.open({ dataDir: "memory:", datadir: "x" } as EngineOptions), invalid);
+  await assert.rejects(Engine.open({ dataDir: "memory:", heartbeatMs: 500 }), invalid);
+  await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "0.0.0.0:0" } }), invalid);
+  await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "192.0.2.1:2380" } }), invalid);
   await assert.rejects(
     Engine.open({
       dataDir: "memory:",
@@ -216,7 +216,7 @@ test("Engine.open rejects contradictory or missing options", async () => {
       name: "c",
       peer: { listen: "127.0.0.1:1" },
     }),
-    refused,
+    invalid,
   );
   await assert.rejects(
     Engine.open({
@@ -225,7 +225,7 @@ test("Engine.open rejects contradictory or missing options", async () => {
       name: "a",
       peer: { listen: "127.0.0.1:1" },
     }),
-    refused,
+    invalid,
   );
 });
 

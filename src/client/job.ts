@@ -3,10 +3,10 @@
  * liveness.
  */
 import type { CallOptions, Value } from "./kv.ts";
-import type { HeldContext, HoldingOptions } from "./lock.ts";
+import type { LockContext, HoldOptions } from "./lock.ts";
 
-/** `heldMsMax` limits each run of the function. */
-export interface JobOptions extends HoldingOptions {
+/** `holdMsMax` limits each run of the function. */
+export interface JobOptions extends HoldOptions {
   /**
    * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error
    * other than an outage that keeps the job from starting. By default, these are emitted as process
@@ -45,7 +45,7 @@ export interface Singleton extends AsyncDisposable {
 }
 
 /** An occurrence that the schedule will not run. */
-export interface SkippedTick {
+export interface SkippedRun {
   readonly scheduledAt: Date;
   /**
    * After 3,000 consecutive skips, one final report covers all occurrences from `scheduledAt`
@@ -90,10 +90,10 @@ export interface ScheduleOptions extends JobOptions {
    */
   readonly overlap?: "skip" | "allow" | undefined;
   /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
-  readonly onSkipped?: ((tick: SkippedTick) => unknown) | undefined;
+  readonly onSkipped?: ((skipped: SkippedRun) => unknown) | undefined;
 }
 
-export interface ScheduleContext extends HeldContext {
+export interface ScheduleContext extends LockContext {
   /** The scheduled time of this run, which is in the past if the occurrence was missed. */
   readonly scheduledAt: Date;
 }
@@ -104,7 +104,7 @@ export interface Schedule extends Singleton {
 }
 
 /** `signal` and `timeoutMs` apply only to the initial put. */
-export interface RegisterOptions extends CallOptions, Pick<HoldingOptions, "appLagMsMax"> {
+export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "appLagMsMax"> {
   /** Maximum time that the key outlives the process. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
 }

@@ -2,10 +2,10 @@
 import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
 /** Maximum time that close() on a lease or lock waits for the cluster. */
-export const LEASE_CLOSE_MS = 1_000;
+export const LEASE_CLOSE_TIMEOUT_MS = 1_000;
 
 /** A resource that is held only as long as it is kept alive. */
-export interface Held extends AsyncDisposable {
+export interface HeldResource extends AsyncDisposable {
   /**
    * Aborts when the holder can no longer rely on the resource, which is before the cluster lets
    * anyone else acquire it. The reason is an EngineError with code LOST.
@@ -46,7 +46,7 @@ export interface LeaseOptions extends CallOptions {
 }
 
 /** Closing a lease revokes it, which deletes its keys. */
-export interface Lease extends Held {
+export interface Lease extends HeldResource {
   readonly id: LeaseId;
   readonly ttlMs: number;
   /** Sends one keep-alive manually. Rejects with LOST if the lease is lost or no longer exists. */

@@ -1,10 +1,10 @@
 /** Public types for locks and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
 import type { CallOptions, KeyValue, ReadOptions, Value } from "./kv.ts";
-import type { Held } from "./lease.ts";
+import type { HeldResource } from "./lease.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
 
 /** Options for holding a lock, leadership or job. */
-export interface HoldingOptions {
+export interface HoldOptions {
   /** Maximum time that the next waiter is delayed if the holder dies. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
   /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
@@ -15,14 +15,14 @@ export interface HoldingOptions {
    * Maximum hold time, after which the holder's signal aborts and the next waiter acquires the
    * lock. Guards against a holder stuck in an `await`. Unlimited by default.
    */
-  readonly heldMsMax?: number | undefined;
+  readonly holdMsMax?: number | undefined;
 }
 
 /** `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. */
-export interface LockOptions extends HoldingOptions, CallOptions {}
+export interface LockOptions extends HoldOptions, CallOptions {}
 
 /** The context passed to code that runs under a lock. Safe to destructure. */
-export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "throwIfLost"> {
+export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs" | "throwIfLost"> {
   /**
    * The fencing token: the create revision of the holder's key, which is higher than that of every
    * earlier holder of the same name. Send it with every write to an external system, and have that
@@ -40,7 +40,7 @@ export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "thro
 }
 
 /** A held lock. Its signal also aborts if its key is deleted or its lease is revoked. */
-export interface Lock extends Held, HeldContext {
+export interface Lock extends HeldResource, LockContext {
   readonly name: string;
   /** The name, a slash and the lock's lease ID, as in etcd's `concurrency` package. */
   readonly key: string;

@@ -3,17 +3,17 @@ import type { Caller } from "../core/kv/accounts/caller.ts";
 import type { Random } from "../host/random.ts";
 import { AuthCalls } from "./auth/auth-calls.ts";
 import type { SenderContext } from "./calls/call-context.ts";
-import { followSignal } from "./checks.ts";
+import { checkSubscribeOptions } from "./checks.ts";
 import type { Primitives } from "./client.ts";
 import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
-import type { EngineStatus } from "./cluster/state-and-members.ts";
+import type { StatusTracker } from "./cluster/state-and-members.ts";
 import type { LocalReads } from "./data/reads.ts";
 import { LocalTransactions } from "./data/transactions.ts";
 import { LocalWrites } from "./data/writes.ts";
 import type { HeldLeases } from "./leases/held-leases.ts";
 import { LocalLeases } from "./leases/leases.ts";
-import type { WatchRights } from "./watches/judged-watch.ts";
+import type { WatchPermissions } from "./watches/judged-watch.ts";
 import type { LocalWatches } from "./watches/watches.ts";
 
 /** The primitives except for closing, which differs between kinds of clients. */
@@ -21,13 +21,13 @@ export type Operations = Omit<Primitives, "close" | typeof Symbol.asyncDispose>;
 
 export interface OperationParts {
   readonly context: SenderContext;
-  readonly status: EngineStatus;
+  readonly status: StatusTracker;
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
   readonly heldLeases: HeldLeases;
   readonly random: Random;
   /** Set if the calls are made on behalf of a user. */
-  readonly user?: WatchRights & { readonly caller: Caller };
+  readonly user?: WatchPermissions & { readonly caller: Caller };
   /** Replaces bcrypt, for a server that hashes passwords itself. */
   readonly hashPassword?: ((password: string) => Promise<string>) | undefined;
 }
@@ -56,6 +56,6 @@ export function createOperations(parts: OperationParts): Operations {
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
     members: (options) => status.readMembers(options),
-    watchMembers: (options = {}) => status.members.follow(followSignal(options)),
+    watchMembers: (options = {}) => status.members.subscribe(checkSubscribeOptions(options)),
   };
 }

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { EngineError } from "../errors.ts";
-import { TallyMachine, type TallyAnswer, type TallyOptions } from "../node/user-machine/test/tally-machine.ts";
+import { RecordingMachine, type RecordingResult, type RecordingMachineOptions } from "../node/user-machine/test/tally-machine.ts";
 import { openEngine } from "./opening/open-engine.ts";
 import { openRaftNode } from "./opening/open-raft-node.ts";
 import type { RaftNode } from "./raft-node.ts";
@@ -20,8 +20,8 @@ after(() => rmSync(directory, { recursive: true, force: true }));
 
 const module = compiledUrl("src/node/user-machine/test/tally-machine.ts");
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
-const text = (given: Uint8Array): string => new TextDecoder().decode(given);
-const answerOf = ({ answer }: { readonly answer: Uint8Array }): TallyAnswer => JSON.parse(text(answer)) as TallyAnswer;
+const text = (data: Uint8Array): string => new TextDecoder().decode(data);
+const parseResult = ({ result }: { readonly result: Uint8Array }): RecordingResult => JSON.parse(text(result)) as RecordingResult;
 
 let directories = 0;
 const newDirectory = (): string => join(directory, String(directories++));
@@ -31,25 +31,25 @@ interface Shared {
   readonly log?: (record: LogRecord) => void;
 }
 
-const ways: Record<string, (shared: Shared, options?: TallyOptions) => Promise<RaftNode>> = {
+const modes: Record<string, (shared: Shared, options?: RecordingMachineOptions) => Promise<RaftNode>> = {
   "in its own thread": (shared, options) => openRaftNode({ ...shared, stateMachine: { module, options } }),
   "in this thread, by module": (shared, options) =>
     openRaftNode({ ...shared, thread: "inline", stateMachine: { module, options } }),
   "in this thread, by function": (shared, options) =>
-    openRaftNode({ ...shared, thread: "inline", stateMachine: () => new TallyMachine(options) }),
+    openRaftNode({ ...shared, thread: "inline", stateMachine: () => new RecordingMachine(options) }),
 };
 
-for (const [way, open] of Object.entries(ways)) {
-  describe(`a node with a user state machine ${way}`, () => {
+for (const [mode, open] of Object.entries(modes)) {
+  describe(`a node with a user state machine ${mode}`, () => {
     test("a node responds to each command, reads at every consistency level, and has all commands after reopening", async () => {
       const dataDir = newDirectory();
       const node = await open({ dataDir });
-      const answers = await Promise.all(["a", "b", "c"].map((each) => node.propose(bytes(each))));
+      const results = await Promise.all(["a", "b", "c"].map((item) => node.propose(bytes(item))));
       assert.deepEqual(
-        answers.map((answer) => answerOf(answer).count),
+        results.map((result) => parseResult(result).count),
         [1, 2, 3],
       );
-      for (const { index, answer } of answers) assert.equal(answerOf({ answer }).index, index);
+      for (const { index, result } of results) assert.equal(parseResult({ result }).index, index);
       for (const consistency of ["linearizable", "lease", "eventual"] as const)
         assert.equal(text(await node.read(bytes("count"), { consistency })), "3");
       assert.equal(node.state.kind, "ready");
@@ -57,18 +57,18 @@ for (const [way, open] of Object.entries(ways)) {
       assert.equal((await node.waitReady()).id, node.memberId);
       assert.equal((await node.members()).members.length, 1);
       await node.close();
-      const again = await open({ dataDir });
-      assert.deepEqual(JSON.parse(text(await again.read(bytes("all")))), ["a", "b", "c"]);
-      const later = answerOf(await again.propose(bytes("d")));
+      const reopened = await open({ dataDir });
+      assert.deepEqual(JSON.parse(text(await reopened.read(bytes("all")))), ["a", "b", "c"]);
+      const later = parseResult(await reopened.propose(bytes("d")));
       assert.equal(later.count, 4);
-      await again.close();
-      await assert.rejects(again.propose(bytes("e")), { code: "CLOSED", mayHaveApplied: false });
+      await reopened.close();
+      await assert.rejects(reopened.propose(bytes("e")), { code: "CLOSED", mayHaveApplied: false });
     });
 
     test("concurrent proposals are answered in call order", async () => {
       const node = await open({ dataDir: "memory:" });
       const proposed = Array.from({ length: 3_000 }, (_, i) => node.propose(bytes(`command ${i}`)));
-      const counts = (await Promise.all(proposed)).map((answer) => answerOf(answer).count);
+      const counts = (await Promise.all(proposed)).map((result) => parseResult(result).count);
       assert.deepEqual(
         counts,
         counts.map((_, i) => i + 1),
@@ -80,11 +80,13 @@ for (const [way, open] of Object.entries(ways)) {
 
     test("a query for which the state machine throws or returns no bytes rejects only its own call", async () => {
       const node = await open({ dataDir: "memory:" });
-      const [thrown, odd, fine] = await Promise.allSettled(["throw", "text", "count"].map((each) => node.read(bytes(each))));
+      const [thrown, nonBytes, valid] = await Promise.allSettled(
+        ["throw", "text", "count"].map((item) => node.read(bytes(item))),
+      );
       assert.ok(thrown?.status === "rejected" && EngineError.is(thrown.reason, "INVALID_ARGUMENT"));
       assert.match(thrown.reason.message, /the state machine threw: Error: no such query/);
-      assert.ok(odd?.status === "rejected" && EngineError.is(odd.reason, "INVALID_ARGUMENT"));
-      assert.ok(fine?.status === "fulfilled" && text(fine.value) === "0");
+      assert.ok(nonBytes?.status === "rejected" && EngineError.is(nonBytes.reason, "INVALID_ARGUMENT"));
+      assert.ok(valid?.status === "fulfilled" && text(valid.value) === "0");
       assert.equal(node.state.kind, "ready");
       await node.close();
     });
@@ -133,7 +135,7 @@ test("options, commands and queries are validated before anything is sent", asyn
   };
   assert.ok(invalid("x"));
   await assert.rejects(openRaftNode({ dataDir } as never), isInvalid("stateMachine"));
-  await assert.rejects(openRaftNode({ dataDir, stateMachine: () => new TallyMachine() } as never), isInvalid("stateMachine"));
+  await assert.rejects(openRaftNode({ dataDir, stateMachine: () => new RecordingMachine() } as never), isInvalid("stateMachine"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module: "./relative.js" } }), isInvalid("stateMachine.module"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module, options: () => {} } }), isInvalid("stateMachine.options"));
   await assert.rejects(
@@ -153,7 +155,7 @@ test("options, commands and queries are validated before anything is sent", asyn
   const node = await openRaftNode({
     dataDir,
     thread: "inline",
-    stateMachine: () => new TallyMachine(),
+    stateMachine: () => new RecordingMachine(),
     limits: { requestBytesMax: 1_024 },
   });
   await assert.rejects(node.propose("text" as never), isInvalid("command"));
@@ -161,13 +163,13 @@ test("options, commands and queries are validated before anything is sent", asyn
   await assert.rejects(node.read("text" as never), isInvalid("query"));
   await assert.rejects(node.read(bytes("count"), { consistency: "strong" as never }), isInvalid("consistency"));
   await assert.rejects(node.read(bytes("count"), { revision: 1 } as never), isInvalid("options"));
-  assert.equal(answerOf(await node.propose(new Uint8Array(1_024))).count, 1);
-  assert.equal(answerOf(await node.propose(new Uint8Array(0))).count, 2);
+  assert.equal(parseResult(await node.propose(new Uint8Array(1_024))).count, 1);
+  assert.equal(parseResult(await node.propose(new Uint8Array(0))).count, 2);
   await node.close();
 });
 
 test("a command aborted after it was sent reports that it may have been applied", async () => {
-  const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => new TallyMachine() });
+  const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => new RecordingMachine() });
   await node.waitReady();
   const controller = new AbortController();
   const call = node.propose(bytes("a"), { signal: controller.signal });
@@ -195,14 +197,14 @@ test("a key-value directory cannot be opened with a user state machine, and vice
 });
 
 test("a state machine's close is called once, when its node closes", async () => {
-  const machine = new TallyMachine();
+  const machine = new RecordingMachine();
   const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => machine });
   await Promise.all([node.close(), node.close()]);
-  assert.equal(machine.closed, 1);
+  assert.equal(machine.closeCount, 1);
 });
 
 test("a state machine whose close hangs does not prevent its node from closing", async () => {
-  const machine = new TallyMachine();
+  const machine = new RecordingMachine();
   const hanging = Object.assign(machine, { close: () => new Promise<void>(() => {}) });
   const node = await openRaftNode({
     dataDir: newDirectory(),

@@ -10,11 +10,11 @@ import type { EngineOptions, LimitOptions } from "./options/engine-options.ts";
 export type QueryOptions = Omit<ReadOptions, "revision" | "minRevision">;
 
 /** The result of a command. */
-export interface Proposed {
+export interface ProposeResult {
   /** The log index of the command's entry, which other commands may share. */
   readonly index: number;
   /** The local state machine's result. The caller owns the bytes. */
-  readonly answer: Bytes;
+  readonly result: Bytes;
 }
 
 /**
@@ -32,7 +32,7 @@ export interface RaftNode {
    * this node. Can be called on any node. Commands from the same event-loop tick are batched, but
    * each gets its own result. A command is limited to `limits.requestBytesMax`.
    */
-  propose(command: Uint8Array, options?: CallOptions): Promise<Proposed>;
+  propose(command: Uint8Array, options?: CallOptions): Promise<ProposeResult>;
   /**
    * Runs a query against the state machine. With "linearizable" (the default), the state reflects
    * every command that completed before this call. "lease" gives the same guarantee without a round
@@ -59,11 +59,11 @@ export interface RaftNode {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-type LimitsOfRaftNode = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
+type RaftNodeLimits = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
 
 /** The options of Engine.open, minus those specific to the key-value store. */
 export type RaftNodeOptions = Omit<EngineOptions, "limits" | "store" | "history" | "thread" | "audit"> & {
-  readonly limits?: LimitsOfRaftNode | undefined;
+  readonly limits?: RaftNodeLimits | undefined;
 } & (
     | {
         /**

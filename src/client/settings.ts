@@ -19,7 +19,7 @@ export interface ClientSettings {
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
   /** Maximum size of one log entry's results on this node. */
-  readonly answerBytesMax: number;
+  readonly responseBytesMax: number;
   readonly watchersMax: number;
   /** Maximum unread bytes that the node sends to one watch. */
   readonly watchCreditBytes: number;
@@ -34,7 +34,7 @@ export interface ClientSettings {
  * Per-watch flow control window: the node sends this many bytes of events, then waits for them to
  * be consumed.
  */
-export const WATCH_CREDIT_BYTES: number = 256 << 10;
+export const WATCH_WINDOW_BYTES: number = 256 << 10;
 
 /** Default time for close() to finish. */
 export const CLOSE_TIMEOUT_MS = 10_000;

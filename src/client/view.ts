@@ -10,7 +10,7 @@ export type ViewChange = Exclude<WatchBatch, { readonly kind: "progress" }>;
  * at `revision`. Iteration is in key byte order and stays at the revision at which it started. A
  * disconnected or closed view retains its last state.
  */
-export interface LiveCopy<Element, Change> extends AsyncDisposable, Iterable<Element> {
+export interface BaseView<Element, Change> extends AsyncDisposable, Iterable<Element> {
   readonly revision: Revision;
   readonly size: number;
   /**
@@ -34,7 +34,7 @@ export interface LiveCopy<Element, Change> extends AsyncDisposable, Iterable<Ele
 }
 
 /** Its key-values are frozen, and every access to `value` or `keyBytes` returns a copy. */
-export interface View extends LiveCopy<KeyValue, ViewChange> {
+export interface View extends BaseView<KeyValue, ViewChange> {
   /** Also returns undefined for a key outside the view's range. */
   get(key: Key): KeyValue | undefined;
   has(key: Key): boolean;

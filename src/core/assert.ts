@@ -11,6 +11,6 @@ export class InvariantError extends Error {
 }
 
 /** Throws InvariantError unless the invariant holds. Assertions stay enabled in production. */
-export function assert(holds: boolean, invariant: string): asserts holds {
-  if (!holds) throw new InvariantError(invariant);
+export function assert(condition: boolean, invariant: string): asserts condition {
+  if (!condition) throw new InvariantError(invariant);
 }

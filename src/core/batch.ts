@@ -7,7 +7,7 @@
  *
  * A batch is not atomic: each command has its own result.
  */
-import { hexOfWords } from "./bytes.ts";
+import { wordsToHex } from "./bytes.ts";
 import { ENTRY_HEADER_BYTES } from "./raft/entry.ts";
 import type { MemberId } from "./raft/configuration.ts";
 
@@ -48,8 +48,8 @@ export interface BatchSession {
 
 export const BATCH_VERSION = 1;
 export const BATCH_HEADER_BYTES = 56;
-const CALLER_BYTES_AT = 20;
-const SESSION_AT = 32;
+const CALLER_BYTES_OFFSET = 20;
+const SESSION_OFFSET = 32;
 /**
  * Space reserved before a batch's first command. The two headers are written there later, so that
  * the commands need not be copied on their way into the log.
@@ -74,19 +74,24 @@ export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "
 
 /** Records that the last `bytes` of the record hold its callers. */
 export function writeCallerBytes(record: Uint8Array, bytes: number): void {
-  new DataView(record.buffer, record.byteOffset).setUint32(ENTRY_HEADER_BYTES + CALLER_BYTES_AT, bytes, true);
+  new DataView(record.buffer, record.byteOffset).setUint32(ENTRY_HEADER_BYTES + CALLER_BYTES_OFFSET, bytes, true);
 }
 
 /** Returns the callers at the end of a batch, or undefined if all commands are the application's. */
-export function callersOf(payload: Uint8Array): Uint8Array | undefined {
-  const at = CALLER_BYTES_AT;
-  const bytes = (payload[at]! | (payload[at + 1]! << 8) | (payload[at + 2]! << 16) | (payload[at + 3]! << 24)) >>> 0;
+export function readBatchCallers(payload: Uint8Array): Uint8Array | undefined {
+  const offset = CALLER_BYTES_OFFSET;
+  const bytes =
+    (payload[offset]! | (payload[offset + 1]! << 8) | (payload[offset + 2]! << 16) | (payload[offset + 3]! << 24)) >>> 0;
   return bytes === 0 ? undefined : payload.subarray(Math.max(BATCH_HEADER_BYTES, payload.length - bytes));
 }
 
 /** Writes the session numbers to the record's header, or clears them if `session` is undefined. */
 export function writeBatchSession(record: Uint8Array, session: BatchSession | undefined): void {
-  const view = new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES + SESSION_AT, BATCH_HEADER_BYTES - SESSION_AT);
+  const view = new DataView(
+    record.buffer,
+    record.byteOffset + ENTRY_HEADER_BYTES + SESSION_OFFSET,
+    BATCH_HEADER_BYTES - SESSION_OFFSET,
+  );
   view.setUint32(0, session?.high ?? 0, true);
   view.setUint32(4, session?.low ?? 0, true);
   view.setFloat64(8, session?.sequence ?? 0, true);
@@ -105,7 +110,7 @@ export function readBatchHeader(payload: Uint8Array): BatchHeader | undefined {
   const sequence = view.getFloat64(24, true);
   if (view.getUint8(0) !== BATCH_VERSION || !Number.isSafeInteger(sequence)) return undefined;
   return {
-    origin: originOf(view.getUint32(8, true), view.getUint32(12, true)),
+    origin: formatOrigin(view.getUint32(8, true), view.getUint32(12, true)),
     bootId: view.getUint32(16, true),
     sequence,
     commands: view.getUint32(4, true),
@@ -117,20 +122,20 @@ export function readBatchHeader(payload: Uint8Array): BatchHeader | undefined {
  * Cache the last origin: consecutive batches usually share it, and formatting its ID costs more
  * than a put.
  */
-const lastOrigin = { high: 0, low: 0, id: hexOfWords(0, 0) };
+const lastOrigin = { high: 0, low: 0, id: wordsToHex(0, 0) };
 
-function originOf(high: number, low: number): MemberId {
+function formatOrigin(high: number, low: number): MemberId {
   if (high !== lastOrigin.high || low !== lastOrigin.low) {
     lastOrigin.high = high;
     lastOrigin.low = low;
-    lastOrigin.id = hexOfWords(high, low);
+    lastOrigin.id = wordsToHex(high, low);
   }
   return lastOrigin.id;
 }
 
 function readSession(view: DataView): BatchSession | undefined {
-  const high = view.getUint32(SESSION_AT, true);
-  const low = view.getUint32(SESSION_AT + 4, true);
+  const high = view.getUint32(SESSION_OFFSET, true);
+  const low = view.getUint32(SESSION_OFFSET + 4, true);
   if (high === 0 && low === 0) return undefined;
-  return { high, low, sequence: view.getFloat64(SESSION_AT + 8, true), acked: view.getFloat64(SESSION_AT + 16, true) };
+  return { high, low, sequence: view.getFloat64(SESSION_OFFSET + 8, true), acked: view.getFloat64(SESSION_OFFSET + 16, true) };
 }

@@ -10,8 +10,8 @@
  * if they are equal.
  */
 export function compareBytes(left: Uint8Array, right: Uint8Array): number {
-  const shared = Math.min(left.length, right.length);
-  for (let i = 0; i < shared; i++) {
+  const length = Math.min(left.length, right.length);
+  for (let i = 0; i < length; i++) {
     const difference = left[i]! - right[i]!;
     if (difference !== 0) return difference;
   }
@@ -19,7 +19,7 @@ export function compareBytes(left: Uint8Array, right: Uint8Array): number {
 }
 
 /** Returns the length of the common prefix, which is how far a comparison has to scan. */
-export function sharedBytes(left: Uint8Array, right: Uint8Array): number {
+export function commonPrefixLength(left: Uint8Array, right: Uint8Array): number {
   const length = Math.min(left.length, right.length);
   let at = 0;
   while (at < length && left[at] === right[at]) at++;
@@ -53,7 +53,7 @@ export function keyAfter(key: Uint8Array): Uint8Array {
  * Returns the interval containing only this key. Its bounds share one buffer, so it is copied only
  * once when posted to another thread.
  */
-export function intervalOf(key: Uint8Array): KeyInterval {
+export function singleKeyInterval(key: Uint8Array): KeyInterval {
   const end = keyAfter(key);
   return { start: end.subarray(0, key.length), end };
 }
@@ -88,7 +88,7 @@ export function mapKey(bytes: Uint8Array): string {
 }
 
 /** The inverse of mapKey(). */
-export function bytesOfMapKey(text: string): Uint8Array<ArrayBuffer> {
+export function mapKeyToBytes(text: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
   return bytes;
@@ -128,10 +128,10 @@ export class ByteWriter {
   reserve(bytes: number): void {
     const needed = this.length + bytes;
     if (needed <= this.#buffer.length) return;
-    const grown = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
-    if (this.length > 0) grown.set(this.#buffer.subarray(0, this.length));
-    this.#buffer = grown;
-    this.#view = new DataView(grown.buffer);
+    const resized = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
+    if (this.length > 0) resized.set(this.#buffer.subarray(0, this.length));
+    this.#buffer = resized;
+    this.#view = new DataView(resized.buffer);
   }
 
   u8(value: number): void {
@@ -186,11 +186,11 @@ export class ByteWriter {
   take(): Uint8Array<ArrayBuffer> {
     // An empty result is a new array, not the shared EMPTY, because the caller may transfer its
     // buffer to another thread.
-    const taken = this.length === 0 ? new Uint8Array(0) : this.#buffer.subarray(0, this.length);
+    const bytes = this.length === 0 ? new Uint8Array(0) : this.#buffer.subarray(0, this.length);
     this.#capacityBytes = Math.min(65_536, Math.max(256, this.length));
     this.#buffer = EMPTY;
     this.length = 0;
-    return taken;
+    return bytes;
   }
 }
 
@@ -204,6 +204,6 @@ export interface KeyInterval {
 }
 
 /** Formats a 64-bit value, given as two words, as 16 lowercase hex digits. */
-export function hexOfWords(high: number, low: number): string {
+export function wordsToHex(high: number, low: number): string {
   return high.toString(16).padStart(8, "0") + low.toString(16).padStart(8, "0");
 }

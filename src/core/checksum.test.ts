@@ -19,18 +19,18 @@ test("crc32 produces the standard check value", () => {
 
 test("crc32 matches the bitwise definition, in one chunk or two", () => {
   fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, at) => {
+    fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, split) => {
       assert.equal(crc32(bytes), bitwise(bytes));
-      assert.equal(crc32(bytes.subarray(at), crc32(bytes.subarray(0, at))), bitwise(bytes));
+      assert.equal(crc32(bytes.subarray(split), crc32(bytes.subarray(0, split))), bitwise(bytes));
     }),
   );
 });
 
 test("the checksum of a slice of a view matches zlib's", () => {
   fc.assert(
-    fc.property(fc.uint8Array({ minLength: 3, maxLength: 600, size: "max" }), fc.nat(), fc.nat(), (all, one, other) => {
-      const bytes = all.subarray(3);
-      const [from, to] = [one % (bytes.length + 1), other % (bytes.length + 1)].sort((a, b) => a - b) as [number, number];
+    fc.property(fc.uint8Array({ minLength: 3, maxLength: 600, size: "max" }), fc.nat(), fc.nat(), (buffer, first, second) => {
+      const bytes = buffer.subarray(3);
+      const [from, to] = [first % (bytes.length + 1), second % (bytes.length + 1)].sort((a, b) => a - b) as [number, number];
       const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
       assert.equal(crc32Between(view, from, to), zlib.crc32(bytes.subarray(from, to)));
     }),

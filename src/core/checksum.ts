@@ -3,9 +3,9 @@
  * not deliberate tampering.
  */
 
-const TABLES = makeTables();
+const TABLES = createTables();
 
-function makeTables(): Int32Array {
+function createTables(): Int32Array {
   const tables = new Int32Array(8 * 256);
   for (let byte = 0; byte < 256; byte++) {
     let crc = byte;
@@ -13,8 +13,8 @@ function makeTables(): Int32Array {
     tables[byte] = crc;
   }
   for (let at = 256; at < tables.length; at++) {
-    const before = tables[at - 256]!;
-    tables[at] = (before >>> 8) ^ tables[before & 255]!;
+    const previous = tables[at - 256]!;
+    tables[at] = (previous >>> 8) ^ tables[previous & 255]!;
   }
   return tables;
 }

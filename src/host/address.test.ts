@@ -16,7 +16,7 @@ test("host names, IPv4 and bracketed IPv6 addresses with a port are parsed", () 
 });
 
 test("any other text is rejected", () => {
-  const bad = [
+  const invalid = [
     "",
     ":",
     ":80",
@@ -31,7 +31,7 @@ test("any other text is rejected", () => {
     "[::1]:",
     "[nope]:1",
   ];
-  bad.push(
+  invalid.push(
     "[]:1",
     "a b:1",
     "a/b:1",
@@ -45,8 +45,8 @@ test("any other text is rejected", () => {
     "a:80 ",
     "\u0000:1",
   );
-  bad.push(`${"a".repeat(64)}:1`, `${"a.".repeat(200)}b:1`, "é:1", "user@host:1");
-  for (const text of bad) assert.equal(parseAddress(text), undefined, JSON.stringify(text));
+  invalid.push(`${"a".repeat(64)}:1`, `${"a.".repeat(200)}b:1`, "é:1", "user@host:1");
+  for (const text of invalid) assert.equal(parseAddress(text), undefined, JSON.stringify(text));
 });
 
 test("formatAddress() returns the text that was parsed", () => {
@@ -58,7 +58,7 @@ test("formatAddress() returns the text that was parsed", () => {
 });
 
 test("isLoopback() is true for loopback hosts only", () => {
-  const inside = [
+  const loopback = [
     "localhost",
     "LOCALHOST",
     "127.0.0.1",
@@ -69,8 +69,8 @@ test("isLoopback() is true for loopback hosts only", () => {
     "::ffff:127.0.0.1",
     "0000::0001",
   ];
-  for (const host of inside) assert.equal(isLoopback(host), true, host);
-  const outside = [
+  for (const host of loopback) assert.equal(isLoopback(host), true, host);
+  const nonLoopback = [
     "0.0.0.0",
     "::",
     "10.0.0.1",
@@ -81,6 +81,6 @@ test("isLoopback() is true for loopback hosts only", () => {
     "1::",
     "::ffff:10.0.0.1",
   ];
-  outside.push("::10", "fe80::1%lo", "", "::127.0.0.1", "1::1");
-  for (const host of outside) assert.equal(isLoopback(host), false, host);
+  nonLoopback.push("::10", "fe80::1%lo", "", "::127.0.0.1", "1::1");
+  for (const host of nonLoopback) assert.equal(isLoopback(host), false, host);
 });

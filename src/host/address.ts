@@ -41,47 +41,50 @@ export interface SocketPath {
 }
 
 /** One of a member's endpoints. A member listens on all of them, and peers try them in order. */
-export type MemberPlace = Address | SocketPath;
+export type MemberEndpoint = Address | SocketPath;
 
 /** Longest socket path that every operating system accepts. */
-const PATH_BYTES_MAX = 103;
+const SOCKET_PATH_BYTES_MAX = 103;
 
 /** Returns whether the path is valid for a Unix socket. */
 export function isSocketPath(path: string): boolean {
-  return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= PATH_BYTES_MAX;
+  return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= SOCKET_PATH_BYTES_MAX;
 }
 
 /**
  * Parses a comma-separated list of "host:port" and "unix:PATH" endpoints. Returns undefined if any
  * is malformed.
  */
-export function parseMemberPlaces(text: string): readonly MemberPlace[] | undefined {
-  const places = text.split(",").map((each): MemberPlace | undefined => {
-    if (!each.startsWith("unix:")) return parseAddress(each);
-    const path = each.slice("unix:".length);
+export function parseMemberEndpoints(text: string): readonly MemberEndpoint[] | undefined {
+  const endpoints = text.split(",").map((item): MemberEndpoint | undefined => {
+    if (!item.startsWith("unix:")) return parseAddress(item);
+    const path = item.slice("unix:".length);
     return isSocketPath(path) ? { path } : undefined;
   });
-  return places.every((place) => place !== undefined) ? places : undefined;
+  return endpoints.every((endpoint) => endpoint !== undefined) ? endpoints : undefined;
 }
 
-/** The inverse of parseMemberPlaces(). */
-export function formatMemberPlaces(places: readonly MemberPlace[]): string {
-  return places.map((place) => ("path" in place ? `unix:${place.path}` : formatAddress(place))).join(",");
+/** The inverse of parseMemberEndpoints(). */
+export function formatMemberEndpoints(endpoints: readonly MemberEndpoint[]): string {
+  return endpoints.map((endpoint) => ("path" in endpoint ? `unix:${endpoint.path}` : formatAddress(endpoint))).join(",");
 }
 
 /** Maximum length of one member's endpoint list. */
-const PLACES_LENGTH_MAX = 1_000;
+const MEMBER_ENDPOINTS_LENGTH_MAX = 1_000;
 
 /** Returns whether the value is a list of endpoints that peers can dial, which rules out port 0. */
 export function areDialable(text: unknown): text is string {
-  if (typeof text !== "string" || text.length > PLACES_LENGTH_MAX) return false;
-  return parseMemberPlaces(text)?.every((place) => "path" in place || (place.port !== 0 && !isWildcard(place.host))) === true;
+  if (typeof text !== "string" || text.length > MEMBER_ENDPOINTS_LENGTH_MAX) return false;
+  return (
+    parseMemberEndpoints(text)?.every((endpoint) => "path" in endpoint || (endpoint.port !== 0 && !isWildcard(endpoint.host))) ===
+    true
+  );
 }
 
 /** Returns whether two endpoint lists overlap. An empty string has no endpoints. */
-export function sharePlace(one: string, other: string): boolean {
-  const places = new Set(one === "" ? [] : one.split(","));
-  return other.split(",").some((place) => places.has(place));
+export function endpointsOverlap(a: string, b: string): boolean {
+  const endpoints = new Set(a === "" ? [] : a.split(","));
+  return b.split(",").some((endpoint) => endpoints.has(endpoint));
 }
 
 /** Returns whether the host is a wildcard for all local addresses. */

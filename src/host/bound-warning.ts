@@ -3,27 +3,27 @@
  * requests are rejected.
  */
 
-const WARN_AT = 0.8;
+const LIMIT_WARNING_FRACTION = 0.8;
 /**
- * Fraction below which the warning is rearmed. It is lower than WARN_AT to provide hysteresis, so
+ * Fraction below which the warning is rearmed. It is lower than LIMIT_WARNING_FRACTION to provide hysteresis, so
  * that a fluctuating count warns only once.
  */
-const FORGET_AT = 0.6;
+const LIMIT_WARNING_REARM_FRACTION = 0.6;
 
 /** Decides when to warn that a limit is being approached. One instance per limit. */
-export class BoundWarning {
+export class LimitWarning {
   readonly max: number;
-  #isTold = false;
+  #hasWarned = false;
 
   constructor(max: number) {
     this.max = max;
   }
 
   /** Returns whether to warn now. Call on every change of the count. */
-  isDue(count: number): boolean {
-    if (count < this.max * FORGET_AT) this.#isTold = false;
-    if (this.#isTold || count < this.max * WARN_AT) return false;
-    this.#isTold = true;
+  shouldWarn(count: number): boolean {
+    if (count < this.max * LIMIT_WARNING_REARM_FRACTION) this.#hasWarned = false;
+    if (this.#hasWarned || count < this.max * LIMIT_WARNING_FRACTION) return false;
+    this.#hasWarned = true;
     return true;
   }
 }

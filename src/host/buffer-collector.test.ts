@@ -31,11 +31,11 @@ test("nothing is collected if memory is plentiful", () => {
 test("a large heap is left to V8", () => {
   const collect = createBufferCollector(1 << 20)!;
   const heap = Array.from({ length: 16 }, () => Array.from({ length: 1 << 20 }, () => 0));
-  const kept: Uint8Array[] = [];
+  const retained: Uint8Array[] = [];
   const profiler = new GCProfiler();
   profiler.start();
   for (let i = 0; i < 40; i++) {
-    kept.push(new Uint8Array(500_000));
+    retained.push(new Uint8Array(500_000));
     collect();
   }
   const full = profiler.stop().statistics.filter(({ gcType }) => gcType === "MarkSweepCompact");

@@ -7,35 +7,35 @@ import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";
 
 /** V8's own threshold. */
-const V8_BYTES = 64 << 20;
+const V8_THRESHOLD_BYTES = 64 << 20;
 /** Collect after allocating a sixteenth of the usable memory. */
-const SHARE = 16;
+const BUFFER_GC_MEMORY_DIVISOR = 16;
 /**
  * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a prompted
  * collection may block the thread until it completes.
  */
-const HEAP_BYTES_MAX = 96 << 20;
+const BUFFER_GC_HEAP_BYTES_MAX = 96 << 20;
 
 /**
  * Returns a function to call frequently, which takes a microsecond and collects when due. Returns
  * undefined if the process has enough memory for V8's own threshold to suffice.
  */
-export function createBufferCollector(bytesMax: number = usableMemory() / SHARE): (() => void) | undefined {
-  if (bytesMax >= V8_BYTES) return undefined;
-  let least = Number.POSITIVE_INFINITY;
+export function createBufferCollector(bytesMax: number = usableMemory() / BUFFER_GC_MEMORY_DIVISOR): (() => void) | undefined {
+  if (bytesMax >= V8_THRESHOLD_BYTES) return undefined;
+  let baselineBytes = Number.POSITIVE_INFINITY;
   return () => {
     const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
-    least = Math.min(least, bytes);
-    if (bytes - least < bytesMax || heapBytes > HEAP_BYTES_MAX) return;
+    baselineBytes = Math.min(baselineBytes, bytes);
+    if (bytes - baselineBytes < bytesMax || heapBytes > BUFFER_GC_HEAP_BYTES_MAX) return;
     signalMemoryPressure();
-    least = getHeapStatistics().external_memory;
+    baselineBytes = getHeapStatistics().external_memory;
   };
 }
 
 function signalMemoryPressure(): void {
   try {
     // Reading the length keeps bundlers from removing the allocation as unused.
-    void new ArrayBuffer(2 * V8_BYTES).byteLength;
+    void new ArrayBuffer(2 * V8_THRESHOLD_BYTES).byteLength;
   } catch {
     // The address space is limited. V8 has already collected all it could before giving up.
   }

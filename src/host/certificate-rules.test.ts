@@ -1,34 +1,35 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { test } from "node:test";
-import { makeCertificate, makeKey } from "../cli/certificates/x509.ts";
-import { certificateRules, refusalByRules, type CertificateRules } from "./certificate-rules.ts";
+import { createCertificate, generatePrivateKey } from "../cli/certificates/x509.ts";
+import { certificateRules, checkCertificateRules, type CertificateRules } from "./certificate-rules.ts";
 
 const NONE: CertificateRules = { names: undefined, hosts: undefined, revoked: new Set() };
 const HOSTS: readonly string[] = ["db-1.test", "*.apps.test", "10.0.0.1"];
 const certificate = new X509Certificate(
-  makeCertificate({ name: "cn.test", kind: "client", hosts: HOSTS, lifeMs: 3_600_000 }, makeKey()),
+  createCertificate({ name: "cn.test", kind: "client", hosts: HOSTS, validityMs: 3_600_000 }, generatePrivateKey()),
 );
 
-const isLetIn = (rules: Partial<CertificateRules>): boolean => refusalByRules(certificate, { ...NONE, ...rules }) === undefined;
+const isAdmitted = (rules: Partial<CertificateRules>): boolean =>
+  checkCertificateRules(certificate, { ...NONE, ...rules }) === undefined;
 
 test("a certificate matches any of its hosts, addresses and wildcards, but not its common name", () => {
   for (const host of ["db-1.test", "DB-1.test", "a.apps.test", "10.0.0.1"])
-    assert.ok(isLetIn({ hosts: ["other.test", host] }), host);
+    assert.ok(isAdmitted({ hosts: ["other.test", host] }), host);
   for (const host of ["cn.test", "db-2.test", "apps.test", "a.b.apps.test", "10.0.0.2", "test"])
-    assert.ok(!isLetIn({ hosts: [host] }), host);
+    assert.ok(!isAdmitted({ hosts: [host] }), host);
 });
 
 test("a common name must match exactly", () => {
-  assert.ok(isLetIn({ names: ["x", "cn.test"] }));
-  for (const name of ["cn", "CN=cn.test", "db-1.test", ""]) assert.ok(!isLetIn({ names: [name] }), name);
+  assert.ok(isAdmitted({ names: ["x", "cn.test"] }));
+  for (const name of ["cn", "CN=cn.test", "db-1.test", ""]) assert.ok(!isAdmitted({ names: [name] }), name);
 });
 
 test("a revoked certificate is rejected, as is a missing one if a name is required", () => {
-  assert.ok(!isLetIn({ revoked: new Set(["01", certificate.serialNumber]) }));
-  assert.ok(isLetIn({ revoked: new Set(["01"]) }));
-  assert.notEqual(refusalByRules(undefined, { ...NONE, names: ["a"] }), undefined);
-  assert.notEqual(refusalByRules(undefined, { ...NONE, hosts: ["a"] }), undefined);
-  assert.equal(refusalByRules(undefined, { ...NONE, revoked: new Set(["01"]) }), undefined);
+  assert.ok(!isAdmitted({ revoked: new Set(["01", certificate.serialNumber]) }));
+  assert.ok(isAdmitted({ revoked: new Set(["01"]) }));
+  assert.notEqual(checkCertificateRules(undefined, { ...NONE, names: ["a"] }), undefined);
+  assert.notEqual(checkCertificateRules(undefined, { ...NONE, hosts: ["a"] }), undefined);
+  assert.equal(checkCertificateRules(undefined, { ...NONE, revoked: new Set(["01"]) }), undefined);
   assert.equal(certificateRules(NONE), undefined);
 });

@@ -30,17 +30,17 @@ export function certificateRules(rules: CertificateRules): CertificateRules | un
  * Returns the reason for rejecting a certificate, or undefined to accept it. `certificate` is
  * undefined if none was presented, which only the name rules reject.
  */
-export function refusalByRules(
+export function checkCertificateRules(
   certificate: X509Certificate | undefined,
   { names, hosts, uris, revoked }: CertificateRules,
 ): string | undefined {
   if (certificate === undefined) return (names ?? hosts ?? uris) === undefined ? undefined : "no certificate was presented";
   if (names !== undefined && !names.includes(commonNameOf(certificate))) return "certificate common name is not allowed";
-  if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
+  if (hosts !== undefined && !hosts.some((host) => matchesHost(certificate, host)))
     return "certificate does not match any allowed host";
   if (uris !== undefined && !uris.some((uri) => hasUri(certificate, uri))) return "certificate does not match any allowed URI";
-  for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))
-    if (revoked.has(each.serialNumber)) return `certificate is revoked: serial number ${each.serialNumber}`;
+  for (let current: X509Certificate | undefined = certificate; current !== undefined; current = issuerOf(current))
+    if (revoked.has(current.serialNumber)) return `certificate is revoked: serial number ${current.serialNumber}`;
   return undefined;
 }
 
@@ -65,18 +65,20 @@ export function altNamesOf({ subjectAltName = "" }: X509Certificate): readonly s
 }
 
 function hasUri(certificate: X509Certificate, allowed: string): boolean {
-  const wanted = `URI:${allowed}`;
-  return altNamesOf(certificate).some((name) => (wanted.endsWith("/*") ? name.startsWith(wanted.slice(0, -1)) : name === wanted));
+  const pattern = `URI:${allowed}`;
+  return altNamesOf(certificate).some((name) =>
+    pattern.endsWith("/*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
+  );
 }
 
 /** Returns whether the certificate names this host. As in etcd, the common name is ignored. */
-function isNamed(certificate: X509Certificate, host: string): boolean {
+function matchesHost(certificate: X509Certificate, host: string): boolean {
   if (isIP(host) !== 0) return certificate.checkIP(host) !== undefined;
   return certificate.checkHost(host, { subject: "never", partialWildcards: false }) !== undefined;
 }
 
 /** Returns the issuer's certificate, if it was presented. A root CA is self-signed. */
-function above(certificate: X509Certificate): X509Certificate | undefined {
+function issuerOf(certificate: X509Certificate): X509Certificate | undefined {
   const { issuerCertificate } = certificate;
   return issuerCertificate?.fingerprint256 === certificate.fingerprint256 ? undefined : issuerCertificate;
 }

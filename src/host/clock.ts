@@ -16,10 +16,10 @@ export interface Clock {
    * only the wall clock reveals a suspend.
    */
   elapsedNow?(): number;
-  /** Calls `run` once, no earlier than `delayMs` from now. */
-  setTimer(delayMs: number, run: () => void): Timer;
-  /** Calls `run` once at the end of this event-loop iteration, after all ready input has been delivered. */
-  defer(run: () => void): void;
+  /** Calls `callback` once, no earlier than `delayMs` from now. */
+  setTimer(delayMs: number, callback: () => void): Timer;
+  /** Calls `callback` once at the end of this event-loop iteration, after all ready input has been delivered. */
+  defer(callback: () => void): void;
 }
 
 /** A timer created by Clock.setTimer(). */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { FairShare, sourceOf } from "./fair-share.ts";
+import { FairShare, networkSource } from "./fair-share.ts";
 
 function createBudget(max: number) {
   const budget = new FairShare(max);
@@ -37,7 +37,7 @@ test("a holder that outgrows the budget evicts itself, and counts no more", () =
 });
 
 test("the addresses of one IPv6 /64 are one source", () => {
-  assert.equal(sourceOf("2001:db8::1"), sourceOf("2001:db8:0:0:a:b:c:d"));
-  assert.notEqual(sourceOf("2001:db8::1"), sourceOf("2001:db8::1:a:b:c:d"));
-  assert.equal(sourceOf("::ffff:10.0.0.1"), "10.0.0.1");
+  assert.equal(networkSource("2001:db8::1"), networkSource("2001:db8:0:0:a:b:c:d"));
+  assert.notEqual(networkSource("2001:db8::1"), networkSource("2001:db8::1:a:b:c:d"));
+  assert.equal(networkSource("::ffff:10.0.0.1"), "10.0.0.1");
 });

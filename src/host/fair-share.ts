@@ -39,12 +39,12 @@ export class FairShare {
 
   /** Adds a holder of nothing. `evict` must free what it holds; its share is already released by then. */
   add(address: string, connectionKey: object, evict: () => void): Share {
-    const sourceKey = sourceOf(address);
+    const sourceKey = networkSource(address);
     const source = this.#sources.get(sourceKey) ?? { amount: 0, members: new Map() };
     const connection: Connection = source.members.get(connectionKey) ?? { amount: 0, members: new Map() };
     const holder = { amount: 0, evict };
     const change = (amount: number): void => {
-      for (const each of [holder, connection, source]) each.amount += amount;
+      for (const level of [holder, connection, source]) level.amount += amount;
       this.#amount += amount;
     };
     const share: Share = {
@@ -75,13 +75,13 @@ export class FairShare {
 
 /** Ties go to the oldest. */
 function largest<T extends { readonly amount: number }>(groups: ReadonlyMap<unknown, T>): T {
-  let found: T | undefined;
-  for (const group of groups.values()) if (found === undefined || group.amount > found.amount) found = group;
-  return found!;
+  let best: T | undefined;
+  for (const group of groups.values()) if (best === undefined || group.amount > best.amount) best = group;
+  return best!;
 }
 
 /** Returns the unit of fairness for an address. An IPv6 host can pick any address in its /64, so that is one source. */
-export function sourceOf(address: string): string {
+export function networkSource(address: string): string {
   if (!address.includes(":")) return address;
   if (address.includes(".")) return address.slice(address.lastIndexOf(":") + 1);
   const [head = [], tail = []] = address.split("::").map((part) => (part === "" ? [] : part.split(":")));

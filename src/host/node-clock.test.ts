@@ -25,9 +25,9 @@ test("all threads of the process share the origin of the monotonic clock", async
   const source = `import(${JSON.stringify(module)}).then(({ createNodeClock }) =>
     require("node:worker_threads").parentPort.postMessage(createNodeClock().now()))`;
   const worker = new Worker(source, { eval: true });
-  const there = await new Promise<number>((resolve, reject) => worker.once("message", resolve).once("error", reject));
+  const workerNow = await new Promise<number>((resolve, reject) => worker.once("message", resolve).once("error", reject));
   const after = clock.now();
-  assert.ok(before <= there && there <= after, `${before} <= ${there} <= ${after}`);
+  assert.ok(before <= workerNow && workerNow <= after, `${before} <= ${workerNow} <= ${after}`);
   await worker.terminate();
 });
 
@@ -40,8 +40,8 @@ test(
     t.after(() => (Date.now = wallNow));
     const sleptMs = (): number => clock.elapsedNow!() - clock.now();
     const before = sleptMs();
-    for (const setMs of [3_600_000, -3_600_000, 100]) {
-      Date.now = () => wallNow() + setMs;
+    for (const offsetMs of [3_600_000, -3_600_000, 100]) {
+      Date.now = () => wallNow() + offsetMs;
       for (let i = 0; i < 100; i++) assert.ok(Math.abs(sleptMs() - before) < 50, `${sleptMs() - before} ms of sleep`);
     }
   },

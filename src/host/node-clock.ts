@@ -8,26 +8,26 @@ import { hostname, uptime } from "node:os";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 
 /** Maximum interval between reads of the system uptime. */
-const LOOK_UP_MS = 1_000;
+const UPTIME_REFRESH_MS = 1_000;
 /** Uptime is also reread when the wall clock shifts this much relative to the monotonic clock. */
-const MOVED_MS = 5;
+const WALL_CLOCK_SHIFT_MS = 5;
 /** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
-const UPTIME_STEP_MS = 20;
+const UPTIME_NOISE_MS = 20;
 
 /**
  * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,
  * or unref() is called.
  */
 export function createNodeClock(): Clock {
-  const sleep = new SleepTime();
+  const suspended = new SuspendTime();
   return {
     now: monotonicMs,
     wallNow: () => Date.now(),
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
-    ...(process.platform === "linux" ? { elapsedNow: () => monotonicMs() + sleep.ms() } : {}),
-    setTimer: (delayMs, run) => new NodeTimer(delayMs, run),
-    defer: (run) => {
-      setImmediate(run);
+    ...(process.platform === "linux" ? { elapsedNow: () => monotonicMs() + suspended.ms() } : {}),
+    setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
+    defer: (callback) => {
+      setImmediate(callback);
     },
   };
 }
@@ -45,15 +45,15 @@ function monotonicMs(): number {
  * Setting the wall clock then changes the identifier, so readings are never compared by mistake.
  */
 export function monotonicOrigin(): string {
-  const start = readSystem("/proc/sys/kernel/random/boot_id").trim();
-  if (start === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
+  const bootId = readSystemFile("/proc/sys/kernel/random/boot_id").trim();
+  if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
   // In a container, the monotonic clock may have a fixed offset from the host's.
-  const ahead = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystem("/proc/self/timens_offsets"));
-  return `${start} ${ahead?.[1] ?? 0} ${ahead?.[2] ?? 0}`;
+  const offset = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystemFile("/proc/self/timens_offsets"));
+  return `${bootId} ${offset?.[1] ?? 0} ${offset?.[2] ?? 0}`;
 }
 
 /** Reads a system file. Returns "" if it is missing or unreadable. */
-function readSystem(path: string): string {
+function readSystemFile(path: string): string {
   try {
     return readFileSync(path, "latin1");
   } catch {
@@ -68,34 +68,34 @@ function readSystem(path: string): string {
  * Reading uptime takes 15 µs, so it is read once a second and whenever the wall clock shifts, which
  * indicates either a suspend or a clock adjustment.
  */
-class SleepTime {
+class SuspendTime {
   #ms = Number.NEGATIVE_INFINITY;
-  #lookUpAt = Number.NEGATIVE_INFINITY;
+  #refreshAt = Number.NEGATIVE_INFINITY;
   #wallOffset = 0;
 
   ms(): number {
     const now = monotonicMs();
     const wallOffset = Date.now() - now;
-    if (now < this.#lookUpAt && Math.abs(wallOffset - this.#wallOffset) < MOVED_MS) return this.#ms;
-    this.#lookUpAt = now + LOOK_UP_MS;
+    if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return this.#ms;
+    this.#refreshAt = now + UPTIME_REFRESH_MS;
     this.#wallOffset = wallOffset;
     // Read the monotonic clock last, so that a pause between the two reads does not count as a
     // suspend.
     const ms = uptime() * 1_000 - monotonicMs();
-    if (ms > this.#ms + UPTIME_STEP_MS) this.#ms = ms;
+    if (ms > this.#ms + UPTIME_NOISE_MS) this.#ms = ms;
     return this.#ms;
   }
 }
 
 class NodeTimer implements Timer {
   #dueMs: number;
-  readonly #run: () => void;
+  readonly #callback: () => void;
   #timeout: NodeJS.Timeout | undefined;
   #isUnref = false;
 
-  constructor(delayMs: number, run: () => void) {
+  constructor(delayMs: number, callback: () => void) {
     this.#dueMs = monotonicMs() + delayMs;
-    this.#run = run;
+    this.#callback = callback;
     this.#arm(delayMs);
   }
 
@@ -121,12 +121,12 @@ class NodeTimer implements Timer {
   readonly #onTimeout = (): void => {
     // The event loop counts whole milliseconds, so its timers can fire up to 1 ms early, which this
     // class must not do. The timer may also have been postponed.
-    const leftMs = this.#dueMs - monotonicMs();
-    if (leftMs > 0) {
-      this.#arm(leftMs);
+    const remainingMs = this.#dueMs - monotonicMs();
+    if (remainingMs > 0) {
+      this.#arm(remainingMs);
       return;
     }
     this.#timeout = undefined;
-    this.#run();
+    this.#callback();
   };
 }

@@ -15,11 +15,11 @@ test("a file can be written, synced and partially read, with a short read at its
   file.write(Buffer.from("0123456789"), 0);
   file.write(Buffer.from("xyz"), 8);
   file.dataSync();
-  const into = new Uint8Array(6);
-  assert.equal(file.read(into, 2), 6);
-  assert.equal(Buffer.from(into).toString(), "234567");
-  assert.equal(file.read(into, 8), 3);
-  assert.equal(file.read(into, 100), 0);
+  const buffer = new Uint8Array(6);
+  assert.equal(file.read(buffer, 2), 6);
+  assert.equal(Buffer.from(buffer).toString(), "234567");
+  assert.equal(file.read(buffer, 8), 3);
+  assert.equal(file.read(buffer, 100), 0);
   assert.equal(file.size(), 11);
   file.close();
   file.close();
@@ -54,11 +54,11 @@ test("every failure is a FileError with the system error code", () => {
 });
 
 test("all calls also work without syncing", () => {
-  const relaxed = createNodeFileSystem({ sync: false });
-  const file = relaxed.open(`${root}/relaxed`, "create");
+  const noSync = createNodeFileSystem({ sync: false });
+  const file = noSync.open(`${root}/relaxed`, "create");
   file.write(new Uint8Array(3), 0);
   file.dataSync();
-  relaxed.syncDirectory(`${root}/none`);
+  noSync.syncDirectory(`${root}/none`);
   assert.equal(file.size(), 3);
   file.close();
 });

@@ -33,49 +33,49 @@ export interface NodeFileSystemOptions {
    * How long to retry an operation, in milliseconds, while the process or system is out of file
    * descriptors. Blocks the calling thread. Default: 0.
    */
-  readonly patienceMs?: number;
+  readonly descriptorWaitMs?: number;
 }
 
 /** Creates the real FileSystem. */
 export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileSystem {
-  return new NodeFileSystem(options.sync ?? true, options.patienceMs ?? 0);
+  return new NodeFileSystem(options.sync ?? true, options.descriptorWaitMs ?? 0);
 }
 
 /** Delay between retries. */
-const RETRY_MS = 20;
+const DESCRIPTOR_RETRY_MS = 20;
 /** Never notified, so waiting on it is a synchronous sleep. */
-const bell = new Int32Array(new SharedArrayBuffer(4));
+const sleepWord = new Int32Array(new SharedArrayBuffer(4));
 
 const FLAGS = { create: "wx+", write: "r+", read: "r" } as const;
 
 class NodeFileSystem implements FileSystem {
   readonly #sync: boolean;
-  readonly #patienceMs: number;
+  readonly #descriptorWaitMs: number;
 
-  constructor(sync: boolean, patienceMs: number) {
+  constructor(sync: boolean, descriptorWaitMs: number) {
     this.#sync = sync;
-    this.#patienceMs = patienceMs;
+    this.#descriptorWaitMs = descriptorWaitMs;
   }
 
   /**
    * Runs an operation that needs a file descriptor, retrying while none is available. Whatever
    * exhausted them usually releases some soon.
    */
-  #patiently<T>(act: () => T): T {
-    for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
+  #withDescriptorRetry<T>(operation: () => T): T {
+    for (let waitedMs = 0; ; waitedMs += DESCRIPTOR_RETRY_MS) {
       try {
-        return act();
+        return operation();
       } catch (error) {
         const errno = errnoOf(error);
-        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#patienceMs) throw error;
-        Atomics.wait(bell, 0, 0, RETRY_MS);
+        if ((errno !== "EMFILE" && errno !== "ENFILE") || waitedMs >= this.#descriptorWaitMs) throw error;
+        Atomics.wait(sleepWord, 0, 0, DESCRIPTOR_RETRY_MS);
       }
     }
   }
 
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
     try {
-      const descriptor = this.#patiently(() => openSync(path, FLAGS[mode], 0o600));
+      const descriptor = this.#withDescriptorRetry(() => openSync(path, FLAGS[mode], 0o600));
       return new NodeFileHandle(path, descriptor, this.#sync);
     } catch (error) {
       throw fileError("open", path, error);
@@ -84,7 +84,7 @@ class NodeFileSystem implements FileSystem {
 
   list(directory: string): readonly string[] {
     try {
-      return this.#patiently(() => readdirSync(directory)).sort();
+      return this.#withDescriptorRetry(() => readdirSync(directory)).sort();
     } catch (error) {
       throw fileError("list", directory, error);
     }
@@ -99,15 +99,15 @@ class NodeFileSystem implements FileSystem {
     try {
       // Create the directories one at a time, because Node.js's `recursive` option never returns
       // for some paths on some systems.
-      const wanted = resolve(path);
-      for (let at = wanted; !existsSync(at); at = dirname(at)) missing.push(at);
-      for (const directory of missing.toReversed()) makeOne(directory);
-      if (missing.length === 0) makeOne(wanted);
+      const target = resolve(path);
+      for (let at = target; !existsSync(at); at = dirname(at)) missing.push(at);
+      for (const directory of missing.toReversed()) createDirectory(directory);
+      if (missing.length === 0) createDirectory(target);
     } catch (error) {
       throw fileError("makeDirectory", path, error);
     }
     // The new directory's entry in its parent must be durable too.
-    for (const made of missing) this.syncDirectory(dirname(made));
+    for (const created of missing) this.syncDirectory(dirname(created));
   }
 
   rename(from: string, to: string): void {
@@ -128,7 +128,7 @@ class NodeFileSystem implements FileSystem {
 
   removeDirectory(path: string): void {
     try {
-      this.#patiently(() => rmSync(path, { recursive: true, force: true }));
+      this.#withDescriptorRetry(() => rmSync(path, { recursive: true, force: true }));
     } catch (error) {
       throw fileError("removeDirectory", path, error);
     }
@@ -138,7 +138,7 @@ class NodeFileSystem implements FileSystem {
     // Windows cannot open a directory, and NTFS journals directory entries automatically.
     if (!this.#sync || process.platform === "win32") return;
     try {
-      const descriptor = this.#patiently(() => openSync(path, "r"));
+      const descriptor = this.#withDescriptorRetry(() => openSync(path, "r"));
       try {
         fsyncSync(descriptor);
       } finally {
@@ -154,7 +154,7 @@ class NodeFileHandle implements FileHandle {
   readonly path: string;
   readonly #descriptor: number;
   readonly #sync: boolean;
-  #open = true;
+  #isOpen = true;
 
   constructor(path: string, descriptor: number, sync: boolean) {
     this.path = path;
@@ -213,8 +213,8 @@ class NodeFileHandle implements FileHandle {
   }
 
   close(): void {
-    if (!this.#open) return;
-    this.#open = false;
+    if (!this.#isOpen) return;
+    this.#isOpen = false;
     try {
       closeSync(this.#descriptor);
     } catch (error) {
@@ -224,7 +224,7 @@ class NodeFileHandle implements FileHandle {
 }
 
 /** Creates one directory, tolerating a race with another process that creates it. */
-function makeOne(directory: string): void {
+function createDirectory(directory: string): void {
   try {
     mkdirSync(directory, { mode: 0o700 });
   } catch (error) {

@@ -13,10 +13,10 @@ import process from "node:process";
  */
 // oxlint-disable-next-line node/no-process-env -- see above
 const [FIRST_PORT = 10_000, LAST_PORT = 32_000] = process.env["D_ENGINE_TEST_PORTS"]?.split("-").map(Number) ?? [];
-const TRIES_MAX = 1_000;
+const FREE_PORT_ATTEMPTS_MAX = 1_000;
 
 /** Ports already returned by freePorts(), so that none is returned twice. */
-const given = new Set<number>();
+const allocatedPorts = new Set<number>();
 
 /** Returns whether this process can listen on the port at 127.0.0.1. */
 export function isPortFree(port: number): Promise<boolean> {
@@ -30,11 +30,11 @@ export function isPortFree(port: number): Promise<boolean> {
 /** Returns free ports, different ones on each call. */
 export async function freePorts(count: number): Promise<readonly number[]> {
   const ports: number[] = [];
-  for (let tries = 0; ports.length < count; tries++) {
-    if (tries === TRIES_MAX) throw new Error("failed to find a free port");
+  for (let attempt = 0; ports.length < count; attempt++) {
+    if (attempt === FREE_PORT_ATTEMPTS_MAX) throw new Error("failed to find a free port");
     const port = randomInt(FIRST_PORT, LAST_PORT);
-    if (given.has(port)) continue;
-    given.add(port);
+    if (allocatedPorts.has(port)) continue;
+    allocatedPorts.add(port);
     // oxlint-disable-next-line no-await-in-loop -- one after another
     if (await isPortFree(port)) ports.push(port);
   }

@@ -19,10 +19,10 @@ const FLAGS = constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | (con
 /** New files are readable only by their owner. */
 const MODE = 0o600;
 /** Retry delays for a full pipe and after an error. */
-const FULL_PIPE_MS = 10;
-const FAILED_MS = 500;
+const LINE_OUTPUT_PIPE_RETRY_MS = 10;
+const LINE_OUTPUT_ERROR_RETRY_MS = 500;
 /** Disk-full errors, which may be transient and do not mean that the path is wrong. */
-const PASSING: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
+const TRANSIENT_ERRORS: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
 const NEWLINE = 10;
 
 /** Callbacks from an output to its owner. */
@@ -35,79 +35,79 @@ export interface LineOutputListener {
 
 /** One file, pipe or stdout. */
 export class LineOutput {
-  readonly #place: string;
+  readonly #destination: string;
   readonly #listener: LineOutputListener;
   /** The lines being written, and those added since. */
   #writing: Buffer = Buffer.alloc(0);
-  #added: string[] = [];
+  #queued: string[] = [];
   /** Bytes of the first line of `#writing` already written. */
-  #begun = 0;
+  #partialBytes = 0;
   /** The output may end in a partial line, to which the next line must not be appended. */
   #isTorn = false;
   #file: { readonly descriptor: number; readonly isRegular: boolean } | undefined;
   #running: Promise<void> | undefined;
   #isClosed = false;
 
-  constructor(place: string, listener: LineOutputListener) {
-    this.#place = place;
+  constructor(destination: string, listener: LineOutputListener) {
+    this.#destination = destination;
     this.#listener = listener;
     // Node.js makes a pipe non-blocking when it creates this stream.
-    if (place === STANDARD_OUTPUT) void process.stdout;
+    if (destination === STANDARD_OUTPUT) void process.stdout;
   }
 
   /** Queues complete, newline-terminated lines. */
   add(lines: string): void {
     if (this.#isClosed) return;
-    this.#added.push(lines);
+    this.#queued.push(lines);
     this.#running ??= this.#run();
   }
 
   /** Waits up to `timeoutMs` for the lines to be flushed. Resolves to the number left unwritten. */
   async close(timeoutMs: number): Promise<number> {
-    const over = new AbortController();
-    await Promise.race([this.#running, sleep(timeoutMs, undefined, { signal: over.signal }).catch(() => {})]);
-    over.abort();
+    const controller = new AbortController();
+    await Promise.race([this.#running, sleep(timeoutMs, undefined, { signal: controller.signal }).catch(() => {})]);
+    controller.abort();
     this.#isClosed = true;
     // An in-flight write still uses the descriptor, and closes it when done.
     if (this.#running === undefined) this.#closeFile();
-    return [this.#writing.toString(), ...this.#added].join("").split("\n").length - 1;
+    return [this.#writing.toString(), ...this.#queued].join("").split("\n").length - 1;
   }
 
   async #run(): Promise<void> {
     do {
-      if (this.#writing.length === 0) this.#writing = Buffer.from(this.#added.splice(0).join(""));
+      if (this.#writing.length === 0) this.#writing = Buffer.from(this.#queued.splice(0).join(""));
       // oxlint-disable-next-line no-await-in-loop -- one write at a time keeps the order
-      await this.#write().catch((error: unknown) => this.#pauseAfter(error));
+      await this.#write().catch((error: unknown) => this.#backOff(error));
       if (this.#file?.isRegular === true || this.#isClosed) this.#closeFile();
-    } while (!this.#isClosed && this.#writing.length + this.#added.length > 0);
+    } while (!this.#isClosed && this.#writing.length + this.#queued.length > 0);
     this.#running = undefined;
   }
 
   async #write(): Promise<void> {
-    const descriptor = this.#place === STANDARD_OUTPUT ? 1 : await this.#open();
+    const descriptor = this.#destination === STANDARD_OUTPUT ? 1 : await this.#open();
     if (this.#isTorn) await promisify(write)(descriptor, "\n");
     this.#isTorn = false;
-    const { bytesWritten } = await promisify(write)(descriptor, this.#writing.subarray(this.#begun));
-    const end = this.#begun + bytesWritten;
-    const whole = this.#writing.subarray(0, end).lastIndexOf(NEWLINE) + 1;
-    this.#writing = this.#writing.subarray(whole);
-    this.#begun = end - whole;
-    this.#listener.onWritten(whole);
+    const { bytesWritten } = await promisify(write)(descriptor, this.#writing.subarray(this.#partialBytes));
+    const end = this.#partialBytes + bytesWritten;
+    const completeBytes = this.#writing.subarray(0, end).lastIndexOf(NEWLINE) + 1;
+    this.#writing = this.#writing.subarray(completeBytes);
+    this.#partialBytes = end - completeBytes;
+    this.#listener.onWritten(completeBytes);
   }
 
-  #pauseAfter(error: unknown): Promise<void> {
-    if (codeOf(error) === "EAGAIN") return sleep(FULL_PIPE_MS, undefined, { ref: false });
+  #backOff(error: unknown): Promise<void> {
+    if (codeOf(error) === "EAGAIN") return sleep(LINE_OUTPUT_PIPE_RETRY_MS, undefined, { ref: false });
     // The retry may go to a different file, so rewrite a torn line in full.
-    this.#isTorn ||= this.#begun > 0;
-    this.#begun = 0;
+    this.#isTorn ||= this.#partialBytes > 0;
+    this.#partialBytes = 0;
     this.#closeFile();
     this.#listener.onFailure(error);
-    return sleep(FAILED_MS, undefined, { ref: false });
+    return sleep(LINE_OUTPUT_ERROR_RETRY_MS, undefined, { ref: false });
   }
 
   async #open(): Promise<number> {
     if (this.#file === undefined) {
-      const descriptor = await promisify(open)(this.#place, FLAGS, MODE);
+      const descriptor = await promisify(open)(this.#destination, FLAGS, MODE);
       this.#file = { descriptor, isRegular: true };
       this.#file = { descriptor, isRegular: (await promisify(fstat)(descriptor)).isFile() };
     }
@@ -121,13 +121,13 @@ export class LineOutput {
 }
 
 /** Creates the file. Throws the system error if the destination is not writable. */
-export function checkLinePlace(path: string): void {
+export function checkLineDestination(path: string): void {
   if (path === STANDARD_OUTPUT) return;
   try {
     // A pipe's reader would see the close as end of file.
     if (statSync(path, { throwIfNoEntry: false })?.isFIFO() !== true) closeSync(openSync(path, FLAGS, MODE));
   } catch (error) {
-    if (!PASSING.has(codeOf(error))) throw error;
+    if (!TRANSIENT_ERRORS.has(codeOf(error))) throw error;
   }
 }
 

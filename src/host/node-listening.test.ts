@@ -7,18 +7,20 @@ import { networkInterfaces, tmpdir } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import type { Address } from "./address.ts";
-import { listenAt, type Listening } from "./node-listening.ts";
+import { listenAt, type BoundServers } from "./node-listening.ts";
 
-const hasIpv6 = Object.values(networkInterfaces()).some((all) => all?.some(({ address }) => address === "::1") === true);
+const hasIpv6 = Object.values(networkInterfaces()).some(
+  (interfaces) => interfaces?.some(({ address }) => address === "::1") === true,
+);
 const NO_IPV6 = hasIpv6 ? false : "this machine has no IPv6";
 
-async function listening(t: TestContext, place: Address | { readonly path: string }): Promise<Listening<Server>> {
-  const opened = await listenAt(createServer, place);
-  t.after(() => opened.servers.forEach((server) => server.close()));
-  return opened;
+async function listen(t: TestContext, endpoint: Address | { readonly path: string }): Promise<BoundServers<Server>> {
+  const listener = await listenAt(createServer, endpoint);
+  t.after(() => listener.servers.forEach((server) => server.close()));
+  return listener;
 }
 
-async function isReached(host: string, port: number): Promise<boolean> {
+async function isReachable(host: string, port: number): Promise<boolean> {
   const socket = connect({ host, port });
   try {
     await once(socket, "connect");
@@ -32,20 +34,20 @@ async function isReached(host: string, port: number): Promise<boolean> {
 
 for (const host of ["0.0.0.0", "::", "localhost"]) {
   test(`${host} is reachable over IPv4 and IPv6 on one port`, { skip: NO_IPV6 }, async (t) => {
-    const { port } = await listening(t, { host, port: 0 });
-    assert.deepEqual([await isReached("127.0.0.1", port), await isReached("::1", port)], [true, true]);
+    const { port } = await listen(t, { host, port: 0 });
+    assert.deepEqual([await isReachable("127.0.0.1", port), await isReachable("::1", port)], [true, true]);
   });
 }
 
 test("a server bound to one address is unreachable at another", { skip: NO_IPV6 }, async (t) => {
-  const { port } = await listening(t, { host: "127.0.0.1", port: 0 });
-  assert.deepEqual([await isReached("127.0.0.1", port), await isReached("::1", port)], [true, false]);
+  const { port } = await listen(t, { host: "127.0.0.1", port: 0 });
+  assert.deepEqual([await isReachable("127.0.0.1", port), await isReachable("::1", port)], [true, false]);
 });
 
 test("a port in use on one of two addresses is rejected, and the other address is released", { skip: NO_IPV6 }, async (t) => {
-  const { port } = await listening(t, { host: "::1", port: 0 });
+  const { port } = await listen(t, { host: "::1", port: 0 });
   await assert.rejects(listenAt(createServer, { host: "localhost", port }), { code: "EADDRINUSE" });
-  assert.equal(await isReached("127.0.0.1", port), false);
+  assert.equal(await isReachable("127.0.0.1", port), false);
 });
 
 test("a non-local address is rejected", async () => {
@@ -56,7 +58,7 @@ test("a stale socket is replaced, but a live socket or a regular file is not", a
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-listening-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const served = { path: path.join(directory, "served") };
-  await listening(t, served);
+  await listen(t, served);
   await assert.rejects(listenAt(createServer, served), { code: "EADDRINUSE" });
   const file = { path: path.join(directory, "file") };
   writeFileSync(file.path, "");

@@ -17,12 +17,12 @@ import { isWildcard, type Address } from "./address.ts";
  * Number of ports to try when any port will do. A port that is free on one address may be in use on
  * the other.
  */
-const PORTS_TRIED_MAX = 20;
+const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 /** Error codes for an address that is not local, or for a host without IPv6. */
-const ABSENT: ReadonlySet<string | undefined> = new Set(["EADDRNOTAVAIL", "EAFNOSUPPORT"]);
+const ADDRESS_UNAVAILABLE_ERRORS: ReadonlySet<string | undefined> = new Set(["EADDRNOTAVAIL", "EAFNOSUPPORT"]);
 
 /** The servers listening on one endpoint. */
-export interface Listening<S extends Server> {
+export interface BoundServers<S extends Server> {
   readonly servers: readonly S[];
   /** The requested or OS-assigned port, or 0 for a Unix socket. */
   readonly port: number;
@@ -43,23 +43,23 @@ export interface SharingOptions {
  */
 export async function listenAt<S extends Server>(
   create: () => S,
-  place: Address | { readonly path: string },
+  endpoint: Address | { readonly path: string },
   options: SharingOptions = {},
-): Promise<Listening<S>> {
-  if ("path" in place) {
-    await clearStale(place.path);
+): Promise<BoundServers<S>> {
+  if ("path" in endpoint) {
+    await removeStaleSocket(endpoint.path);
     const server = create();
-    await listen(server, { path: place.path });
+    await listen(server, { path: endpoint.path });
     return { servers: [server], port: 0 };
   }
-  const hosts = await hostsOf(place.host);
+  const hosts = await resolveHosts(endpoint.host);
   for (let attempt = 1; ; attempt += 1) {
     try {
       // oxlint-disable-next-line no-await-in-loop -- each attempt follows from the one before
-      return await listenOnce(create, { hosts, port: place.port }, options);
+      return await listenOnce(create, { hosts, port: endpoint.port }, options);
     } catch (error) {
-      const isChosen = place.port === 0 && (error as NodeJS.ErrnoException).code === "EADDRINUSE";
-      if (!isChosen || attempt === PORTS_TRIED_MAX) throw error;
+      const isPortCollision = endpoint.port === 0 && (error as NodeJS.ErrnoException).code === "EADDRINUSE";
+      if (!isPortCollision || attempt === EPHEMERAL_PORT_ATTEMPTS_MAX) throw error;
     }
   }
 }
@@ -70,41 +70,41 @@ interface Hosts {
   readonly all: boolean;
 }
 
-async function hostsOf(host: string): Promise<Hosts> {
+async function resolveHosts(host: string): Promise<Hosts> {
   // A server on "::" also accepts IPv4, so 0.0.0.0 is needed only on hosts without IPv6.
   if (isWildcard(host)) return { addresses: ["::", "0.0.0.0"], all: false };
   if (host === "localhost") return { addresses: ["127.0.0.1", "::1"], all: true };
   if (isIP(host) !== 0) return { addresses: [host], all: true };
   // Prefer an IPv4 address, as Go does.
-  const [found] = (await lookup(host, { all: true })).toSorted((one, other) => one.family - other.family);
-  return { addresses: [found?.address ?? host], all: true };
+  const [preferred] = (await lookup(host, { all: true })).toSorted((a, b) => a.family - b.family);
+  return { addresses: [preferred?.address ?? host], all: true };
 }
 
 async function listenOnce<S extends Server>(
   create: () => S,
   { hosts, port }: { readonly hosts: Hosts; readonly port: number },
   options: SharingOptions,
-): Promise<Listening<S>> {
+): Promise<BoundServers<S>> {
   const servers: S[] = [];
-  let chosen = port;
-  let absent: unknown;
+  let boundPort = port;
+  let firstError: unknown;
   for (const host of hosts.addresses) {
     if (!hosts.all && servers.length > 0) break;
     const server = create();
     try {
       // oxlint-disable-next-line no-await-in-loop -- the second takes the port that the first was given
-      await listen(server, { ...options, host, port: chosen });
+      await listen(server, { ...options, host, port: boundPort });
       servers.push(server);
-      chosen = (server.address() as AddressInfo).port;
+      boundPort = (server.address() as AddressInfo).port;
     } catch (error) {
-      absent ??= error;
-      if (ABSENT.has((error as NodeJS.ErrnoException).code)) continue;
-      for (const open of servers) open.close();
+      firstError ??= error;
+      if (ADDRESS_UNAVAILABLE_ERRORS.has((error as NodeJS.ErrnoException).code)) continue;
+      for (const started of servers) started.close();
       throw error;
     }
   }
-  if (servers.length === 0) throw absent;
-  return { servers, port: chosen };
+  if (servers.length === 0) throw firstError;
+  return { servers, port: boundPort };
 }
 
 /**
@@ -114,7 +114,7 @@ async function listenOnce<S extends Server>(
 function listen(server: Server, options: ListenOptions & SharingOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     // Otherwise Node.js would throw an error that only a process-level handler could catch.
-    if (isForbidden()) throw invalidArgument("listen", "network access is denied: start Node.js with --allow-net");
+    if (isNetworkDenied()) throw invalidArgument("listen", "network access is denied: start Node.js with --allow-net");
     server.once("error", reject);
     server.listen(options, () => {
       server.removeListener("error", reject);
@@ -128,7 +128,7 @@ function listen(server: Server, options: ListenOptions & SharingOptions): Promis
  * Returns whether Node.js is running with --permission but without the network permission, which
  * was added in version 25.
  */
-function isForbidden(): boolean {
+function isNetworkDenied(): boolean {
   return (
     (process.permission as typeof process.permission | undefined)?.has("net") === false &&
     process.allowedNodeEnvironmentFlags.has("--allow-net")
@@ -139,9 +139,9 @@ function isForbidden(): boolean {
  * Removes a stale socket file left behind by a dead server. Live sockets and other file types are
  * left alone.
  */
-async function clearStale(path: string): Promise<void> {
+async function removeStaleSocket(path: string): Promise<void> {
   if (process.platform === "win32" || lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return;
-  const isServed = await new Promise<boolean>((resolve) => {
+  const isLive = await new Promise<boolean>((resolve) => {
     const socket = connect({ path });
     socket.once("connect", () => {
       socket.destroy();
@@ -149,10 +149,12 @@ async function clearStale(path: string): Promise<void> {
     });
     socket.once("error", (error: NodeJS.ErrnoException) => resolve(error.code !== "ECONNREFUSED"));
   });
-  if (!isServed) unlinkSync(path);
+  if (!isLive) unlinkSync(path);
 }
 
 /** Returns the IP addresses of this machine. */
 export function machineAddresses(): readonly string[] {
-  return Object.values(networkInterfaces()).flatMap((each) => each?.map(({ address }) => address.replace(/%.*$/, "")) ?? []);
+  return Object.values(networkInterfaces()).flatMap(
+    (entries) => entries?.map(({ address }) => address.replace(/%.*$/, "")) ?? [],
+  );
 }

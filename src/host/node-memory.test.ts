@@ -11,8 +11,8 @@ test("usable memory is limited by both the machine's memory and the heap limit",
   assert.ok(usableMemory() > 16 * MIB && usableMemory() <= totalmem());
   const module = compiledUrl("src/host/node-memory.ts").href;
   const script = `import { usableMemory } from ${JSON.stringify(module)}; console.log(usableMemory());`;
-  const told = execFileSync(process.execPath, ["--max-old-space-size=200", "--input-type=module", "-e", script], {
+  const stdout = execFileSync(process.execPath, ["--max-old-space-size=200", "--input-type=module", "-e", script], {
     encoding: "utf8",
   });
-  assert.ok(Number(told) < 200 * MIB, told);
+  assert.ok(Number(stdout) < 200 * MIB, stdout);
 });

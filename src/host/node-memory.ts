@@ -3,7 +3,7 @@ import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
 
 /** Typical size of the young generation. */
-const YOUNG_BYTES = 48 << 20;
+const YOUNG_GENERATION_BYTES = 48 << 20;
 /**
  * A write leaves more garbage in buffers than on the heap, and V8 marks the whole heap once about
  * 10 MB of buffers accumulate. A young generation of this size is collected before that. At half
@@ -11,7 +11,7 @@ const YOUNG_BYTES = 48 << 20;
  */
 const NODE_YOUNG_MB_MAX = 12;
 /** Baseline footprint of Node.js, the code and the threads, without any data. */
-const PROGRAM_BYTES = 96 << 20;
+const BASELINE_MEMORY_BYTES = 96 << 20;
 
 /**
  * Returns the bytes available for data and clients: the process's memory limit minus the baseline
@@ -19,7 +19,7 @@ const PROGRAM_BYTES = 96 << 20;
  */
 export function usableMemory(): number {
   const limit = memoryLimit();
-  return Math.max(limit / 2, limit - PROGRAM_BYTES);
+  return Math.max(limit / 2, limit - BASELINE_MEMORY_BYTES);
 }
 
 /** Returns the minimum of physical memory, the cgroup limit (v1 or v2) and the heap limit, in bytes. */
@@ -45,9 +45,9 @@ export function threadHeapLimits(): { readonly maxYoungGenerationSizeMb: number 
  */
 function heapLimit(): number {
   // oxlint-disable-next-line node/no-process-env -- what V8 was told is said nowhere else
-  const given = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
-  const sizes = [...given.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].map((match) => Number(match[1]) * 2 ** 20);
-  const asked = sizes.at(-1) ?? 0;
+  const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
+  const sizes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].map((match) => Number(match[1]) * 2 ** 20);
+  const configuredBytes = sizes.at(-1) ?? 0;
   const { heap_size_limit: limit } = getHeapStatistics();
-  return asked > 0 ? Math.min(limit, asked + YOUNG_BYTES) : limit;
+  return configuredBytes > 0 ? Math.min(limit, configuredBytes + YOUNG_GENERATION_BYTES) : limit;
 }

@@ -5,7 +5,7 @@ import { invalidArgument, messageOf } from "../errors.ts";
 /** The first byte of a DER file. */
 const DER_SEQUENCE = 0x30;
 /** Size limit, large enough for any CA bundle. */
-const FILE_BYTES_MAX = 4 << 20;
+const CODE_CACHE_FILE_BYTES_MAX = 4 << 20;
 
 /** Returns whether a string is PEM rather than a path. */
 export function isPem(text: string): boolean {
@@ -20,16 +20,16 @@ export function readPem(source: string | Uint8Array, argument: string): string {
   if (typeof source !== "string" || isPem(text)) return text;
   try {
     const found = statSync(text);
-    if (found.size > FILE_BYTES_MAX) throw new RangeError(`${text} is larger than 4 MiB`);
+    if (found.size > CODE_CACHE_FILE_BYTES_MAX) throw new RangeError(`${text} is larger than 4 MiB`);
     const bytes = readFileSync(text);
-    return argument.endsWith(".crl") ? revocationsText(bytes) : bytes.toString("utf8");
+    return argument.endsWith(".crl") ? crlToPem(bytes) : bytes.toString("utf8");
   } catch (cause) {
     throw invalidArgument(argument, `not PEM data or a readable file: ${messageOf(cause)}`);
   }
 }
 
 /** Returns a CRL as PEM, converting from DER if necessary. */
-export function revocationsText(bytes: Buffer): string {
+export function crlToPem(bytes: Buffer): string {
   if (bytes[0] !== DER_SEQUENCE) return bytes.toString("utf8");
   return `-----BEGIN X509 CRL-----\n${bytes.toString("base64").replace(/(.{64})(?=.)/g, "$1\n")}\n-----END X509 CRL-----\n`;
 }

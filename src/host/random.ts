@@ -1,5 +1,5 @@
 /** A node's source of randomness: seeded in the simulator, and from the OS otherwise. */
-import { hexOfWords } from "../core/bytes.ts";
+import { wordsToHex } from "../core/bytes.ts";
 
 export interface Random {
   /** Returns an integer x with 0 <= x < 2^32. */
@@ -9,7 +9,7 @@ export interface Random {
 /** Returns a random, nonzero 64-bit ID as 16 lower-case hex digits. */
 export function randomId(random: Random): string {
   for (;;) {
-    const id = hexOfWords(random.uint32(), random.uint32());
+    const id = wordsToHex(random.uint32(), random.uint32());
     if (id !== "0000000000000000") return id;
   }
 }
@@ -17,7 +17,7 @@ export function randomId(random: Random): string {
 /** Returns a random, positive 63-bit ID, as etcd clients expect for a lease. */
 export function randomLeaseId(random: Random): string {
   for (;;) {
-    const id = hexOfWords(random.uint32() & 0x7fff_ffff, random.uint32());
+    const id = wordsToHex(random.uint32() & 0x7fff_ffff, random.uint32());
     if (id !== "0000000000000000") return id;
   }
 }

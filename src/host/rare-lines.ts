@@ -4,37 +4,37 @@
  * overall limit is 32 messages per ten minutes.
  */
 
-const PAUSE_MS = 600_000;
-const LINES_MAX = 32;
+const LOG_REPEAT_INTERVAL_MS = 600_000;
+const LOG_DISTINCT_FAULTS_MAX = 32;
 
-interface Line {
-  toldAt: number;
+interface FaultState {
+  loggedAt: number;
   /** Occurrences suppressed since then. */
-  more: number;
+  suppressed: number;
 }
 
 /** One instance per logging site. */
-export class RareLines {
+export class LogRateLimiter {
   /** Keyed by message, least recently logged first. */
-  readonly #lines = new Map<string, Line>();
+  readonly #faults = new Map<string, FaultState>();
 
   /**
    * Returns the number of occurrences since the fault was last logged, or 0 if it must be
    * suppressed now. `now` is monotonic, in milliseconds.
    */
-  due(fault: string, now: number): number {
-    const known = this.#lines.get(fault);
-    if (known !== undefined && now - known.toldAt < PAUSE_MS) {
-      known.more++;
+  record(fault: string, now: number): number {
+    const state = this.#faults.get(fault);
+    if (state !== undefined && now - state.loggedAt < LOG_REPEAT_INTERVAL_MS) {
+      state.suppressed++;
       return 0;
     }
-    if (known === undefined && this.#lines.size >= LINES_MAX) {
-      const [[oldest, { toldAt }]] = this.#lines as unknown as [[string, Line]];
-      if (now - toldAt < PAUSE_MS) return 0;
-      this.#lines.delete(oldest);
+    if (state === undefined && this.#faults.size >= LOG_DISTINCT_FAULTS_MAX) {
+      const [[oldest, { loggedAt }]] = this.#faults as unknown as [[string, FaultState]];
+      if (now - loggedAt < LOG_REPEAT_INTERVAL_MS) return 0;
+      this.#faults.delete(oldest);
     }
-    this.#lines.delete(fault);
-    this.#lines.set(fault, { toldAt: now, more: 0 });
-    return 1 + (known?.more ?? 0);
+    this.#faults.delete(fault);
+    this.#faults.set(fault, { loggedAt: now, suppressed: 0 });
+    return 1 + (state?.suppressed ?? 0);
   }
 }

@@ -12,12 +12,12 @@ const PREFIX_BYTES = 3;
  * connection closes first. The caller limits how long that may take.
  */
 export function sniffTls(socket: Socket, onTls: () => void, onPlaintext: () => void): void {
-  let read: Buffer = Buffer.alloc(0);
+  let received: Buffer = Buffer.alloc(0);
   const onData = (chunk: Buffer): void => {
-    read = Buffer.concat([read, chunk]);
-    if (read.length < PREFIX_BYTES) return;
-    socket.off("data", onData).pause().unshift(read);
-    if (read[0] === 22 && read[1] === 3 && read[2] !== 0) return onTls();
+    received = Buffer.concat([received, chunk]);
+    if (received.length < PREFIX_BYTES) return;
+    socket.off("data", onData).pause().unshift(received);
+    if (received[0] === 22 && received[1] === 3 && received[2] !== 0) return onTls();
     onPlaintext();
     socket.resume();
   };

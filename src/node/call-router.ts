@@ -5,21 +5,21 @@
 import { assert } from "../core/assert.ts";
 import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
-import { Outage } from "./consensus/outage.ts";
-import { OwnWrites } from "./consensus/own-writes.ts";
+import { QuorumOutage } from "./consensus/outage.ts";
+import { InternalWrites } from "./consensus/own-writes.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Reads } from "./consensus/reads.ts";
 import type { CallId, CertificateStatus, ToNode } from "./context/boundary.ts";
-import { answeredCall, type Call, type CallHandlers } from "./context/call-table.ts";
+import { getResponseId, type Call, type CallHandlers } from "./context/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import type { NodePart } from "./context/node-part.ts";
-import type { OwnWrite } from "./context/internal-write.ts";
+import type { NodeComponent } from "./context/node-part.ts";
+import type { InternalWrite } from "./context/internal-write.ts";
 import type { NodeCall, ReadCall, StateHandlers } from "./context/replicated-state.ts";
-import { endError, wrongDataError } from "./ending.ts";
+import { nodeStoppedError, divergedError } from "./ending.ts";
 import { inspect } from "./inspection.ts";
 import type { LeadershipTransfers } from "./leading/leadership-transfers.ts";
 import type { Membership } from "./members/membership.ts";
-import type { StatusReport } from "./state-reports.ts";
+import type { StatusReporter } from "./state-reports.ts";
 import type { Quota } from "./stored/quota.ts";
 
 /** The granularity of deadlines, so that thousands of pending calls are scanned infrequently. */
@@ -31,9 +31,9 @@ export interface CallRouterOptions {
   readonly reads: Reads;
   readonly transfers: LeadershipTransfers;
   readonly quota: Quota;
-  readonly status: StatusReport;
+  readonly status: StatusReporter;
   /** Every component that may hold pending calls. */
-  readonly parts: readonly NodePart[];
+  readonly parts: readonly NodeComponent[];
   /** Returns the node's clock in the current iteration. */
   now(): number;
   close(timeoutMs: number): void;
@@ -41,11 +41,11 @@ export interface CallRouterOptions {
 
 /** One per node. */
 export class CallRouter {
-  readonly outage: Outage = new Outage();
+  readonly outage: QuorumOutage = new QuorumOutage();
   readonly #context: NodeContext;
   readonly #options: CallRouterOptions;
   readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
-  readonly #ownWrites = new OwnWrites();
+  readonly #internalWrites = new InternalWrites();
   #certificates: readonly CertificateStatus[] = [];
   #peerPortWarning: string | undefined;
   #expireAt = Number.POSITIVE_INFINITY;
@@ -65,9 +65,9 @@ export class CallRouter {
     const { phase, raft } = this.#context;
     if (phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.reject(call);
     // A leader may have emerged in this very iteration.
-    const refusal = raft?.leader === undefined ? this.outage.refusal(call, now) : undefined;
-    if (refusal !== undefined && call.kind === "write") this.#options.proposals.failed += call.commands;
-    if (refusal !== undefined) return this.#postFailure(answeredCall(call)!, refusal);
+    const rejection = raft?.leader === undefined ? this.outage.rejection(call, now) : undefined;
+    if (rejection !== undefined && call.kind === "write") this.#options.proposals.failedCount += call.commands;
+    if (rejection !== undefined) return this.#postFailure(getResponseId(call)!, rejection);
     const handler = this.#handlers[call.kind] as ((call: ToNode, now: number) => void) | undefined;
     if (handler === undefined) this.reject(call);
     else handler(call, now);
@@ -79,8 +79,8 @@ export class CallRouter {
     if (call.kind === "close") return this.#options.close(call.timeoutMs);
     // Inspection matters most when the node has failed.
     if (call.kind === "inspect" && phase !== "closed") return this.#inspect(call);
-    const id = answeredCall(call);
-    if (id !== undefined) this.#postFailure(id, endError(failure, false));
+    const id = getResponseId(call);
+    if (id !== undefined) this.#postFailure(id, nodeStoppedError(failure, false));
   }
 
   /** Calls `serve` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
@@ -90,27 +90,27 @@ export class CallRouter {
   }
 
   /** Proposes a write that the node issues itself. */
-  writeOwn(write: OwnWrite): void {
-    this.#write({ ...write, call: this.#ownWrites.add(write), isUrgent: true }, this.#options.now());
+  writeOwn(write: InternalWrite): void {
+    this.#write({ ...write, call: this.#internalWrites.add(write), isUrgent: true }, this.#options.now());
   }
 
   /** Delivers the results of a write to its caller, or to the component that issued it. */
   onWritten(call: CallId, results: Uint8Array): void {
-    if (this.#ownWrites.done(call, results)) return;
+    if (this.#internalWrites.resolve(call, results)) return;
     this.#context.post({ kind: "written", call, results });
-    this.#context.state.onAnswered?.(call, results.length);
+    this.#context.state.onResultsSent?.(call, results.length);
   }
 
   /** Fails a pending write or read. */
   fail(call: CallId, error: EngineError): void {
-    if (!this.#ownWrites.failed(call, error)) this.#postFailure(call, error);
+    if (!this.#internalWrites.reject(call, error)) this.#postFailure(call, error);
   }
 
   /** Fails the calls that have timed out. */
   expire(now: number): void {
     this.#expireBy(this.#context.state.expireAt);
     if (now < this.#expireAt) return;
-    const next = Math.min(...this.#options.parts.map((part) => part.expire?.(now) ?? Number.POSITIVE_INFINITY));
+    const next = Math.min(...this.#options.parts.map((component) => component.expire?.(now) ?? Number.POSITIVE_INFINITY));
     this.#expireAt = Math.max(next, now + EXPIRY_INTERVAL_MS);
   }
 
@@ -118,7 +118,8 @@ export class CallRouter {
   failAll(): void {
     const { phase, failure } = this.#context;
     assert(phase !== "open", "an open node keeps its pending calls");
-    for (const part of this.#options.parts) part.failAll?.((mayHaveApplied) => endError(failure, mayHaveApplied));
+    for (const component of this.#options.parts)
+      component.failAll?.((mayHaveApplied) => nodeStoppedError(failure, mayHaveApplied));
   }
 
   #createHandlers(): CallHandlers<NodeCall> {
@@ -127,11 +128,11 @@ export class CallRouter {
     return {
       write: (call, now) => {
         // Write results depend on the data too.
-        if (membership.identity.hasWrongData !== true) this.#write(call, now);
-        else this.#postFailure(call.call, wrongDataError(false));
+        if (membership.identity.isDiverged !== true) this.#write(call, now);
+        else this.#postFailure(call.call, divergedError(false));
       },
       cancel: ({ call }) => {
-        for (const part of parts) part.cancel?.(call);
+        for (const component of parts) component.cancel?.(call);
       },
       members: (call, now) =>
         this.read({ ...call, consistency: "linearizable", minRevision: 0 }, now, () =>
@@ -143,7 +144,7 @@ export class CallRouter {
       },
       changeMember: (call, now) => this.#changeMember(call, now),
       announce: ({ clientAddresses }) => membership.addresses.announce(clientAddresses),
-      renewLinks: ({ tls }) => this.#renewLinks(tls),
+      reloadPeerTls: ({ tls }) => this.#renewLinks(tls),
       certificates: ({ certificates, peerPortWarning }) => {
         this.#peerPortWarning = peerPortWarning;
         this.#certificates = certificates;
@@ -194,17 +195,17 @@ export class CallRouter {
     }
   }
 
-  #inspect({ call, limitsOf }: Call<"inspect">): void {
+  #inspect({ call, limitsFor }: Call<"inspect">): void {
     const { membership, quota, status, proposals } = this.#options;
     const inspection = inspect(this.#context, {
-      space: quota,
+      quota,
       status,
       proposals,
       certificates: this.#certificates,
       peerPortWarning: this.#peerPortWarning,
       laggingLearners: membership.laggingLearners(),
       featureLevels: membership.featureLevels(),
-      limitsOf,
+      limitsFor,
     });
     this.#context.post({ kind: "inspect", call, inspection });
   }

@@ -8,11 +8,11 @@ import { RaftOutput } from "./consensus/raft-output.ts";
 import { Reads } from "./consensus/reads.ts";
 import type { CallId } from "./context/boundary.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import { hasTurn, type FrameHandlers, type NodePart, type TurnPart } from "./context/node-part.ts";
-import type { OwnWrite } from "./context/internal-write.ts";
-import type { StateRestoring } from "./context/replicated-state.ts";
-import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_ANSWER, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
-import { decodeStateWanted, FRAME_STATE_WANTED } from "./frames/member-frames.ts";
+import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-part.ts";
+import type { InternalWrite } from "./context/internal-write.ts";
+import type { StateRestorer } from "./context/replicated-state.ts";
+import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
+import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST } from "./frames/member-frames.ts";
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
@@ -22,25 +22,25 @@ import {
 } from "./frames/peer-frames.ts";
 import { LeaderProposals } from "./leading/leader-proposals.ts";
 import { LeadershipTransfers } from "./leading/leadership-transfers.ts";
-import { Priorities } from "./leading/priorities.ts";
-import { SlowDiskHandover } from "./leading/slow-disk-handover.ts";
+import { LeaderPriorities } from "./leading/priorities.ts";
+import { SlowDiskTransfer } from "./leading/slow-disk-handover.ts";
 import { FullMembers } from "./members/full-members.ts";
 import type { Membership } from "./members/membership.ts";
-import { StatusReport } from "./state-reports.ts";
+import { StatusReporter } from "./state-reports.ts";
 import { FullDisk } from "./stored/full-disk.ts";
 import { Quota } from "./stored/quota.ts";
 import { Snapshots } from "./stored/snapshots.ts";
-import type { StoredSoFar } from "./stored/stored-state.ts";
+import type { StoreProgress } from "./stored/stored-state.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
   readonly membership: Membership;
   /** How much of the state a record store held when it was read. */
-  readonly stored: StoredSoFar | undefined;
+  readonly stored: StoreProgress | undefined;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly isBetweenEntries: () => boolean;
-  readonly install: (restored: StateRestoring, meta: SnapshotMeta) => void;
+  readonly install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly close: (timeoutMs: number) => void;
 }
 
@@ -52,20 +52,20 @@ export interface Components {
   readonly output: RaftOutput;
   readonly snapshots: Snapshots;
   readonly fullDisk: FullDisk;
-  readonly status: StatusReport;
+  readonly status: StatusReporter;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
   /** All components except the applier, which exists only once Raft has started. */
-  readonly parts: readonly NodePart[];
+  readonly parts: readonly NodeComponent[];
   /** Returns the components that run in every iteration, in order. */
-  turnParts(applier: TurnPart): readonly TurnPart[];
+  turnParts(applier: PolledComponent): readonly PolledComponent[];
 }
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
   const { environment, options, state, bootId, send } = context;
   const { membership, now } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
-  const write = (own: OwnWrite): void => calls.writeOwn(own);
+  const write = (own: InternalWrite): void => calls.writeOwn(own);
   const isHeld = (): boolean => state.holdsCalls;
 
   const fullMembers = new FullMembers(context);
@@ -83,11 +83,11 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     bootId,
     resendMs: options.electionTimeoutMs / 2,
     pendingBytesMax: options.pendingBytesMax,
-    space: quota,
+    quota,
     isHeld,
-    isCopyBehind: () => snapshots.lag?.isLong === true,
-    isLed: () => context.raft?.leader !== undefined,
-    isBehind: (call) => state.isBehind?.(call) === true,
+    isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
+    hasLeader: () => context.raft?.leader !== undefined,
+    isCallerBehind: (call) => state.isCallerBehind?.(call) === true,
     session: state.kv === undefined ? undefined : new NodeSession({ now, write }),
     send,
     fail,
@@ -104,10 +104,10 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
   );
   const fullDisk = new FullDisk({ context, snapshots, write });
-  const priorities = new Priorities(context);
-  const status = new StatusReport(context, { space: quota, membership, reads });
+  const priorities = new LeaderPriorities(context);
+  const status = new StatusReporter(context, { quota, membership, reads });
 
-  const beforeApplying: readonly NodePart[] = [
+  const beforeApplying: readonly NodeComponent[] = [
     transfers,
     ...membership.parts,
     // Must determine whether a quorum has space before anything is proposed.
@@ -117,12 +117,12 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     // Start the disk write and replication first, so that they overlap with applying.
     output,
   ];
-  const afterApplying: readonly NodePart[] = [
+  const afterApplying: readonly NodeComponent[] = [
     new LeaderProposals(context),
     membership.addresses,
     quota,
     fullDisk,
-    new SlowDiskHandover(context, output, fullMembers),
+    new SlowDiskTransfer(context, output, fullMembers),
     priorities,
     // Flush whatever the components above have proposed or requested since.
     output,
@@ -149,15 +149,16 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
-    [FRAME_STATE_WANTED]: (from, bytes, raft, at) => {
-      const index = decodeStateWanted(bytes) ?? Number.POSITIVE_INFINITY;
+    [FRAME_SNAPSHOT_REQUEST]: (from, bytes, raft, at) => {
+      const index = decodeSnapshotRequest(bytes) ?? Number.POSITIVE_INFINITY;
       if (raft.progress().some(({ id }) => id === from) && state.appliedIndex >= index) snapshots.send(from, raft, at);
     },
     [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),
-    [FRAME_MOVE_LEADER_ANSWER]: (from, bytes, raft, at) => transfers.onAnswer(from, bytes, raft, at),
+    [FRAME_MOVE_LEADER_RESPONSE]: (from, bytes, raft, at) => transfers.onResponse(from, bytes, raft, at),
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
   };
-  const turnParts = (applier: TurnPart): readonly TurnPart[] => [...beforeApplying, applier, ...afterApplying].filter(hasTurn);
+  const turnParts = (applier: PolledComponent): readonly PolledComponent[] =>
+    [...beforeApplying, applier, ...afterApplying].filter(isPolled);
   return { calls, proposals, reads, output, snapshots, fullDisk, status, frameHandlers, parts, turnParts };
 }

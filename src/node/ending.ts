@@ -13,7 +13,7 @@ const STATE_CLOSE_MS_MAX = 2_000;
  * Returns the error for a call that can no longer be served. `failure` is why the node failed, or
  * undefined if it was closed.
  */
-export function endError(failure: EngineError | undefined, mayHaveApplied: boolean): EngineError {
+export function nodeStoppedError(failure: EngineError | undefined, mayHaveApplied: boolean): EngineError {
   if (EngineError.is(failure, "UNAVAILABLE") && failure.details.reason === "removed") return removedError(mayHaveApplied);
   if (failure !== undefined) {
     const message = `this node has failed: ${failure.message}`;
@@ -38,7 +38,7 @@ export function removedError(mayHaveApplied = false): EngineError {
 }
 
 /** Returns the error for a member whose data has diverged from the majority's. */
-export function wrongDataError(mayHaveApplied: boolean): EngineError {
+export function divergedError(mayHaveApplied: boolean): EngineError {
   const message = "this member's data has diverged from the majority's: use another member, and repair this one";
   return new EngineError("UNAVAILABLE", message, { reason: "corrupt" }, { mayHaveApplied });
 }
@@ -47,13 +47,13 @@ export function wrongDataError(mayHaveApplied: boolean): EngineError {
  * Closes the state, giving a custom state machine a bounded time. Errors are ignored because there
  * is no caller left to report them to.
  */
-export function closeWithin(state: ReplicatedState, clock: Clock): Promise<void> {
+export function closeStateWithTimeout(state: ReplicatedState, clock: Clock): Promise<void> {
   return new Promise((resolve) => {
     const timer = clock.setTimer(STATE_CLOSE_MS_MAX, resolve);
-    const end = (): void => {
+    const finish = (): void => {
       timer.cancel();
       resolve();
     };
-    state.close().then(end, end);
+    state.close().then(finish, finish);
   });
 }

@@ -1,7 +1,7 @@
 /** Builds a point-in-time inspection of a node. */
 import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "./context/boundary.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import type { StatusReport } from "./state-reports.ts";
+import type { StatusReporter } from "./state-reports.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Quota } from "./stored/quota.ts";
 import type { Call } from "./context/call-table.ts";
@@ -10,18 +10,18 @@ import type { KvMachine } from "../core/kv/machine/machine.ts";
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */
 export function inspect(
   { raft, state, options, storage, transport }: NodeContext,
-  parts: {
-    readonly space: Quota;
-    readonly status: StatusReport;
+  sources: {
+    readonly quota: Quota;
+    readonly status: StatusReporter;
     readonly proposals: Proposals;
     readonly certificates: readonly CertificateStatus[];
     readonly peerPortWarning: string | undefined;
     readonly featureLevels: FeatureLevelState;
     readonly laggingLearners: readonly string[];
-    readonly limitsOf: Call<"inspect">["limitsOf"];
+    readonly limitsFor: Call<"inspect">["limitsFor"];
   },
 ): NodeInspection {
-  const { space, status, proposals, certificates, featureLevels, laggingLearners } = parts;
+  const { quota, status, proposals, certificates, featureLevels, laggingLearners } = sources;
   return {
     term: raft?.term ?? 0,
     commitIndex: raft?.commitIndex ?? 0,
@@ -32,26 +32,26 @@ export function inspect(
     dataBytes: state.usedBytes,
     dataBytesMax: options.dataBytesMax,
     diskBytes: storage.diskBytes,
-    isFull: space.refusal !== undefined,
+    isFull: quota.rejection !== undefined,
     leaderChanges: status.leaderChanges,
     proposalsPending: proposals.pending,
-    proposalsFailed: proposals.failed,
+    proposalsFailed: proposals.failedCount,
     watches: state.watches ?? 0,
     peers: transport?.traffic?.() ?? [],
     diskTimes: storage.times,
     certificates,
-    peerPortWarning: parts.peerPortWarning,
+    peerPortWarning: sources.peerPortWarning,
     featureLevels,
     laggingLearners,
-    limits: state.kv === undefined ? [] : inspectLimits(state.kv, parts.limitsOf),
+    limits: state.kv === undefined ? [] : inspectLimits(state.kv, sources.limitsFor),
   };
 }
 
-function inspectLimits(kv: KvMachine, of: Call<"inspect">["limitsOf"]): readonly LimitInspection[] {
-  if (of === undefined) return [];
-  const { limits } = kv.accounts;
-  return (of === "all" ? [...limits.all()] : [limits.get(of) ?? []].flat()).map((limit) => {
-    const amount = kv.amountOf(limit);
-    return { ...limit, keys: amount?.keys, bytes: amount?.bytes, held: kv.heldUnder(limit) };
+function inspectLimits(kv: KvMachine, scope: Call<"inspect">["limitsFor"]): readonly LimitInspection[] {
+  if (scope === undefined) return [];
+  const { limits } = kv.authStore;
+  return (scope === "all" ? [...limits.all()] : [limits.get(scope) ?? []].flat()).map((limit) => {
+    const amount = kv.usageOf(limit);
+    return { ...limit, keys: amount?.keys, bytes: amount?.bytes, held: kv.ownedResourceCounts(limit) };
   });
 }

@@ -3,15 +3,15 @@ import { readdirSync, renameSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import type { LocalEngine } from "../client/opening/local-engine.ts";
+import type { EmbeddedEngine } from "../client/opening/local-engine.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { until } from "../host/test/until.ts";
 import { Engine, EngineError, type EngineOptions, type LogRecord } from "../index.ts";
 import { loadIdentity, saveIdentity } from "../storage/identity-file.ts";
 import { encodeFrame } from "../transport/frame.ts";
-import { encodeRefusal } from "../transport/hello.ts";
-import { ELSEWHERE_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
+import { encodeRejection } from "../transport/hello.ts";
+import { OTHER_HOST_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
 import { decodeIdentity, encodeIdentity } from "./members/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
@@ -41,7 +41,7 @@ test("three members bootstrap a cluster, and each serves every call", async () =
     assert.deepEqual(members.map(({ name }) => name).sort(), names);
     assert.equal(leader, (await cluster.leader()).memberId);
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -58,7 +58,7 @@ test("a follower passes the client suite", async () => {
       });
     }
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -96,7 +96,7 @@ test("writes continue across a leader change, and each is applied once", async (
     stop = true;
     await writing;
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -111,8 +111,8 @@ test("a member that was down catches up from a snapshot, and its watches are not
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     await engines[0]!.put("before", "x");
     const leader = await cluster.leader();
-    const away = engines.find((engine) => engine !== leader)!.name;
-    await cluster.close(away);
+    const offline = engines.find((engine) => engine !== leader)!.name;
+    await cluster.close(offline);
     const value = "v".repeat(1_000);
     for (let round = 0; round < 20; round++)
       await Promise.all(Array.from({ length: 100 }, (_, i) => leader.put(`bulk/${i}`, `${round} ${value}`)));
@@ -125,17 +125,17 @@ test("a member that was down catches up from a snapshot, and its watches are not
       !files.includes(first) && files.some((file) => file.startsWith("store-")),
       `the log was discarded up to the store's state: ${files.join(" ")}`,
     );
-    const back = await cluster.open(away);
+    const returned = await cluster.open(offline);
     const { revision } = await leader.put("after", "y");
-    assert.equal((await back.get("after", { consistency: "eventual", minRevision: revision }))?.text(), "y");
-    assert.equal((await back.get("before", { consistency: "eventual" }))?.text(), "x");
-    assert.equal(await back.count({ prefix: "bulk/" }, { consistency: "eventual" }), 100);
+    assert.equal((await returned.get("after", { consistency: "eventual", minRevision: revision }))?.text(), "y");
+    assert.equal((await returned.get("before", { consistency: "eventual" }))?.text(), "x");
+    assert.equal(await returned.count({ prefix: "bulk/" }, { consistency: "eventual" }), 100);
     // The state from the snapshot survives a restart.
-    await cluster.close(away);
-    const again = await cluster.open(away);
-    assert.equal((await again.get("bulk/7"))?.text(), `19 ${value}`);
+    await cluster.close(offline);
+    const reopened = await cluster.open(offline);
+    assert.equal((await reopened.get("bulk/7"))?.text(), `19 ${value}`);
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -169,7 +169,7 @@ test("a node that opens from its store and the subsequent log has every acknowle
       break;
     }
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -179,7 +179,7 @@ test("a member with a wiped disk is rejected when it returns under its old name"
     const engines = await cluster.openAll();
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     await engines[0]!.put("a", "1");
-    const reopenWiped = async (name: string): Promise<LocalEngine> => {
+    const reopenWiped = async (name: string): Promise<EmbeddedEngine> => {
       await cluster.close(name);
       rmSync(cluster.dataDir(name), { recursive: true });
       return cluster.open(name);
@@ -199,7 +199,7 @@ test("a member with a wiped disk is rejected when it returns under its old name"
     // whether its data is complete.
     await assert.rejects(engines[1]!.put("c", "3", { timeoutMs: 1_000 }), NO_MAJORITY);
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -207,20 +207,20 @@ test("a new cluster with the same list rejects a member's directory from an earl
   const cluster = await LocalCluster.create(names);
   const records: LogRecord[] = [];
   const log = (record: LogRecord): void => void records.push(record);
-  const openAll = async (): Promise<readonly LocalEngine[]> => {
+  const openAll = async (): Promise<readonly EmbeddedEngine[]> => {
     const engines = await Promise.all(names.map((name) => cluster.open(name, { log })));
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     return engines;
   };
-  const idsOf = (engines: readonly LocalEngine[]): readonly string[] =>
+  const idsOf = (engines: readonly EmbeddedEngine[]): readonly string[] =>
     engines.flatMap(({ clusterId, memberId }) => [clusterId, memberId]);
   try {
     const before = await openAll();
     await before[0]!.put("a", "1");
     const old = idsOf(before);
     await Promise.all(names.map((name) => cluster.close(name)));
-    const kept = `${cluster.dataDir("n3")}-of-before`;
-    renameSync(cluster.dataDir("n3"), kept);
+    const savedDir = `${cluster.dataDir("n3")}-of-before`;
+    renameSync(cluster.dataDir("n3"), savedDir);
     for (const name of ["n1", "n2"]) rmSync(cluster.dataDir(name), { recursive: true });
     records.length = 0;
     const engines = await openAll();
@@ -232,50 +232,53 @@ test("a new cluster with the same list rejects a member's directory from an earl
     );
     await cluster.close("n3");
     rmSync(cluster.dataDir("n3"), { recursive: true });
-    renameSync(kept, cluster.dataDir("n3"));
+    renameSync(savedDir, cluster.dataDir("n3"));
     records.length = 0;
     const third = await cluster.open("n3", { log });
-    const saidBy = (name: string): string =>
+    const reportsFrom = (name: string): string =>
       records
         .filter(({ message, fields }) => message === "a member of another cluster was met" && fields["name"] === name)
-        .map(({ fields }) => String(fields["otherSays"]))
+        .map(({ fields }) => String(fields["peerReason"]))
         .join(" ");
     const { clusterId } = engines[0]!;
-    const answer = new RegExp(`member of the cluster ${clusterId}, founded as .*perhaps an earlier one of the same members`);
-    while (saidBy("n1") === "" || !answer.test(saidBy("n3"))) await new Promise((resolve) => setTimeout(resolve, 20));
-    assert.match(saidBy("n1"), new RegExp(`member of the cluster ${old[0]}`));
+    const expectedReport = new RegExp(
+      `member of the cluster ${clusterId}, founded as .*perhaps an earlier one of the same members`,
+    );
+    while (reportsFrom("n1") === "" || !expectedReport.test(reportsFrom("n3")))
+      await new Promise((resolve) => setTimeout(resolve, 20));
+    assert.match(reportsFrom("n1"), new RegExp(`member of the cluster ${old[0]}`));
     await engines[0]!.put("b", "2");
     await assert.rejects(third.get("a", { timeoutMs: 500 }), NO_MAJORITY);
     assert.equal(third.state.kind, "noQuorum");
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
 test("no member fails when an impostor at a dead member's address rejects the others", async () => {
   const cluster = await LocalCluster.create(names);
-  const refusal = encodeFrame("control", [encodeRefusal("incarnation: the cluster knows you with another data directory")]);
-  let refused = 0;
-  const stranger = createServer((socket) => {
+  const rejection = encodeFrame("control", [encodeRejection("incarnation: the cluster knows you with another data directory")]);
+  let rejections = 0;
+  const impostor = createServer((socket) => {
     socket.on("error", () => {});
-    socket.once("data", () => socket.end(refusal, () => refused++));
+    socket.once("data", () => socket.end(rejection, () => rejections++));
   });
   try {
     const engines = await cluster.openAll();
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     await cluster.close("n3");
-    await new Promise<void>((resolve) => stranger.listen(Number(cluster.bootstrap["n3"]!.split(":")[1]), "127.0.0.1", resolve));
-    const [n1, n2] = engines as [LocalEngine, LocalEngine];
-    for (let i = 0; refused < 2; i++) await n1.put("a", String(i));
+    await new Promise<void>((resolve) => impostor.listen(Number(cluster.bootstrap["n3"]!.split(":")[1]), "127.0.0.1", resolve));
+    const [n1, n2] = engines as [EmbeddedEngine, EmbeddedEngine];
+    for (let i = 0; rejections < 2; i++) await n1.put("a", String(i));
     await n2.put("b", "after both were refused");
     assert.deepEqual([n1.state.kind, n2.state.kind], ["ready", "ready"]);
     // Both members reconnect to the real member once it is back.
-    await new Promise((resolve) => stranger.close(resolve));
+    await new Promise((resolve) => impostor.close(resolve));
     const n3 = await cluster.open("n3");
     assert.equal((await n3.get("b"))?.text(), "after both were refused");
   } finally {
-    stranger.close();
-    await cluster.end();
+    impostor.close();
+    await cluster.destroy();
   }
 });
 
@@ -307,27 +310,27 @@ test("a single-member cluster opened without a listener can add one later", asyn
     );
     await fourth.close();
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
 test("a member logs that its machine's address has changed", async (context) => {
   const cluster = await LocalCluster.create(["n1"]);
-  context.after(() => cluster.end());
+  context.after(() => cluster.destroy());
   const dataDir = cluster.dataDir("n1");
   const peer = { listen: cluster.bootstrap["n1"]!, advertise: "10.9.9.9:2380", insecure: true } as const;
   await (await Engine.open({ dataDir, thread: "inline", peer })).close();
   // Make the directory look as if its machine had the address 10.9.9.9.
   const files = createNodeFileSystem({ sync: true });
   const identity = decodeIdentity(loadIdentity(files, dataDir)!);
-  saveIdentity(files, dataDir, encodeIdentity({ ...identity, advertised: { ...identity.advertised!, isOwn: true } }));
+  saveIdentity(files, dataDir, encodeIdentity({ ...identity, advertised: { ...identity.advertised!, isLocal: true } }));
   const records: LogRecord[] = [];
   const engine = await Engine.open({ dataDir, thread: "inline", peer, log: (record) => records.push(record) });
   await engine.put("a", "1");
   await engine.close();
-  const told = records.find(({ message }) => message.startsWith("this machine does not have the address any more"));
-  assert.equal(told?.fields["peerAddress"], "10.9.9.9:2380");
-  assert.match(String(told.fields["has"]), /127\.0\.0\.1/);
+  const warning = records.find(({ message }) => message.startsWith("this machine does not have the address any more"));
+  assert.equal(warning?.fields["peerAddress"], "10.9.9.9:2380");
+  assert.match(String(warning.fields["has"]), /127\.0\.0\.1/);
   await using moved = await Engine.open({ dataDir, thread: "inline", peer: { ...peer, advertise: peer.listen } });
   await until(async () => (await moved.members()).members[0]?.peerAddress === peer.listen, 60_000);
 });
@@ -335,9 +338,9 @@ test("a member logs that its machine's address has changed", async (context) => 
 test("every member accepts the largest possible request, even if the leader has a lower limit for its own callers", async () => {
   const cluster = await LocalCluster.create(names);
   try {
-    const generous = { limits: { requestBytesMax: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
+    const largeLimits = { limits: { requestBytesMax: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
     const opened = await Promise.all(
-      names.map((name) => cluster.open(name, { ...generous, ...(name === "n1" ? { limits: {} } : {}) })),
+      names.map((name) => cluster.open(name, { ...largeLimits, ...(name === "n1" ? { limits: {} } : {}) })),
     );
     await Promise.all(opened.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     const largest = new Uint8Array((16 << 20) - 100).fill(7);
@@ -356,7 +359,7 @@ test("every member accepts the largest possible request, even if the leader has 
     // It does not block later writes.
     for (const engine of opened) await engine.put("after", engine.name);
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -374,7 +377,7 @@ test("a directory that has lost its log or its identity is rejected", async () =
       rmSync(directory, { recursive: true });
     }
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
@@ -389,10 +392,10 @@ test("members use mutual TLS, and one with a foreign certificate cannot join", a
     const { revision } = await n1!.put("a", "over TLS");
     assert.equal((await n2!.get("a"))?.modRevision, revision);
     await cluster.close("n3");
-    const stranger = await cluster.open("n3", peer("n3", ELSEWHERE_TLS));
-    await assert.rejects(stranger.get("a", { timeoutMs: 1_000 }), NO_MAJORITY);
+    const untrusted = await cluster.open("n3", peer("n3", OTHER_HOST_TLS));
+    await assert.rejects(untrusted.get("a", { timeoutMs: 1_000 }), NO_MAJORITY);
     assert.equal((await n1!.put("a", "the two go on")).revision, revision + 1);
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });

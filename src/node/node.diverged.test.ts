@@ -51,11 +51,11 @@ test("the hashes of three members match after random writes, and reveal which me
   const [first, second, third] = await hashes();
   assert.deepEqual([second, third], [first, first]);
   // Flip one bit of one value on one member.
-  const table: Table = cluster.inside("n2").machine!.table;
+  const table: Table = cluster.internals("n2").machine!.table;
   table.value(table.find(encode("k/last")))[0]! ^= 4;
   assert.deepEqual(
     (await hashes()).map((hash) => hash === first),
     [true, false, true],
   );
-  await cluster.end();
+  await cluster.destroy();
 });

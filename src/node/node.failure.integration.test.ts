@@ -8,7 +8,7 @@ import { closeSync, constants, mkdtempSync, openSync, readdirSync, readFileSync,
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { openLocalEngine, type LocalEngine } from "../client/opening/local-engine.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../client/opening/local-engine.ts";
 import { resolveOptions } from "../client/options/engine-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
@@ -26,19 +26,19 @@ function temporaryDirectory(): string {
 
 async function open(
   directory: string,
-  change: {
+  overrides: {
     readonly fileSystem?: FailingFileSystem;
     readonly node?: Partial<NodeOptions>;
     readonly environment?: Partial<Environment>;
   },
-): Promise<LocalEngine> {
+): Promise<EmbeddedEngine> {
   const resolved = resolveOptions({
     dataDir: join(directory, "data"),
     thread: "inline",
     electionTimeoutMs: 200,
     heartbeatMs: 20,
   });
-  const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, snapshotLogBytesMin: 32 << 10, ...change.node };
+  const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, snapshotLogBytesMin: 32 << 10, ...overrides.node };
   const environment: Environment = {
     ...createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined }),
     openStorage: () =>
@@ -47,11 +47,11 @@ async function open(
         unsafeNoFsync: false,
         thread: "inline",
         segmentBytes: options.logSegmentBytes,
-        ...(change.fileSystem === undefined ? {} : { fileSystem: change.fileSystem }),
+        ...(overrides.fileSystem === undefined ? {} : { fileSystem: overrides.fileSystem }),
       }),
-    ...change.environment,
+    ...overrides.environment,
   };
-  return openLocalEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
+  return openEmbeddedEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
 }
 
 const faults: readonly (readonly [FileOperation, string])[] = [
@@ -80,10 +80,10 @@ test("a log corrupted by a power failure under unsafeNoFsync is rejected with an
   );
   // One sector did not reach the disk, but later ones did. Each log group has its own sector.
   writeFileSync(log, readFileSync(log).fill(0, 4_096, 4_608));
-  const isTold = (advice: RegExp) => (error: unknown) =>
+  const hasAdvice = (advice: RegExp) => (error: unknown) =>
     EngineError.is(error, "CORRUPT") && error.message.includes("unsafeNoFsync") && advice.test(error.message);
-  await assert.rejects(open(), isTold(/Restore a backup/));
-  await assert.rejects(open({ peer: { listen: "127.0.0.1:0" } }), isTold(/To recover from the other members/));
+  await assert.rejects(open(), hasAdvice(/Restore a backup/));
+  await assert.rejects(open({ peer: { listen: "127.0.0.1:0" } }), hasAdvice(/To recover from the other members/));
   await assert.rejects(
     Engine.open({ dataDir }),
     (error) => EngineError.is(error, "CORRUPT") && !error.message.includes("unsafeNoFsync"),
@@ -104,8 +104,8 @@ for (const thread of ["worker", "inline"] as const) {
     const idle = await open();
     await idle.put("a", "1");
     rmSync(join(directory, "data"), { recursive: true });
-    const until = performance.now() + 30_000;
-    while (idle.state.kind !== "failed" && performance.now() < until) await new Promise((resolve) => setTimeout(resolve, 50));
+    const deadline = performance.now() + 30_000;
+    while (idle.state.kind !== "failed" && performance.now() < deadline) await new Promise((resolve) => setTimeout(resolve, 50));
     assert.ok(idle.state.kind === "failed" && idle.state.error.code === "DISK_FAILED", idle.state.kind);
     await idle.close();
     rmSync(directory, { recursive: true });
@@ -121,7 +121,7 @@ for (const [operation, errno] of faults) {
       await engine.put("before", "x");
       fileSystem.fail(operation, errno);
       const acknowledged = new Set<number>();
-      const never = new Set<number>();
+      const notApplied = new Set<number>();
       let failed = false;
       for (let round = 0; round < 60 && !failed; round++) {
         const results = await Promise.allSettled(
@@ -132,7 +132,7 @@ for (const [operation, errno] of faults) {
           else {
             failed = true;
             assert.ok(EngineError.is(result.reason), String(result.reason));
-            if (!result.reason.mayHaveApplied) never.add(round * 20 + i);
+            if (!result.reason.mayHaveApplied) notApplied.add(round * 20 + i);
           }
         }
       }
@@ -158,13 +158,13 @@ for (const [operation, errno] of faults) {
             operation === "syncDirectory",
         );
       await engine.close();
-      const again = await open(directory, {});
-      assert.equal((await again.get("before"))?.text(), "x");
-      const { kvs } = await again.range({ prefix: "k" }, { keysOnly: true });
-      const found = new Set(kvs.map(({ key }) => Number(key.slice(1))));
-      for (const i of acknowledged) assert.ok(found.has(i), `k${i} was acknowledged`);
-      for (const i of never) assert.ok(!found.has(i), `k${i} was reported as not applied`);
-      await again.close();
+      const reopened = await open(directory, {});
+      assert.equal((await reopened.get("before"))?.text(), "x");
+      const { kvs } = await reopened.range({ prefix: "k" }, { keysOnly: true });
+      const stored = new Set(kvs.map(({ key }) => Number(key.slice(1))));
+      for (const i of acknowledged) assert.ok(stored.has(i), `k${i} was acknowledged`);
+      for (const i of notApplied) assert.ok(!stored.has(i), `k${i} was reported as not applied`);
+      await reopened.close();
     } finally {
       rmSync(directory, { recursive: true, force: true });
     }
@@ -254,11 +254,11 @@ test(
       () => assert.fail("the write cannot have reached the disk"),
       (error: unknown) => assert.ok(EngineError.is(error, "CLOSED") && error.mayHaveApplied, String(error)),
     );
-    const began = performance.now();
+    const startedAt = performance.now();
     await engine.close();
-    const tookMs = performance.now() - began;
+    const elapsedMs = performance.now() - startedAt;
     await writing;
-    assert.ok(tookMs < 4_000, `${tookMs} ms`);
+    assert.ok(elapsedMs < 4_000, `${elapsedMs} ms`);
     assert.equal(engine.state.kind, "closed");
     // Unblock the disk so that the threads exit.
     closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));

@@ -5,13 +5,13 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EXIT } from "../cli/exit.ts";
-import { askerOf } from "../cli/test/auth-commands.ts";
+import { createCliClient } from "../cli/test/auth-commands.ts";
 import { temporaryDirectory } from "../cli/test/processes.ts";
 import { Engine, EngineError, type LogRecord } from "../index.ts";
 import { serve } from "../server/index.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
-function filesOf(directory: string): readonly string[] {
+function listFiles(directory: string): readonly string[] {
   return readdirSync(directory, { recursive: true, encoding: "utf8" }).filter(
     (name) => !name.startsWith("spare") && statSync(join(directory, name)).isFile(),
   );
@@ -19,7 +19,7 @@ function filesOf(directory: string): readonly string[] {
 
 function copyFiles(from: string, to: string): void {
   rmSync(to, { recursive: true, force: true });
-  for (const name of filesOf(from)) cpSync(join(from, name), join(to, name));
+  for (const name of listFiles(from)) cpSync(join(from, name), join(to, name));
 }
 
 function flipBit(path: string, offset: number): void {
@@ -39,9 +39,9 @@ test("a damaged directory opens with every acknowledged write, or is CORRUPT", a
   await engine.close();
   const outcomes = { intact: 0, corrupt: 0 };
   for (const directory of [clean, unclean]) {
-    for (const name of filesOf(directory)) {
-      const written = readFileSync(join(directory, name)).findLastIndex((byte) => byte !== 0);
-      for (let offset = written; offset >= 0; offset -= Math.ceil(written / 12)) {
+    for (const name of listFiles(directory)) {
+      const lastWrittenOffset = readFileSync(join(directory, name)).findLastIndex((byte) => byte !== 0);
+      for (let offset = lastWrittenOffset; offset >= 0; offset -= Math.ceil(lastWrittenOffset / 12)) {
         const damages = [(path: string) => flipBit(path, offset)];
         if (directory === clean) damages.push((path) => truncateSync(path, offset - (offset % 512)));
         for (const damage of damages) {
@@ -65,7 +65,7 @@ test("a damaged directory opens with every acknowledged write, or is CORRUPT", a
 for (const file of ["identity", "shutdown", ".log"]) {
   test(`a member whose ${file} file is corrupt recovers by following the advice of its error`, async (context) => {
     const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
-    context.after(() => cluster.end());
+    context.after(() => cluster.destroy());
     const [, , third] = await cluster.openAll();
     await third!.put("key", "value");
     await cluster.close("n3");
@@ -73,7 +73,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
     flipBit(
       join(
         dataDir,
-        filesOf(dataDir).find((name) => name.endsWith(file))!,
+        listFiles(dataDir).find((name) => name.endsWith(file))!,
       ),
       20,
     );
@@ -103,7 +103,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
 
 test("a follower whose disk was rolled back catches up under the same leader, which logs a warning", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
-  context.after(() => cluster.end());
+  context.after(() => cluster.destroy());
   const logs: LogRecord[] = [];
   const options = { electionTimeoutMs: 2_000, log: (record: LogRecord) => void logs.push(record) };
   const engines = await Promise.all(["n1", "n2", "n3"].map((name) => cluster.open(name, options)));
@@ -113,7 +113,7 @@ test("a follower whose disk was rolled back catches up under the same leader, wh
   await cluster.engines.get(name)!.put("key", "before");
   copyFiles(dataDir, old);
   for (const value of "abc") await leader.put("key", value);
-  const raft = cluster.inside(leader.name).raft!;
+  const raft = cluster.internals(leader.name).raft!;
   while (raft.progress().some(({ id, matchIndex }) => id === memberId && matchIndex < raft.lastIndex)) await sleep(10);
   const { term } = raft;
   await cluster.close(name);
@@ -127,17 +127,17 @@ test("a follower whose disk was rolled back catches up under the same leader, wh
 
 test("a member that restarts without a quorum serves health, members and local status, but no data", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
-  context.after(() => cluster.end());
+  context.after(() => cluster.destroy());
   const [first] = await cluster.openAll();
   const { revision } = await first!.put("key", "value");
   // The last configuration is in the log only, as after kill -9.
   await first!.cluster.demote(cluster.engines.get("n3")!.memberId);
-  const [dataDir, image] = [cluster.dataDir("n1"), join(cluster.directory, "image")];
+  const [dataDir, copy] = [cluster.dataDir("n1"), join(cluster.directory, "image")];
   await first!.put("synced", "");
-  while (cluster.inside("n1").raft!.persistedIndex < cluster.inside("n1").raft!.lastIndex) await sleep(10);
-  copyFiles(dataDir, image);
+  while (cluster.internals("n1").raft!.persistedIndex < cluster.internals("n1").raft!.lastIndex) await sleep(10);
+  copyFiles(dataDir, copy);
   for (const name of ["n1", "n2", "n3"]) await cluster.close(name);
-  copyFiles(image, dataDir);
+  copyFiles(copy, dataDir);
   const engine = await cluster.open("n1");
   const server = await serve(engine, { listen: "127.0.0.1:0" });
   context.after(() => server.close());
@@ -147,8 +147,8 @@ test("a member that restarts without a quorum serves health, members and local s
   const waiting = [post("kv/range", { key: "a2V5", serializable: true }), post("maintenance/status")];
 
   const eventual = { consistency: "eventual", timeoutMs: 100 } as const;
-  for (const read of [engine.get("key", eventual), engine.count({ all: true }, eventual)].map((each) =>
-    each.catch((error: Error) => error.message),
+  for (const read of [engine.get("key", eventual), engine.count({ all: true }, eventual)].map((pending) =>
+    pending.catch((error: Error) => error.message),
   ))
     assert.match(String(await read), /has not caught up.*stalenessMsMax: Infinity/);
   assert.ok((await engine.count({ all: true }, { consistency: "eventual", stalenessMsMax: Infinity })) <= 2);
@@ -161,8 +161,8 @@ test("a member that restarts without a quorum serves health, members and local s
     assert.equal((await fetch(`${url}/${path}`)).status, 200, path);
   assert.equal(((await (await post("cluster/member/list")).json()) as { members: unknown[] }).members.length, 3);
   assert.doesNotMatch(await (await post("maintenance/alarm")).text(), /revision/);
-  const status = await askerOf(server.addresses[0]!).ask("status");
-  assert.equal(status.code, EXIT.done, status.stderr);
+  const status = await createCliClient(server.addresses[0]!).exec("status");
+  assert.equal(status.code, EXIT.ok, status.stderr);
   assert.match(status.stdout, /revision +unknown until this member has caught up/);
   assert.deepEqual(
     (await Promise.all(waiting)).map((response) => response.status),

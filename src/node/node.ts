@@ -25,13 +25,13 @@ import { Applier } from "./consensus/applier.ts";
 import type { FromNode, ToNode } from "./context/boundary.ts";
 import type { Environment } from "./context/environment.ts";
 import { Inbox, type PeerFrame } from "./context/inbox.ts";
-import type { Identity, LifePhase, NodeContext } from "./context/node-context.ts";
+import type { Identity, LifecyclePhase, NodeContext } from "./context/node-context.ts";
 import type { NodeOptions } from "./context/node-options.ts";
-import type { TurnPart } from "./context/node-part.ts";
-import { createOpeningReport } from "./context/opening-report.ts";
-import type { ReplicatedState, StateHost, StateRestoring } from "./context/replicated-state.ts";
-import { TurnTimer } from "./context/turn-timer.ts";
-import { closeWithin, wrongDataError } from "./ending.ts";
+import type { PolledComponent } from "./context/node-part.ts";
+import { createOpenProgressLogger } from "./context/opening-report.ts";
+import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
+import { IterationTimer } from "./context/turn-timer.ts";
+import { closeStateWithTimeout, divergedError } from "./ending.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./members/corrupt-member.ts";
@@ -41,7 +41,7 @@ import { readClockMark, recoverMember, withAdvertised } from "./members/recovery
 import { openState, type OpenedState } from "./open-state.ts";
 
 /** Under sustained writes, a member that the quorum does not need lags by this much. */
-const BATCH_DELAY_MS = 8;
+const REPLICATION_BATCH_DELAY_MS = 8;
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
@@ -55,16 +55,16 @@ export class Node {
   #raft: Raft | undefined;
   #applier: Applier | undefined;
   /** The components that run in every iteration. Empty until Raft starts. */
-  #turnParts: readonly TurnPart[] = [];
+  #polledComponents: readonly PolledComponent[] = [];
 
   readonly #inbox = new Inbox();
   #outbox: FromNode[] = [];
-  readonly #timer: TurnTimer;
+  readonly #timer: IterationTimer;
   #scheduled = false;
   /** The clock reading of the current or last iteration. */
-  #turnNow = 0;
+  #iterationNow = 0;
 
-  #phase: LifePhase = "open";
+  #phase: LifecyclePhase = "open";
   #failure: EngineError | undefined;
   #shutdown: GracefulShutdown | undefined;
 
@@ -80,20 +80,20 @@ export class Node {
     const { environment, options, storage, identity, corruption } = parts;
     this.#environment = environment;
     this.#deliver = parts.deliver;
-    this.#timer = new TurnTimer(environment.clock, () => this.#wake());
+    this.#timer = new IterationTimer(environment.clock, () => this.#wake());
     this.#context = this.#createContext(options, storage);
     const { post, wake, fail } = this.#context;
     this.#membership = new Membership(this.#context, {
       identity,
       corruption,
       onActive: (log) => {
-        this.#turnNow = environment.clock.now();
+        this.#iterationNow = environment.clock.now();
         this.#startRaft(log);
         this.#wake();
       },
       onDiverged: () => {
-        this.#components.proposals.failAll(wrongDataError);
-        this.#components.reads.failAll(wrongDataError);
+        this.#components.proposals.failAll(divergedError);
+        this.#components.reads.failAll(divergedError);
       },
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
     });
@@ -107,14 +107,14 @@ export class Node {
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
       clusterId: () => this.#membership.identity.clusterId,
-      accountsDoubt: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
-      noteAuth: (isEnabled) => this.#membership.noteAuth(isEnabled),
+      authStaleness: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
+      saveAuthEnabled: (isEnabled) => this.#membership.noteAuth(isEnabled),
     });
     this.#state = state;
     this.#components = createComponents(this.#context, {
       membership: this.#membership,
       stored,
-      now: () => this.#turnNow,
+      now: () => this.#iterationNow,
       isBetweenEntries: () => this.#applier!.isBetweenEntries,
       install: (restored, meta) => this.#install(restored, meta),
       close: (timeoutMs) => this.#close(timeoutMs),
@@ -125,7 +125,7 @@ export class Node {
   #createContext(options: NodeOptions, storage: Storage): NodeContext {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
-    const later = (run: () => void): void => this.#later(run);
+    const defer = (callback: () => void): void => this.#defer(callback);
     // V8 would put an object literal with getters in dictionary mode, and this object is on the hot
     // path.
     return new (class implements NodeContext {
@@ -136,7 +136,7 @@ export class Node {
       readonly post: NodeContext["post"] = (message) => void node.#outbox.push(node.#membership.explain(message));
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false;
       readonly wake = () => node.#wake();
-      readonly later = later;
+      readonly defer = defer;
       readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
         return node.#state;
@@ -181,7 +181,7 @@ export class Node {
     deliver: (messages: readonly FromNode[]) => void,
     corruption: Corruption | undefined,
   ): Promise<Node> {
-    const report = createOpeningReport(environment.clock, deliver);
+    const report = createOpenProgressLogger(environment.clock, deliver);
     const onProgress = ({ bytes, bytesMax }: DiskProgress): void => report("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
@@ -224,7 +224,7 @@ export class Node {
 
   async #start(log: RecoveredLog | undefined): Promise<void> {
     const { options, storage } = this.#context;
-    this.#turnNow = this.#environment.clock.now();
+    this.#iterationNow = this.#environment.clock.now();
     for (const { of, ...fields } of storage.recovered.discarded ?? []) {
       const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
       this.#outbox.push({ kind: "log", level: "warn", message, fields });
@@ -268,7 +268,7 @@ export class Node {
     const raft = new Raft({
       id: identity.memberId,
       recovered,
-      timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(BATCH_DELAY_MS, heartbeatMs / 2) },
+      timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       limits: { entriesInMemoryBytesMax: logMemoryBytesMax, uncommittedBytesMax: logMemoryBytesMax },
       random: () => random.uint32(),
       now: clock.now(),
@@ -283,15 +283,15 @@ export class Node {
       state: this.#state,
       copyLag: snapshots.lag,
       now: () => clock.now(),
-      isHeld: () => raft.wantsState,
+      isSuspended: () => raft.needsSnapshot,
       hasCaughtUp: () => reads.hasCaughtUp,
-      turnRecordsMax: options.turnRecordsMax,
+      iterationRecordsMax: options.iterationRecordsMax,
       onTerm: (term) => proposals.onTermApplied(term),
-      callOf: (header) => proposals.callOf(header),
-      deliveryOf: (header) => proposals.deliveryOf(header),
+      callOf: (header) => proposals.findCall(header),
+      getDelivery: (header) => proposals.getDelivery(header),
       onResults: (header, results) => {
         if (proposals.hasHeldBack) this.#wake();
-        const call = proposals.callOf(header);
+        const call = proposals.findCall(header);
         const isRetried = proposals.onApplied(header, results);
         if (!isRetried && call !== undefined) calls.onWritten(call, results);
       },
@@ -301,7 +301,7 @@ export class Node {
     });
     snapshots.start(raft, recovered.base.lastIncludedIndex);
     this.#membership.onRaftStarted(raft);
-    this.#turnParts = this.#components.turnParts(this.#applier);
+    this.#polledComponents = this.#components.turnParts(this.#applier);
   }
 
   receive(messages: readonly ToNode[]): void {
@@ -313,34 +313,34 @@ export class Node {
    * Accepts calls and runs an iteration immediately unless one is already scheduled, which saves a
    * lone write one event-loop round. Must not be called from within an iteration.
    */
-  receiveAtOnce(messages: readonly ToNode[]): void {
+  receiveImmediately(messages: readonly ToNode[]): void {
     this.#inbox.addCalls(messages);
-    if (!this.#scheduled) this.#runTurn();
+    if (!this.#scheduled) this.#runIteration();
   }
 
   #wake(): void {
     if (this.#scheduled || this.#phase === "closed") return;
     this.#scheduled = true;
-    this.#environment.clock.defer(this.#runTurn);
+    this.#environment.clock.defer(this.#runIteration);
   }
 
-  readonly #runTurn = (): void => {
+  readonly #runIteration = (): void => {
     this.#scheduled = false;
     try {
-      this.#turn();
+      this.#iterate();
     } catch (error) {
       this.#fail(asEngineError(error));
     }
   };
 
-  #turn(): void {
+  #iterate(): void {
     if (this.#phase === "closed") return;
     const { calls, status } = this.#components;
     const inbox = this.#inbox;
     // 1. Gather the input, and only then read the clock.
     const frames = inbox.gather();
     const now = this.#environment.clock.now();
-    this.#turnNow = now;
+    this.#iterationNow = now;
     const raft = this.#raft;
     if (this.#phase === "failed") {
       assert(raft === undefined, "a failed node takes no part in Raft");
@@ -353,16 +353,16 @@ export class Node {
 
     // 2. Pass the time and the input to Raft and the components.
     raft?.advance(now, this.#environment.clock.wallNow());
-    if (raft !== undefined) this.#takeEvents(raft, now);
+    if (raft !== undefined) this.#processEvents(raft, now);
     else inbox.connected.length = inbox.disconnected.length = 0;
     for (const frame of frames) this.#onFrame(frame, now);
     for (let call = inbox.nextCall(); call !== undefined; call = inbox.nextCall()) calls.route(call, now);
 
     // 3. Propose, write the log, replicate and apply.
-    for (const part of this.#turnParts) {
+    for (const component of this.#polledComponents) {
       // A component may have stopped the node.
       if (this.#raft === undefined) break;
-      if (!part.isIdle(this.#raft)) part.poll(this.#raft, now);
+      if (!component.isIdle(this.#raft)) component.poll(this.#raft, now);
     }
     if (this.#raft !== undefined) this.#publish();
     if (this.#state.pump(now) || inbox.hasMore) this.#wake();
@@ -374,21 +374,21 @@ export class Node {
     calls.outage.observe(status.status, now);
     if (status.isRemoved && raft !== undefined) this.#membership.onRemoved(raft);
     this.#flush();
-    this.#arm(now);
-    this.#environment.onTurn?.();
+    this.#armTimer(now);
+    this.#environment.onIteration?.();
   }
 
   /** Reports to Raft what happened to peer connections and log writes since the last iteration. */
-  #takeEvents(raft: Raft, now: number): void {
+  #processEvents(raft: Raft, now: number): void {
     const { connected, disconnected } = this.#inbox;
     if (connected.length + disconnected.length > 0) {
-      for (const peer of disconnected.splice(0)) raft.onLinkBroken(peer);
+      for (const peer of disconnected.splice(0)) raft.onConnectionLost(peer);
       for (const peer of connected.splice(0)) {
         raft.onUnreachable(peer); // Messages on the old connection may be lost, so Raft probes the peer.
-        this.#components.proposals.onLinkUp(peer, now);
+        this.#components.proposals.onPeerConnected(peer, now);
       }
     }
-    this.#components.output.settle(raft);
+    this.#components.output.reportPersisted(raft);
   }
 
   #onFrame({ from, bytes }: PeerFrame, now: number): void {
@@ -398,15 +398,15 @@ export class Node {
     if (type >= FRAME_FORWARD) return this.#components.frameHandlers[type]?.(from, bytes, raft, now);
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.isTooNew(from, levelOfEntries(message))) return;
-    if (this.#components.fullDisk.takes(message)) raft.step(message);
+    if (this.#components.fullDisk.accepts(message)) raft.step(message);
   }
 
   /** Handles an event that occurred between iterations as part of the next one. */
-  #later(run: () => void): void {
+  #defer(callback: () => void): void {
     this.#environment.clock.defer(() => {
       if (this.#phase === "closed" || this.#phase === "failed") return;
       try {
-        run();
+        callback();
       } catch (error) {
         this.#fail(asEngineError(error));
       }
@@ -415,7 +415,7 @@ export class Node {
   }
 
   /** Replaces the entire state with a snapshot. */
-  #install(restored: StateRestoring, meta: SnapshotMeta): void {
+  #install(restored: StateRestorer, meta: SnapshotMeta): void {
     assert(this.#applier !== undefined, "a snapshot is installed after Raft has started");
     this.#state.replace(restored, meta);
     assert(this.#state.appliedIndex === meta.lastIncludedIndex, "an installed state ends at its snapshot's last entry");
@@ -430,15 +430,16 @@ export class Node {
     this.#state.publish(this.#phase === "open" ? this.#raft : undefined);
   }
 
-  #arm(now: number): void {
+  #armTimer(now: number): void {
     const raft = this.#raft;
-    let at = Math.min(this.#state.deadline(), this.#components.calls.expireAt);
+    let deadline = Math.min(this.#state.deadline(), this.#components.calls.expireAt);
     if (raft !== undefined) {
-      at = Math.min(at, raft.nextDeadline());
-      for (const part of this.#turnParts) if (!part.isIdle(raft)) at = Math.min(at, part.deadline(raft, now));
+      deadline = Math.min(deadline, raft.nextDeadline());
+      for (const component of this.#polledComponents)
+        if (!component.isIdle(raft)) deadline = Math.min(deadline, component.deadline(raft, now));
     }
-    if (this.#phase === "closing") at = Math.min(at, this.#shutdown!.deadline);
-    this.#timer.set(this.#phase === "closed" ? Number.POSITIVE_INFINITY : at, now);
+    if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
+    this.#timer.set(this.#phase === "closed" ? Number.POSITIVE_INFINITY : deadline, now);
   }
 
   #flush(): void {
@@ -453,7 +454,7 @@ export class Node {
     if (this.#phase === "closed") return;
     this.#phase = "closed";
     this.#publish();
-    this.#stopParts();
+    this.#stopComponents();
     this.#timer.cancel();
     this.#context.storage.close().catch(() => {}); // There is no caller left to report an error to.
   }
@@ -477,18 +478,18 @@ export class Node {
     const closing = this.#phase === "closing";
     this.#phase = "failed";
     this.#failure = error;
-    this.#stopParts();
+    this.#stopComponents();
     this.#failPending();
     this.#publish();
     this.#components.status.refresh();
     this.#flush();
     if (closing) this.#finish();
-    else this.#arm(this.#turnNow);
+    else this.#armTimer(this.#iterationNow);
   }
 
-  #stopParts(): void {
+  #stopComponents(): void {
     assert(this.#phase === "failed" || this.#phase === "closed", "the components run until the node has failed or closed");
-    for (const part of this.#components.parts) part.stop?.();
+    for (const component of this.#components.parts) component.stop?.();
     this.#raft = undefined;
     const transport = this.#transport;
     this.#transport = undefined;
@@ -499,21 +500,21 @@ export class Node {
     if (this.#phase === "failed") return this.#finish();
     if (this.#phase !== "open") return;
     this.#phase = "closing";
-    this.#shutdown = new GracefulShutdown(this.#turnNow, timeoutMs, this.#context.options.electionTimeoutMs);
+    this.#shutdown = new GracefulShutdown(this.#iterationNow, timeoutMs, this.#context.options.electionTimeoutMs);
   }
 
   #finish(): void {
     if (this.#phase === "closed") return;
     this.#failPending();
     this.#phase = "closed";
-    this.#stopParts();
+    this.#stopComponents();
     this.#timer.cancel();
     this.#publish();
     this.#components.status.refresh();
     this.#flush();
-    const closed = (): void => this.#deliver([{ kind: "closed" }]);
-    closeWithin(this.#state, this.#environment.clock)
+    const onClosed = (): void => this.#deliver([{ kind: "closed" }]);
+    closeStateWithTimeout(this.#state, this.#environment.clock)
       .then(() => this.#context.storage.close())
-      .then(closed, closed);
+      .then(onClosed, onClosed);
   }
 }

@@ -1,27 +1,27 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
-import { ANSWER_BYTES_MAX } from "../core/kv/limits.ts";
+import { RESULT_BYTES_MAX } from "../core/kv/limits.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import type { Storage } from "../storage/storage.ts";
 import { assert } from "../core/assert.ts";
 import type { Environment } from "./context/environment.ts";
 import { KvState } from "./data/kv-state.ts";
-import { historyRules } from "./data/history-keeper.ts";
+import { toRetentionPolicy } from "./data/history-keeper.ts";
 import { UserMachine } from "./user-machine/user-machine.ts";
 import { UserState } from "./user-machine/user-state.ts";
 import { restoreMachine } from "./stored/node-machine.ts";
-import type { StoredSoFar } from "./stored/stored-state.ts";
+import type { StoreProgress } from "./stored/stored-state.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import type { ReplicatedState, StateHost } from "./context/replicated-state.ts";
 
 /** An empty state corresponds to the first entry, which is the initial configuration. */
-const FOUNDED = { index: 1, clockMs: 0 };
+const BOOTSTRAP_ENTRY = { index: 1, clockMs: 0 };
 
 export interface OpenedState {
   readonly state: ReplicatedState;
   /** The key-value state, exposed for checks between iterations. */
   readonly kv: KvState | undefined;
   /** How much of the state a record store held when it was read. */
-  readonly stored: StoredSoFar | undefined;
+  readonly stored: StoreProgress | undefined;
 }
 
 export interface OpenStateOptions {
@@ -31,15 +31,15 @@ export interface OpenStateOptions {
   /** The member's log, or undefined if none has been created yet. */
   readonly log: RecoveredLog | undefined;
   /** Reports loading progress, from 0 to 1. */
-  onProgress(done: number): void;
+  onProgress(progress: number): void;
 }
 
 /**
  * Resolves to a factory for the node's state. Rejects with CORRUPT, INCOMPATIBLE, or the error from
  * opening a custom state machine.
  */
-export function openState(parts: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
-  return parts.options.stateMachine === undefined ? openKvState(parts) : openUserState(parts);
+export function openState(openOptions: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
+  return openOptions.options.stateMachine === undefined ? openKvState(openOptions) : openUserState(openOptions);
 }
 
 async function openKvState({
@@ -49,7 +49,7 @@ async function openKvState({
   onProgress,
 }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock, random } = environment;
-  const { watchersMax, answerBytesMax = ANSWER_BYTES_MAX } = options;
+  const { watchersMax, responseBytesMax = RESULT_BYTES_MAX } = options;
   const machine = await restoreMachine(storage, options, random, onProgress);
   return (host) => {
     const kv = new KvState({
@@ -58,10 +58,10 @@ async function openKvState({
       clock,
       random,
       watchersMax,
-      answerBytesMax,
-      history: historyRules(options),
-      turnRecordsMax: options.turnRecordsMax,
-      watchPartEvents: options.watchPartEvents,
+      responseBytesMax,
+      history: toRetentionPolicy(options),
+      iterationRecordsMax: options.iterationRecordsMax,
+      watchFragmentEvents: options.watchFragmentEvents,
     });
     return { state: kv, kv, stored: machine.stored };
   };
@@ -75,7 +75,7 @@ async function openUserState({ environment, options, storage }: OpenStateOptions
   const machine = new UserMachine({ machine: opened, name: module === "" ? "(inline function)" : module, clock });
   const { store } = storage;
   const meta = store?.header?.meta;
-  const applied = meta === undefined ? FOUNDED : { index: meta.lastIncludedIndex, clockMs: meta.clockMs };
+  const applied = meta === undefined ? BOOTSTRAP_ENTRY : { index: meta.lastIncludedIndex, clockMs: meta.clockMs };
   try {
     if (store !== undefined) await machine.restore(store);
   } catch (error) {

@@ -20,13 +20,13 @@ import type { NodeOptions } from "./context/node-options.ts";
  * Otherwise that entry would block everything behind it. The limit is the same on all members.
  */
 const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + (8 << 20);
-const LINK_LIMITS: Partial<TransportLimits> = { bulkBytesMax: PEER_BULK_LANE_BYTES_MAX };
+const PEER_LIMITS: Partial<TransportLimits> = { bulkBytesMax: PEER_BULK_LANE_BYTES_MAX };
 
 /**
  * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
  * must be replayed.
  */
-const TAIL_BYTES_MAX = 512 << 10;
+const OPEN_LOG_TAIL_BYTES_MAX = 512 << 10;
 
 export function createEnvironment(
   options: NodeOptions,
@@ -42,7 +42,7 @@ export function createEnvironment(
     random,
     machineAddresses,
     // The node does not manage garbage collection on the application's own thread.
-    onTurn: disk.thread === "worker" ? createBufferCollector() : undefined,
+    onIteration: disk.thread === "worker" ? createBufferCollector() : undefined,
     openStorage: ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       if (options.directory === undefined) return Promise.resolve(createMemoryStorage());
       return openDiskStorage({
@@ -53,7 +53,7 @@ export function createEnvironment(
         thread: disk.thread,
         onProgress,
         segmentBytes: options.logSegmentBytes,
-        tailBytesMax: Math.min(options.logMemoryBytesMax, TAIL_BYTES_MAX),
+        tailBytesMax: Math.min(options.logMemoryBytesMax, OPEN_LOG_TAIL_BYTES_MAX),
         ...(typeof options.store === "object" ? { store: options.store } : {}),
         ...(disk.diskWorkerUrl === undefined ? {} : { workerUrl: new URL(disk.diskWorkerUrl) }),
       });
@@ -74,7 +74,7 @@ export function createEnvironment(
         clock,
         random,
         resolver,
-        limits: LINK_LIMITS,
+        limits: PEER_LIMITS,
         hints: options.join,
       });
     },

@@ -6,71 +6,71 @@ import type { Raft } from "../core/raft/raft.ts";
 import type { Role } from "../core/raft/ready.ts";
 import { toWire } from "../errors.ts";
 import type { MembersState, NodeState, NodeStatus } from "./context/boundary.ts";
-import type { NodeContext, LifePhase } from "./context/node-context.ts";
+import type { NodeContext, LifecyclePhase } from "./context/node-context.ts";
 import type { Membership } from "./members/membership.ts";
 import type { Quota } from "./stored/quota.ts";
 
 /** The inputs to the last status. */
-interface Told {
-  readonly phase: LifePhase | undefined;
+interface StatusInputs {
+  readonly phase: LifecyclePhase | undefined;
   readonly removed: boolean;
   readonly started: boolean;
   readonly role: Role;
   readonly term: number | undefined;
   readonly leader: MemberId | undefined;
-  readonly inTerm: boolean;
+  readonly hasCommittedInTerm: boolean;
   readonly hasCaughtUp: boolean;
   readonly servesReads: boolean;
   readonly configurationIndex: number;
   readonly isCommitted: boolean;
   readonly shortage: Shortage | undefined;
-  readonly hasWrongData: boolean;
+  readonly isDiverged: boolean;
   readonly fullMembers: readonly MemberId[];
   readonly corruptMembers: readonly MemberId[];
-  readonly linkProblems: readonly string[];
+  readonly peerProblems: readonly string[];
   readonly isAuthEnabled: boolean;
 }
 
 /** The components that the status is derived from. Each array is replaced on every change. */
-interface StatusParts {
-  readonly space: Quota;
+interface StatusSources {
+  readonly quota: Quota;
   readonly membership: Pick<Membership, "links" | "divergedMembers" | "wasRemoved">;
   readonly reads: { readonly hasCaughtUp: boolean };
 }
 
-export class StatusReport {
+export class StatusReporter {
   readonly #context: NodeContext;
-  readonly #parts: StatusParts;
-  #told: Told = {
+  readonly #sources: StatusSources;
+  #previous: StatusInputs = {
     phase: undefined,
     removed: false,
     started: false,
     role: "follower",
     term: undefined,
     leader: undefined,
-    inTerm: false,
+    hasCommittedInTerm: false,
     hasCaughtUp: false,
     servesReads: false,
     configurationIndex: 0,
     isCommitted: false,
     shortage: undefined,
-    hasWrongData: false,
+    isDiverged: false,
     fullMembers: [],
     corruptMembers: [],
-    linkProblems: [],
+    peerProblems: [],
     isAuthEnabled: false,
   };
   #status: NodeStatus | undefined;
-  #configurationKey = -1;
+  #reportedConfigurationIndex = -1;
   #members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
   #removed = false;
-  #replaces = false;
+  #isReplacing = false;
   #lastLeader: MemberId | undefined;
   #leaderChanges = 0;
 
-  constructor(context: NodeContext, parts: StatusParts) {
+  constructor(context: NodeContext, sources: StatusSources) {
     this.#context = context;
-    this.#parts = parts;
+    this.#sources = sources;
   }
 
   /** Whether the cluster has removed this member, which is permanent. */
@@ -96,62 +96,62 @@ export class StatusReport {
   refresh(): void {
     const { raft, phase } = this.#context;
     const configurationIndex = raft?.configurationIndex ?? 0;
-    const inTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
-    const servesReads = this.#told.servesReads || this.#parts.reads.hasCaughtUp;
-    const hasCaughtUp = inTerm && raft.hasCaughtUp && servesReads;
+    const hasCommittedInTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
+    const servesReads = this.#previous.servesReads || this.#sources.reads.hasCaughtUp;
+    const hasCaughtUp = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
-    const { space, membership } = this.#parts;
-    const { links } = membership;
-    const shortage = space.refusal?.of;
-    const { fullMembers } = space;
+    const { quota, membership } = this.#sources;
+    const { links: peers } = membership;
+    const shortage = quota.rejection?.of;
+    const { fullMembers } = quota;
     const corruptMembers = membership.divergedMembers;
-    const linkProblems = links.texts;
-    const isAuthEnabled = this.#context.state.kv?.accounts.isEnabled === true;
-    const hasWrongData = this.#context.identity.hasWrongData === true;
+    const peerProblems = peers.messages;
+    const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
+    const isDiverged = this.#context.identity.isDiverged === true;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
-    const told = this.#told;
+    const previous = this.#previous;
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it
     // does.
     if (
-      told.phase === phase &&
-      told.removed === this.#removed &&
-      told.started === (raft !== undefined) &&
-      told.role === role &&
-      told.term === raft?.term &&
-      told.leader === leader &&
-      told.inTerm === inTerm &&
-      told.hasCaughtUp === hasCaughtUp &&
-      told.servesReads === servesReads &&
-      told.configurationIndex === configurationIndex &&
-      told.isCommitted === isCommitted &&
-      told.shortage === shortage &&
-      told.hasWrongData === hasWrongData &&
-      told.fullMembers === fullMembers &&
-      told.corruptMembers === corruptMembers &&
-      told.linkProblems === linkProblems &&
-      told.isAuthEnabled === isAuthEnabled
+      previous.phase === phase &&
+      previous.removed === this.#removed &&
+      previous.started === (raft !== undefined) &&
+      previous.role === role &&
+      previous.term === raft?.term &&
+      previous.leader === leader &&
+      previous.hasCommittedInTerm === hasCommittedInTerm &&
+      previous.hasCaughtUp === hasCaughtUp &&
+      previous.servesReads === servesReads &&
+      previous.configurationIndex === configurationIndex &&
+      previous.isCommitted === isCommitted &&
+      previous.shortage === shortage &&
+      previous.isDiverged === isDiverged &&
+      previous.fullMembers === fullMembers &&
+      previous.corruptMembers === corruptMembers &&
+      previous.peerProblems === peerProblems &&
+      previous.isAuthEnabled === isAuthEnabled
     ) {
       return;
     }
-    this.#told = {
+    this.#previous = {
       phase,
       removed: this.#removed,
       started: raft !== undefined,
       role,
       term: raft?.term,
       leader,
-      inTerm,
+      hasCommittedInTerm,
       hasCaughtUp,
       servesReads,
       configurationIndex,
       isCommitted,
       shortage,
-      hasWrongData,
+      isDiverged,
       fullMembers,
       corruptMembers,
-      linkProblems,
+      peerProblems,
       isAuthEnabled,
     };
     if (leader !== undefined && leader !== this.#lastLeader) {
@@ -159,25 +159,25 @@ export class StatusReport {
       this.#leaderChanges++;
     }
     const { identity, options, transport } = this.#context;
-    if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#configurationKey !== configurationIndex) {
-      this.#configurationKey = configurationIndex;
+    if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#reportedConfigurationIndex !== configurationIndex) {
+      this.#reportedConfigurationIndex = configurationIndex;
       const { incoming, outgoing, members } = raft.configuration;
       // The earliest configurations in a joined member's log do not include it.
       const hasJoined = raft.commitIndex >= (identity.joinedIndex ?? 0);
       this.#removed ||= hasJoined && members.every(({ id }) => id !== identity.memberId);
       // Until this member can vote, another lost disk could cause quorum loss.
-      this.#replaces =
+      this.#isReplacing =
         members.some(({ id, name }) => name === identity.name && id !== identity.memberId) &&
         (outgoing.length > 0 || !incoming.includes(identity.memberId));
-      this.#members = membersOf(raft);
+      this.#members = toMembersState(raft);
     }
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
-    if (raft !== undefined && this.#configurationKey < 0) this.#members = membersOf(raft);
+    if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.#members = toMembersState(raft);
     this.#members = { ...this.#members, leader };
-    assert(raft === undefined || raft.term >= (told.term ?? 0), "the reported term never decreases");
+    assert(raft === undefined || raft.term >= (previous.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
-      state: this.#state(inTerm),
+      state: this.#state(hasCommittedInTerm),
       name: identity.name,
       memberId: identity.memberId,
       // Until this member is active, another bootstrap may supersede the one that it holds.
@@ -186,7 +186,7 @@ export class StatusReport {
         role === "preCandidate" ? "candidate" : role === "follower" && raft !== undefined && !raft.isVoter() ? "learner" : role,
       term: raft?.term ?? 0,
       leader,
-      ready: inTerm && phase === "open",
+      ready: hasCommittedInTerm && phase === "open",
       hasCaughtUp: servesReads,
       members: this.#members,
       durable: !options.unsafeNoFsync && options.directory !== undefined,
@@ -194,28 +194,28 @@ export class StatusReport {
       peerAddress: options.peer?.advertise,
       fullMembers,
       corruptMembers,
-      linkProblems,
-      unreachableMembers: links.unreachable,
+      peerProblems,
+      unreachableMembers: peers.unreachable,
       isAuthEnabled,
     };
     this.#context.post({ kind: "status", status: this.#status });
   }
 
-  #state(inTerm: boolean): NodeState {
+  #state(hasCommittedInTerm: boolean): NodeState {
     const { phase, failure, raft } = this.#context;
     if (phase === "closed") return { kind: "closed" };
     if (this.#removed) return { kind: "removed" };
     if (failure !== undefined) return { kind: "failed", error: toWire(failure) };
-    if (raft === undefined || this.#replaces) return { kind: "starting", phase: "joining", progress: 0 };
-    if (this.#context.identity.hasWrongData === true) return { kind: "corrupt" };
-    if (!inTerm) return { kind: "noQuorum" };
-    const { space } = this.#parts;
-    if (space.refusal !== undefined) return { kind: "full", error: toWire(space.error()) };
-    return this.#told.hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
+    if (raft === undefined || this.#isReplacing) return { kind: "starting", phase: "joining", progress: 0 };
+    if (this.#context.identity.isDiverged === true) return { kind: "corrupt" };
+    if (!hasCommittedInTerm) return { kind: "noQuorum" };
+    const { quota } = this.#sources;
+    if (quota.rejection !== undefined) return { kind: "full", error: toWire(quota.error()) };
+    return this.#previous.hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
 }
 
-function membersOf({ configuration, configurationIndex: index, leader }: Raft): MembersState {
+function toMembersState({ configuration, configurationIndex: index, leader }: Raft): MembersState {
   const { incoming, outgoing, members, featureLevel } = configuration;
   const roleOf = (id: MemberId): "voter" | "learner" => (incoming.includes(id) || outgoing.includes(id) ? "voter" : "learner");
   return { members: members.map((member) => ({ ...member, role: roleOf(member.id) })), leader, index, featureLevel };

@@ -17,7 +17,7 @@ import { readCommands } from "./consensus/applier.ts";
 import type { Identity } from "./context/node-context.ts";
 import { decodeIdentity } from "./members/identity.ts";
 import { readClockMark } from "./members/recovery.ts";
-import type { Beginning } from "./members/restored-member.ts";
+import type { InitialState } from "./members/restored-member.ts";
 import { createMachine, type NodeMachine } from "./stored/node-machine.ts";
 import { loadStoredState } from "./stored/stored-state.ts";
 
@@ -26,13 +26,13 @@ import { loadStoredState } from "./stored/stored-state.ts";
  * members may have been ahead of it. Revisions serve as fencing tokens and lease IDs derive from
  * log indexes, so neither is reused unless the lost members were a billion writes ahead.
  */
-export const SURVIVOR_STEP = 1_000_000_000;
+export const RECOVERY_REVISION_BUMP = 1_000_000_000;
 
 /** Records per slice, about a millisecond of work. */
-const SLICE_RECORDS = 1_000;
-const READ_BYTES_MAX: number = 1 << 20;
+const RECOVERY_SLICE_RECORDS = 1_000;
+const RECOVERY_READ_BYTES_MAX: number = 1 << 20;
 
-export interface Survivor extends Beginning {
+export interface SurvivingMember extends InitialState {
   readonly identity: Identity;
   /** The last configuration in the log. */
   readonly configuration: Configuration;
@@ -53,7 +53,11 @@ export interface Survivor extends Beginning {
  * and with CORRUPT or INCOMPATIBLE if its data is unreadable. `pause` yields to other work on this
  * thread, and aborts the read by rejecting.
  */
-export async function readSurvivor(storage: Storage, random: Random, pause: () => Promise<void>): Promise<Survivor> {
+export async function readSurvivingMember(
+  storage: Storage,
+  random: Random,
+  pause: () => Promise<void>,
+): Promise<SurvivingMember> {
   const { identity: bytes, log } = storage.recovered;
   const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
   if (identity === undefined || log === undefined)
@@ -66,7 +70,7 @@ export async function readSurvivor(storage: Storage, random: Random, pause: () =
       what,
     );
   }
-  const machine = await storedMachine(storage, random);
+  const machine = await loadMachine(storage, random);
   const { kv, table } = machine;
   const stored = { index: kv.appliedIndex, revision: kv.revision };
   await applyAll(storage, { machine, through: log.lastIndex, pause });
@@ -84,14 +88,14 @@ export async function readSurvivor(storage: Storage, random: Random, pause: () =
     digest: `survivor ${clusterId}`,
     description: {
       revision: kv.revision,
-      index: log.lastIndex + SURVIVOR_STEP,
+      index: log.lastIndex + RECOVERY_REVISION_BUMP,
       clockMs: kv.clockMs,
       featureLevel: configuration.featureLevel,
     },
   };
 }
 
-async function storedMachine({ store }: Storage, random: Random): Promise<NodeMachine> {
+async function loadMachine({ store }: Storage, random: Random): Promise<NodeMachine> {
   if (store === undefined) return createMachine(random);
   const { machine, stored } = await loadStoredState(store, random, () => {});
   stored?.pin.release();
@@ -100,18 +104,18 @@ async function storedMachine({ store }: Storage, random: Random): Promise<NodeMa
 
 async function applyAll(
   storage: Storage,
-  applying: { readonly machine: NodeMachine; readonly through: number; pause(): Promise<void> },
+  options: { readonly machine: NodeMachine; readonly through: number; pause(): Promise<void> },
 ): Promise<void> {
-  const { through, pause } = applying;
-  const { kv } = applying.machine;
+  const { through, pause } = options;
+  const { kv } = options.machine;
   while (kv.appliedIndex < through) {
-    for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, bytesMax: READ_BYTES_MAX })) {
+    for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, bytesMax: RECOVERY_READ_BYTES_MAX })) {
       const { index, term, clockMs } = entry;
-      const { header: _, ...asked } = readCommands(entry);
-      kv.begin({ index, term, clockMs, ...asked }, false);
-      while (!kv.step(SLICE_RECORDS)) await pause();
+      const { header: _, ...commands } = readCommands(entry);
+      kv.begin({ index, term, clockMs, ...commands }, false);
+      while (!kv.step(RECOVERY_SLICE_RECORDS)) await pause();
     }
-    while (!kv.maintain(SLICE_RECORDS)) await pause();
+    while (!kv.maintain(RECOVERY_SLICE_RECORDS)) await pause();
     await pause();
   }
 }

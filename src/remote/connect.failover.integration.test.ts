@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { bundledModules } from "../../test/support/bundles.ts";
 import type { LogRecord } from "../index.ts";
 import { Servers } from "../server/test/servers.ts";
-import { block, connected } from "./test/clients.ts";
+import { blockThread, connectForTest } from "./test/clients.ts";
 import { checkFailover } from "./test/failover.ts";
 
 test("a client discovers the cluster from one endpoint and continues when leaders hang or die", (context) =>
@@ -17,12 +17,15 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   const messages: string[] = [];
   const options = { endpoints: addresses, connectTimeoutMs: 10_000 };
   const log = ({ message, fields }: LogRecord): void => void (fields["thread"] ?? messages.push(message));
-  const client = await connected(context, { ...options, silenceMsMax: 4_000, log });
-  const inline = await (await connected(context, { ...options, thread: "inline" })).lease({ ttlMs: 2_000 });
-  const [kept, impatient] = await Promise.all([client.lease({ ttlMs: 4_000 }), client.lease({ ttlMs: 2_000, appLagMsMax: 100 })]);
-  block(4_600);
-  assert.deepEqual([kept.remainingMs() > 0, inline.remainingMs(), impatient.remainingMs()], [true, 0, 0]);
-  await client.put("k", "v", { lease: kept });
+  const client = await connectForTest(context, { ...options, pingTimeoutMs: 4_000, log });
+  const inline = await (await connectForTest(context, { ...options, thread: "inline" })).lease({ ttlMs: 2_000 });
+  const [renewed, lagLimited] = await Promise.all([
+    client.lease({ ttlMs: 4_000 }),
+    client.lease({ ttlMs: 2_000, appLagMsMax: 100 }),
+  ]);
+  blockThread(4_600);
+  assert.deepEqual([renewed.remainingMs() > 0, inline.remainingMs(), lagLimited.remainingMs()], [true, 0, 0]);
+  await client.put("k", "v", { lease: renewed });
   assert.ok(!messages.includes("the connection is lost"), "a blocked client must not mistake its own stall for a silent server");
 });
 
@@ -30,8 +33,8 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   const { addresses } = await Servers.start(context, "ours", 1);
   const hook = `import { writeSync } from "node:fs"; export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));`;
   const run = (program: string): string => {
-    const head = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
-    const args = ["--input-type=module", "-e", head + program];
+    const prelude = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
+    const args = ["--input-type=module", "-e", prelude + program];
     const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 30_000 });
     // Replace each loaded chunk with its name and the modules that it contains.
     return output.replaceAll(/^file:.*$/gm, (url) => [url, ...bundledModules(fileURLToPath(url))].join("\n"));

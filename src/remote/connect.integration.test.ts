@@ -15,11 +15,11 @@ import { connect, Engine, EngineError, type ConnectOptions } from "../index.ts";
 import { RpcServer } from "../rpc/index.ts";
 import { serve } from "../server/serve.ts";
 import { startServed } from "../server/test/wire.ts";
-import { MEMBER_TLS, STRANGER_TLS } from "../transport/test/certificates.ts";
-import { batchesOf, connected, relayed } from "./test/clients.ts";
+import { MEMBER_TLS, UNTRUSTED_TLS } from "../transport/test/certificates.ts";
+import { createBatchReader, connectForTest, startRelay } from "./test/clients.ts";
 
 const INLINE = { thread: "inline" } as const;
-const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
+const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
 
 function temporaryDirectory(context: TestContext): string {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
@@ -40,21 +40,29 @@ async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promi
 
 test("connect() rejects invalid options without leaking secrets in its errors", async () => {
   const endpoints = ["127.0.0.1:1"];
-  const auths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
-  const more = [
+  const invalidAuths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
+  const invalidOptions = [
     { protocol: "grpc" },
     { timeout: 1 },
-    { silenceMsMax: 0 },
+    { pingTimeoutMs: 0 },
     { connectTimeoutMs: Number.NaN },
     { log: 1 },
     { thread: "" },
   ];
-  const tlses = [false, null, { cert: "x" }, { ca: "/no/such/file" }, { cert: MEMBER_TLS.cert, key: STRANGER_TLS.key }];
+  const invalidTlsOptions = [
+    false,
+    null,
+    { cert: "x" },
+    { ca: "/no/such/file" },
+    { cert: MEMBER_TLS.cert, key: UNTRUSTED_TLS.key },
+  ];
   for (const options of [
     ...[undefined, null, 7, "", "host", {}, { endpoints: [] }, { endpoints: "a:1" }, { endpoints: [1] }],
     { endpoints: ["http://a:1"], tls: true },
     { endpoints: ["http://alice:secret@a:1"] },
-    ...[...more, ...auths.map((auth) => ({ auth })), ...tlses.map((tls) => ({ tls }))].map((each) => ({ endpoints, ...each })),
+    ...[...invalidOptions, ...invalidAuths.map((auth) => ({ auth })), ...invalidTlsOptions.map((tls) => ({ tls }))].map(
+      (overrides) => ({ endpoints, ...overrides }),
+    ),
   ]) {
     await assert.rejects(
       connect(options as ConnectOptions),
@@ -66,24 +74,28 @@ test("connect() rejects invalid options without leaking secrets in its errors", 
 
 test("connect() skips dead and hung endpoints, and names each if none responds", async (context) => {
   const endpoints = [await hungEndpoint(context), `127.0.0.1:${(await freePorts(1))[0]}`, await hungEndpoint(context)];
-  const failed = { code: "UNAVAILABLE", details: { reason: "noEndpoint" }, message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/ };
-  await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), failed);
+  const expectedError = {
+    code: "UNAVAILABLE",
+    details: { reason: "noEndpoint" },
+    message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/,
+  };
+  await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), expectedError);
   await assert.rejects(connect(endpoints as never), { code: "INVALID_ARGUMENT", message: /endpoints: \[/ });
   const { address } = await startServed(context, {}, INLINE);
-  const begun = performance.now();
-  const client = await connected(context, {
+  const startedAt = performance.now();
+  const client = await connectForTest(context, {
     endpoints: [...endpoints, address],
-    ...PATIENT,
+    ...LONG_TIMEOUTS,
     log: () => assert.fail("a bad logger"),
   });
   await client.put("k", "v");
-  assert.ok(performance.now() - begun < PATIENT.connectTimeoutMs);
+  assert.ok(performance.now() - startedAt < LONG_TIMEOUTS.connectTimeoutMs);
 });
 
 test("an error through connect() has its caller's stack", async (context) => {
   const { address } = await startServed(context, {}, INLINE);
   for (const protocol of ["auto", "etcd"] as const) {
-    const client = await connected(context, { endpoints: [address], protocol, ...PATIENT });
+    const client = await connectForTest(context, { endpoints: [address], protocol, ...LONG_TIMEOUTS });
     const calls = [
       () => client.put("k", "v", { lease: "abc" }),
       () => client.get("k", { revision: 99 }),
@@ -101,17 +113,17 @@ test("writes are applied once over cut and half-open connections, and the given 
     { advertise: [`http://${await hungEndpoint(context)}`] },
     INLINE,
   );
-  const { relay, address } = await relayed(context, direct);
-  const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 400 });
-  const next = batchesOf(client.watch("n"));
+  const { relay, address } = await startRelay(context, direct);
+  const client = await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS, pingTimeoutMs: 400 });
+  const next = createBatchReader(client.watch("n"));
   assert.equal(await client.increment("n"), 1);
-  relay.dropAnswers();
+  relay.dropResponses();
   const second = client.increment("n");
   await until(async () => (await engine.get("n"))?.text() === "2");
   relay.cut();
-  relay.mend();
+  relay.heal();
   assert.equal(await second, 2);
-  relay.dropAnswers();
+  relay.dropResponses();
   assert.equal(await client.increment("n"), 3);
   relay.freeze();
   assert.equal(await engine.increment("n"), 4);
@@ -124,10 +136,10 @@ test("writes are applied once over cut and half-open connections, and the given 
 
 test("large responses and oversized requests leave the connection intact", async (context) => {
   const { address: direct } = await startServed(context, { requestBytesMax: 200_000 }, INLINE);
-  const { relay, address } = await relayed(context, direct);
+  const { relay, address } = await startRelay(context, direct);
   const messages: string[] = [];
   const log = ({ message }: { message: string }): void => void messages.push(message);
-  const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 30_000, log });
+  const client = await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS, pingTimeoutMs: 30_000, log });
   await Promise.all(Array.from({ length: 10 }, (_, i) => client.put(`k${i}`, "x".repeat(100_000))));
   const ranges = await Promise.all(Array.from({ length: 20 }, () => client.range({ all: true })));
   assert.ok(ranges.every(({ kvs }) => kvs.length === 10 && kvs[9]!.value.length === 100_000));
@@ -136,14 +148,14 @@ test("large responses and oversized requests leave the connection intact", async
   assert.deepEqual([relay.dials, messages.filter((message) => message === "connected").length], [1, 1]);
 });
 
-for (const [way, protocol] of [
+for (const [source, protocol] of [
   ["a backup", "auto"],
   ["an old copy of the disk", "auto"],
   ["an old copy of the disk", "etcd"],
 ] as const) {
-  test(`a restore is a gap for watches, and ends leases: ${way}, protocol ${protocol}`, async (context) => {
+  test(`a restore is a gap for watches, and ends leases: ${source}, protocol ${protocol}`, async (context) => {
     const opened: { close(): Promise<void> }[] = [];
-    const stop = async (): Promise<void> => void (await Promise.all(opened.splice(0).map((each) => each.close())));
+    const stop = async (): Promise<void> => void (await Promise.all(opened.splice(0).map((resource) => resource.close())));
     context.after(stop);
     const directory = temporaryDirectory(context);
     const [first, second, listen] = [join(directory, "first"), join(directory, "second"), `127.0.0.1:${(await freePorts(1))[0]}`];
@@ -153,15 +165,15 @@ for (const [way, protocol] of [
       return engine;
     };
     const engine = await start(first);
-    const client = await connected(context, { endpoints: [listen], protocol, ...PATIENT, ...INLINE });
+    const client = await connectForTest(context, { endpoints: [listen], protocol, ...LONG_TIMEOUTS, ...INLINE });
     const lease = await client.lease({ ttlMs: 600_000 });
     await client.put("k", "old");
     const view = await client.view("k");
-    const [strict, lenient] = [batchesOf(client.watch("k")), batchesOf(client.watch("k", { onGap: "reset" }))];
-    if (way === "a backup") await Engine.restore({ from: engine.maintenance.backup(), dataDir: second, name: "n1" });
+    const [strict, lenient] = [createBatchReader(client.watch("k")), createBatchReader(client.watch("k", { onGap: "reset" }))];
+    if (source === "a backup") await Engine.restore({ from: engine.maintenance.backup(), dataDir: second, name: "n1" });
     await client.get("k");
     await stop();
-    if (way !== "a backup") cpSync(first, second, { recursive: true });
+    if (source !== "a backup") cpSync(first, second, { recursive: true });
     await start(first);
     await client.put("k", "lost");
     assert.deepEqual(
@@ -186,14 +198,14 @@ test("a TLS client never dials a discovered address in plaintext, and trusts onl
   const { ca, cert, key } = MEMBER_TLS as { ca: string; cert: string; key: string };
   const { address: direct, engine } = await startServed(context, { tls: { ca, cert, key, requireClientCert: true } }, INLINE);
   const [plain, secure]: [Socket[], Socket[]] = [[], []];
-  const told = [`http://${await hungEndpoint(context, plain)}`, `https://${await hungEndpoint(context, secure)}`];
-  internalsOf(engine)!.addresses.add(told);
-  await until(async () => (await engine.members()).members[0]!.clientAddresses.includes(told[0]!));
-  const options = { endpoints: [direct], auth: { username: "u", password: "p" }, ...PATIENT };
-  await assert.rejects(connect({ ...options, tls: { ca: STRANGER_TLS.ca, cert, key }, connectTimeoutMs: 100 }), {
+  const advertised = [`http://${await hungEndpoint(context, plain)}`, `https://${await hungEndpoint(context, secure)}`];
+  internalsOf(engine)!.addresses.add(advertised);
+  await until(async () => (await engine.members()).members[0]!.clientAddresses.includes(advertised[0]!));
+  const options = { endpoints: [direct], auth: { username: "u", password: "p" }, ...LONG_TIMEOUTS };
+  await assert.rejects(connect({ ...options, tls: { ca: UNTRUSTED_TLS.ca, cert, key }, connectTimeoutMs: 100 }), {
     code: "UNAVAILABLE",
   });
-  const client = await connected(context, { ...options, tls: { ca, cert, key } });
+  const client = await connectForTest(context, { ...options, tls: { ca, cert, key } });
   await client.put("k", "v");
   await engine.close();
   await until(() => secure.length > 0);
@@ -206,22 +218,22 @@ test("without discovery, a client dials only its endpoints", async (context) => 
   const advertise = [`http://${await hungEndpoint(context, dialed)}`];
   const { address, server, engine } = await startServed(context, { advertise }, INLINE);
   await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
-  const client = await connected(context, { endpoints: [address], discovery: false, ...PATIENT });
+  const client = await connectForTest(context, { endpoints: [address], discovery: false, ...LONG_TIMEOUTS });
   await server.close();
   await until(async () => /ECONNREFUSED/.test(String(await client.get("k", { timeoutMs: 50 }).catch((error: unknown) => error))));
   assert.equal(dialed.length, 0);
 });
 
 test("another cluster at a discovered address is not used", async (context) => {
-  const stranger = await startServed(context, {}, INLINE);
-  const { address, server, engine } = await startServed(context, { advertise: [`http://${stranger.address}`] }, INLINE);
+  const otherCluster = await startServed(context, {}, INLINE);
+  const { address, server, engine } = await startServed(context, { advertise: [`http://${otherCluster.address}`] }, INLINE);
   await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
-  const client = await connected(context, address);
+  const client = await connectForTest(context, address);
   await server.close();
   await until(async () =>
     /another cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))),
   );
-  assert.equal(await stranger.engine.get("k"), undefined);
+  assert.equal(await otherCluster.engine.get("k"), undefined);
 });
 
 test("if the cluster has no capacity for a session, a write is sent once and never retried", async (context) => {
@@ -231,23 +243,23 @@ test("if the cluster has no capacity for a session, a write is sent once and nev
       batch.openSession({ window, lifeMs: 600_000 }),
     );
   await Promise.allSettled(Array.from({ length: 128 }, (_, i) => open(i < 64 ? 65_536 : 1_024)));
-  const { relay, address } = await relayed(context, direct);
-  const client = await connected(context, address);
+  const { relay, address } = await startRelay(context, direct);
+  const client = await connectForTest(context, address);
   await client.increment("n");
-  relay.dropAnswers();
+  relay.dropResponses();
   const lost = assert.rejects(client.increment("n"), { code: "UNAVAILABLE", mayHaveApplied: true });
   await until(async () => (await engine.get("n"))?.text() === "2");
   relay.cut();
-  relay.mend();
+  relay.heal();
   await lost;
   assert.equal(await client.increment("n"), 3);
 });
 
 test("malformed server responses fail calls, not the process", async (context) => {
   const { client: wire, server } = await startServed(context, {}, INLINE);
-  const real = wire.stream("d_engine.remote.Remote", "Calls");
-  real.send({ hello: 0 });
-  const greeting = (await real[Symbol.asyncIterator]().next()).value!;
+  const realStream = wire.stream("d_engine.remote.Remote", "Calls");
+  realStream.send({ hello: 0 });
+  const greeting = (await realStream[Symbol.asyncIterator]().next()).value!;
   await server.close();
   let fieldsFor = (_id: number): string => greeting.fields;
   const rpc = new RpcServer();
@@ -258,17 +270,18 @@ test("malformed server responses fail calls, not the process", async (context) =
   context.after(() => Promise.all([listener.close(), rpc.close({ graceMs: 0 })]));
   await once(listener, "listening");
   const endpoints = [`127.0.0.1:${(listener.address() as AddressInfo).port}`];
-  for (const kind of ["read", "written", "failed", "status", "hello", "closed", "shared", "watched", "leases", "lost"]) {
+  for (const kind of ["read", "written", "failed", "status", "hello", "closed", "shared", "watchUpdate", "leases", "lost"]) {
     fieldsFor = (call) => (call === 0 ? greeting.fields : JSON.stringify({ kind, call }));
-    const client = await connected(context, { endpoints, ...PATIENT, timeoutMs: 20 });
+    const client = await connectForTest(context, { endpoints, ...LONG_TIMEOUTS, timeoutMs: 20 });
     client.watch("k");
     await assert.rejects(client.get("k"), (error) => EngineError.is(error) && error.code !== "CLOSED", kind);
     await client.close();
   }
   // This object throws when coerced to a string or number.
-  const odd = { toString: 0 };
+  const uncoercible = { toString: 0 };
   for (const field of ["memberId", "ready", "featureLevel", "name", "messageBytesMax", "leaderlessMs"]) {
-    fieldsFor = () => JSON.stringify(JSON.parse(greeting.fields), (name, value: unknown) => (name === field ? odd : value));
+    fieldsFor = () =>
+      JSON.stringify(JSON.parse(greeting.fields), (name, value: unknown) => (name === field ? uncoercible : value));
     await assert.rejects(connect({ endpoints, connectTimeoutMs: 100 }), { code: "UNAVAILABLE" }, field);
   }
   fieldsFor = () => "null";

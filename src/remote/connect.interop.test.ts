@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Servers } from "../server/test/servers.ts";
-import { connected, QUICK_ETCD, TESTED_ETCDS } from "./test/clients.ts";
-import { ROOT_LOGIN } from "./test/users.ts";
+import { connectForTest, FAST_ETCD_FLAGS, TESTED_ETCDS } from "./test/clients.ts";
+import { ROOT_CREDENTIALS } from "./test/users.ts";
 import { checkFailover } from "./test/failover.ts";
-import { useAuth } from "./test/use-auth.ts";
+import { runAuthScenario } from "./test/use-auth.ts";
 import { skipWithout } from "../server/test/wire.ts";
 
 if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });
@@ -16,17 +16,17 @@ for (const { version, program } of TESTED_ETCDS) {
 
   test(`client.auth changes the users and roles of a real etcd: ${version}`, async (context) => {
     const { addresses: endpoints } = await Servers.start(context, program, 1, {
-      flags: () => [...QUICK_ETCD, "--bcrypt-cost", "4"],
+      flags: () => [...FAST_ETCD_FLAGS, "--bcrypt-cost", "4"],
     });
-    const client = await connected(context, {
+    const client = await connectForTest(context, {
       endpoints,
       connectTimeoutMs: 10_000,
       timeoutMs: 30_000,
       thread: "inline",
-      auth: ROOT_LOGIN,
+      auth: ROOT_CREDENTIALS,
     });
     if (version === "3.4") await assert.rejects(client.auth.status(), { code: "UNSUPPORTED" });
     else assert.deepEqual(await client.auth.status(), { enabled: false, revision: 1 });
-    await useAuth(client, endpoints);
+    await runAuthScenario(client, endpoints);
   });
 }

@@ -5,7 +5,7 @@ import { until } from "../host/test/until.ts";
 import { Engine, type LogRecord } from "../index.ts";
 import { serve } from "../server/index.ts";
 import { temporaryDirectory } from "../cli/test/processes.ts";
-import { batchesOf, connected } from "./test/clients.ts";
+import { createBatchReader, connectForTest } from "./test/clients.ts";
 
 /** Longer than a member lets a call wait for its leader. */
 const STRANDED_MS = 10_000;
@@ -23,14 +23,19 @@ test("a watch and a view survive a period on a member that has not caught up", {
     let server = await serve(a, { listen: first! });
     let member: unknown;
     const log = ({ message, fields }: LogRecord): unknown => message === "connected" && (member = fields["member"]);
-    const client = await connected(context, { endpoints: [first!, second!], timeoutMs: 60_000, connectTimeoutMs: 30_000, log });
+    const client = await connectForTest(context, {
+      endpoints: [first!, second!],
+      timeoutMs: 60_000,
+      connectTimeoutMs: 30_000,
+      log,
+    });
     const view = await client.view({ prefix: "flags/" });
     const watch = client.watch({ prefix: "flags/" });
     await watch.ready();
-    const event = batchesOf(watch)();
+    const event = createBatchReader(watch)();
     event.catch(() => {}); // Awaited below.
 
-    const other = await serve(b, { listen: second! });
+    const laggingServer = await serve(b, { listen: second! });
     await server.close({ timeoutMs: 0 });
     await until(() => member === b.memberId, 60_000);
     // Nothing should happen during this time, so there is no condition to poll for.
@@ -40,7 +45,7 @@ test("a watch and a view survive a period on a member that has not caught up", {
     assert.equal((await event).revision, revision);
     await view.at(revision);
     assert.equal(view.get("flags/a")?.text(), "on");
-    await Promise.all([client.close(), server.close({ timeoutMs: 0 }), other.close({ timeoutMs: 0 })]);
+    await Promise.all([client.close(), server.close({ timeoutMs: 0 }), laggingServer.close({ timeoutMs: 0 })]);
   } finally {
     await Promise.all([a.close(), b.close()]);
   }

@@ -4,10 +4,10 @@ import { test } from "node:test";
 import { z } from "zod";
 import { EngineError, type Client } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";
-import { connected } from "./test/clients.ts";
+import { connectForTest } from "./test/clients.ts";
 
-const PATIENT = { timeoutMs: 60_000, connectTimeoutMs: 20_000, silenceMsMax: 60_000, thread: "inline" } as const;
-const HOLDING = { ttlMs: 60_000 };
+const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, thread: "inline" } as const;
+const LONG_TTL = { ttlMs: 60_000 };
 
 /** Resolves when the job has run, and rejects with the first error that it reports. */
 async function runJob(start: (run: () => void, onError: (error: unknown) => void) => AsyncDisposable): Promise<void> {
@@ -24,23 +24,23 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
   lock: [
     "prefix",
     (client, name) =>
-      Promise.all([1, 2, 3].map(() => client.withLock(name, HOLDING, () => client.count({ prefix: `${name}/` })))),
+      Promise.all([1, 2, 3].map(() => client.withLock(name, LONG_TTL, () => client.count({ prefix: `${name}/` })))),
   ],
-  tryLock: ["prefix", async (client, name) => (await client.tryLock(name, HOLDING))!.release()],
+  tryLock: ["prefix", async (client, name) => (await client.tryLock(name, LONG_TTL))!.release()],
   election: [
     "prefix",
     async (client, name) => {
       const election = client.election(name);
-      await using leadership = await election.campaign(HOLDING);
+      await using leadership = await election.campaign(LONG_TTL);
       await leadership.proclaim("b");
       await election.leader();
       for await (const _ of election.observe()) break;
     },
   ],
-  singleton: ["prefix", (client, name) => runJob((run, onError) => client.singleton(name, { ...HOLDING, onError }, run))],
+  singleton: ["prefix", (client, name) => runJob((run, onError) => client.singleton(name, { ...LONG_TTL, onError }, run))],
   schedule: [
     "prefix",
-    (client, name) => runJob((run, onError) => client.schedule(name, { ...HOLDING, everyMs: 100, onError }, run)),
+    (client, name) => runJob((run, onError) => client.schedule(name, { ...LONG_TTL, everyMs: 100, onError }, run)),
   ],
   collection: [
     "prefix",
@@ -53,11 +53,11 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
     },
   ],
   view: ["prefix", async (client, name) => (await client.view({ prefix: `${name}/` })).close()],
-  namespace: ["prefix", (client, name) => client.namespace(`${name}/`).withLock("inner", HOLDING, () => {})],
+  namespace: ["prefix", (client, name) => client.namespace(`${name}/`).withLock("inner", LONG_TTL, () => {})],
   register: [
     "key",
     async (client, name) => {
-      await using presence = await client.register(name, "a", HOLDING);
+      await using presence = await client.register(name, "a", LONG_TTL);
       await presence.update("b");
     },
   ],
@@ -70,21 +70,21 @@ const RECIPES: Readonly<Record<string, readonly ["prefix" | "key", (client: Clie
 test("permissions on a recipe's name are enough to use it, and a denial names the key", async (context) => {
   const { engine, address } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
   const permissions = Object.entries(RECIPES).flatMap(([name, [kind]]) => {
-    const targetOf = (key: string) => (kind === "key" ? key : { prefix: `${key}/` });
+    const toTarget = (key: string) => (kind === "key" ? key : { prefix: `${key}/` });
     return [
-      { access: "readwrite", target: targetOf(name) } as const,
-      { access: "read", target: targetOf(`read-only-${name}`) } as const,
+      { access: "readwrite", target: toTarget(name) } as const,
+      { access: "read", target: toTarget(`read-only-${name}`) } as const,
     ];
   });
   await engine.auth.addRole({ name: "app", permissions });
   await engine.auth.addUser({ name: "app", password: "secret", roles: ["app"] });
   await engine.auth.addUser({ name: "root", roles: ["root"] });
   await engine.auth.enable();
-  const options = { endpoints: [address], auth: { username: "app", password: "secret" }, ...PATIENT };
+  const options = { endpoints: [address], auth: { username: "app", password: "secret" }, ...LONG_TIMEOUTS };
   for (const client of [
     engine.as("app"),
-    await connected(context, options),
-    await connected(context, { ...options, protocol: "etcd" }),
+    await connectForTest(context, options),
+    await connectForTest(context, { ...options, protocol: "etcd" }),
   ]) {
     for (const [name, [, use]] of Object.entries(RECIPES)) {
       await use(client, name);

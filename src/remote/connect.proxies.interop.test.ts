@@ -4,29 +4,29 @@ import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
-import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";
-import { batchesOf, connected } from "./test/clients.ts";
+import { createBatchReader, connectForTest } from "./test/clients.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
-const PAGE = readFileSync(repoPath("docs/proxies.md"), "utf8");
-const PATIENT = { timeoutMs: 60_000, connectTimeoutMs: 20_000, silenceMsMax: 60_000, waitForServerMs: 60_000 };
+const PROXIES_DOC = readFileSync(repoPath("docs/proxies.md"), "utf8");
+const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, waitForServerMs: 60_000 };
 
 interface Proxy {
   readonly program: string | undefined;
   /** The language of its code block in the documentation. */
   readonly language: string;
   argumentsFor(file: string): readonly string[];
-  complete?(configuration: string, directory: string): string;
+  wrapConfig?(configuration: string, directory: string): string;
 }
 
 const NGINX: Proxy = {
   program: process.env["PROXY_NGINX"],
   language: "nginx",
   argumentsFor: (file) => ["-e", "stderr", "-c", file],
-  complete: (configuration, directory) => {
+  wrapConfig: (configuration, directory) => {
     const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${directory}/${name};`);
     return `daemon off; master_process off; pid ${directory}/pid; events {} http { access_log off; ${paths.join(" ")} ${configuration} }`;
   },
@@ -44,20 +44,23 @@ const PROXIES: Readonly<Record<string, Proxy>> = {
 function startProxy(context: TestContext, proxy: Proxy, configuration: string): void {
   const directory = temporaryDirectory(context);
   const file = path.join(directory, `proxy.${proxy.language}`);
-  writeFileSync(file, proxy.complete?.(configuration, directory) ?? configuration);
-  const program = new Program(context, proxy.argumentsFor(file), { command: [proxy.program!] });
-  void program.ended.then((status) => status === "SIGKILL" || context.diagnostic(program.stderr));
+  writeFileSync(file, proxy.wrapConfig?.(configuration, directory) ?? configuration);
+  const program = new CliProcess(context, proxy.argumentsFor(file), { command: [proxy.program!] });
+  void program.exited.then((status) => status === "SIGKILL" || context.diagnostic(program.stderr));
 }
 
 /** Returns a client, and a function that returns how many connections it has lost. */
-async function clientOf(
+async function connectThroughProxy(
   context: TestContext,
   port: number,
   options: Partial<ConnectOptions> = {},
 ): Promise<[Client, () => number]> {
-  let losses = 0;
-  const log = ({ message }: { message: string }): void => void (losses += Number(message === "the connection is lost"));
-  return [await connected(context, { endpoints: [`127.0.0.1:${port}`], ...PATIENT, log, ...options }), () => losses];
+  let disconnects = 0;
+  const log = ({ message }: { message: string }): void => void (disconnects += Number(message === "the connection is lost"));
+  return [
+    await connectForTest(context, { endpoints: [`127.0.0.1:${port}`], ...LONG_TIMEOUTS, log, ...options }),
+    () => disconnects,
+  ];
 }
 
 for (const [name, proxy] of Object.entries(PROXIES)) {
@@ -79,26 +82,26 @@ for (const [name, proxy] of Object.entries(PROXIES)) {
       );
       const ports = [port, ...members.map(({ address }) => address.split(":")[1])];
       const configuration = new RegExp(`\`\`\`${proxy.language}\n([^\`]*)`)
-        .exec(PAGE)![1]!
+        .exec(PROXIES_DOC)![1]!
         .replaceAll(
           /1?0\.0\.0\.(\d)(:|, port_value: )2379/g,
-          (_, host: string, between: string) => `127.0.0.1${between}${ports[Number(host)]}`,
+          (_, host: string, separator: string) => `127.0.0.1${separator}${ports[Number(host)]}`,
         );
       startProxy(context, proxy, configuration);
 
       const auth = { token: "t".repeat(TOKEN_LENGTH_MAX) };
-      const [client, losses] = await clientOf(context, port, { auth });
-      const [etcdClient] = await clientOf(context, port, { auth, protocol: "etcd" });
-      for (const each of [client, etcdClient]) for (let i = 0; i < 3; i++) await each.put("large", "x".repeat(1_200_000));
-      assert.equal(losses(), 0);
+      const [client, disconnects] = await connectThroughProxy(context, port, { auth });
+      const [etcdClient] = await connectThroughProxy(context, port, { auth, protocol: "etcd" });
+      for (const caller of [client, etcdClient]) for (let i = 0; i < 3; i++) await caller.put("large", "x".repeat(1_200_000));
+      assert.equal(disconnects(), 0);
 
       const { revision } = await client.put("n", "0");
-      const watches = [client, etcdClient].map((each) => batchesOf(each.watch("n", { fromRevision: revision + 1 })));
+      const watches = [client, etcdClient].map((caller) => createBatchReader(caller.watch("n", { fromRevision: revision + 1 })));
       const lock = await client.lock("report", { ttlMs: 60_000 });
       const { memberId } = await client.maintenance.status();
-      const lost = members.find(({ engine }) => engine.memberId === memberId)!;
-      await lost.server.close({ timeoutMs: 0 });
-      await lost.engine.close();
+      const victim = members.find(({ engine }) => engine.memberId === memberId)!;
+      await victim.server.close({ timeoutMs: 0 });
+      await victim.engine.close();
       assert.equal(await client.increment("n"), 1);
       for (const next of watches) assert.equal((await next()).kind, "events");
       assert.equal(lock.signal.aborted, false);
@@ -117,14 +120,14 @@ async function startDefaultNginx(context: TestContext): Promise<number> {
 const WITH_NGINX = { skip: NGINX.program === undefined && "nginx is not installed" };
 
 test("behind nginx's defaults, an oversized write fails alone", WITH_NGINX, async (context) => {
-  const [client, losses] = await clientOf(context, await startDefaultNginx(context));
+  const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context));
   const before = client.increment("n");
   const large = client.put("large", "x".repeat(1_200_000));
   const after = client.increment("n");
-  await assert.rejects(large, { code: "REFUSED", message: /client_max_body_size 0/ });
+  await assert.rejects(large, { code: "REJECTED", message: /client_max_body_size 0/ });
   assert.deepEqual([await before, await after, await client.get("large")], [1, 2, undefined]);
-  assert.equal(losses(), 2);
-  await assert.rejects(client.getMany(Array.from({ length: 120 }, () => "k".repeat(10_000))), { code: "REFUSED" });
+  assert.equal(disconnects(), 2);
+  await assert.rejects(client.getMany(Array.from({ length: 120 }, () => "k".repeat(10_000))), { code: "REJECTED" });
   await client.close();
 });
 
@@ -132,20 +135,20 @@ test(
   "behind nginx's defaults, writes that exceed its limit only together are applied once and in order",
   WITH_NGINX,
   async (context) => {
-    const [client, losses] = await clientOf(context, await startDefaultNginx(context));
+    const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context));
     const writes = Array.from({ length: 40 }, (_, i) => client.put("k", "x".repeat(i % 10 === 9 ? 950_000 : 50_000)));
     const revisions = (await Promise.all(writes)).map(({ revision }) => revision);
     assert.deepEqual(
       revisions,
       Array.from(revisions.keys(), (i) => revisions[0]! + i),
     );
-    assert.ok(losses() > 3);
+    assert.ok(disconnects() > 3);
     await client.close();
   },
 );
 
 test("with etcd's protocol, no write fails when nginx retires a connection after 1,000 requests", WITH_NGINX, async (context) => {
-  const [client, losses] = await clientOf(context, await startDefaultNginx(context), { protocol: "etcd" });
+  const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context), { protocol: "etcd" });
   const write = async (key: string): Promise<void> => {
     for (let version = 1; version <= 150; version++) {
       await client.put(key, "v");
@@ -153,6 +156,6 @@ test("with etcd's protocol, no write fails when nginx retires a connection after
     }
   };
   await Promise.all(Array.from({ length: 8 }, (_, i) => write(`k${i}`)));
-  assert.ok(losses() >= 2);
+  assert.ok(disconnects() >= 2);
   await client.close();
 });

@@ -9,7 +9,7 @@ import { simulate } from "./test/counting-simulation.ts";
 const SEEDS = Number(process.env["D_ENGINE_CONNECT_SEEDS"] ?? 2);
 const NODES = ["n1", "n2", "n3"];
 
-interface Scene {
+interface Fixture {
   readonly cluster: TestCluster;
   readonly client: Client;
   /** The names of the leader, to which the client is connected, and of the followers. */
@@ -19,7 +19,7 @@ interface Scene {
   timed(promise: Promise<unknown>): Promise<number>;
 }
 
-async function begin(context: TestContext, options: Omit<ConnectOptions, "endpoints"> = {}): Promise<Scene> {
+async function setUp(context: TestContext, options: Omit<ConnectOptions, "endpoints"> = {}): Promise<Fixture> {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const client = await cluster.connect(options);
@@ -28,9 +28,9 @@ async function begin(context: TestContext, options: Omit<ConnectOptions, "endpoi
   const { name: leader, memberId } = await cluster.leader();
   assert.equal((await client.maintenance.status()).memberId, memberId);
   const timed = async (promise: Promise<unknown>): Promise<number> => {
-    const begun = cluster.clock.now().getTime();
+    const startedAt = cluster.clock.now().getTime();
     await promise;
-    return cluster.clock.now().getTime() - begun;
+    return cluster.clock.now().getTime() - startedAt;
   };
   return { cluster, client, leader, followers: NODES.filter((name) => name !== leader), timed };
 }
@@ -42,31 +42,31 @@ test("each write through connect() is applied once, and watches miss nothing, wh
   }
 });
 
-const CANARIES = {
+const MUTANTS = {
   "a retry that applies twice through connect()": {
     file: "remote/routing/router.ts",
     find: " || routed.numbers !== undefined) return true;",
     replace: ") return true; if (routed.numbers) this.#session.settle(routed.numbers, undefined);",
-    found: /each call is applied once/,
+    expectedFailure: /each call is applied once/,
   },
   "a watch that is resumed at the present": {
     file: "remote/routing/resumed-watch.ts",
     find: "fromRevision: this.#next,",
     replace: "",
-    found: /each watch sees each change once/,
+    expectedFailure: /each watch sees each change once/,
   },
 };
 
-for (const [name, canary] of Object.entries(CANARIES)) {
+for (const [name, mutant] of Object.entries(MUTANTS)) {
   test(`detects the mutant: ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([canary], "src/remote/test/counting-simulation.ts");
-    context.after(() => built.close());
-    await assert.rejects(built.simulate(1), canary.found);
+    const simulator = await buildSimulator<typeof simulate>([mutant], "src/remote/test/counting-simulation.ts");
+    context.after(() => simulator.close());
+    await assert.rejects(simulator.simulate(1), mutant.expectedFailure);
   });
 }
 
 test("a client follows the leader, and its writes stay in order meanwhile", async (context) => {
-  const { cluster, client, followers } = await begin(context);
+  const { cluster, client, followers } = await setUp(context);
   const { memberId } = cluster.engine(followers[0]!);
   const moved = client.cluster.moveLeader(memberId);
   const counts: Promise<number>[] = [];
@@ -75,21 +75,21 @@ test("a client follows the leader, and its writes stay in order meanwhile", asyn
     await cluster.clock.sleep(2);
   }
   await moved;
-  assert.ok((await Promise.all(counts)).every((count, at) => count === at + 1));
+  assert.ok((await Promise.all(counts)).every((count, index) => count === index + 1));
   await cluster.clock.sleep(500);
   assert.equal((await client.maintenance.status()).memberId, memberId);
 });
 
 test("a hung member delays a call by at most the connect timeout, even if a second one hangs too", async (context) => {
-  const { cluster, client, leader, followers, timed } = await begin(context);
+  const { cluster, client, leader, followers, timed } = await setUp(context);
   for (const name of [leader, followers[0]!]) cluster.link(name, "c1", "cut");
   assert.ok((await timed(client.increment("n"))) <= 2_000);
   assert.ok((await timed(client.increment("n"))) < 100, "leader discovery must not delay calls");
   assert.equal((await client.get("n"))?.text(), "2");
 });
 
-test("a watch on a half-open connection resumes elsewhere within silenceMsMax", async (context) => {
-  const { cluster, client, leader, timed } = await begin(context, { silenceMsMax: 3_000 });
+test("a watch on a half-open connection resumes elsewhere within pingTimeoutMs", async (context) => {
+  const { cluster, client, leader, timed } = await setUp(context, { pingTimeoutMs: 3_000 });
   const watch = client.watch("k");
   await watch.ready();
   cluster.link(leader, "c1", "cut");
@@ -100,7 +100,7 @@ test("a watch on a half-open connection resumes elsewhere within silenceMsMax", 
 });
 
 test("a watch sees its client's next write, even if the connection breaks before it is registered", async (context) => {
-  const { cluster, client, leader } = await begin(context);
+  const { cluster, client, leader } = await setUp(context);
   cluster.link(leader, "c1", "cut");
   const watch = client.watch("k");
   const { revision } = await client.put("k", "v");
@@ -109,7 +109,7 @@ test("a watch sees its client's next write, even if the connection breaks before
 });
 
 test("a reset, a large revision and a scan resume midway on another member", async (context) => {
-  const { cluster, client, leader } = await begin(context);
+  const { cluster, client, leader } = await setUp(context);
   const keys = Array.from({ length: 50 }, (_, i) => `big/${100 + i}`);
   await Promise.all(keys.map((key) => client.put(key, "x".repeat(100_000))));
   const initial = client.watch({ prefix: "big/" }, { initial: true });
@@ -134,13 +134,13 @@ test("a reset, a large revision and a scan resume midway on another member", asy
 });
 
 test("a lagging member is not mistaken for a restore, and never serves the client older data", async (context) => {
-  const { cluster, client, leader, followers } = await begin(context, { timeoutMs: 20_000 });
-  const [behind, other] = followers as [string, string];
+  const { cluster, client, leader, followers } = await setUp(context, { timeoutMs: 20_000 });
+  const [lagging, other] = followers as [string, string];
   const batches = client.watch("k", { progressMs: 0 })[Symbol.asyncIterator]();
   cluster.partition([leader, other]);
   await client.put("k", "new");
   await batches.next();
-  cluster.partition([leader, other], [behind, "c1"]);
+  cluster.partition([leader, other], [lagging, "c1"]);
   const read = client.get("k", { consistency: "eventual" });
   await cluster.clock.sleep(6_000);
   cluster.heal();
@@ -150,7 +150,7 @@ test("a lagging member is not mistaken for a restore, and never serves the clien
 });
 
 test("a remote lease survives a failover, and a partitioned client loses it before its key is deleted", async (context) => {
-  const { cluster, client, leader, followers } = await begin(context);
+  const { cluster, client, leader, followers } = await setUp(context);
   const lease = await client.lease({ ttlMs: 6_000 });
   await client.put("k", "v", { lease });
   await cluster.crash(leader);
@@ -162,27 +162,27 @@ test("a remote lease survives a failover, and a partitioned client loses it befo
 });
 
 test("without a quorum or an endpoint, remote calls fail fast with UNAVAILABLE", async (context) => {
-  const { cluster, client, leader, followers, timed } = await begin(context);
+  const { cluster, client, leader, followers, timed } = await setUp(context);
   for (const name of followers) await cluster.crash(name);
   await assert.rejects(client.put("k", "v"), { code: "TIMEOUT", mayHaveApplied: true });
   await cluster.clock.sleep(3_000);
-  const refused = { code: "UNAVAILABLE", mayHaveApplied: false, isRetryable: true };
+  const rejection = { code: "UNAVAILABLE", mayHaveApplied: false, isRetryable: true };
   for (const caller of [client, await cluster.connect()]) {
-    assert.ok((await timed(assert.rejects(caller.put("k", "v"), { ...refused, details: { reason: "noQuorum" } }))) < 10);
-    assert.ok((await timed(assert.rejects(caller.get("k"), refused))) < 10);
+    assert.ok((await timed(assert.rejects(caller.put("k", "v"), { ...rejection, details: { reason: "noQuorum" } }))) < 10);
+    assert.ok((await timed(assert.rejects(caller.get("k"), rejection))) < 10);
     assert.notEqual(await caller.get("first", { consistency: "eventual" }), undefined);
   }
   await cluster.crash(leader);
   await cluster.clock.sleep(100);
-  assert.ok((await timed(assert.rejects(client.get("k"), { ...refused, details: { reason: "noEndpoint" } }))) < 10);
-  const patient = client.put("k", "patient", { timeoutMs: Number.POSITIVE_INFINITY });
+  assert.ok((await timed(assert.rejects(client.get("k"), { ...rejection, details: { reason: "noEndpoint" } }))) < 10);
+  const unboundedPut = client.put("k", "patient", { timeoutMs: Number.POSITIVE_INFINITY });
   for (const name of NODES) await cluster.restart(name);
-  await patient;
+  await unboundedPut;
   assert.equal((await client.get("k"))?.text(), "patient");
 });
 
 test("a call can wait longer than a member does, and a write succeeds after the session expires", async (context) => {
-  const { cluster, client } = await begin(context);
+  const { cluster, client } = await setUp(context);
   const { revision } = await client.put("k", "1");
   const read = client.get("k", { minRevision: revision + 1, timeoutMs: 200_000 });
   await cluster.clock.sleep(130_000);
@@ -191,17 +191,20 @@ test("a call can wait longer than a member does, and a write succeeds after the 
 });
 
 test("a write whose session expires before it can be resent reports that it may have been applied", async (context) => {
-  const { cluster, client } = await begin(context);
+  const { cluster, client } = await setUp(context);
   for (const name of NODES) cluster.link(name, "c1", "cut");
-  const counted = assert.rejects(client.increment("n", 1, { timeoutMs: 200_000 }), { code: "REFUSED", mayHaveApplied: true });
+  const incrementRejected = assert.rejects(client.increment("n", 1, { timeoutMs: 200_000 }), {
+    code: "REJECTED",
+    mayHaveApplied: true,
+  });
   await cluster.clock.sleep(125_000);
   cluster.heal();
-  await counted;
+  await incrementRejected;
   assert.equal(await client.increment("n"), 2);
 });
 
 test("closing a remote client releases its locks and ends its calls, even if no server responds", async (context) => {
-  const { cluster, client, leader, timed } = await begin(context);
+  const { cluster, client, leader, timed } = await setUp(context);
   await client.lock("l", { ttlMs: 60_000 });
   const last = client.put("k", "v");
   assert.ok((await timed(client.close())) < 200);
@@ -212,19 +215,19 @@ test("closing a remote client releases its locks and ends its calls, even if no 
   await second.put("k", "v");
   await cluster.clock.sleep(500);
   cluster.partition(NODES, ["c2"]);
-  const unanswered = assert.rejects(second.put("k", "w"), { code: "CLOSED", mayHaveApplied: true });
+  const putRejected = assert.rejects(second.put("k", "w"), { code: "CLOSED", mayHaveApplied: true });
   assert.ok((await timed(second.close())) <= 1_100);
-  await unanswered;
+  await putRejected;
 });
 
 test("a remote client can change membership, including removing the member that it is connected to", async (context) => {
-  const { cluster, client, leader } = await begin(context);
+  const { cluster, client, leader } = await setUp(context);
   const { id } = await client.cluster.add({ peerAddress: "n4:7000", role: "learner" });
   assert.equal(
-    (await client.cluster.updateAddress(id, "n5:7000")).members.find((each) => each.id === id)?.peerAddress,
+    (await client.cluster.updateAddress(id, "n5:7000")).members.find((member) => member.id === id)?.peerAddress,
     "n5:7000",
   );
-  await assert.rejects(client.cluster.promote(id), { code: "REFUSED" });
+  await assert.rejects(client.cluster.promote(id), { code: "REJECTED" });
   assert.equal((await client.cluster.remove(id)).members.length, 3);
   assert.equal((await client.cluster.remove(cluster.engine(leader).memberId)).members.length, 2);
   assert.equal(await client.increment("n"), 1);

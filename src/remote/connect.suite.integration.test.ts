@@ -2,16 +2,16 @@
 import { describe, test } from "node:test";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { startServed } from "../server/test/wire.ts";
-import { connected } from "./test/clients.ts";
-import { APP_LOGIN, ROOT_LOGIN, startServedWithUsers } from "./test/users.ts";
+import { connectForTest } from "./test/clients.ts";
+import { APP_CREDENTIALS, ROOT_CREDENTIALS, startServerWithUsers } from "./test/users.ts";
 
-const PATIENT = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
+const LONG_TIMEOUTS = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
 
 describe("connect() to this package's server", () => {
   for (const { name, run } of clientSuite) {
     test(name, { timeout: 60_000 }, async (context) => {
       const { address } = await startServed(context, {}, { thread: "inline" });
-      const client = await connected(context, { endpoints: [address], ...PATIENT });
+      const client = await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS });
       await run(client);
       await client.close();
     });
@@ -19,7 +19,7 @@ describe("connect() to this package's server", () => {
 });
 
 /** Name prefixes of the cases that compact, hash, back up or list all leases. */
-const FOR_ROOT: readonly string[] = [
+const ROOT_ONLY_CASES: readonly string[] = [
   "after a compaction",
   "the hash of a revision",
   "a backup has everything",
@@ -31,9 +31,9 @@ const FOR_ROOT: readonly string[] = [
 describe("connect() to this package's server, as a user with auth enabled", { concurrency: 4 }, () => {
   for (const { name, run } of clientSuite) {
     test(name, { timeout: 60_000 }, async (context) => {
-      const { address } = await startServedWithUsers(context, { all: true });
-      const auth = FOR_ROOT.some((beginning) => name.startsWith(beginning)) ? ROOT_LOGIN : APP_LOGIN;
-      await run(await connected(context, { endpoints: [address], ...PATIENT, thread: "inline", auth }));
+      const { address } = await startServerWithUsers(context, { all: true });
+      const auth = ROOT_ONLY_CASES.some((prefix) => name.startsWith(prefix)) ? ROOT_CREDENTIALS : APP_CREDENTIALS;
+      await run(await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS, thread: "inline", auth }));
     });
   }
 });

@@ -4,19 +4,19 @@ import { test } from "node:test";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { counterSuite } from "../client/test/counter-suite.ts";
 import { Servers } from "../server/test/servers.ts";
-import { connected, QUICK_ETCD, TESTED_ETCDS } from "./test/clients.ts";
+import { connectForTest, FAST_ETCD_FLAGS, TESTED_ETCDS } from "./test/clients.ts";
 import { skipWithout } from "../server/test/wire.ts";
 
 /** Name prefixes of the cases that need features etcd lacks. Each must be rejected. */
-const LACKING: Readonly<Record<string, string>> = {
+const UNSUPPORTED_CASES: Readonly<Record<string, string>> = {
   "status() returns": "maintenance.status",
   "the hash of a revision": "maintenance.hash",
   "a backup has everything": "maintenance.backup",
   "a key with a time to live": "ttlMs of a key",
 };
 /** Debian's etcd 3.4.23 lacks more, because its responses to progress requests are unreliable. */
-const LACKING_IN_3_4 = {
-  ...LACKING,
+const UNSUPPORTED_CASES_3_4 = {
+  ...UNSUPPORTED_CASES,
   "a watch reports its progress": "watch.requestProgress",
   "a view begins with all": "watch.requestProgress",
 };
@@ -25,11 +25,11 @@ if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() }
 
 for (const { version, program } of TESTED_ETCDS) {
   test(`connect() to etcd ${version}`, async (context) => {
-    const { addresses } = await Servers.start(context, program, 1, { flags: () => [...QUICK_ETCD, "--unsafe-no-fsync"] });
+    const { addresses } = await Servers.start(context, program, 1, { flags: () => [...FAST_ETCD_FLAGS, "--unsafe-no-fsync"] });
     // etcd has no counters. etcd-link.interop.test.ts checks that they are rejected.
-    for (const { name, run } of clientSuite.filter((each) => !counterSuite.includes(each))) {
+    for (const { name, run } of clientSuite.filter((testCase) => !counterSuite.includes(testCase))) {
       await context.test(name, { timeout: 60_000 }, async (context) => {
-        const client = await connected(context, {
+        const client = await connectForTest(context, {
           endpoints: addresses,
           connectTimeoutMs: 10_000,
           timeoutMs: 30_000,
@@ -37,8 +37,8 @@ for (const { version, program } of TESTED_ETCDS) {
         });
         await client.delete({ all: true });
         await Promise.allSettled((await client.leases.list()).map((id) => client.leases.revoke(id)));
-        const feature = Object.entries(version === "3.4" ? LACKING_IN_3_4 : LACKING).find(([beginning]) =>
-          name.startsWith(beginning),
+        const feature = Object.entries(version === "3.4" ? UNSUPPORTED_CASES_3_4 : UNSUPPORTED_CASES).find(([prefix]) =>
+          name.startsWith(prefix),
         )?.[1];
         if (feature === undefined) await run(client, "etcd");
         else

@@ -4,14 +4,14 @@ import { EngineError, messageOf } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
-import { openEtcdLink } from "./etcd/etcd-link.ts";
+import { openEtcdConnection } from "./etcd/etcd-link.ts";
 import { EtcdMembers } from "./etcd/etcd-status.ts";
 import { Channel, readClientTls } from "./grpc/channel.ts";
 import type { Credentials } from "./grpc/credentials.ts";
 import type { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
-import { openOwnLink, type CallStream, type CallStreamListener } from "./own-link.ts";
-import { noEndpoint, type Dial, type DialOptions, type MemberLink } from "./routing/link.ts";
+import { openNativeConnection, type CallStream, type CallStreamListener } from "./own-link.ts";
+import { noEndpointError, type Dial, type DialOptions, type MemberConnection } from "./routing/link.ts";
 
 const CALLS = clientMethod("d_engine.remote.Remote", "Calls");
 
@@ -19,59 +19,61 @@ const CALLS = clientMethod("d_engine.remote.Remote", "Calls");
 export function createDial(settings: ConnectSettings, credentials: Credentials, clock: Clock, resolver: HostResolver): Dial {
   if ((settings.tls.ca ?? settings.tls.cert) !== undefined) readClientTls(settings.tls);
   const members = new EtcdMembers();
-  let protocol: MemberLink["protocol"] | undefined = settings.protocol === "etcd" ? "etcd" : undefined;
-  const open = async (channel: Channel, options: DialOptions): Promise<MemberLink> => {
+  let protocol: MemberConnection["protocol"] | undefined = settings.protocol === "etcd" ? "etcd" : undefined;
+  const open = async (channel: Channel, options: DialOptions): Promise<MemberConnection> => {
     if (!channel.hasToken) await channel.renewToken();
     try {
-      if (protocol !== "etcd") return await channel.authorized(() => openOwn(channel, options));
+      if (protocol !== "etcd") return await channel.withTokenRetry(() => openNative(channel, options));
     } catch (error) {
       if (protocol === "d-engine" || !RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
     }
-    return openEtcdLink({ channel, clock, members }, options);
+    return openEtcdConnection({ channel, clock, members }, options);
   };
   return async (address, options) => {
     const ipAddresses = await resolver.resolve(parseEndpoint(address, false).host).catch((error: unknown) => {
-      throw noEndpoint(messageOf(error), error);
+      throw noEndpointError(messageOf(error), error);
     });
-    if (options.signal.aborted) throw noEndpoint("the connection attempt was aborted");
+    if (options.signal.aborted) throw noEndpointError("the connection attempt was aborted");
     const channel = new Channel(address, ipAddresses, settings, credentials);
     options.signal.addEventListener("abort", () => channel.close());
     try {
-      const link = await open(channel, options);
-      protocol ??= link.protocol;
+      const connection = await open(channel, options);
+      protocol ??= connection.protocol;
       // A write with sequence numbers must never be retried over a protocol without deduplication.
-      if (link.protocol !== protocol) throw noEndpoint(`the server does not support the ${protocol} protocol`);
-      return link;
+      if (connection.protocol !== protocol) throw noEndpointError(`the server does not support the ${protocol} protocol`);
+      return connection;
     } catch (error) {
       channel.close();
-      throw EngineError.is(error) ? error : noEndpoint(messageOf(RpcError.is(error) ? (error.cause ?? error) : error), error);
+      throw EngineError.is(error)
+        ? error
+        : noEndpointError(messageOf(RpcError.is(error) ? (error.cause ?? error) : error), error);
     }
   };
 }
 
 /** Rejects with the stream's RpcError, in which case the channel remains usable. */
-async function openOwn(channel: Channel, options: DialOptions): Promise<MemberLink> {
-  let isLinked = false;
+async function openNative(channel: Channel, options: DialOptions): Promise<MemberConnection> {
+  let isConnected = false;
   const open = (listener: CallStreamListener): CallStream => {
     const call = channel.stream(CALLS);
     const read = async (): Promise<void> => {
-      for await (const answer of call) listener.onMessage(answer);
+      for await (const response of call) listener.onMessage(response);
       throw new Error("the server closed the stream");
     };
-    read().catch((error: unknown) => listener.onEnd(noEndpoint(`connection lost: ${messageOf(error)}`, error)));
-    channel.onLost = () => listener.onEnd(noEndpoint("connection lost"));
+    read().catch((error: unknown) => listener.onEnd(noEndpointError(`connection lost: ${messageOf(error)}`, error)));
+    channel.onLost = () => listener.onEnd(noEndpointError("connection lost"));
     return {
-      get heard() {
-        return channel.heard;
+      get bytesReceived() {
+        return channel.bytesReceived;
       },
       send: (request) => call.send(request),
-      close: () => (isLinked ? channel.close() : call.cancel()),
+      close: () => (isConnected ? channel.close() : call.cancel()),
     };
   };
   try {
-    const link = await openOwnLink(open, options);
-    isLinked = true;
-    return link;
+    const connection = await openNativeConnection(open, options);
+    isConnected = true;
+    return connection;
   } catch (error) {
     throw (error as EngineError).cause ?? error;
   }

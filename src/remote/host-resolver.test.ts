@@ -5,7 +5,7 @@ import { ManualClock } from "../transport/test/manual-clock.ts";
 import { HostResolver } from "./host-resolver.ts";
 
 /** A name server in virtual time. Without records, a lookup fails. */
-function begin(latencyMs: number) {
+function setUp(latencyMs: number) {
   const clock = new ManualClock();
   const dns = { records: ["10.0.0.1"], lookups: 0 };
   const resolver = new HostResolver(clock, async () => {
@@ -24,7 +24,7 @@ function begin(latencyMs: number) {
 }
 
 test("a slow lookup is shared, serves later attempts, and never delays one that has earlier addresses", async () => {
-  const { dns, resolveWithin } = begin(5_000);
+  const { dns, resolveWithin } = setUp(5_000);
   assert.deepEqual([await resolveWithin(2_000), await resolveWithin(2_000)], ["pending", "pending"]);
   assert.deepEqual([await resolveWithin(1_000), dns.lookups], [["10.0.0.1"], 1]);
   dns.records = ["10.0.0.2"];
@@ -33,7 +33,7 @@ test("a slow lookup is shared, serves later attempts, and never delays one that 
 });
 
 test("a failed lookup is an error only for a name that has never had an address", async () => {
-  const { clock, dns, resolveWithin } = begin(1);
+  const { clock, dns, resolveWithin } = setUp(1);
   for (const [records, expected] of [
     [[], "Error: EAI_AGAIN"],
     [["10.0.0.1"], ["10.0.0.1"]],
@@ -46,7 +46,7 @@ test("a failed lookup is an error only for a name that has never had an address"
 });
 
 test("each address of a name comes first in turn, even if the name server rotates them too", async () => {
-  const { clock, dns, resolver, resolveWithin } = begin(1);
+  const { clock, dns, resolver, resolveWithin } = setUp(1);
   dns.records = ["10.0.0.1", "10.0.0.2"];
   assert.deepEqual(await resolveWithin(1), ["10.0.0.1", "10.0.0.2"]);
   dns.records = dns.records.toReversed();

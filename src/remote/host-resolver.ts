@@ -13,12 +13,12 @@ import { isIP } from "node:net";
 import type { Clock } from "../host/clock.ts";
 
 /** How long a connection attempt waits for a lookup if it has earlier addresses to fall back on. */
-const FRESH_WAIT_MS = 100;
+const DNS_FRESH_WAIT_MS = 100;
 /** Minimum pause between lookups of a name. After a slow lookup, the pause is as long as the lookup. */
-const PAUSE_MS_MIN = 250;
+const DNS_LOOKUP_INTERVAL_MS_MIN = 250;
 /** Twice the number of given and discovered endpoints. */
-const NAMES_MAX = 256;
-const ADDRESSES_MAX = 16;
+const DNS_CACHE_NAMES_MAX = 256;
+const DNS_ADDRESSES_PER_NAME_MAX = 16;
 
 /** Resolves with the IP addresses of a host, or rejects. */
 export type Lookup = (host: string) => Promise<readonly string[]>;
@@ -28,7 +28,7 @@ const HINTS = process.platform === "win32" ? 0 : ADDRCONFIG;
 
 const systemLookup: Lookup = async (host) => (await dns.lookup(host, { all: true, hints: HINTS })).map(({ address }) => address);
 
-interface Name {
+interface HostEntry {
   addresses: readonly string[];
   error: unknown;
   pending: Promise<void> | undefined;
@@ -40,7 +40,7 @@ interface Name {
 export class HostResolver {
   readonly #clock: Clock;
   readonly #lookup: Lookup;
-  readonly #names = new Map<string, Name>();
+  readonly #cache = new Map<string, HostEntry>();
 
   constructor(clock: Clock, lookup: Lookup = systemLookup) {
     this.#clock = clock;
@@ -49,7 +49,7 @@ export class HostResolver {
 
   /** Resolves when the host has been looked up, successfully or not. */
   async prefetch(host: string): Promise<void> {
-    if (isName(host)) await this.#refresh(host).pending;
+    if (isHostName(host)) await this.#refresh(host).pending;
   }
 
   /**
@@ -58,55 +58,55 @@ export class HostResolver {
    * Rejects with the resolver's error if the name has never had an address.
    */
   async resolve(host: string): Promise<readonly string[] | undefined> {
-    if (!isName(host)) return undefined;
-    const name = this.#refresh(host);
-    const { pending } = name;
-    if (pending !== undefined) await (name.addresses.length === 0 ? pending : this.#briefly(pending));
-    const { addresses, error } = name;
+    if (!isHostName(host)) return undefined;
+    const entry = this.#refresh(host);
+    const { pending } = entry;
+    if (pending !== undefined) await (entry.addresses.length === 0 ? pending : this.#waitBriefly(pending));
+    const { addresses, error } = entry;
     if (addresses.length === 0) throw error;
-    const first = name.uses++ % addresses.length;
+    const first = entry.uses++ % addresses.length;
     return [...addresses.slice(first), ...addresses.slice(0, first)];
   }
 
-  #briefly(pending: Promise<void>): Promise<void> {
+  #waitBriefly(pending: Promise<void>): Promise<void> {
     return new Promise((resolve) => {
-      const timer = this.#clock.setTimer(FRESH_WAIT_MS, resolve);
+      const timer = this.#clock.setTimer(DNS_FRESH_WAIT_MS, resolve);
       void pending.then(() => (timer.cancel(), resolve()));
     });
   }
 
-  #refresh(host: string): Name {
-    const name = this.#names.get(host) ?? {
+  #refresh(host: string): HostEntry {
+    const entry = this.#cache.get(host) ?? {
       addresses: [],
       error: undefined,
       pending: undefined,
       nextLookupAt: -Infinity,
       uses: 0,
     };
-    this.#names.delete(host);
-    this.#names.set(host, name);
-    if (this.#names.size > NAMES_MAX) this.#names.delete(this.#names.keys().next().value!);
-    if (this.#clock.now() >= name.nextLookupAt)
-      name.pending ??= this.#lookUp(host, name).finally(() => (name.pending = undefined));
-    return name;
+    this.#cache.delete(host);
+    this.#cache.set(host, entry);
+    if (this.#cache.size > DNS_CACHE_NAMES_MAX) this.#cache.delete(this.#cache.keys().next().value!);
+    if (this.#clock.now() >= entry.nextLookupAt)
+      entry.pending ??= this.#lookUp(host, entry).finally(() => (entry.pending = undefined));
+    return entry;
   }
 
-  async #lookUp(host: string, name: Name): Promise<void> {
+  async #lookUp(host: string, entry: HostEntry): Promise<void> {
     const startedAt = this.#clock.now();
     try {
-      const found = await this.#lookup(host);
+      const resolved = await this.#lookup(host);
       // A server that rotates its records must not cancel out the rotation in resolve().
-      const isSame = found.length === name.addresses.length && found.every((address) => name.addresses.includes(address));
-      if (!isSame) name.addresses = found.slice(0, ADDRESSES_MAX);
+      const isSame = resolved.length === entry.addresses.length && resolved.every((address) => entry.addresses.includes(address));
+      if (!isSame) entry.addresses = resolved.slice(0, DNS_ADDRESSES_PER_NAME_MAX);
     } catch (error) {
-      name.error = error;
+      entry.error = error;
     }
     const now = this.#clock.now();
-    name.nextLookupAt = now + Math.max(PAUSE_MS_MIN, now - startedAt);
+    entry.nextLookupAt = now + Math.max(DNS_LOOKUP_INTERVAL_MS_MIN, now - startedAt);
   }
 }
 
 /** The host of a Unix socket is empty. */
-function isName(host: string): boolean {
+function isHostName(host: string): boolean {
   return host !== "" && isIP(host) === 0;
 }

@@ -4,7 +4,7 @@ import { Worker } from "node:worker_threads";
 import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { VERSION } from "../version.ts";
 import type { Credentials } from "./grpc/credentials.ts";
-import type { LeaseWorkerEvent, LeaseWorkerOrder, LeaseWorkerStart } from "./lease-worker.ts";
+import type { LeaseWorkerEvent, LeaseWorkerMessage, LeaseWorkerData } from "./lease-worker.ts";
 import type { ConnectSettings } from "./options.ts";
 import type { RenewalThread, RenewalThreadEvents } from "./renewals.ts";
 
@@ -19,9 +19,9 @@ export function startLeaseThread(
   checkThreadFile(file, "thread");
   // A function cannot be sent to a worker, so this thread calls it and forwards each token.
   const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
-  const start: LeaseWorkerStart = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
-  const worker = new Worker(file, { workerData: start, execArgv: [], env: {}, name: "d-engine leases" });
-  const post = (order: LeaseWorkerOrder): void => worker.postMessage(order, []);
+  const data: LeaseWorkerData = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
+  const worker = new Worker(file, { workerData: data, execArgv: [], env: {}, name: "d-engine leases" });
+  const post = (message: LeaseWorkerMessage): void => worker.postMessage(message, []);
   let reason = "unknown reason";
   credentials.onToken = (token) => post({ token });
   worker.on("message", (event: LeaseWorkerEvent) => {
@@ -30,7 +30,7 @@ export function startLeaseThread(
     else log({ ...event.record, fields: { ...event.record.fields, thread: "leases" } });
   });
   worker.on("error", (error) => (reason = String(error)));
-  const onExit = (): void => events.onGone(reason);
+  const onExit = (): void => events.onExit(reason);
   worker.on("exit", onExit).unref();
   return {
     post,

@@ -13,19 +13,19 @@ import { createDial } from "./dial.ts";
 import { Credentials } from "./grpc/credentials.ts";
 import { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
-import { Renewals } from "./renewals.ts";
-import { Addresses } from "./routing/addresses.ts";
+import { LeaseRenewer } from "./renewals.ts";
+import { EndpointList } from "./routing/addresses.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
 /** The thread's workerData. */
-export interface LeaseWorkerStart {
+export interface LeaseWorkerData {
   readonly version: string;
   readonly settings: Omit<ConnectSettings, "log" | "signal">;
   /** All addresses that the client knows so far. The configured endpoints may be gone. */
   readonly addresses: readonly string[];
 }
 
-export type LeaseWorkerOrder = readonly ToNode[] | { readonly token: string };
+export type LeaseWorkerMessage = readonly ToNode[] | { readonly token: string };
 
 export type LeaseWorkerEvent =
   | { readonly kind: "connected" }
@@ -34,30 +34,30 @@ export type LeaseWorkerEvent =
 
 const port = parentPort;
 if (port !== null) {
-  const start = workerData as LeaseWorkerStart;
-  checkThreadVersion(start.version);
-  const tell = (event: LeaseWorkerEvent): void => port.postMessage(event, []);
-  const log = (record: LogRecord): void => tell({ kind: "log", record });
-  const settings = { ...start.settings, log, signal: undefined };
+  const data = workerData as LeaseWorkerData;
+  checkThreadVersion(data.version);
+  const emit = (event: LeaseWorkerEvent): void => port.postMessage(event, []);
+  const log = (record: LogRecord): void => emit({ kind: "log", record });
+  const settings = { ...data.settings, log, signal: undefined };
   const clock = createNodeClock();
   const credentials = new Credentials(settings, clock);
-  const addresses = new Addresses(settings.endpoints, settings.auth !== undefined);
-  addresses.learn(start.addresses);
+  const addresses = new EndpointList(settings.endpoints, settings.auth !== undefined);
+  addresses.setDiscovered(data.addresses);
   const listener: RouterListener = {
-    onAnswer: () => {},
+    onResponse: () => {},
     onUnreachable: () => {},
-    onLink: (_link, isRestored) => (isRestored ? renewals.loseAll() : tell({ kind: "connected" })),
+    onConnection: (_connection, isRestored) => (isRestored ? renewals.loseAll() : emit({ kind: "connected" })),
   };
   const dial = createDial(settings, credentials, clock, new HostResolver(clock));
   const router = new Router({ ...settings, clock, random: createNodeRandom(), dial, addresses }, listener);
-  const renewals = new Renewals({
+  const renewals = new LeaseRenewer({
     clock,
     log,
     write: (write) => router.write(write),
-    onLost: (call) => tell({ kind: "lost", call }),
+    onLost: (call) => emit({ kind: "lost", call }),
   });
-  port.on("message", (order: LeaseWorkerOrder) => {
-    if ("token" in order) credentials.token = order.token;
-    else renewals.take(order);
+  port.on("message", (message: LeaseWorkerMessage) => {
+    if ("token" in message) credentials.token = message.token;
+    else renewals.intercept(message);
   });
 }

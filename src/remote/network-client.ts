@@ -14,13 +14,13 @@ import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
 export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lookup): Promise<RemoteClient> {
   const settings = resolveConnectOptions(options);
   const clock = createNodeClock();
-  // Sockets and timers never keep the process alive. Only `keeper` does, so unref() has one handle to release.
+  // Sockets and timers never keep the process alive. Only `keepAliveTimer` does, so unref() has one handle to release.
   const backgroundClock = withUnrefTimers(clock);
-  let keeper: Timer | undefined;
-  const keepAlive = (isOn: boolean): void => {
-    if (isOn === (keeper !== undefined)) return;
-    keeper?.cancel();
-    keeper = isOn ? clock.setTimer(Number.POSITIVE_INFINITY, () => {}) : undefined;
+  let keepAliveTimer: Timer | undefined;
+  const keepAlive = (isEnabled: boolean): void => {
+    if (isEnabled === (keepAliveTimer !== undefined)) return;
+    keepAliveTimer?.cancel();
+    keepAliveTimer = isEnabled ? clock.setTimer(Number.POSITIVE_INFINITY, () => {}) : undefined;
   };
   const credentials = new Credentials(settings, backgroundClock);
   const resolver = new HostResolver(backgroundClock, lookup);

@@ -75,7 +75,7 @@ export interface ConnectOptions {
   /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */
-  readonly silenceMsMax?: number | undefined;
+  readonly pingTimeoutMs?: number | undefined;
   /**
    * With "worker", the default, the first lease starts a renewal thread. With "inline", no thread
    * is started.
@@ -98,53 +98,56 @@ export interface ConnectSettings {
   readonly waitForServerMs: number;
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
-  readonly silenceMsMax: number;
+  readonly pingTimeoutMs: number;
   readonly thread: "worker" | "inline";
   /** Never throws. */
   readonly log: (record: LogRecord) => void;
 }
 
-const TIMES = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "silenceMsMax"];
-const KNOWN: ReadonlySet<string> = new Set([
+const TIMEOUT_OPTIONS = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "pingTimeoutMs"];
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "endpoints",
   "discovery",
   "tls",
   "auth",
   "protocol",
   "consistency",
-  ...TIMES,
+  ...TIMEOUT_OPTIONS,
   "thread",
   "log",
   "signal",
 ]);
 const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
-const ENDPOINTS_MAX = 64;
-const TIME_BOUNDS = { min: 10, max: TIMER_MS_MAX };
+const CONNECT_ENDPOINTS_MAX = 64;
+const TIMEOUT_RANGE = { min: 10, max: TIMER_MS_MAX };
 
 /** Throws INVALID_ARGUMENT. */
-export function resolveConnectOptions(given: ConnectOptions | string): ConnectSettings {
-  if (Array.isArray(given))
+export function resolveConnectOptions(input: ConnectOptions | string): ConnectSettings {
+  if (Array.isArray(input))
     throw invalidArgument("options", "must not be an array; use { endpoints: [...] } for multiple addresses");
-  const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
-  checkOptions(options, KNOWN, "options");
+  const options: Partial<ConnectOptions> = typeof input === "string" ? { endpoints: [input] } : (input ?? {});
+  checkOptions(options, KNOWN_OPTIONS, "options");
   const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
   const {
     connectTimeoutMs = REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    silenceMsMax = REMOTE_SILENCE_MS_DEFAULT,
+    pingTimeoutMs = REMOTE_SILENCE_MS_DEFAULT,
     waitForServerMs = 0,
     discovery = true,
     signal,
   } = options;
-  if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
-    throw invalidArgument("endpoints", `must be an array of 1 to ${ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`);
+  if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > CONNECT_ENDPOINTS_MAX)
+    throw invalidArgument(
+      "endpoints",
+      `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
+    );
   checkFlag(discovery, "discovery");
   checkChoice(protocol, "protocol", ["auto", "etcd"]);
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
   checkChoice(thread, "thread", ["worker", "inline"]);
-  checkNumber(connectTimeoutMs, "connectTimeoutMs", TIME_BOUNDS);
-  checkNumber(silenceMsMax, "silenceMsMax", TIME_BOUNDS);
+  checkNumber(connectTimeoutMs, "connectTimeoutMs", TIMEOUT_RANGE);
+  checkNumber(pingTimeoutMs, "pingTimeoutMs", TIMEOUT_RANGE);
   checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
   checkSignal(signal);
   checkTimeout(timeoutMs);
@@ -153,15 +156,15 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
     discovery,
-    tls: tls === undefined || tls === true ? {} : checkedTls(tls),
-    auth: auth === undefined ? undefined : checkedAuth(auth),
+    tls: tls === undefined || tls === true ? {} : checkTls(tls),
+    auth: auth === undefined ? undefined : checkAuth(auth),
     protocol,
     consistency,
     connectTimeoutMs,
     waitForServerMs,
     signal,
     timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
-    silenceMsMax,
+    pingTimeoutMs,
     thread,
     // A logger that throws or rejects must not stop the client.
     log: (record) => void (async () => log?.(record))().catch(() => {}),
@@ -179,7 +182,7 @@ function withScheme(endpoint: unknown, hasTls: boolean): string {
   }
 }
 
-function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
+function checkTls(tls: ConnectTlsOptions): ConnectTlsOptions {
   checkOptions(tls, KNOWN_TLS, "tls");
   const { ca, cert, key, serverName, rejectUnauthorized = true } = tls;
   checkFlag(rejectUnauthorized, "tls.rejectUnauthorized");
@@ -190,18 +193,21 @@ function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
 }
 
 /** The error never includes the value, which is secret. */
-function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
+function checkAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
   if (typeof auth === "object" && auth !== null) {
     checkOptions(auth, KNOWN_AUTH, "auth");
     const { username, password, token } = auth as Readonly<Record<string, unknown>>;
     if (token === undefined && typeof username === "string" && typeof password === "string") return { username, password };
-    const isAlone = username === undefined && password === undefined;
-    if (isAlone && (isToken(token) || typeof token === "function")) return { token: token as string | (() => string) };
+    const hasOnlyToken = username === undefined && password === undefined;
+    if (hasOnlyToken && (isToken(token) || typeof token === "function")) return { token: token as string | (() => string) };
   }
-  throw invalidArgument("auth", `must be { username, password }, or { token } with ${TOKEN_FORM} or a function that returns one`);
+  throw invalidArgument(
+    "auth",
+    `must be { username, password }, or { token } with ${TOKEN_FORMAT} or a function that returns one`,
+  );
 }
 
-export const TOKEN_FORM: string = `1 to ${TOKEN_LENGTH_MAX} printable ASCII characters`;
+export const TOKEN_FORMAT: string = `1 to ${TOKEN_LENGTH_MAX} printable ASCII characters`;
 
 /** Returns whether a server could accept the value as a token, with or without the prefix "Bearer ". */
 export function isToken(token: unknown): token is string {

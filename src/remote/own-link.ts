@@ -2,46 +2,61 @@
  * A member connection that speaks d-engine's own protocol (api/proto/d_engine_remote.proto),
  * independent of sockets.
  */
-import { STREAM_WAIT_MS_MAX, unpackAnswer, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../api/remote/protocol.ts";
+import {
+  REMOTE_REQUEST_WAIT_MS_MAX,
+  unpackRemoteResponse,
+  WIRE_CONSISTENCIES,
+  WIRE_FILTERS,
+  type MemberLimits,
+} from "../api/remote/protocol.ts";
 import type { MessageInit, ProtoMessage } from "../api/schema/messages.ts";
 import { BATCH_PREFIX_BYTES, readBatchSession } from "../core/batch.ts";
 import { ByteWriter } from "../core/bytes.ts";
 import { writeTxn } from "../core/kv/commands/txn-codec.ts";
-import { withShortBounds } from "../core/kv/limits.ts";
+import { truncateBounds } from "../core/kv/limits.ts";
 import { invalidArgument, messageOf, toWire, type EngineError } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import type { NodeStatus, ToNode } from "../node/context/boundary.ts";
 import type { Call } from "../node/context/call-table.ts";
-import { LinkOutput, noEndpoint, type DialOptions, type LinkListener, type MemberLink } from "./routing/link.ts";
+import {
+  ConnectionEmitter,
+  noEndpointError,
+  type DialOptions,
+  type MemberConnectionListener,
+  type MemberConnection,
+} from "./routing/link.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
 /** Maximum size of a request excluding its packed payload. */
-export const REQUEST_HEAD_BYTES = 128;
+export const REQUEST_OVERHEAD_BYTES = 128;
 
 /** The underlying stream. */
 export interface CallStream {
   /** Changes whenever anything is received, even part of a message. */
-  readonly heard: number;
+  readonly bytesReceived: number;
   send(request: Request): void;
   close(): void;
 }
 
 export interface CallStreamListener {
-  onMessage(answer: ProtoMessage<"d_engine.remote.Answer">): void;
+  onMessage(response: ProtoMessage<"d_engine.remote.Answer">): void;
   onEnd(error: EngineError): void;
 }
 
 /** Resolves once the handshake completes. Rejects with the error that ends the stream. */
-export function openOwnLink(open: (listener: CallStreamListener) => CallStream, options: DialOptions): Promise<MemberLink> {
+export function openNativeConnection(
+  open: (listener: CallStreamListener) => CallStream,
+  options: DialOptions,
+): Promise<MemberConnection> {
   return new Promise((resolve, reject) => {
-    const link: OwnLink = new OwnLink(open, options, () => resolve(link));
-    link.listen({ onAnswer: () => {}, onEnd: reject });
-    options.signal.addEventListener("abort", () => link.onEnd(noEndpoint("connection attempt was aborted")));
+    const connection: NativeConnection = new NativeConnection(open, options, () => resolve(connection));
+    connection.listen({ onResponse: () => {}, onEnd: reject });
+    options.signal.addEventListener("abort", () => connection.onEnd(noEndpointError("connection attempt was aborted")));
   });
 }
 
-class OwnLink implements MemberLink, CallStreamListener {
+class NativeConnection implements MemberConnection, CallStreamListener {
   readonly protocol = "d-engine";
   /** Both are set by the handshake, before the connection is handed out. */
   limits!: MemberLimits;
@@ -50,33 +65,33 @@ class OwnLink implements MemberLink, CallStreamListener {
   leaderlessMs = 0;
   user = "";
   readonly #stream: CallStream;
-  readonly #output = new LinkOutput(() => this.#stream.close());
-  readonly #onGreeted: () => void;
+  readonly #output = new ConnectionEmitter(() => this.#stream.close());
+  readonly #onHandshake: () => void;
 
-  constructor(open: (listener: CallStreamListener) => CallStream, options: DialOptions, onGreeted: () => void) {
-    this.#onGreeted = onGreeted;
+  constructor(open: (listener: CallStreamListener) => CallStream, options: DialOptions, onHandshake: () => void) {
+    this.#onHandshake = onHandshake;
     this.#stream = open(this);
-    this.#stream.send({ hello: options.seenRevision, timeout_ms: waitMsOf(options) });
+    this.#stream.send({ hello: options.seenRevision, timeout_ms: toWireTimeoutMs(options) });
   }
 
-  get heard(): number {
-    return this.#stream.heard;
+  get bytesReceived(): number {
+    return this.#stream.bytesReceived;
   }
 
-  listen(listener: LinkListener): void {
+  listen(listener: MemberConnectionListener): void {
     this.#output.listen(listener);
   }
 
   send(call: ToNode): void {
     if (this.#output.isEnded) return;
-    const request = requestOf(call);
+    const request = toRequest(call);
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
     const { messageBytesMax } = this.limits;
-    if (bytes + REQUEST_HEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
+    if (bytes + REQUEST_OVERHEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));
-    queueMicrotask(() => this.#output.answer({ kind: "failed", call: id!, error }));
+    queueMicrotask(() => this.#output.emit({ kind: "failed", call: id!, error }));
   }
 
   ping(): void {
@@ -89,19 +104,19 @@ class OwnLink implements MemberLink, CallStreamListener {
 
   onMessage(message: ProtoMessage<"d_engine.remote.Answer">): void {
     try {
-      const answer = unpackAnswer(message);
+      const response = unpackRemoteResponse(message);
       this.revision = Math.max(this.revision, message.revision);
-      if (answer.kind === "hello" || answer.kind === "status") this.status = checkedStatus(answer.status);
-      if (answer.kind === "hello") {
-        const { messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin } = answer.limits;
-        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
-        demandAll("number", [...Object.values(this.limits), answer.leaderlessMs]);
-        this.leaderlessMs = answer.leaderlessMs;
-        this.user = answer.user ?? "";
-        this.#onGreeted();
-      } else if (answer.kind !== "pong") this.#output.answer(answer);
+      if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
+      if (response.kind === "hello") {
+        const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin } = response.limits;
+        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin };
+        checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
+        this.leaderlessMs = response.leaderlessMs;
+        this.user = response.user ?? "";
+        this.#onHandshake();
+      } else if (response.kind !== "pong") this.#output.emit(response);
     } catch (error) {
-      this.onEnd(noEndpoint(`invalid response from member: ${messageOf(error)}`, error));
+      this.onEnd(noEndpointError(`invalid response from member: ${messageOf(error)}`, error));
     }
   }
 
@@ -111,7 +126,7 @@ class OwnLink implements MemberLink, CallStreamListener {
 }
 
 /** Validates the fields up front, because they are used later where an error could not be caught. */
-function checkedStatus(status: NodeStatus): NodeStatus {
+function checkStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
   if (
     typeof state.kind !== "string" ||
@@ -119,33 +134,38 @@ function checkedStatus(status: NodeStatus): NodeStatus {
     (state.kind === "full" && typeof state.error.message !== "string")
   )
     throw new TypeError("member is not in a serving state");
-  demandAll("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
-  demandAll("number", [status.term, members.index, members.featureLevel]);
-  demandAll("boolean", [status.ready]);
+  checkTypes("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
+  checkTypes("number", [status.term, members.index, members.featureLevel]);
+  checkTypes("boolean", [status.ready]);
   members.members.forEach(({ id, name, role, clientAddresses }) => {
-    demandAll("string", [id, name, role]);
-    demandAll("string", clientAddresses);
+    checkTypes("string", [id, name, role]);
+    checkTypes("string", clientAddresses);
   });
   return status;
 }
 
-function demandAll(type: "string" | "number" | "boolean", values: readonly unknown[]): void {
+function checkTypes(type: "string" | "number" | "boolean", values: readonly unknown[]): void {
   if (!values.every((value) => typeof value === type)) throw new TypeError(`expected a field of type ${type}`);
 }
 
-function waitMsOf({ timeoutMs }: { readonly timeoutMs: number }): number {
-  return Math.min(Math.ceil(timeoutMs), STREAM_WAIT_MS_MAX);
+function toWireTimeoutMs({ timeoutMs }: { readonly timeoutMs: number }): number {
+  return Math.min(Math.ceil(timeoutMs), REMOTE_REQUEST_WAIT_MS_MAX);
 }
 
-function requestOf(call: ToNode): Request {
+function toRequest(call: ToNode): Request {
   // A resumed watch sends credit only for itself.
   if (call.kind === "watchCredit") return { id: call.watches[0], credit: call.bytes[0] };
   if (call.kind === "watchProgress") return { id: call.watch, progress: true };
   const id = "call" in call ? call.call : 0;
-  return { id, timeout_ms: "timeoutMs" in call ? waitMsOf(call) : 0, freshness: freshnessOf(call), ...bodyOf(call) };
+  return {
+    id,
+    timeout_ms: "timeoutMs" in call ? toWireTimeoutMs(call) : 0,
+    freshness: toFreshness(call),
+    ...toRequestBody(call),
+  };
 }
 
-function freshnessOf(call: ToNode): Request["freshness"] {
+function toFreshness(call: ToNode): Request["freshness"] {
   if (!("consistency" in call)) return undefined;
   const staleness = "stalenessMsMax" in call ? call.stalenessMsMax : undefined;
   return {
@@ -155,7 +175,7 @@ function freshnessOf(call: ToNode): Request["freshness"] {
   };
 }
 
-function bodyOf(call: ToNode): Request {
+function toRequestBody(call: ToNode): Request {
   switch (call.kind) {
     case "write":
       return { write: { commands: call.record.subarray(BATCH_PREFIX_BYTES), session: readBatchSession(call.record) } };
@@ -164,12 +184,12 @@ function bodyOf(call: ToNode): Request {
     case "readTxn":
       return { read_txn: call.txn };
     case "range":
-      return { range: rangeOf(call) };
+      return { range: toRangeBody(call) };
     case "watch":
-      return { watch: watchOf(call) };
+      return { watch: toWatchBody(call) };
     case "lease":
       return { lease: { id: call.lease, keys: call.keys } };
-    case "accounts":
+    case "authInfo":
       return { accounts: call.list };
     case "hash":
       return { hash: call.revision };
@@ -185,14 +205,14 @@ function bodyOf(call: ToNode): Request {
   }
 }
 
-function rangeOf({ request, bytesMax, pin, pinned }: Call<"range">): Request["range"] {
+function toRangeBody({ request, bytesMax, pin, pinned }: Call<"range">): Request["range"] {
   const writer = new ByteWriter();
-  const range = { kind: "range", request: { ...request, interval: withShortBounds(request.interval) } } as const;
+  const range = { kind: "range", request: { ...request, interval: truncateBounds(request.interval) } } as const;
   writeTxn(writer, { compare: [], success: [range], failure: [] });
   return { txn: writer.take(), bytes_max: bytesMax, pin, pinned };
 }
 
-function watchOf(watch: Call<"watch">): Request["watch"] {
+function toWatchBody(watch: Call<"watch">): Request["watch"] {
   return {
     ...watch.interval,
     from_revision: watch.fromRevision,

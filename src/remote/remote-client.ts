@@ -3,10 +3,10 @@
  * to a router instead of a node.
  */
 import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
-import { passwordProblem } from "../client/auth/passwords.ts";
-import { failure } from "../client/caller-stack.ts";
-import { aborted } from "../client/calls/call-context.ts";
-import { BATCH_BYTES_MAX } from "../client/calls/calls.ts";
+import { validatePassword } from "../client/auth/passwords.ts";
+import { rejectWithCallerStack } from "../client/caller-stack.ts";
+import { abortedError } from "../client/calls/call-context.ts";
+import { CALL_BATCH_BYTES_MAX } from "../client/calls/calls.ts";
 import type { Primitives } from "../client/client.ts";
 import { addRecipes } from "../client/recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
@@ -14,10 +14,10 @@ import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, ToNode } from "../node/context/boundary.ts";
 import type { ConnectSettings, RemoteClient } from "./options.ts";
-import { REQUEST_HEAD_BYTES } from "./own-link.ts";
-import { Renewals, type RenewalThread, type RenewalThreadEvents } from "./renewals.ts";
-import { Addresses } from "./routing/addresses.ts";
-import type { Dial, MemberLink } from "./routing/link.ts";
+import { REQUEST_OVERHEAD_BYTES } from "./own-link.ts";
+import { LeaseRenewer, type RenewalThread, type RenewalThreadEvents } from "./renewals.ts";
+import { EndpointList } from "./routing/addresses.ts";
+import type { Dial, MemberConnection } from "./routing/link.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/primitives.ts";
@@ -25,16 +25,16 @@ import {
   CLOSE_TIMEOUT_MS,
   type ClientSettings,
   PENDING_CALLS_MAX,
-  WATCH_CREDIT_BYTES,
+  WATCH_WINDOW_BYTES,
   SCAN_PAGE_BYTES,
 } from "../client/settings.ts";
 
 /** Maximum number of open watches per client. */
 const REMOTE_WATCHES_MAX = 100_000;
 /** How long close() waits for responses to in-flight calls. */
-const DRAIN_MS = 1_000;
+const REMOTE_CLOSE_DRAIN_MS = 1_000;
 /** How long the first DNS lookups may take before `connectTimeoutMs` starts anyway. */
-const LOOKUP_MS_MAX = 30_000;
+const DNS_INITIAL_LOOKUP_MS_MAX = 30_000;
 
 /** A remote client's injected environment. */
 export interface RemoteHost {
@@ -46,7 +46,7 @@ export interface RemoteHost {
   /** Resolves when the names of the endpoints have been looked up once. */
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
-  keepAlive?(isOn: boolean): void;
+  keepAlive?(isEnabled: boolean): void;
   /** Starts the lease renewal thread. If omitted, leases are renewed on the caller's thread. */
   readonly startThread?: ((addresses: readonly string[], events: RenewalThreadEvents) => RenewalThread) | undefined;
   /** Called when the client has closed or has failed to connect. */
@@ -64,83 +64,83 @@ class RemotePort implements NodePort, RouterListener {
   readonly #host: RemoteHost;
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
   readonly #router: Router;
-  readonly #renewals: Renewals;
+  readonly #renewals: LeaseRenewer;
   /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
-  #connecting: Timer | undefined;
+  #connectTimer: Timer | undefined;
   /** Undefined until the first connection is established. */
   #core: ClientCore | undefined;
-  #problem: EngineError | undefined;
-  #isLate = false;
+  #lastError: EngineError | undefined;
+  #hasTimedOut = false;
   #isRef = true;
   /** Pending calls that wait on a watch, and so have no request in flight in the router. */
   #waitingCalls = 0;
   #isClosing = false;
-  #isEnded = false;
+  #isClosed = false;
 
   constructor(settings: ConnectSettings, host: RemoteHost, settle: (client: RemoteClient | PromiseLike<never>) => void) {
     const { clock, startThread } = host;
-    const addresses = new Addresses(settings.endpoints, settings.auth !== undefined);
+    const addresses = new EndpointList(settings.endpoints, settings.auth !== undefined);
     this.#settings = settings;
     this.#host = host;
     this.#settle = settle;
     this.#router = new Router({ ...settings, ...host, addresses }, this);
-    this.#renewals = new Renewals({
+    this.#renewals = new LeaseRenewer({
       clock,
       log: settings.log,
       write: (write) => this.#router.write(write),
-      onLost: (call) => this.onAnswer({ kind: "lost", call }),
+      onLost: (call) => this.onResponse({ kind: "lost", call }),
       startThread: startThread && ((events) => startThread(addresses.all, events)),
     });
     this.#updateKeepAlive();
     const { connectTimeoutMs, waitForServerMs, signal } = settings;
     const waitUntil = clock.now() + waitForServerMs;
-    const giveUpAfter = (delayMs: number): void => {
-      this.#connecting?.cancel();
-      this.#connecting = clock.setTimer(Math.max(delayMs, waitUntil - clock.now()), () => {
-        this.#isLate = true;
-        if (this.#problem !== undefined) this.onUnreachable(this.#problem);
+    const setConnectTimeout = (delayMs: number): void => {
+      this.#connectTimer?.cancel();
+      this.#connectTimer = clock.setTimer(Math.max(delayMs, waitUntil - clock.now()), () => {
+        this.#hasTimedOut = true;
+        if (this.#lastError !== undefined) this.onUnreachable(this.#lastError);
       });
     };
-    giveUpAfter(connectTimeoutMs + (host.resolved === undefined ? 0 : LOOKUP_MS_MAX));
-    void host.resolved?.then(() => this.#connecting !== undefined && giveUpAfter(connectTimeoutMs));
+    setConnectTimeout(connectTimeoutMs + (host.resolved === undefined ? 0 : DNS_INITIAL_LOOKUP_MS_MAX));
+    void host.resolved?.then(() => this.#connectTimer !== undefined && setConnectTimeout(connectTimeoutMs));
     if (signal?.aborted === true) this.#onAbort();
     else signal?.addEventListener("abort", this.#onAbort);
   }
 
-  readonly onAnswer = (answer: FromNode): void => {
-    this.#core?.receive(answer);
+  readonly onResponse = (response: FromNode): void => {
+    this.#core?.receive(response);
     if (!this.#isRef) this.#updateKeepAlive();
   };
 
   onUnreachable(error: EngineError): void {
-    if (this.#connecting === undefined) return;
-    if (this.#isLate || error.code === "UNAUTHENTICATED") return this.#reject(error);
-    if (this.#problem === undefined && this.#settings.waitForServerMs > 0)
+    if (this.#connectTimer === undefined) return;
+    if (this.#hasTimedOut || error.code === "UNAUTHENTICATED") return this.#reject(error);
+    if (this.#lastError === undefined && this.#settings.waitForServerMs > 0)
       this.#settings.log({ level: "warn", message: "waiting for a server", fields: { reason: error.message } });
-    this.#problem = error;
+    this.#lastError = error;
   }
 
-  readonly #onAbort = (): void => this.#reject(aborted(this.#settings.signal!, false));
+  readonly #onAbort = (): void => this.#reject(abortedError(this.#settings.signal!, false));
 
   #reject(error: EngineError): void {
-    this.#end();
-    this.#settle(failure(error));
+    this.#close();
+    this.#settle(rejectWithCallerStack(error));
   }
 
   #stopConnecting(): void {
-    this.#connecting?.cancel();
-    this.#connecting = undefined;
+    this.#connectTimer?.cancel();
+    this.#connectTimer = undefined;
     this.#settings.signal?.removeEventListener("abort", this.#onAbort);
   }
 
   #updateKeepAlive(): void {
     const isBusy = this.#isClosing || this.#waitingCalls > 0 || this.#router.isAwaited;
-    this.#host.keepAlive?.(!this.#isEnded && (this.#isRef || isBusy));
+    this.#host.keepAlive?.(!this.#isClosed && (this.#isRef || isBusy));
   }
 
   readonly #keepAliveFor = <T>(pending: Promise<T>): Promise<T> => {
-    const count = (change: number): void => {
-      this.#waitingCalls += change;
+    const count = (delta: number): void => {
+      this.#waitingCalls += delta;
       this.#updateKeepAlive();
     };
     const onSettled = (): void => count(-1);
@@ -149,34 +149,34 @@ class RemotePort implements NodePort, RouterListener {
     return pending;
   };
 
-  onLink(link: MemberLink, isRestored: boolean): void {
-    const core = (this.#core ??= this.#open(link));
+  onConnection(connection: MemberConnection, isRestored: boolean): void {
+    const core = (this.#core ??= this.#open(connection));
     const { watches } = core;
-    watches.progressRefusal = link.progressRefusal;
-    core.receive({ kind: "status", status: link.status });
+    watches.progressError = connection.progressError;
+    core.receive({ kind: "status", status: connection.status });
     if (!isRestored) return;
     watches.onRestored();
     // The backup may contain a lease but not the lock that was acquired with it.
     this.#renewals.loseAll();
   }
 
-  #open({ status, limits, protocol }: MemberLink): ClientCore {
+  #open({ status, limits, protocol }: MemberConnection): ClientCore {
     const settings = clientSettingsOf(this.#settings, limits);
     const core = new ClientCore({ port: this, clock: this.#host.clock, settings, opened: { status } });
     const { calls } = core.context;
     // etcd takes one command per request. With a session, several batches fit in the window at
     // once.
-    calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
+    calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: getBatchBytesMax(limits) });
     this.#stopConnecting();
     this.#settle(this.#createClient(core, protocol));
     return core;
   }
 
-  #createClient(core: ClientCore, protocol: MemberLink["protocol"]): RemoteClient {
+  #createClient(core: ClientCore, protocol: MemberConnection["protocol"]): RemoteClient {
     const { random, recipeClock: clock = this.#host.clock } = this.#host;
     const { context, status, reads, watches, heldLeases, lifecycle } = core;
     // etcd hashes passwords on the server. A client never switches protocols.
-    const hashPassword = protocol === "etcd" ? unhashed : undefined;
+    const hashPassword = protocol === "etcd" ? passPlaintextPassword : undefined;
     const operations = createOperations({ context, status, reads, watches, heldLeases, random, hashPassword });
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
@@ -193,7 +193,7 @@ class RemotePort implements NodePort, RouterListener {
         return Object.assign(watch, { ready: () => this.#keepAliveFor(ready()) });
       },
       lease: async (options) => {
-        if (options?.keepAlive !== false) this.#renewals.prepare();
+        if (options?.keepAlive !== false) this.#renewals.ensureThread();
         return await operations.lease(options);
       },
       ref: () => (this.ref(), client as RemoteClient),
@@ -217,11 +217,11 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   post(messages: readonly ToNode[]): void {
-    for (const message of this.#renewals.take(messages)) {
+    for (const message of this.#renewals.intercept(messages)) {
       if (message.kind !== "close") this.#router.post(message);
       else {
         this.#renewals.close();
-        this.#router.drain(DRAIN_MS, () => queueMicrotask(() => this.onAnswer({ kind: "closed" })));
+        this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => queueMicrotask(() => this.onResponse({ kind: "closed" })));
       }
     }
     if (!this.#isRef) this.#updateKeepAlive();
@@ -238,12 +238,12 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   terminate(): Promise<void> {
-    this.#end();
+    this.#close();
     return Promise.resolve();
   }
 
-  #end(): void {
-    this.#isEnded = true;
+  #close(): void {
+    this.#isClosed = true;
     this.#updateKeepAlive();
     this.#stopConnecting();
     this.#renewals.close();
@@ -253,23 +253,23 @@ class RemotePort implements NodePort, RouterListener {
 
   // No-ops that only apply to a node thread. Responses go straight to the client's core.
   onMessages(): void {}
-  onGone(): void {}
+  onExit(): void {}
 }
 
-function unhashed(password: string): Promise<string> {
-  const problem = passwordProblem(password);
+function passPlaintextPassword(password: string): Promise<string> {
+  const problem = validatePassword(password);
   return problem === undefined ? Promise.resolve(password) : Promise.reject(invalidArgument("password", problem));
 }
 
 /** A batch is closed once it exceeds this size, which leaves space in the message for its last command. */
-function batchBytesOf({ messageBytesMax }: MemberLimits): number {
-  return Math.min(BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
+function getBatchBytesMax({ messageBytesMax }: MemberLimits): number {
+  return Math.min(CALL_BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
 }
 
 function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
   return {
     ...limits,
-    requestBytesMax: Math.min(limits.requestBytesMax, limits.messageBytesMax - batchBytesOf(limits) - REQUEST_HEAD_BYTES),
+    requestBytesMax: Math.min(limits.requestBytesMax, limits.messageBytesMax - getBatchBytesMax(limits) - REQUEST_OVERHEAD_BYTES),
     consistency,
     timeoutMs,
     log,
@@ -277,7 +277,7 @@ function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limi
     closeTimeoutMs: CLOSE_TIMEOUT_MS,
     pendingCallsMax: PENDING_CALLS_MAX,
     watchersMax: REMOTE_WATCHES_MAX,
-    watchCreditBytes: WATCH_CREDIT_BYTES,
+    watchCreditBytes: WATCH_WINDOW_BYTES,
     scanPageBytes: SCAN_PAGE_BYTES,
   };
 }

@@ -6,11 +6,11 @@
 import type { LogRecord } from "../client/settings.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { CallId, ToNode } from "../node/context/boundary.ts";
-import type { OwnWrite } from "../node/context/internal-write.ts";
-import { Keeper, type KeepCall } from "../node/data/lease-keeper.ts";
+import type { InternalWrite } from "../node/context/internal-write.ts";
+import { KeepAliveManager, type KeepAliveCall } from "../node/data/lease-keeper.ts";
 
 /** Maximum interval between keeper runs, so that it detects a machine suspend. */
-const PUMP_MS_MAX = 1_000;
+const REMOTE_KEEP_ALIVE_POLL_MS = 1_000;
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {
@@ -23,38 +23,38 @@ export interface RenewalThread {
 export interface RenewalThreadEvents {
   onConnected(): void;
   onLost(call: CallId): void;
-  onGone(reason: string): void;
+  onExit(reason: string): void;
 }
 
-export interface RenewalsOptions {
+export interface LeaseRenewerOptions {
   readonly clock: Clock;
   readonly startThread?: ((events: RenewalThreadEvents) => RenewalThread) | undefined;
-  write(write: OwnWrite): void;
+  write(write: InternalWrite): void;
   onLost(call: CallId): void;
   log(record: LogRecord): void;
 }
 
-export class Renewals implements RenewalThreadEvents {
-  readonly #options: RenewalsOptions;
-  readonly #keeper: Keeper;
-  readonly #kept = new Map<CallId, KeepCall>();
+export class LeaseRenewer implements RenewalThreadEvents {
+  readonly #options: LeaseRenewerOptions;
+  readonly #keepAlive: KeepAliveManager;
+  readonly #leases = new Map<CallId, KeepAliveCall>();
   #thread: RenewalThread | undefined;
-  #isHandedOver = false;
+  #isDelegated = false;
   #timer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   #isClosed = false;
 
-  constructor(options: RenewalsOptions) {
+  constructor(options: LeaseRenewerOptions) {
     this.#options = options;
-    const thenArm =
-      <T>(tell: (outcome: T) => void) =>
+    const thenSchedule =
+      <T>(callback: (outcome: T) => void) =>
       (outcome: T): void => {
-        tell(outcome);
-        this.#arm();
+        callback(outcome);
+        this.#schedule();
       };
-    this.#keeper = new Keeper({
+    this.#keepAlive = new KeepAliveManager({
       clock: options.clock,
-      write: (write) => options.write({ ...write, done: thenArm(write.done), failed: thenArm(write.failed) }),
+      write: (write) => options.write({ ...write, done: thenSchedule(write.done), failed: thenSchedule(write.failed) }),
       post: (message) => {
         if (message.kind === "lost") this.onLost(message.call);
       },
@@ -62,86 +62,86 @@ export class Renewals implements RenewalThreadEvents {
   }
 
   /** Starts the thread unless it is running. Throws INVALID_ARGUMENT if its file is missing. */
-  prepare(): void {
+  ensureThread(): void {
     if (this.#thread !== undefined || this.#isClosed) return;
     this.#thread = this.#options.startThread?.(this);
-    this.#thread?.post([...this.#kept.values()]);
+    this.#thread?.post([...this.#leases.values()]);
   }
 
   /** Consumes the messages that start or stop renewals, and returns the rest. */
-  take(messages: readonly ToNode[]): readonly ToNode[] {
-    const taken: ToNode[] = [];
+  intercept(messages: readonly ToNode[]): readonly ToNode[] {
+    const intercepted: ToNode[] = [];
     const others: ToNode[] = [];
-    for (const message of messages) (this.#takes(message) ? taken : others).push(message);
-    if (taken.length === 0) return others;
-    this.#thread?.post(taken);
-    this.#arm();
+    for (const message of messages) (this.#tryIntercept(message) ? intercepted : others).push(message);
+    if (intercepted.length === 0) return others;
+    this.#thread?.post(intercepted);
+    this.#schedule();
     return others;
   }
 
-  #takes(message: ToNode): boolean {
-    if (message.kind !== "keep") return message.kind === "cancel" && this.#release(message.call);
-    this.#kept.set(message.call, message);
-    if (!this.#isHandedOver) this.#keeper.keep(message);
+  #tryIntercept(message: ToNode): boolean {
+    if (message.kind !== "keepAlive") return message.kind === "cancel" && this.#release(message.call);
+    this.#leases.set(message.call, message);
+    if (!this.#isDelegated) this.#keepAlive.add(message);
     return true;
   }
 
   #release(call: CallId): boolean {
-    this.#keeper.release(call);
-    return this.#kept.delete(call);
+    this.#keepAlive.release(call);
+    return this.#leases.delete(call);
   }
 
   onConnected(): void {
-    this.#isHandedOver = true;
-    for (const call of this.#kept.keys()) this.#keeper.release(call);
+    this.#isDelegated = true;
+    for (const call of this.#leases.keys()) this.#keepAlive.release(call);
   }
 
   onLost(call: CallId): void {
     if (this.#release(call)) this.#options.onLost(call);
   }
 
-  onGone(reason: string): void {
+  onExit(reason: string): void {
     this.#options.log({
       level: "error",
       message: "lease renewal thread exited; renewing on the calling thread",
       fields: { reason },
     });
-    if (this.#isHandedOver) for (const keep of this.#kept.values()) this.#keeper.keep(keep);
+    if (this.#isDelegated) for (const lease of this.#leases.values()) this.#keepAlive.add(lease);
     this.#stopThread();
-    this.#arm();
+    this.#schedule();
   }
 
   /** Notifies all holders that their leases are lost. The next lease starts a new thread. */
   loseAll(): void {
     this.#stopThread();
-    this.#keeper.loseAll();
-    for (const call of [...this.#kept.keys()]) this.onLost(call);
+    this.#keepAlive.markAllLost();
+    for (const call of [...this.#leases.keys()]) this.onLost(call);
   }
 
   close(): void {
     this.#isClosed = true;
     this.#stopThread();
-    this.#keeper.stop();
+    this.#keepAlive.stop();
     this.#timer?.cancel();
   }
 
   #stopThread(): void {
     this.#thread?.stop();
     this.#thread = undefined;
-    this.#isHandedOver = false;
+    this.#isDelegated = false;
   }
 
-  #arm(): void {
+  #schedule(): void {
     const { clock } = this.#options;
     const now = clock.now();
-    const at = Math.min(this.#keeper.nextAt, now + PUMP_MS_MAX);
-    if (this.#keeper.count === 0 || at >= this.#timerAt) return;
+    const at = Math.min(this.#keepAlive.nextAt, now + REMOTE_KEEP_ALIVE_POLL_MS);
+    if (this.#keepAlive.count === 0 || at >= this.#timerAt) return;
     this.#timer?.cancel();
     this.#timerAt = at;
     this.#timer = clock.setTimer(Math.max(1, at - now), () => {
       this.#timerAt = Number.POSITIVE_INFINITY;
-      this.#keeper.pump(clock.now());
-      this.#arm();
+      this.#keepAlive.pump(clock.now());
+      this.#schedule();
     });
   }
 }

@@ -64,27 +64,27 @@ test("aborting a signal cancels the call on both sides, with the signal's reason
 
 test("a handler is notified of a cancellation once, by callback and flag", async (context) => {
   const { server, port } = await startServer(context);
-  const told: string[] = [];
-  let handling: CallContext | undefined;
+  const notifications: string[] = [];
+  let serverCall: CallContext | undefined;
   server.add({ ...Ignore, path: "/test.Raw/Watch" }, (call) => {
-    handling = call;
-    call.onCancel((reason) => told.push(`callback ${reason.code}`));
+    serverCall = call;
+    call.onCancel((reason) => notifications.push(`callback ${reason.code}`));
     call.onCancel(() => {
       throw new Error("a callback that fails harms nobody");
     });
-    call.onCancel(() => told.push("last"));
+    call.onCancel(() => notifications.push("last"));
   });
   const client = startClient(context, port);
   const call = client.stream(rawMethod("Watch", "bidi"));
-  await until(() => handling !== undefined);
-  assert.equal(handling!.isCancelled, false);
+  await until(() => serverCall !== undefined);
+  assert.equal(serverCall!.isCancelled, false);
   call.cancel();
   call.cancel();
-  await until(() => told.length > 0);
-  assert.deepEqual(told, ["callback 1", "last"]);
-  assert.equal(handling!.isCancelled, true);
-  handling!.onCancel(() => told.push("at once"));
-  assert.equal(told.at(-1), "at once");
+  await until(() => notifications.length > 0);
+  assert.deepEqual(notifications, ["callback 1", "last"]);
+  assert.equal(serverCall!.isCancelled, true);
+  serverCall!.onCancel(() => notifications.push("at once"));
+  assert.equal(notifications.at(-1), "at once");
   assert.equal(server.runningCalls, 0);
 });
 
@@ -164,13 +164,13 @@ test("a handler that responds before the request ends stops the sender", async (
 
 test("a handler gets an error, not a normal end, if its request stream is interrupted", async (context) => {
   const { server, port } = await startServer(context);
-  const ends: string[] = [];
+  const outcomes: string[] = [];
   server.add({ ...Count, path: "/test.Raw/Sum" }, async (call) => {
     try {
       for await (const _message of call);
-      ends.push("end");
+      outcomes.push("end");
     } catch (error) {
-      ends.push(`error ${(error as RpcError).code}`);
+      outcomes.push(`error ${(error as RpcError).code}`);
     }
   });
   const client = startClient(context, port);
@@ -178,31 +178,31 @@ test("a handler gets an error, not a normal end, if its request stream is interr
   broken.send(EMPTY);
   await until(() => server.runningCalls === 1);
   broken.cancel();
-  await until(() => ends.length === 1);
-  assert.deepEqual(ends, ["error 1"]);
+  await until(() => outcomes.length === 1);
+  assert.deepEqual(outcomes, ["error 1"]);
 });
 
 test("a handler that returns no promise keeps its call open until it ends it", async (context) => {
   const { server, port } = await startServer(context);
   let call: DuplexStream<Uint8Array, Uint8Array> | undefined;
-  const got: string[] = [];
-  server.add({ ...Chat, path: "/test.Raw/Push" }, (found) => {
-    call = found;
-    found.listen({
-      onMessage: (message) => got.push(Buffer.from(message).toString()),
-      onEnd: (error) => got.push(String(error)),
+  const received: string[] = [];
+  server.add({ ...Chat, path: "/test.Raw/Push" }, (serverCall) => {
+    call = serverCall;
+    serverCall.listen({
+      onMessage: (message) => received.push(Buffer.from(message).toString()),
+      onEnd: (error) => received.push(String(error)),
     });
   });
   const client = startClient(context, port);
   const stream = client.stream(rawMethod("Push", "bidi"));
   stream.send(Buffer.from("a"));
-  await until(() => got.length === 1);
+  await until(() => received.length === 1);
   assert.equal(call!.send(Buffer.from("b")), true);
   const iterator = stream[Symbol.asyncIterator]();
   assert.equal(Buffer.from((await iterator.next()).value!).toString(), "b");
   stream.end();
-  await until(() => got.length === 2);
-  assert.deepEqual(got, ["a", "undefined"]);
+  await until(() => received.length === 2);
+  assert.deepEqual(received, ["a", "undefined"]);
   assert.equal(server.runningCalls, 1);
   call!.end();
   call!.end();
@@ -226,16 +226,16 @@ test("a response stream ends after its last message or with its call's error", a
 
 test("a codec that throws fails its call, on either side and in either direction", async (context) => {
   const { server, port, seen } = await startServer(context);
-  const bad = (): never => {
+  const fail = (): never => {
     throw new Error("cannot");
   };
-  server.add({ ...Echo, path: "/test.Raw/BadRequest", decodeRequest: bad }, (request) => request);
-  server.add({ ...Echo, path: "/test.Raw/BadResponse", encodeResponse: bad }, (request) => request);
+  server.add({ ...Echo, path: "/test.Raw/BadRequest", decodeRequest: fail }, (request) => request);
+  server.add({ ...Echo, path: "/test.Raw/BadResponse", encodeResponse: fail }, (request) => request);
   const client = startClient(context, port);
   await assert.rejects(client.unary(rawMethod("BadRequest", "unary"), EMPTY), { code: GrpcStatus.INTERNAL });
   await assert.rejects(client.unary(rawMethod("BadResponse", "unary"), EMPTY), { code: GrpcStatus.INTERNAL });
-  await assert.rejects(client.unary({ ...Echo, encodeRequest: bad }, EMPTY), { code: GrpcStatus.INTERNAL, mayHaveRun: false });
-  await assert.rejects(client.unary({ ...Echo, decodeResponse: bad }, EMPTY), { code: GrpcStatus.INTERNAL });
+  await assert.rejects(client.unary({ ...Echo, encodeRequest: fail }, EMPTY), { code: GrpcStatus.INTERNAL, mayHaveRun: false });
+  await assert.rejects(client.unary({ ...Echo, decodeResponse: fail }, EMPTY), { code: GrpcStatus.INTERNAL });
   assert.deepEqual([server.runningCalls, client.calls, seen.failures.length], [0, 0, 0]);
 });
 
@@ -245,12 +245,12 @@ test("a callback that throws fails only its call", async (context) => {
       throw new Error("cannot");
     },
   });
-  const bad = (): never => {
+  const fail = (): never => {
     throw new Error("cannot");
   };
-  server.add({ ...Chat, path: "/test.Raw/BadMessage" }, (call) => call.listen({ onMessage: bad, onEnd() {} }));
+  server.add({ ...Chat, path: "/test.Raw/BadMessage" }, (call) => call.listen({ onMessage: fail, onEnd() {} }));
   server.add({ ...Chat, path: "/test.Raw/BadEnd" }, (call) => {
-    call.listen({ onMessage() {}, onEnd: bad });
+    call.listen({ onMessage() {}, onEnd: fail });
     call.send(EMPTY);
   });
   const client = startClient(context, port);
@@ -266,7 +266,7 @@ test("a callback that throws fails only its call", async (context) => {
   const session = connectHttp2(`http://127.0.0.1:${port}`);
   context.after(() => session.destroy());
   const status = await new Promise((resolve) =>
-    session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])),
+    session.request({ ":path": "/" }).on("response", (headers) => resolve(headers[":status"])),
   );
   assert.deepEqual([status, seen.failures.length], [500, 3]);
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
@@ -301,12 +301,12 @@ test("closing a server gives calls a grace period, then ends them, and always co
 
 test("closing a client fails its calls", async (context) => {
   const { server, port } = await startServer(context);
-  const one = startClient(context, port);
-  const hanging = one.unary(Hang, EMPTY);
+  const client = startClient(context, port);
+  const hanging = client.unary(Hang, EMPTY);
   hanging.catch(() => {});
   await until(() => server.runningCalls === 1);
-  await one.close();
+  await client.close();
   await assert.rejects(hanging, { name: "RpcError" });
-  await assert.rejects(one.unary(Echo, EMPTY), { code: GrpcStatus.CANCELLED, mayHaveRun: false });
+  await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.CANCELLED, mayHaveRun: false });
   await until(() => server.connections === 0);
 });

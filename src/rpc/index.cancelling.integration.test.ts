@@ -12,20 +12,20 @@ import { listen } from "./test/raw-server.ts";
 import { Chat, Count, Echo, Flood, Hang, Ignore, startClient, startServer } from "./test/server.ts";
 import { until } from "../host/test/until.ts";
 
-const TURNS_MAX = 14;
+const ITERATIONS_MAX = 14;
 const MESSAGE = Buffer.alloc(3000, 1);
 /** The first four bytes give the number of messages that Flood sends. */
 const FLOOD_REQUEST = Buffer.concat([Buffer.from([0, 0, 0, 50]), Buffer.alloc(3000)]);
 
-interface Running {
+interface RunningCall {
   readonly done: Promise<unknown>;
   cancel(): void;
 }
 
-type Way = "signal" | "cancel" | "deadline" | "leave";
+type CancelMode = "signal" | "cancel" | "deadline" | "leave";
 
 /** Starts a call of one kind that would outlast the test. */
-type Begin = (
+type StartCall = (
   client: RpcClient,
   options: { signal?: AbortSignal; timeoutMs?: number },
 ) => { call?: ClientCall<Uint8Array, Uint8Array>; done: Promise<unknown> };
@@ -34,7 +34,7 @@ async function readAll(call: AsyncIterable<Uint8Array>): Promise<void> {
   for await (const _ of call);
 }
 
-const KINDS: readonly (readonly [string, Begin])[] = [
+const CALL_KINDS: readonly (readonly [string, StartCall])[] = [
   ["unary", (client, options) => ({ done: client.unary(Hang, MESSAGE, options) })],
   [
     "serverStream",
@@ -69,44 +69,44 @@ const KINDS: readonly (readonly [string, Begin])[] = [
   ],
 ];
 
-function begin(way: Way, client: RpcClient, start: Begin): Running {
+function startCancelable(mode: CancelMode, client: RpcClient, start: StartCall): RunningCall {
   const controller = new AbortController();
   const { call, done } = start(
     client,
-    way === "signal" ? { signal: controller.signal } : way === "deadline" ? { timeoutMs: 1 } : {},
+    mode === "signal" ? { signal: controller.signal } : mode === "deadline" ? { timeoutMs: 1 } : {},
   );
   return {
     done,
     cancel: () => {
-      if (way === "signal") controller.abort();
-      else if (way === "cancel") call?.cancel();
-      else if (way === "leave") void call?.[Symbol.asyncIterator]().return?.();
+      if (mode === "signal") controller.abort();
+      else if (mode === "cancel") call?.cancel();
+      else if (mode === "leave") void call?.[Symbol.asyncIterator]().return?.();
     },
   };
 }
 
-for (const [kind, start] of KINDS) {
+for (const [kind, start] of CALL_KINDS) {
   test(`a ${kind} call can be canceled after any number of iterations, in any way, connected or not`, async (context) => {
     const { server, port } = await startServer(context);
-    for (const way of ["signal", "cancel", "deadline", "leave"] as const) {
+    for (const mode of ["signal", "cancel", "deadline", "leave"] as const) {
       // A unary call has no handle, and no iterator to leave early.
-      if (way === "cancel" && kind === "unary") continue;
-      if (way === "leave" && kind === "unary") continue;
-      for (let turns = 0; turns <= TURNS_MAX; turns++) {
+      if (mode === "cancel" && kind === "unary") continue;
+      if (mode === "leave" && kind === "unary") continue;
+      for (let iterations = 0; iterations <= ITERATIONS_MAX; iterations++) {
         const client = startClient(context, port);
         // In half of the cases, the call must wait for its connection.
-        if (turns % 2 === 0) await client.unary(Echo, MESSAGE);
-        const running = begin(way, client, start);
+        if (iterations % 2 === 0) await client.unary(Echo, MESSAGE);
+        const running = startCancelable(mode, client, start);
         const outcome = running.done.then(
           () => undefined,
           (error: unknown) => error,
         );
-        for (let turn = 0; turn < turns; turn++) await new Promise((resolve) => setImmediate(resolve));
+        for (let iteration = 0; iteration < iterations; iteration++) await new Promise((resolve) => setImmediate(resolve));
         running.cancel();
         const error = await outcome;
         if (error !== undefined) {
           assert.ok(RpcError.is(error), String(error));
-          assert.equal(error.code, way === "deadline" ? GrpcStatus.DEADLINE_EXCEEDED : GrpcStatus.CANCELLED);
+          assert.equal(error.code, mode === "deadline" ? GrpcStatus.DEADLINE_EXCEEDED : GrpcStatus.CANCELLED);
         }
         assert.equal((await client.unary(Echo, MESSAGE)).length, MESSAGE.length);
         await until(() => client.calls === 0 && server.runningCalls === 0 && server.memoryBytes === 0);
@@ -119,31 +119,31 @@ for (const [kind, start] of KINDS) {
 
   test(`the connection of a ${kind} call can break after any number of iterations`, async (context) => {
     const { server, port } = await startServer(context);
-    let line: Socket | undefined;
+    let downstream: Socket | undefined;
     const proxyPort = await listen(
       context,
       createServer((socket) => {
-        const onward = connect(port, "127.0.0.1");
-        line = socket;
-        socket.pipe(onward).pipe(socket);
-        for (const end of [socket, onward]) {
-          end.on("error", () => {});
-          end.on("close", () => {
+        const upstream = connect(port, "127.0.0.1");
+        downstream = socket;
+        socket.pipe(upstream).pipe(socket);
+        for (const side of [socket, upstream]) {
+          side.on("error", () => {});
+          side.on("close", () => {
             socket.destroy();
-            onward.destroy();
+            upstream.destroy();
           });
         }
       }),
     );
-    for (let turns = 0; turns <= TURNS_MAX; turns++) {
+    for (let iterations = 0; iterations <= ITERATIONS_MAX; iterations++) {
       const client = startClient(context, proxyPort);
       await client.unary(Echo, MESSAGE);
-      const outcome = begin("cancel", client, start).done.then(
+      const outcome = startCancelable("cancel", client, start).done.then(
         () => undefined,
         (error: unknown) => error,
       );
-      for (let turn = 0; turn < turns; turn++) await new Promise((resolve) => setImmediate(resolve));
-      line!.resetAndDestroy();
+      for (let iteration = 0; iteration < iterations; iteration++) await new Promise((resolve) => setImmediate(resolve));
+      downstream!.resetAndDestroy();
       const error = await outcome;
       if (error !== undefined) assert.equal((error as RpcError).code, GrpcStatus.UNAVAILABLE);
       await until(() => client.calls === 0 && server.runningCalls === 0 && server.memoryBytes === 0 && server.connections === 0);

@@ -41,10 +41,10 @@ test("a slow client gets its whole response from a closing server within the gra
   context.mock.timers.tick(19_000);
   assert.equal(socket.destroyed, false);
   while (!socket.writableFinished) {
-    socket.takeWrite();
+    socket.acceptWrite();
     await new Promise((resolve) => setImmediate(resolve));
   }
-  assert.ok(socket.taken.includes(Buffer.alloc(10_000, 7)));
+  assert.ok(socket.received.includes(Buffer.alloc(10_000, 7)));
   socket.push(null);
   await closing;
   assert.equal(socket.destroyed, true);
@@ -67,15 +67,15 @@ test("a client that never finishes reading delays server shutdown only until the
   assert.equal(socket.destroyed, true);
 });
 
-for (const answers of [false, true]) {
-  const what = answers ? "acknowledges the ping but never closes its side" : "never responds";
-  test(`an idle client that ${what} delays server shutdown by at most a second`, async (context) => {
+for (const acksPing of [false, true]) {
+  const behavior = acksPing ? "acknowledges the ping but never closes its side" : "never responds";
+  test(`an idle client that ${behavior} delays server shutdown by at most a second`, async (context) => {
     const { server } = await startServer(context);
     const socket = new SlowSocket();
     server.accept(socket as unknown as Socket);
     const read = async (): Promise<void> => {
       do await new Promise((resolve) => setImmediate(resolve));
-      while (socket.takeWrite());
+      while (socket.acceptWrite());
     };
     socket.push(Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), frame(settings, 1, 0)]));
     await until(() => server.connections === 1);
@@ -83,13 +83,13 @@ for (const answers of [false, true]) {
     context.mock.timers.enable({ apis: ["setTimeout"] });
     const closing = server.close({ graceMs: 20_000 });
     await read();
-    if (answers) socket.push(frame(FrameType.ping, 1, 0, new Uint8Array(8)));
+    if (acksPing) socket.push(frame(FrameType.ping, 1, 0, new Uint8Array(8)));
     await read();
-    assert.equal(socket.writableEnded, answers);
+    assert.equal(socket.writableEnded, acksPing);
     assert.equal(socket.destroyed, false);
     context.mock.timers.tick(500);
     await read();
-    assert.equal(socket.destroyed, answers);
+    assert.equal(socket.destroyed, acksPing);
     context.mock.timers.tick(500);
     await closing;
     assert.equal(socket.destroyed, true);
@@ -120,20 +120,20 @@ test("a second close() with no grace period cuts the first one short", async (co
   const call = client.unary(Hang, EMPTY);
   call.catch(() => {});
   await until(() => server.runningCalls === 1);
-  const patient = server.close({ graceMs: 60_000 });
+  const gracefulClose = server.close({ graceMs: 60_000 });
   await server.close();
-  await patient;
+  await gracefulClose;
   await assert.rejects(call, { code: GrpcStatus.UNAVAILABLE });
 });
 
 test("canceling calls or closing clients while connecting leaks no socket", async (context) => {
   const silent = createServer();
   const port = await listen(context, silent);
-  let open = 0;
+  let openSockets = 0;
   silent.on("connection", (socket) => {
-    open++;
+    openSockets++;
     socket.on("error", () => {});
-    socket.on("close", () => open--);
+    socket.on("close", () => openSockets--);
     socket.resume();
   });
   for (const tls of [undefined, { ca: CERTIFICATE }]) {
@@ -145,7 +145,7 @@ test("canceling calls or closing clients while connecting leaks no socket", asyn
       client.unary(Echo, EMPTY),
     ];
     const results = Promise.allSettled(calls);
-    await until(() => open === 1);
+    await until(() => openSockets === 1);
     controller.abort();
     await assert.rejects(calls[1]!, { code: GrpcStatus.DEADLINE_EXCEEDED, mayHaveRun: false });
     await client.close();
@@ -153,7 +153,7 @@ test("canceling calls or closing clients while connecting leaks no socket", asyn
       (await results).map((result) => (result as PromiseRejectedResult).reason.code),
       [GrpcStatus.CANCELLED, GrpcStatus.DEADLINE_EXCEEDED, GrpcStatus.CANCELLED],
     );
-    await until(() => open === 0);
+    await until(() => openSockets === 0);
   }
 });
 

@@ -15,7 +15,7 @@ const runs = Number(process.env["RPC_FUZZ_RUNS"] ?? 300);
 const firstSeed = Number(process.env["RPC_FUZZ_SEED"] ?? 1);
 
 /** Returns a seeded generator (mulberry32) of numbers in [0, `max`). */
-function randomOf(seed: number): (max: number) => number {
+function createRandom(seed: number): (max: number) => number {
   let state = seed >>> 0;
   return (max) => {
     state = (state + 0x6d2b79f5) >>> 0;
@@ -87,7 +87,7 @@ function randomFrame(random: (max: number) => number, peer: RawPeer): Buffer {
 }
 
 /** Returns the traffic of a well-behaved client. */
-function goodTraffic(peer: RawPeer): Buffer {
+function validTraffic(peer: RawPeer): Buffer {
   const parts: Buffer[] = [CLIENT_PREFACE, frame(FrameType.settings, 0, 0), frame(FrameType.settings, 1, 0)];
   for (const [i, path] of ["/test.Raw/Echo", "/test.Raw/Chat", "/test.Raw/Count", "/test.Raw/Echo"].entries()) {
     const id = i * 2 + 1;
@@ -100,34 +100,41 @@ function goodTraffic(peer: RawPeer): Buffer {
   return Buffer.concat(parts);
 }
 
-function damage(random: (max: number) => number, bytes: Buffer, from: number): Buffer {
-  let damaged = Buffer.from(bytes);
+function corrupt(random: (max: number) => number, bytes: Buffer, from: number): Buffer {
+  let corrupted = Buffer.from(bytes);
   for (let i = random(4); i >= 0; i--) {
-    const at = from + random(damaged.length - from);
+    const offset = from + random(corrupted.length - from);
     switch (random(4)) {
       case 0:
-        damaged[at] = random(256);
+        corrupted[offset] = random(256);
         break;
       case 1:
-        damaged[at]! ^= 1 << random(8);
+        corrupted[offset]! ^= 1 << random(8);
         break;
       case 2:
-        damaged = Buffer.concat([damaged.subarray(0, at), damaged.subarray(Math.min(damaged.length, at + 1 + random(20)))]);
+        corrupted = Buffer.concat([
+          corrupted.subarray(0, offset),
+          corrupted.subarray(Math.min(corrupted.length, offset + 1 + random(20))),
+        ]);
         break;
       default:
-        damaged = Buffer.concat([damaged.subarray(0, at), randomBytes(random, 1 + random(10)), damaged.subarray(at)]);
+        corrupted = Buffer.concat([
+          corrupted.subarray(0, offset),
+          randomBytes(random, 1 + random(10)),
+          corrupted.subarray(offset),
+        ]);
     }
-    if (damaged.length <= from + 1) break;
+    if (corrupted.length <= from + 1) break;
   }
-  return damaged;
+  return corrupted;
 }
 
 /** Sends the bytes in random chunks, then ends the connection in one of several ways. */
-async function play(random: (max: number) => number, peer: RawPeer, bytes: Buffer): Promise<void> {
-  for (let at = 0; at < bytes.length && !peer.isClosed;) {
-    const end = at + 1 + random(random(3) === 0 ? 20 : 2000);
-    peer.socket.write(bytes.subarray(at, end));
-    at = end;
+async function sendInChunks(random: (max: number) => number, peer: RawPeer, bytes: Buffer): Promise<void> {
+  for (let offset = 0; offset < bytes.length && !peer.isClosed;) {
+    const end = offset + 1 + random(random(3) === 0 ? 20 : 2000);
+    peer.socket.write(bytes.subarray(offset, end));
+    offset = end;
     if (random(3) === 0) await new Promise((resolve) => setImmediate(resolve));
   }
   if (random(2) === 0) await new Promise((resolve) => setImmediate(resolve));
@@ -136,7 +143,7 @@ async function play(random: (max: number) => number, peer: RawPeer, bytes: Buffe
   else peer.destroy();
 }
 
-for (const [name, make] of [
+for (const [name, generate] of [
   [
     "random bytes after the preface",
     (random: (max: number) => number) =>
@@ -155,7 +162,7 @@ for (const [name, make] of [
   [
     "corrupted traffic",
     (random: (max: number) => number, peer: RawPeer) =>
-      damage(random, goodTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
+      corrupt(random, validTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
   ],
 ] as const) {
   test(`a server survives ${name}`, async (context) => {
@@ -170,9 +177,9 @@ for (const [name, make] of [
     for (let seed = firstSeed; seed < firstSeed + runs; seed += 10) {
       await Promise.all(
         Array.from({ length: 10 }, async (_, i) => {
-          const random = randomOf(seed + i);
+          const random = createRandom(seed + i);
           const peer = await RawPeer.connect(port, false);
-          await play(random, peer, make(random, peer));
+          await sendInChunks(random, peer, generate(random, peer));
         }),
       );
       assert.equal((await client.unary(Echo, Buffer.from("still here"))).length, 10, `seed ${seed}`);
@@ -188,11 +195,11 @@ test("a client survives random frames and corrupted traffic from a server", asyn
   let seed = firstSeed;
   const hostile = createServer((socket) => {
     sockets.add(socket);
-    const random = randomOf(seed++);
+    const random = createRandom(seed++);
     socket.on("error", () => {});
     const peer = new RawPeer(socket);
     const block = (...fields: string[]): Buffer => peer.block(...fields);
-    const answer = Buffer.concat(
+    const response = Buffer.concat(
       Array.from({ length: 6 }, (_, i) => [
         frame(FrameType.headers, 4, i * 2 + 1, block(":status", "200", "content-type", "application/grpc")),
         frame(FrameType.data, 0, i * 2 + 1, grpcMessage(Buffer.alloc(20))),
@@ -201,11 +208,11 @@ test("a client survives random frames and corrupted traffic from a server", asyn
     );
     const greeting = frame(FrameType.settings, 0, 0);
     const bytes =
-      random(2) === 0 ? damage(random, answer, 0) : Buffer.concat(Array.from({ length: 30 }, () => randomFrame(random, peer)));
+      random(2) === 0 ? corrupt(random, response, 0) : Buffer.concat(Array.from({ length: 30 }, () => randomFrame(random, peer)));
     socket.write(greeting);
     socket.once("data", () => {
       setImmediate(() => {
-        void play(random, peer, bytes);
+        void sendInChunks(random, peer, bytes);
       });
     });
   });

@@ -17,9 +17,9 @@ const EMPTY = new Uint8Array(0);
 
 test("an encoder that returns no bytes fails its call", async (context) => {
   const { port, server } = await startServer(context);
-  const nothing = (): Uint8Array => undefined as unknown as Uint8Array;
-  server.add({ ...Echo, path: "/test.Raw/Now", encodeResponse: nothing }, () => EMPTY);
-  server.add({ ...Echo, path: "/test.Raw/Later", encodeResponse: nothing }, () => Promise.resolve(EMPTY));
+  const encodeNothing = (): Uint8Array => undefined as unknown as Uint8Array;
+  server.add({ ...Echo, path: "/test.Raw/Now", encodeResponse: encodeNothing }, () => EMPTY);
+  server.add({ ...Echo, path: "/test.Raw/Later", encodeResponse: encodeNothing }, () => Promise.resolve(EMPTY));
   const client = startClient(context, port);
   for (const path of ["/test.Raw/Now", "/test.Raw/Later"]) {
     await assert.rejects(client.unary({ ...Echo, path }, EMPTY), {
@@ -27,11 +27,11 @@ test("an encoder that returns no bytes fails its call", async (context) => {
       message: "the response message cannot be encoded",
     });
   }
-  await assert.rejects(client.unary({ ...Echo, encodeRequest: nothing }, EMPTY), {
+  await assert.rejects(client.unary({ ...Echo, encodeRequest: encodeNothing }, EMPTY), {
     code: GrpcStatus.INTERNAL,
     mayHaveRun: false,
   });
-  const call = client.stream({ ...Count, encodeRequest: nothing });
+  const call = client.stream({ ...Count, encodeRequest: encodeNothing });
   assert.throws(() => call.send(EMPTY), { name: "TypeError", message: "an encoder must return a Uint8Array" });
   call.cancel();
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
@@ -67,25 +67,25 @@ test("an error from onHandlerFailure is thrown outside the connection", async (c
 
 test("a sender that continues after its call has ended does not block the event loop", async (context) => {
   const { port, server } = await startServer(context);
-  let isOver = false;
-  let turns = 0;
+  let isDone = false;
+  let iterations = 0;
   server.add({ ...Flood, path: "/test.Raw/AfterEnd" }, async (_request, call) => {
     call.end();
-    while (!isOver) {
+    while (!isDone) {
       if (!call.send(EMPTY)) await call.writable();
-      turns++;
+      iterations++;
     }
   });
   const client = startClient(context, port);
   for await (const _ of client.serverStream(rawMethod("AfterEnd", "serverStream"), EMPTY));
-  await until(() => turns > 10);
-  isOver = true;
+  await until(() => iterations > 10);
+  isDone = true;
   await until(() => server.runningCalls === 0);
 });
 
 test("a handler learns of an encoding failure when it waits to send more", async (context) => {
   const { port, server } = await startServer(context);
-  let told: unknown;
+  let sendError: unknown;
   const bad = {
     ...Flood,
     path: "/test.Raw/BadStream",
@@ -96,14 +96,14 @@ test("a handler learns of an encoding failure when it waits to send more", async
   server.add(bad, async (_request, call) => {
     for (;;) {
       if (call.send(EMPTY)) continue;
-      await call.writable().catch((error: unknown) => (told = error));
+      await call.writable().catch((error: unknown) => (sendError = error));
       return;
     }
   });
   const client = startClient(context, port);
   await assert.rejects(client.serverStream(bad, EMPTY)[Symbol.asyncIterator]().next(), { code: GrpcStatus.INTERNAL });
-  await until(() => told !== undefined);
-  assert.equal((told as { code: number }).code, GrpcStatus.INTERNAL);
+  await until(() => sendError !== undefined);
+  assert.equal((sendError as { code: number }).code, GrpcStatus.INTERNAL);
 });
 
 test("invalid TLS options reject calls instead of leaving them pending", async (context) => {
@@ -169,7 +169,7 @@ test("requests waiting for a connection count toward sendMemoryBytesMax", async 
 
 test("a plain response rejects HTTP/1.1 connection headers and invalid statuses", async (context) => {
   const errors: unknown[] = [];
-  let more: boolean | undefined;
+  let canWriteMore: boolean | undefined;
   const { port } = await startServer(context, {
     tls: { cert: CERTIFICATE, key: KEY },
     onHttpRequest: (exchange) => {
@@ -189,7 +189,7 @@ test("a plain response rejects HTTP/1.1 connection headers and invalid statuses"
       }
       exchange.respond(204, {});
       exchange.end();
-      more = exchange.write(EMPTY);
+      canWriteMore = exchange.write(EMPTY);
     },
   });
   const client = startClient(context, 0, { endpoints: [`https://127.0.0.1:${port}`], tls: { ca: CERTIFICATE } });
@@ -198,9 +198,9 @@ test("a plain response rejects HTTP/1.1 connection headers and invalid statuses"
   const session = connect(`https://127.0.0.1:${port}`, { ca: CERTIFICATE });
   context.after(() => session.destroy());
   const status = await new Promise((resolve) =>
-    session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])),
+    session.request({ ":path": "/" }).on("response", (headers) => resolve(headers[":status"])),
   );
   assert.equal(status, 204);
   assert.deepEqual(errors, [...Array<string>(4).fill("TypeError"), ...Array<string>(4).fill("RangeError")]);
-  assert.equal(more, false);
+  assert.equal(canWriteMore, false);
 });

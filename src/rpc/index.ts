@@ -34,9 +34,9 @@
 export type { Method, MethodKind } from "./grpc/method.ts";
 export { RpcServer } from "./grpc/server.ts";
 export type { CallContext, DuplexStream, ResponseStream } from "./grpc/handler.ts";
-export { callPeerOf, type CallPeer } from "./grpc/peer.ts";
+export { getCallPeer, type CallPeer } from "./grpc/peer.ts";
 export type { HttpExchange } from "./grpc/http-exchange.ts";
-export { Later, type LaterListener } from "./grpc/later-response.ts";
+export { DeferredResponse, type DeferredResponseListener } from "./grpc/later-response.ts";
 export { LongMessage } from "./grpc/long-message.ts";
 export { RpcClient } from "./grpc/client.ts";
 export type { RpcCallOptions } from "./grpc/call-options.ts";

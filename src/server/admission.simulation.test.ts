@@ -4,14 +4,14 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { test, type TestContext } from "node:test";
 import { encodeProto } from "../api/codec/message-codec.ts";
-import { AUTH, logIn, outcomeOf, WRONG } from "../api/logins/test/served-accounts.ts";
+import { AUTH, logIn, outcomeOf, AUTH_FAILED } from "../api/logins/test/served-accounts.ts";
 import { until } from "../host/test/until.ts";
 import { CLIENT_PREFACE, FrameType } from "../rpc/http2/protocol.ts";
 import { frame, grpcMessage, RawPeer, settingsPayload } from "../rpc/test/raw-peer.ts";
 import { startWithUsers } from "./test/http-users.ts";
 import { bytes, WireClient } from "./test/wire.ts";
 
-const SOON = { timeout: 120_000 };
+const TEST_TIMEOUT = { timeout: 120_000 };
 const END_STREAM = 1;
 const END_HEADERS = 4;
 const INITIAL_WINDOW_SIZE = 4;
@@ -27,7 +27,7 @@ async function dial(context: TestContext, address: string): Promise<RawPeer> {
   return peer;
 }
 
-async function evictionsOf(address: string): Promise<number> {
+async function getEvictionCount(address: string): Promise<number> {
   const metrics = await (await fetch(`http://${address}/metrics`)).text();
   return Number(/^d_engine_unauthenticated_evictions_total (\d+)/m.exec(metrics)![1]);
 }
@@ -43,43 +43,51 @@ const FLOODS: Readonly<Record<string, (peer: RawPeer, id: number) => Buffer>> = 
     ),
 };
 
-for (const [name, requestOf] of Object.entries(FLOODS)) {
-  test(`unauthenticated ${name} are evicted, while users keep their streams and can authenticate`, SOON, async (context) => {
-    const { address, client } = await startWithUsers(context);
-    const watch = client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", await logIn(client, "ann")] });
-    const responses = watch[Symbol.asyncIterator]();
-    watch.send({ create_request: { key: bytes("a/1") } });
-    await responses.next();
-    for (let connections = 0; connections < 5; connections++) {
-      const peer = await dial(context, address);
-      peer.send(...Array.from({ length: 800 }, (_, at) => requestOf(peer, 2 * at + 1)));
-      await peer.sync();
-    }
-    await until(async () => (await evictionsOf(address)) > 0, 60_000);
-    // The server has not seen this token yet, so the large request waits for its verification.
-    const newcomer = new WireClient(context, address);
-    const headers = ["token", await logIn(newcomer, "ann")];
-    await newcomer.call("etcdserverpb.KV", "Put", { key: bytes("a/1"), value: new Uint8Array(1_000_000) }, { headers });
-    assert.equal((await responses.next()).value?.events.length, 1);
-  });
+for (const [name, createRequest] of Object.entries(FLOODS)) {
+  test(
+    `unauthenticated ${name} are evicted, while users keep their streams and can authenticate`,
+    TEST_TIMEOUT,
+    async (context) => {
+      const { address, client } = await startWithUsers(context);
+      const watch = client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", await logIn(client, "ann")] });
+      const responses = watch[Symbol.asyncIterator]();
+      watch.send({ create_request: { key: bytes("a/1") } });
+      await responses.next();
+      for (let connections = 0; connections < 5; connections++) {
+        const peer = await dial(context, address);
+        peer.send(...Array.from({ length: 800 }, (_, index) => createRequest(peer, 2 * index + 1)));
+        await peer.sync();
+      }
+      await until(async () => (await getEvictionCount(address)) > 0, 60_000);
+      // The server has not seen this token yet, so the large request waits for its verification.
+      const newClient = new WireClient(context, address);
+      const headers = ["token", await logIn(newClient, "ann")];
+      await newClient.call("etcdserverpb.KV", "Put", { key: bytes("a/1"), value: new Uint8Array(1_000_000) }, { headers });
+      assert.equal((await responses.next()).value?.events.length, 1);
+    },
+  );
 }
 
-test("a burst of unauthenticated requests is read a few at a time, so another client is served first", SOON, async (context) => {
-  const { address } = await startWithUsers(context);
-  const [flood, probe] = [await dial(context, address), await dial(context, address)];
-  const check = (peer: RawPeer, id: number): Buffer[] => [
-    frame(FrameType.headers, END_HEADERS, id, peer.request("/grpc.health.v1.Health/Check")),
-    frame(FrameType.data, END_STREAM, id, grpcMessage(Buffer.alloc(0))),
-  ];
-  flood.send(...Array.from({ length: 900 }, (_, at) => check(flood, 2 * at + 1)).flat());
-  probe.send(...check(probe, 1));
-  await probe.next(({ type }) => type === FrameType.headers);
-  const served = (): number => flood.frames.filter(({ type }) => type === FrameType.headers).length;
-  assert.ok(served() < 100, `${served()} requests of the burst were served first`);
-  await until(() => served() === 900, 60_000);
-});
+test(
+  "a burst of unauthenticated requests is read a few at a time, so another client is served first",
+  TEST_TIMEOUT,
+  async (context) => {
+    const { address } = await startWithUsers(context);
+    const [flood, probe] = [await dial(context, address), await dial(context, address)];
+    const check = (peer: RawPeer, id: number): Buffer[] => [
+      frame(FrameType.headers, END_HEADERS, id, peer.request("/grpc.health.v1.Health/Check")),
+      frame(FrameType.data, END_STREAM, id, grpcMessage(Buffer.alloc(0))),
+    ];
+    flood.send(...Array.from({ length: 900 }, (_, index) => check(flood, 2 * index + 1)).flat());
+    probe.send(...check(probe, 1));
+    await probe.next(({ type }) => type === FrameType.headers);
+    const served = (): number => flood.frames.filter(({ type }) => type === FrameType.headers).length;
+    assert.ok(served() < 100, `${served()} requests of the burst were served first`);
+    await until(() => served() === 900, 60_000);
+  },
+);
 
-test("a connection that pipelines unauthenticated requests is closed", SOON, async (context) => {
+test("a connection that pipelines unauthenticated requests is closed", TEST_TIMEOUT, async (context) => {
   const { address } = await startWithUsers(context);
   const socket = connect(Number(address.split(":")[1]), "127.0.0.1").on("error", () => {});
   context.after(() => socket.destroy());
@@ -89,24 +97,24 @@ test("a connection that pipelines unauthenticated requests is closed", SOON, asy
   assert.equal((await fetch(`http://${address}/version`)).status, 200);
 });
 
-test("a valid login overtakes the failed logins that its own address has queued", SOON, async (context) => {
+test("a valid login overtakes the failed logins that its own address has queued", TEST_TIMEOUT, async (context) => {
   const { address } = await startWithUsers(context, { auth: { bcryptCost: 8 } });
   const guesser = await dial(context, address);
   const count = 300;
-  const guess = (at: number): Buffer[] => [
-    frame(FrameType.headers, END_HEADERS, 2 * at + 1, guesser.request(`/${AUTH}/Authenticate`)),
+  const guess = (index: number): Buffer[] => [
+    frame(FrameType.headers, END_HEADERS, 2 * index + 1, guesser.request(`/${AUTH}/Authenticate`)),
     frame(
       FrameType.data,
       END_STREAM,
-      2 * at + 1,
-      grpcMessage(encodeProto("etcdserverpb.AuthenticateRequest", { name: `u${at}`, password: "x" })),
+      2 * index + 1,
+      grpcMessage(encodeProto("etcdserverpb.AuthenticateRequest", { name: `u${index}`, password: "x" })),
     ),
   ];
-  guesser.send(...Array.from({ length: count }, (_, at) => guess(at)).flat());
+  guesser.send(...Array.from({ length: count }, (_, index) => guess(index)).flat());
   await guesser.sync();
   await logIn(new WireClient(context, address), "ann");
   const failed = guesser.frames.filter(({ type }) => type === FrameType.headers).length;
   assert.ok(failed < count / 2, `${failed} guesses were checked first`);
   guesser.destroy();
-  assert.equal(await outcomeOf(logIn(new WireClient(context, address), "ann", "wrong")), WRONG);
+  assert.equal(await outcomeOf(logIn(new WireClient(context, address), "ann", "wrong")), AUTH_FAILED);
 });

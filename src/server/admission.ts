@@ -9,25 +9,25 @@
  * Authorization is not decided here. The guard (api/auth) still checks every request that is served.
  */
 import { setImmediate } from "node:timers/promises";
-import { etcdError, wireError } from "../api/etcd-errors.ts";
-import { NEEDS_USER, type Backend } from "../api/index.ts";
-import type { CallCredentials, Logins } from "../api/logins/logins.ts";
-import { FairTurns } from "../client/auth/fair-turns.ts";
+import { etcdError, toWireError } from "../api/etcd-errors.ts";
+import { REQUIRES_USER, type Backend } from "../api/index.ts";
+import type { CallCredentials, Authenticator } from "../api/logins/logins.ts";
+import { FairQueue } from "../client/auth/fair-turns.ts";
 import { EngineError } from "../errors.ts";
-import { FairShare, sourceOf } from "../host/fair-share.ts";
+import { FairShare, networkSource } from "../host/fair-share.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
 
 /** The largest request to a method or route that needs no credentials. A login needs less than half of it. */
-export const OPEN_BYTES_MAX = 8_192;
+export const PUBLIC_REQUEST_BYTES_MAX = 8_192;
 /** Any other request will be denied. Up to this size it is decoded, so that its error is the one that etcd returns. */
-export const PROTECTED_BYTES_MAX = 1_024;
-const STARTS_PER_ITERATION = 4;
+export const PROTECTED_REQUEST_BYTES_MAX = 1_024;
+const UNAUTHENTICATED_STARTS_PER_ITERATION = 4;
 
 export interface AdmissionOptions {
   readonly backend: Backend;
-  readonly logins: Logins;
+  readonly authenticator: Authenticator;
   readonly bytesMax: number;
   /** Returns whether the method or route checks credentials at all. */
   readonly isProtected: (headers: RequestHeaders) => boolean;
@@ -39,7 +39,11 @@ export class RequestAdmission implements AdmissionControl {
   readonly #options: AdmissionOptions;
   readonly #budget: FairShare;
   /** Each connection has only a few requests in this queue. */
-  readonly #starts = new FairTurns({ limit: "unauthenticatedRequests", runningMax: STARTS_PER_ITERATION, waitingMax: Infinity });
+  readonly #starts = new FairQueue({
+    limit: "unauthenticatedRequests",
+    runningMax: UNAUTHENTICATED_STARTS_PER_ITERATION,
+    waitingMax: Infinity,
+  });
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
@@ -47,16 +51,16 @@ export class RequestAdmission implements AdmissionControl {
   }
 
   get isActive(): boolean {
-    return this.#options.backend.internals.gate.accounts.isEnabled;
+    return this.#options.backend.internals.authCache.authStore.isEnabled;
   }
 
   admit(headers: RequestHeaders, evict: () => void): Ticket | undefined {
     const credentials = headers.isGrpc ? headers : new HttpCredentials(headers);
-    return this.#options.logins.isAuthenticated(credentials) ? undefined : this.#issue(headers, credentials, evict);
+    return this.#options.authenticator.isAuthenticated(credentials) ? undefined : this.#issueTicket(headers, credentials, evict);
   }
 
-  #issue(headers: RequestHeaders, credentials: CallCredentials, evict: () => void): Ticket {
-    const { backend, logins, isProtected, onEvicted } = this.#options;
+  #issueTicket(headers: RequestHeaders, credentials: CallCredentials, evict: () => void): Ticket {
+    const { backend, authenticator, isProtected, onEvicted } = this.#options;
     const { peer } = headers;
     let cancel: (() => void) | undefined;
     let isReleased = false;
@@ -71,25 +75,27 @@ export class RequestAdmission implements AdmissionControl {
       onEvicted();
       evict();
     });
-    const needsUser = isProtected(headers);
-    const started = this.#starts.run({ source: sourceOf(peer.address) }, async () => (isReleased ? undefined : setImmediate()));
+    const requiresAuth = isProtected(headers);
+    const started = this.#starts.run({ source: networkSource(peer.address) }, async () =>
+      isReleased ? undefined : setImmediate(),
+    );
     const decide = async (): Promise<Verdict> => {
       await started;
-      if (isReleased || !needsUser) return "limited";
-      const login = await logins.identify({
+      if (isReleased || !requiresAuth) return "limited";
+      const login = await authenticator.identify({
         peer,
         isTranslated: !headers.isGrpc,
         header: (name) => credentials.header(name),
         onCancel: (callback) => (isReleased ? callback(CANCELLED) : (cancel = () => callback(CANCELLED))),
       });
       // A denial needs the leader's confirmation, because auth may just have been disabled.
-      const { gate } = backend.internals;
-      if (gate.refusal(login.caller, NEEDS_USER) !== undefined) await gate.admit(login.caller, NEEDS_USER);
+      const { authCache } = backend.internals;
+      if (authCache.check(login.caller, REQUIRES_USER) !== undefined) await authCache.admit(login.caller, REQUIRES_USER);
       share.release();
       return "authenticated";
     };
     return {
-      bytesMax: needsUser ? PROTECTED_BYTES_MAX : OPEN_BYTES_MAX,
+      bytesMax: requiresAuth ? PROTECTED_REQUEST_BYTES_MAX : PUBLIC_REQUEST_BYTES_MAX,
       started,
       verdict: decide()
         .catch((error: unknown): Verdict => {
@@ -101,7 +107,7 @@ export class RequestAdmission implements AdmissionControl {
       release,
       deny: () => {
         backend.auditUndecoded(peer.address, denial);
-        const error = denial === undefined ? tooLarge() : wireError(denial);
+        const error = denial === undefined ? createTooLargeError() : toWireError(denial);
         return RpcError.is(error) ? error : etcdError("tooManyRequests");
       },
     };
@@ -110,7 +116,7 @@ export class RequestAdmission implements AdmissionControl {
 
 const CANCELLED = new RpcError(GrpcStatus.CANCELLED, "request cancelled");
 
-function tooLarge(): RpcError {
-  const message = `etcdserver: a request without credentials is limited to ${OPEN_BYTES_MAX} bytes`;
+function createTooLargeError(): RpcError {
+  const message = `etcdserver: a request without credentials is limited to ${PUBLIC_REQUEST_BYTES_MAX} bytes`;
   return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, message);
 }

@@ -4,60 +4,60 @@
  * which may be slightly stale.
  */
 
-import { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../client/opening/engine-internals.ts";
+import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../client/opening/engine-internals.ts";
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
-const CODES = 17;
+const STATUS_CODE_COUNT = 17;
 /** The places that do not belong to a method: bytes received, bytes sent, and evictions. */
-const COMMON = 3;
-const BUCKETS = CALL_TIME_BUCKETS_MS.length + 1;
+const COMMON_SLOTS = 3;
+const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
 /**
  * Slots per method: started calls, completed calls by status code, the latency histogram, and the
  * latency sum.
  */
-const METHOD = 1 + CODES + BUCKETS + 1;
+const METHOD_SLOTS = 1 + STATUS_CODE_COUNT + BUCKET_COUNT + 1;
 
 /** Allocates counters for this many methods and server threads. */
-export function createCallCounts(methods: number, frontEnds: number): SharedArrayBuffer {
-  return new SharedArrayBuffer(8 * (COMMON + methods * METHOD) * frontEnds);
+export function createCallCounters(methods: number, serverThreads: number): SharedArrayBuffer {
+  return new SharedArrayBuffer(8 * (COMMON_SLOTS + methods * METHOD_SLOTS) * serverThreads);
 }
 
 /** One server thread's view of the counters. */
-export class CallCounts {
+export class CallCounters {
   readonly #all: Float64Array;
   readonly #own: Float64Array;
   readonly #stride: number;
 
-  constructor(buffer: SharedArrayBuffer, place: { readonly frontEnd: number; readonly frontEnds: number }) {
+  constructor(buffer: SharedArrayBuffer, thread: { readonly threadIndex: number; readonly serverThreads: number }) {
     this.#all = new Float64Array(buffer);
-    this.#stride = this.#all.length / place.frontEnds;
-    this.#own = this.#all.subarray(place.frontEnd * this.#stride, (place.frontEnd + 1) * this.#stride);
+    this.#stride = this.#all.length / thread.serverThreads;
+    this.#own = this.#all.subarray(thread.threadIndex * this.#stride, (thread.threadIndex + 1) * this.#stride);
   }
 
-  started(method: number): void {
-    this.#own[COMMON + method * METHOD]!++;
+  recordStarted(method: number): void {
+    this.#own[COMMON_SLOTS + method * METHOD_SLOTS]!++;
   }
 
-  handled(method: number, code: number): void {
-    this.#own[COMMON + method * METHOD + 1 + code]!++;
+  recordHandled(method: number, code: number): void {
+    this.#own[COMMON_SLOTS + method * METHOD_SLOTS + 1 + code]!++;
   }
 
   /** Records the latency of a completed call. */
-  took(method: number, ms: number): void {
-    const at = COMMON + method * METHOD + 1 + CODES;
-    this.#own[at + callTimeBucket(ms)]!++;
-    this.#own[at + BUCKETS]! += ms;
+  recordLatency(method: number, ms: number): void {
+    const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
+    this.#own[slot + latencyBucket(ms)]!++;
+    this.#own[slot + BUCKET_COUNT]! += ms;
   }
 
-  received(bytes: number): void {
+  recordReceived(bytes: number): void {
     this.#own[0]! += bytes;
   }
 
-  sent(bytes: number): void {
+  recordSent(bytes: number): void {
     this.#own[1]! += bytes;
   }
 
-  evicted(): void {
+  recordEviction(): void {
     this.#own[2]!++;
   }
 
@@ -73,23 +73,23 @@ export class CallCounts {
     return this.#sum(1);
   }
 
-  startedOf(method: number): number {
-    return this.#sum(COMMON + method * METHOD);
+  getStarted(method: number): number {
+    return this.#sum(COMMON_SLOTS + method * METHOD_SLOTS);
   }
 
-  handledOf(method: number, code: number): number {
-    return this.#sum(COMMON + method * METHOD + 1 + code);
+  getHandled(method: number, code: number): number {
+    return this.#sum(COMMON_SLOTS + method * METHOD_SLOTS + 1 + code);
   }
 
-  timesOf(method: number): CallTimes {
-    const at = COMMON + method * METHOD + 1 + CODES;
-    const buckets = Array.from({ length: BUCKETS }, (_, bucket) => this.#sum(at + bucket));
-    return { buckets, count: buckets.reduce((sum, calls) => sum + calls, 0), sumMs: this.#sum(at + BUCKETS) };
+  getLatency(method: number): LatencyCounts {
+    const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
+    const buckets = Array.from({ length: BUCKET_COUNT }, (_, bucket) => this.#sum(slot + bucket));
+    return { buckets, count: buckets.reduce((sum, calls) => sum + calls, 0), sumMs: this.#sum(slot + BUCKET_COUNT) };
   }
 
-  #sum(at: number): number {
+  #sum(slot: number): number {
     let sum = 0;
-    for (let i = at; i < this.#all.length; i += this.#stride) sum += this.#all[i]!;
+    for (let i = slot; i < this.#all.length; i += this.#stride) sum += this.#all[i]!;
     return sum;
   }
 }

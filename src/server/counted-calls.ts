@@ -5,8 +5,8 @@
  */
 import { nextTick } from "node:process";
 import type { ServedMethod } from "../api/index.ts";
-import { Later, RpcError, type LaterListener } from "../rpc/index.ts";
-import type { CallCounts } from "./call-counts.ts";
+import { DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
+import type { CallCounters } from "./call-counts.ts";
 
 /** gRPC status code names, as the Go implementation spells them in metrics. */
 export const CODE_NAMES: readonly string[] = [
@@ -31,10 +31,10 @@ export const CODE_NAMES: readonly string[] = [
 const UNKNOWN = 2;
 
 /** A millisecond clock that is read at most once per event-loop tick. */
-class TurnClock {
+class CachedClock {
   #now = 0;
   #isFresh = false;
-  readonly #forget = (): void => {
+  readonly #invalidate = (): void => {
     this.#isFresh = false;
   };
 
@@ -42,43 +42,43 @@ class TurnClock {
     if (!this.#isFresh) {
       this.#now = performance.now();
       this.#isFresh = true;
-      nextTick(this.#forget);
+      nextTick(this.#invalidate);
     }
     return this.#now;
   }
 }
 
-const clock = new TurnClock();
+const clock = new CachedClock();
 
 /** A call that completes asynchronously. */
-class CountedCall implements LaterListener {
-  readonly #counts: CallCounts;
+class CallObserver implements DeferredResponseListener {
+  readonly #counters: CallCounters;
   readonly #method: number;
   /** Undefined for streams, whose duration is up to the client. */
-  readonly #beganAt: number | undefined;
+  readonly #startedAt: number | undefined;
 
-  constructor(counts: CallCounts, method: number, beganAt: number | undefined) {
-    this.#counts = counts;
+  constructor(counters: CallCounters, method: number, startedAt: number | undefined) {
+    this.#counters = counters;
     this.#method = method;
-    this.#beganAt = beganAt;
+    this.#startedAt = startedAt;
   }
 
   onResponse(): void {
-    this.#end(0);
+    this.#finish(0);
   }
 
   onError(error: unknown): void {
-    this.#end(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : UNKNOWN);
+    this.#finish(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : UNKNOWN);
   }
 
-  #end(code: number): void {
-    this.#counts.handled(this.#method, code);
-    if (this.#beganAt !== undefined) this.#counts.took(this.#method, clock.now() - this.#beganAt);
+  #finish(code: number): void {
+    this.#counters.recordHandled(this.#method, code);
+    if (this.#startedAt !== undefined) this.#counters.recordLatency(this.#method, clock.now() - this.#startedAt);
   }
 }
 
 /** Wraps a method so that its calls are counted under this index. */
-export function countedMethod(served: ServedMethod, number: number, counts: CallCounts): ServedMethod {
+export function instrumentMethod(served: ServedMethod, methodIndex: number, counters: CallCounters): ServedMethod {
   const { handler, method, kind } = served;
   const isUnary = kind === "unary";
   return {
@@ -86,43 +86,43 @@ export function countedMethod(served: ServedMethod, number: number, counts: Call
     method: {
       ...method,
       decodeRequest: (bytes: Uint8Array): unknown => {
-        counts.received(bytes.byteLength);
+        counters.recordReceived(bytes.byteLength);
         return method.decodeRequest(bytes);
       },
-      encodeResponse: (answer: unknown): Uint8Array => {
-        const bytes = method.encodeResponse(answer);
-        counts.sent(bytes.byteLength);
+      encodeResponse: (response: unknown): Uint8Array => {
+        const bytes = method.encodeResponse(response);
+        counters.recordSent(bytes.byteLength);
         return bytes;
       },
-      onEncoded: (bytes) => counts.sent(bytes),
+      onEncoded: (bytes) => counters.recordSent(bytes),
     },
-    handler: (first, call) => {
-      counts.started(number);
-      const counted = new CountedCall(counts, number, isUnary ? clock.now() : undefined);
+    handler: (input, call) => {
+      counters.recordStarted(methodIndex);
+      const observer = new CallObserver(counters, methodIndex, isUnary ? clock.now() : undefined);
       let result: unknown;
       try {
-        result = handler(first, call);
+        result = handler(input, call);
       } catch (error) {
-        counted.onError(error);
+        observer.onError(error);
         throw error;
       }
-      if (result instanceof Later) {
-        result.observe(counted);
+      if (result instanceof DeferredResponse) {
+        result.observe(observer);
         return result;
       }
       if (result instanceof Promise) {
         return result.then(
-          (answer: unknown) => {
-            counted.onResponse();
-            return answer;
+          (response: unknown) => {
+            observer.onResponse();
+            return response;
           },
           (error: unknown) => {
-            counted.onError(error);
+            observer.onError(error);
             throw error;
           },
         );
       }
-      if (isUnary) counted.onResponse();
+      if (isUnary) observer.onResponse();
       return result;
     },
   };

@@ -5,9 +5,9 @@
 import type { Socket } from "node:net";
 import type { Server } from "node:tls";
 import { FairShare, type Share } from "../host/fair-share.ts";
-import { descriptorOf } from "./open-files.ts";
+import { getSocketDescriptor } from "./open-files.ts";
 
-export class Handshakes {
+export class HandshakeTracker {
   /** Raw sockets, keyed by the file descriptor that they share with their TLS sockets. */
   readonly #sockets = new Map<number, { readonly socket: Socket; readonly share: Share }>();
 
@@ -15,7 +15,7 @@ export class Handshakes {
   constructor(server: Server, countMax: number = Number.POSITIVE_INFINITY) {
     const budget = new FairShare(countMax);
     server.on("connection", (socket: Socket) => {
-      const descriptor = descriptorOf(socket);
+      const descriptor = getSocketDescriptor(socket);
       if (descriptor < 0) return;
       const share = budget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
       this.#sockets.set(descriptor, { socket, share });
@@ -26,14 +26,14 @@ export class Handshakes {
       share.grow(1);
     });
     server.on("secureConnection", (socket) => {
-      const descriptor = descriptorOf(socket);
+      const descriptor = getSocketDescriptor(socket);
       this.#sockets.get(descriptor)?.share.release();
       this.#sockets.delete(descriptor);
     });
   }
 
   /** Destroys the connections. */
-  end(): void {
+  destroyAll(): void {
     for (const { socket } of this.#sockets.values()) socket.destroy();
   }
 }

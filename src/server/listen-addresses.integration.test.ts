@@ -9,13 +9,13 @@ import { spawnSync } from "node:child_process";
 import { test, type TestContext } from "node:test";
 import { RpcClient } from "../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../rpc/test/certificate.ts";
-import { parsePlace } from "./listen-addresses.ts";
+import { parseListenAddress } from "./listen-addresses.ts";
 import { serve } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 
 const skip = process.platform === "win32" ? "Unix sockets are not supported on Windows" : false;
 
-async function directoryOf(context: TestContext): Promise<string> {
+async function createTempDirectory(context: TestContext): Promise<string> {
   const directory = await mkdtemp(path.join(tmpdir(), "d-engine-unix-"));
   context.after(() => rm(directory, { recursive: true, force: true }));
   return directory;
@@ -23,21 +23,21 @@ async function directoryOf(context: TestContext): Promise<string> {
 
 function get(socketPath: string, target: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    const asked = request({ socketPath, path: target, headers: { host: "localhost" }, agent: false }, (response) => {
+    const outgoing = request({ socketPath, path: target, headers: { host: "localhost" }, agent: false }, (response) => {
       let text = "";
       response.setEncoding("utf8");
-      response.on("data", (part: string) => (text += part));
+      response.on("data", (chunk: string) => (text += chunk));
       response.on("end", () => resolve(text));
     });
-    asked.on("error", reject).end();
+    outgoing.on("error", reject).end();
   });
 }
 
 void test("gRPC and HTTP are served on a Unix socket, which is removed when the server closes", { skip }, async (context) => {
-  const socket = path.join(await directoryOf(context), "client.sock");
+  const socket = path.join(await createTempDirectory(context), "client.sock");
   const { engine, server, client, address } = await startServed(context, {
     listen: ["127.0.0.1:0", `unix://${socket}`],
-    frontEnds: 2,
+    serverThreads: 2,
   });
   assert.deepEqual(server.addresses, [address, `unix:${socket}`]);
   const local = new WireClient(context, `unix:${socket}`);
@@ -54,7 +54,7 @@ void test("gRPC and HTTP are served on a Unix socket, which is removed when the 
 });
 
 void test("a stale socket from a killed server is replaced, and any other file is left alone", { skip }, async (context) => {
-  const directory = await directoryOf(context);
+  const directory = await createTempDirectory(context);
   const socket = path.join(directory, "stale.sock");
   const source = `import { createServer } from "node:net"; createServer().listen(${JSON.stringify(socket)}, () => process.kill(process.pid, "SIGKILL"));`;
   spawnSync(process.execPath, ["--input-type=module", "-e", source]);
@@ -70,27 +70,27 @@ void test("a stale socket from a killed server is replaced, and any other file i
 });
 
 void test("unixs:PATH uses the server's certificates, and unix:PATH is plaintext", { skip }, async (context) => {
-  const directory = await directoryOf(context);
-  const [secure, clear] = [path.join(directory, "s.sock"), path.join(directory, "c.sock")];
+  const directory = await createTempDirectory(context);
+  const [secure, plaintext] = [path.join(directory, "s.sock"), path.join(directory, "c.sock")];
   const { server } = await startServed(context, {
-    listen: [`unixs:${secure}`, `unix:${clear}`],
+    listen: [`unixs:${secure}`, `unix:${plaintext}`],
     tls: { cert: CERTIFICATE, key: KEY },
   });
-  assert.deepEqual(server.addresses, [`unixs:${secure}`, `unix:${clear}`]);
+  assert.deepEqual(server.addresses, [`unixs:${secure}`, `unix:${plaintext}`]);
   const rpc = new RpcClient({ endpoints: [`unixs://${secure}`], tls: { ca: CERTIFICATE } });
   context.after(() => rpc.close());
   const client = Object.assign(Object.create(WireClient.prototype) as WireClient, { rpc });
   assert.equal((await client.call("grpc.health.v1.Health", "Check", {})).status, 1);
-  assert.equal((await new WireClient(context, `unix:${clear}`).call("grpc.health.v1.Health", "Check", {})).status, 1);
+  assert.equal((await new WireClient(context, `unix:${plaintext}`).call("grpc.health.v1.Health", "Check", {})).status, 1);
   server.renewCertificates();
   assert.equal((await client.call("grpc.health.v1.Health", "Check", {})).status, 1);
 });
 
 void test("listen addresses round-trip", () => {
-  assert.deepEqual(parsePlace("[::1]:2379", true), { kind: "tcp", host: "::1", port: 2379, isSecure: true });
+  assert.deepEqual(parseListenAddress("[::1]:2379", true), { kind: "tcp", host: "::1", port: 2379, isSecure: true });
   for (const text of ["unix:/run/d.sock", "unix:///run/d.sock"])
-    assert.deepEqual(parsePlace(text, true), { kind: "unix", path: "/run/d.sock", isSecure: false });
-  assert.deepEqual(parsePlace("unixs:d.sock", true), { kind: "unix", path: "d.sock", isSecure: true });
+    assert.deepEqual(parseListenAddress(text, true), { kind: "unix", path: "/run/d.sock", isSecure: false });
+  assert.deepEqual(parseListenAddress("unixs:d.sock", true), { kind: "unix", path: "d.sock", isSecure: true });
   for (const text of ["unix:", "unix:a\0b", `unix:/${"x".repeat(103)}`, "d.sock", "unixx:/a"])
-    assert.equal(parsePlace(text, true), undefined);
+    assert.equal(parseListenAddress(text, true), undefined);
 });

@@ -2,7 +2,7 @@
 import { formatAddress, isLoopback, isSocketPath, parseAddress } from "../host/address.ts";
 
 /** A listen address, and whether it uses TLS. */
-export type ListenPlace =
+export type ListenAddress =
   | { readonly kind: "tcp"; readonly host: string; readonly port: number; readonly isSecure: boolean }
   | { readonly kind: "unix"; readonly path: string; readonly isSecure: boolean };
 
@@ -11,7 +11,7 @@ export type ListenPlace =
  * `hasTls` applies only to a bare "host:port": "http://host:port" is always plaintext, and
  * "https://host:port" always uses TLS.
  */
-export function parsePlace(text: string, hasTls: boolean): ListenPlace | undefined {
+export function parseListenAddress(text: string, hasTls: boolean): ListenAddress | undefined {
   const unix = /^(unixs?):(?:\/\/)?(.+)$/s.exec(text);
   if (unix !== null) {
     const [, scheme, path = ""] = unix;
@@ -24,18 +24,18 @@ export function parsePlace(text: string, hasTls: boolean): ListenPlace | undefin
   return { kind: "tcp", ...address, isSecure: scheme === undefined ? hasTls : scheme === "https" };
 }
 
-/** The inverse of parsePlace(). */
-export function formatPlace(place: ListenPlace): string {
-  return place.kind === "tcp" ? formatAddress(place) : `${place.isSecure ? "unixs" : "unix"}:${place.path}`;
+/** The inverse of parseListenAddress(). */
+export function formatListenAddress(address: ListenAddress): string {
+  return address.kind === "tcp" ? formatAddress(address) : `${address.isSecure ? "unixs" : "unix"}:${address.path}`;
 }
 
 /** Returns whether two places are the http and the https URL of one port, which one listener then serves. */
-export function sharePort(one: ListenPlace, other: ListenPlace): boolean {
-  if (one.kind !== "tcp" || other.kind !== "tcp") return false;
-  return one.port !== 0 && one.port === other.port && one.host === other.host && one.isSecure !== other.isSecure;
+export function sharePort(a: ListenAddress, b: ListenAddress): boolean {
+  if (a.kind !== "tcp" || b.kind !== "tcp") return false;
+  return a.port !== 0 && a.port === b.port && a.host === b.host && a.isSecure !== b.isSecure;
 }
 
 /** Returns whether the address is reachable only from this machine. */
-export function isLocal(place: ListenPlace): boolean {
-  return place.kind === "unix" || isLoopback(place.host);
+export function isLocalListenAddress(address: ListenAddress): boolean {
+  return address.kind === "unix" || isLoopback(address.host);
 }

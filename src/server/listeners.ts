@@ -4,42 +4,42 @@
  */
 import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
-import { refusalByRules } from "../host/certificate-rules.ts";
+import { checkCertificateRules } from "../host/certificate-rules.ts";
 import { FairShare } from "../host/fair-share.ts";
 import { listenAt } from "../host/node-listening.ts";
-import { RareLines } from "../host/rare-lines.ts";
+import { LogRateLimiter } from "../host/rare-lines.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
-import { Handshakes } from "./handshakes.ts";
-import { sharePort, type ListenPlace } from "./listen-addresses.ts";
+import { HandshakeTracker } from "./handshakes.ts";
+import { sharePort, type ListenAddress } from "./listen-addresses.ts";
 import type { DescriptorReserve } from "./open-files.ts";
 import type { ListenerTls } from "./serve-options.ts";
-import type { Strangers } from "./strangers.ts";
+import type { UnauthenticatedConnections } from "./strangers.ts";
 
-const HANDSHAKE_MS = 10_000;
+const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
 /** Beyond this many connections whose protocol is unknown, the oldest from the address with the most is closed. */
-const UNDECIDED_MAX = 1_024;
+const SNIFFING_CONNECTIONS_MAX = 1_024;
 
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
-type TcpPlace = ListenPlace & { readonly kind: "tcp" };
+type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };
 
 /** The listeners of one server thread. */
 export class Listeners {
   readonly #rpc: RpcServer;
   readonly #connectionsMax: number;
   readonly #reserve: DescriptorReserve;
-  readonly #strangers: Strangers;
+  readonly #unauthenticated: UnauthenticatedConnections;
   readonly #alpn: string[];
   readonly #listeners: NetServer[] = [];
-  readonly #secure: TlsServer[] = [];
-  readonly #handshakes: Handshakes[] = [];
-  readonly #places: readonly ListenPlace[];
-  readonly #opened: ListenPlace[] = [];
+  readonly #tlsServers: TlsServer[] = [];
+  readonly #handshakes: HandshakeTracker[] = [];
+  readonly #addresses: readonly ListenAddress[];
+  readonly #opened: ListenAddress[] = [];
   /** Connections to a port for both http and https that have not sent their first bytes. */
-  readonly #undecided = new Set<Socket>();
+  readonly #sniffing = new Set<Socket>();
   readonly #undecidedBudget: FairShare;
   readonly #log: Log;
-  readonly #rejections = new RareLines();
+  readonly #rejections = new LogRateLimiter();
   /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
@@ -50,18 +50,18 @@ export class Listeners {
       readonly connectionsMax: number;
       readonly hasHttp: boolean;
       readonly reserve: DescriptorReserve;
-      readonly strangers: Strangers;
+      readonly unauthenticated: UnauthenticatedConnections;
       /** All places that will be opened. */
-      readonly places: readonly ListenPlace[];
+      readonly addresses: readonly ListenAddress[];
       readonly log: Log;
     },
   ) {
     this.#rpc = rpc;
     this.#connectionsMax = options.connectionsMax;
     this.#reserve = options.reserve;
-    this.#strangers = options.strangers;
-    this.#undecidedBudget = new FairShare(Math.min(UNDECIDED_MAX, Math.ceil(options.strangers.countMax / 2)));
-    this.#places = options.places;
+    this.#unauthenticated = options.unauthenticated;
+    this.#undecidedBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.countMax / 2)));
+    this.#addresses = options.addresses;
     this.#log = options.log;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
   }
@@ -70,45 +70,45 @@ export class Listeners {
    * Listens on an address. With `reusePort`, other threads share it and the kernel distributes the
    * connections. Resolves with the address and its bound port, or rejects with the system error.
    */
-  async open(place: ListenPlace, tls: ListenerTls | undefined, reusePort = false): Promise<ListenPlace> {
+  async open(address: ListenAddress, tls: ListenerTls | undefined, reusePort = false): Promise<ListenAddress> {
     this.#tls = tls;
-    if (this.#opened.some((other) => sharePort(other, place))) return place;
-    this.#opened.push(place);
-    const { servers, port } = await listenAt(() => this.#create(place), place, reusePort ? { reusePort } : {});
+    if (this.#opened.some((other) => sharePort(other, address))) return address;
+    this.#opened.push(address);
+    const { servers, port } = await listenAt(() => this.#create(address), address, reusePort ? { reusePort } : {});
     this.#listeners.push(...servers);
-    return place.kind === "unix" ? place : { ...place, port };
+    return address.kind === "unix" ? address : { ...address, port };
   }
 
-  #create(place: ListenPlace): NetServer {
-    const isMixed = this.#places.some((other) => sharePort(other, place));
-    const listener = place.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
+  #create(address: ListenAddress): NetServer {
+    const isMixed = this.#addresses.some((other) => sharePort(other, address));
+    const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#connectionsMax;
     listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
     if (isMixed) {
-      const secure = this.#createTls();
-      listener.on("connection", (socket: Socket) => this.#sniff(socket, secure));
-    } else if (!place.isSecure) listener.on("connection", (socket: Socket) => this.#accept(socket));
+      const tlsServer = this.#createTls();
+      listener.on("connection", (socket: Socket) => this.#sniff(socket, tlsServer));
+    } else if (!address.isSecure) listener.on("connection", (socket: Socket) => this.#accept(socket));
     return listener;
   }
 
-  /** `secure` does not listen. It only performs handshakes. */
-  #sniff(socket: Socket, secure: TlsServer): void {
+  /** `tlsServer` does not listen. It only performs handshakes. */
+  #sniff(socket: Socket, tlsServer: TlsServer): void {
     if (socket.destroyed) return;
     const share = this.#undecidedBudget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
-    this.#undecided.add(socket);
-    const timer = setTimeout(() => socket.destroy(), HANDSHAKE_MS);
-    const decided = (): void => {
+    this.#sniffing.add(socket);
+    const timer = setTimeout(() => socket.destroy(), CLIENT_TLS_HANDSHAKE_TIMEOUT_MS);
+    const stopSniffing = (): void => {
       clearTimeout(timer);
       share.release();
-      this.#undecided.delete(socket);
+      this.#sniffing.delete(socket);
     };
-    socket.on("error", () => {}).once("close", decided);
+    socket.on("error", () => {}).once("close", stopSniffing);
     const onTls = (): void => {
-      decided();
-      secure.emit("connection", socket);
+      stopSniffing();
+      tlsServer.emit("connection", socket);
     };
     sniffTls(socket, onTls, () => {
-      decided();
+      stopSniffing();
       this.#accept(socket);
     });
     share.grow(1);
@@ -116,27 +116,32 @@ export class Listeners {
 
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
-    const times = this.#rejections.due(`${ip} ${error}`, performance.now());
+    const times = this.#rejections.record(`${ip} ${error}`, performance.now());
     if (times > 0) this.#log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 
   #accept(socket: Socket): void {
     this.#rpc.accept(socket);
-    if (!socket.destroyed) this.#strangers.add(socket);
+    if (!socket.destroyed) this.#unauthenticated.add(socket);
   }
 
   #createTls(): TlsServer {
-    const listener = createTlsServer({ noDelay: true, handshakeTimeout: HANDSHAKE_MS, ...this.#tls, ALPNProtocols: this.#alpn });
+    const listener = createTlsServer({
+      noDelay: true,
+      handshakeTimeout: CLIENT_TLS_HANDSHAKE_TIMEOUT_MS,
+      ...this.#tls,
+      ALPNProtocols: this.#alpn,
+    });
     listener.on("tlsClientError", ({ code = "" }: NodeJS.ErrnoException, socket) => {
       // Health checks connect and close without a handshake.
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new Handshakes(listener, Math.ceil(this.#strangers.countMax / 2)));
+    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticated.countMax / 2)));
     listener.on("secureConnection", (socket) => {
-      if (!isRefused(socket, this.#tls)) this.#accept(socket);
+      if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });
-    this.#secure.push(listener);
+    this.#tlsServers.push(listener);
     return listener;
   }
 
@@ -144,16 +149,16 @@ export class Listeners {
    * Uses these certificates for new connections. If they are invalid, throws the node:tls error and
    * keeps the old ones.
    */
-  renew(tls: ListenerTls): void {
-    for (const listener of this.#secure) listener.setSecureContext(tls);
+  setCertificates(tls: ListenerTls): void {
+    for (const listener of this.#tlsServers) listener.setSecureContext(tls);
     this.#tls = tls;
   }
 
   /** Stops accepting and aborts pending handshakes. Established connections stay with the RPC server. */
   close(): void {
     for (const listener of this.#listeners) listener.close();
-    for (const socket of this.#undecided) socket.destroy();
-    for (const handshakes of this.#handshakes) handshakes.end();
+    for (const socket of this.#sniffing) socket.destroy();
+    for (const handshakes of this.#handshakes) handshakes.destroyAll();
   }
 }
 
@@ -161,9 +166,9 @@ export class Listeners {
  * Closes a connection whose certificate passed verification but is rejected by the rules. Returns
  * whether it did.
  */
-export function isRefused(socket: TLSSocket, tls: ListenerTls | undefined): boolean {
+export function rejectByCertificateRules(socket: TLSSocket, tls: ListenerTls | undefined): boolean {
   const rules = tls?.rules;
-  if (rules === undefined || refusalByRules(socket.getPeerX509Certificate(), rules) === undefined) return false;
+  if (rules === undefined || checkCertificateRules(socket.getPeerX509Certificate(), rules) === undefined) return false;
   socket.on("error", () => {});
   socket.destroy();
   return true;
@@ -174,10 +179,10 @@ export function isRefused(socket: TLSSocket, tls: ListenerTls | undefined): bool
  * might already be sharing the port and would receive our connections. Rejects with the system
  * error.
  */
-export async function findSharedPort(place: TcpPlace): Promise<TcpPlace> {
-  const { servers, port } = await listenAt(createServer, place);
-  await Promise.all(servers.map((alone) => new Promise((resolve) => alone.close(resolve))));
-  return { ...place, port };
+export async function findSharedPort(address: TcpListenAddress): Promise<TcpListenAddress> {
+  const { servers, port } = await listenAt(createServer, address);
+  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
+  return { ...address, port };
 }
 
 /**
@@ -186,7 +191,7 @@ export async function findSharedPort(place: TcpPlace): Promise<TcpPlace> {
  */
 export function canSharePort(): boolean {
   const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-  const isKnown = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
+  const isSupported = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
   // Other systems either fail or give all connections to the last listener.
-  return isKnown && process.platform === "linux";
+  return isSupported && process.platform === "linux";
 }

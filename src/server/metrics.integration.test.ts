@@ -8,7 +8,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { ASKED_FOR, METRICS_ROWS, namesIn } from "./test/etcd-metrics.ts";
+import { MIXIN_METRICS, METRICS_ROWS, parseMetricNames } from "./test/etcd-metrics.ts";
 import { bytes, startServed } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
@@ -17,7 +17,7 @@ const BEGIN = "<!-- metrics: written by src/server/metrics.integration.test.ts -
 const END = "<!-- end of metrics -->";
 
 void test("metrics have etcd's names and types, and correct values", async (context) => {
-  const began = performance.now();
+  const startedAt = performance.now();
   const directory = await mkdtemp(path.join(tmpdir(), "d-engine-metrics-"));
   context.after(() => rm(directory, { recursive: true, force: true }));
   const { address, client, engine } = await startServed(context, {}, { dataDir: path.join(directory, "data") });
@@ -27,7 +27,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   const text = await (await fetch(`http://${address}/metrics`)).text();
   const { dataBytes, dataBytesMax, diskBytes } = await engine.maintenance.status();
   const read = (name: string, labels = ""): number => {
-    const line = text.split("\n").find((each) => each.startsWith(`${name}${labels} `));
+    const line = text.split("\n").find((candidate) => candidate.startsWith(`${name}${labels} `));
     assert.ok(line !== undefined, `${name}${labels} is missing`);
     return Number(line.split(" ").at(-1));
   };
@@ -73,8 +73,8 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   assert.equal(read("grpc_server_handled_total", `${put},grpc_code="OK"}`), 20);
   assert.equal(read("grpc_server_handled_total", `${put},grpc_code="Unavailable"}`), 0, "failure counters must start at 0");
   assert.equal(read("grpc_server_handling_seconds_count", `${put}}`), 20);
-  const tookSeconds = read("grpc_server_handling_seconds_sum", `${put}}`);
-  assert.ok(tookSeconds > 0 && tookSeconds < (performance.now() - began) / 1e3, `${tookSeconds} s`);
+  const handlingSeconds = read("grpc_server_handling_seconds_sum", `${put}}`);
+  assert.ok(handlingSeconds > 0 && handlingSeconds < (performance.now() - startedAt) / 1e3, `${handlingSeconds} s`);
   assert.equal(read("grpc_server_handling_seconds_bucket", `${put},le="+Inf"}`), 20);
   assert.equal(
     read("etcd_debugging_server_alarms", `{server_id="${engine.memberId.replace(/^0+/, "")}",alarm_type="NOSPACE"}`),
@@ -84,27 +84,27 @@ void test("metrics have etcd's names and types, and correct values", async (cont
 
 void test("every etcd metric exists here, or docs/compatibility.md explains why not", async (context) => {
   const { address } = await startServed(context);
-  const ours = namesIn(await (await fetch(`http://${address}/metrics`)).text());
+  const ours = parseMetricNames(await (await fetch(`http://${address}/metrics`)).text());
   const served = METRICS_ROWS.filter(({ instead }) => instead === undefined).flatMap(({ names }) => names);
   assert.deepEqual(ours.filter((name) => !name.startsWith("d_engine_")).toSorted(), served.toSorted());
   assert.deepEqual(
-    ASKED_FOR.filter((name) => !served.includes(name)),
+    MIXIN_METRICS.filter((name) => !served.includes(name)),
     [],
     "alerts and dashboards must find their metrics",
   );
-  const all = METRICS_ROWS.flatMap(({ names }) => names);
-  assert.equal(new Set(all).size, all.length, "each name must be listed only once");
+  const allNames = METRICS_ROWS.flatMap(({ names }) => names);
+  assert.equal(new Set(allNames).size, allNames.length, "each name must be listed only once");
 
   const lines = METRICS_ROWS.map(
     ({ names, instead }) => `| ${names.map((name) => `\`${name}\``).join(", ")} | ${instead ?? "the same"} |`,
   );
-  const table = `${BEGIN}\n| etcd's ${all.length} | here |\n| --- | --- |\n${lines.join("\n")}\n\n${END}`;
+  const table = `${BEGIN}\n| etcd's ${allNames.length} | here |\n| --- | --- |\n${lines.join("\n")}\n\n${END}`;
   const document = readFileSync(DOCUMENT, "utf8");
-  const written = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
-  if (process.env["UPDATE_COMPATIBILITY"] !== "1") assert.equal(written, table);
+  const documented = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
+  if (process.env["UPDATE_COMPATIBILITY"] !== "1") assert.equal(documented, table);
   else
     writeFileSync(
       DOCUMENT,
-      document.replace(written, () => table),
+      document.replace(documented, () => table),
     );
 });

@@ -5,20 +5,20 @@
 import { readdirSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 import type { Backend, ServedMethod } from "../api/index.ts";
-import { counter, gauge, histogram, labelled, metric, METRICS_CONTENT_TYPE } from "../client/metrics/metrics-text.ts";
+import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../client/metrics/metrics-text.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../api/versions.ts";
-import type { CallCounts } from "./call-counts.ts";
-import { CODE_NAMES, countedMethod } from "./counted-calls.ts";
+import type { CallCounters } from "./call-counts.ts";
+import { CODE_NAMES, instrumentMethod } from "./counted-calls.ts";
 import { openFilesMax } from "./open-files.ts";
 
-const TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
+const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   unary: "unary",
   serverStream: "server_stream",
   bidi: "bidi_stream",
 };
 
 /** Rendering takes a few milliseconds. The pause limits its share of the thread. */
-const RENDER_PAUSE_MS = 20;
+const METRICS_RENDER_PAUSE_MS = 20;
 
 interface Labels {
   readonly grpc_type: string;
@@ -29,7 +29,7 @@ interface Labels {
 /** The metrics of one server. */
 export class Metrics {
   readonly contentType: string = METRICS_CONTENT_TYPE;
-  readonly #counts: CallCounts;
+  readonly #counters: CallCounters;
   /** Labels per method, in counter order. */
   readonly #labels: Labels[] = [];
   readonly #backend: Backend;
@@ -37,19 +37,19 @@ export class Metrics {
   #next: Promise<Uint8Array> | undefined;
 
   /**
-   * `counts` must have a slot for every method passed to counted(). All server threads must
+   * `counters` must have a slot for every method passed to instrument(). All server threads must
    * register methods in the same order.
    */
-  constructor(backend: Backend, counts: CallCounts) {
+  constructor(backend: Backend, counters: CallCounters) {
     this.#backend = backend;
-    this.#counts = counts;
+    this.#counters = counters;
   }
 
   /** Wraps a method so that its calls are counted. */
-  counted(served: ServedMethod): ServedMethod {
+  instrument(served: ServedMethod): ServedMethod {
     const [, service = "", name = ""] = served.method.path.split("/");
-    const number = this.#labels.push({ grpc_type: TYPES[served.kind], grpc_service: service, grpc_method: name }) - 1;
-    return countedMethod(served, number, this.#counts);
+    const methodIndex = this.#labels.push({ grpc_type: GRPC_TYPES[served.kind], grpc_service: service, grpc_method: name }) - 1;
+    return instrumentMethod(served, methodIndex, this.#counters);
   }
 
   /**
@@ -60,7 +60,7 @@ export class Metrics {
     this.#next ??= this.#running.then(() => {
       this.#next = undefined;
       const rendered = this.#render();
-      this.#running = rendered.then(() => setTimeout(RENDER_PAUSE_MS, undefined, { ref: false })).catch(() => {});
+      this.#running = rendered.then(() => setTimeout(METRICS_RENDER_PAUSE_MS, undefined, { ref: false })).catch(() => {});
       return rendered;
     });
     return this.#next;
@@ -73,23 +73,23 @@ export class Metrics {
 
   /** Counts an unauthenticated request or connection that was evicted. */
   onEvicted(): void {
-    this.#counts.evicted();
+    this.#counters.recordEviction();
   }
 
   #callMetrics(): string[] {
-    const counts = this.#counts;
-    const started = this.#labels.map((labels, method) => ({ labels: { ...labels }, value: counts.startedOf(method) }));
+    const counters = this.#counters;
+    const started = this.#labels.map((labels, method) => ({ labels: { ...labels }, value: counters.getStarted(method) }));
     // Export every code, even at zero. A series that first appeared with a failure would not show
     // that failure in its rate.
     const handled = this.#labels.flatMap((labels, method) =>
-      CODE_NAMES.map((grpc_code, code) => ({ labels: { ...labels, grpc_code }, value: counts.handledOf(method, code) })),
+      CODE_NAMES.map((grpc_code, code) => ({ labels: { ...labels, grpc_code }, value: counters.getHandled(method, code) })),
     );
     const name = "grpc_server_handling_seconds";
     const durations = this.#labels.flatMap((labels, method) => {
-      const times = counts.timesOf(method);
-      return times.count === 0 ? [] : histogram(name, times, { ...labels });
+      const latency = counters.getLatency(method);
+      return latency.count === 0 ? [] : histogram(name, latency, { ...labels });
     });
-    const { receivedBytes, sentBytes } = counts;
+    const { receivedBytes, sentBytes } = counters;
     return [
       counter(
         "etcd_network_client_grpc_received_bytes_total",
@@ -100,7 +100,7 @@ export class Metrics {
       counter(
         "d_engine_unauthenticated_evictions_total",
         "Unauthenticated requests and connections that were evicted.",
-        counts.evictions,
+        counters.evictions,
       ),
       metric("counter", "grpc_server_started_total", "Total number of RPCs started on the server.", started),
       metric("counter", "grpc_server_handled_total", "Total number of RPCs completed on the server, by status code.", handled),
@@ -113,22 +113,22 @@ function processMetrics(): string[] {
   const { user, system } = process.cpuUsage();
   const startedAt = Math.round(performance.timeOrigin / 1e3);
   return [
-    labelled("etcd_server_version", "Version of the etcd API, in the server_version label. Always 1.", {
+    infoGauge("etcd_server_version", "Version of the etcd API, in the server_version label. Always 1.", {
       server_version: ETCD_VERSION,
     }),
-    labelled("etcd_cluster_version", "Cluster version of the etcd API, in the cluster_version label. Always 1.", {
+    infoGauge("etcd_cluster_version", "Cluster version of the etcd API, in the cluster_version label. Always 1.", {
       cluster_version: ETCD_CLUSTER_VERSION,
     }),
     gauge("process_resident_memory_bytes", "Resident memory size in bytes.", process.memoryUsage.rss()),
     counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.", (user + system) / 1e6),
     gauge("process_start_time_seconds", "Start time of the process since the Unix epoch in seconds.", startedAt),
-    ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "Number of open file descriptors.", openFiles())),
+    ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "Number of open file descriptors.", countOpenFiles())),
     ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "Maximum number of open file descriptors.", openFilesMax())),
   ];
 }
 
 /** Returns undefined if the OS does not report it. */
-function openFiles(): number | undefined {
+function countOpenFiles(): number | undefined {
   try {
     // Subtract the descriptor used to read the directory.
     return readdirSync("/proc/self/fd").length - 1;

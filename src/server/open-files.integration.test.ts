@@ -19,7 +19,7 @@ const FILES_MAX = 256;
 const skip = process.platform === "win32" ? "Windows has no ulimit" : false;
 
 /** Starts the application and stops it when the test ends. */
-async function start(context: TestContext): Promise<{ readonly address: string; ask(order: string): Promise<string> }> {
+async function start(context: TestContext): Promise<{ readonly address: string; send(line: string): Promise<string> }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-files-"));
   const program = compiledPath("src/server/test/few-files-application.ts");
   const command = `ulimit -n ${FILES_MAX} && exec "$0" "$1" "$2"`;
@@ -38,15 +38,15 @@ async function start(context: TestContext): Promise<{ readonly address: string; 
     assert.ok(done !== true, "the application exited");
     return value;
   };
-  const ask = (order: string): Promise<string> => {
-    child.stdin.write(`${order}\n`);
+  const send = (line: string): Promise<string> => {
+    child.stdin.write(`${line}\n`);
     return next();
   };
-  return { address: await next(), ask };
+  return { address: await next(), send };
 }
 
 test("idle connections do not use up the descriptors that the node needs", { skip, timeout: 120_000 }, async (context) => {
-  const { address, ask } = await start(context);
+  const { address, send } = await start(context);
   const [host, port] = address.split(":") as [string, string];
   const closed = new Set<Socket>();
   const sockets = Array.from({ length: 2 * FILES_MAX }, () => {
@@ -56,7 +56,7 @@ test("idle connections do not use up the descriptors that the node needs", { ski
   });
   context.after(() => sockets.forEach((socket) => socket.destroy()));
   while (closed.size < FILES_MAX) await setTimeout(20);
-  assert.equal(await ask("fill"), "ready ");
+  assert.equal(await send("fill"), "ready ");
   assert.ok(closed.size < sockets.length - FILES_MAX / 2, `${closed.size} of ${sockets.length} connections were rejected`);
   // Closing connections frees descriptors.
   for (const socket of sockets) socket.destroy();
@@ -66,7 +66,7 @@ test("idle connections do not use up the descriptors that the node needs", { ski
 });
 
 test("a node waits while its process is out of descriptors, then continues", { skip, timeout: 120_000 }, async (context) => {
-  const { ask } = await start(context);
-  assert.equal(await ask("starve"), "ready ");
-  assert.equal(await ask("fill"), "ready ");
+  const { send } = await start(context);
+  assert.equal(await send("starve"), "ready ");
+  assert.equal(await send("fill"), "ready ");
 });

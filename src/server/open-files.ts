@@ -13,10 +13,10 @@ import type { Socket } from "node:net";
  * An eighth of the open-file limit is reserved, clamped to this range. A node has about twenty open
  * files, plus a few connections per peer.
  */
-const RESERVE_MIN = 32;
-const RESERVE_MAX = 256;
+const RESERVED_DESCRIPTORS_MIN = 32;
+const RESERVED_DESCRIPTORS_MAX = 256;
 /** Minimum interval between reports of refused connections. */
-const TELL_MS = 60_000;
+const DESCRIPTOR_WARNING_INTERVAL_MS = 60_000;
 
 /** Returns the process's open-file limit, or undefined if the OS does not report it. */
 export function openFilesMax(): number | undefined {
@@ -29,7 +29,7 @@ export function openFilesMax(): number | undefined {
 }
 
 /** Returns a socket's file descriptor, or -1 if it is unavailable. */
-export function descriptorOf(socket: Socket): number {
+export function getSocketDescriptor(socket: Socket): number {
   // Node.js has no public API for this.
   const { _handle: handle } = socket as unknown as { readonly _handle?: { readonly fd?: number } | null };
   return handle?.fd ?? -1;
@@ -38,23 +38,24 @@ export function descriptorOf(socket: Socket): number {
 /** Closes connections that would take a reserved descriptor. */
 export class DescriptorReserve {
   /** The lowest reserved descriptor. */
-  readonly #end: number;
+  readonly #firstReserved: number;
   readonly #onRefused: () => void;
-  #toldAt = Number.NEGATIVE_INFINITY;
+  #reportedAt = Number.NEGATIVE_INFINITY;
 
   /** `onRefused` is called for the first refused connection, and then at most once a minute. */
   constructor(onRefused: () => void, filesMax: number = openFilesMax() ?? Number.POSITIVE_INFINITY) {
-    this.#end = filesMax - Math.min(RESERVE_MAX, Math.max(RESERVE_MIN, Math.floor(filesMax / 8)));
+    this.#firstReserved =
+      filesMax - Math.min(RESERVED_DESCRIPTORS_MAX, Math.max(RESERVED_DESCRIPTORS_MIN, Math.floor(filesMax / 8)));
     this.#onRefused = onRefused;
   }
 
   /** Must be called on each accepted connection before anything else. */
   check(socket: Socket): void {
-    if (descriptorOf(socket) < this.#end) return;
+    if (getSocketDescriptor(socket) < this.#firstReserved) return;
     socket.destroy();
     const now = performance.now();
-    if (now - this.#toldAt < TELL_MS) return;
-    this.#toldAt = now;
+    if (now - this.#reportedAt < DESCRIPTOR_WARNING_INTERVAL_MS) return;
+    this.#reportedAt = now;
     this.#onRefused();
   }
 }

@@ -1,18 +1,18 @@
 /** The options of serve(), with their validation and defaults. */
-import { resolveLoginOptions, type AuthOptions, type LoginOptions } from "../api/logins/login-options.ts";
+import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "../api/logins/login-options.ts";
 import { checkChoice, checkOptions, describeValue } from "../client/checks.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
 import { readCertificate, type Certificate, type CertificateSource } from "../client/certificates/certificate.ts";
 import { checkCertNames, checkCertUris } from "../client/certificates/link-certificate.ts";
-import { memoryBounds } from "../client/options/memory-bounds.ts";
+import { computeMemoryLimits } from "../client/options/memory-bounds.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { usableMemory } from "../host/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
-import { checkAdvertised } from "./advertised.ts";
-import { isLocal, parsePlace, type ListenPlace } from "./listen-addresses.ts";
+import { validateAdvertisedUrls } from "./advertised.ts";
+import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
 
 /** Largest `requestBytesMax`. A request is buffered completely before it is decoded. */
 const SERVER_REQUEST_BYTES_CEILING: number = 64 << 20;
@@ -125,21 +125,21 @@ export interface ServeOptions {
    *
    * Default: the number of CPU cores minus two, at least 1, at most 8, and at most one per 256 MiB
    * available to the process. More than one requires Linux, Node.js 22.12 or later, and an engine
-   * whose node runs in its own thread; otherwise only one is used. `Server.frontEnds` reports the
+   * whose node runs in its own thread; otherwise only one is used. `Server.serverThreads` reports the
    * actual number.
    */
-  readonly frontEnds?: number | undefined;
+  readonly serverThreads?: number | undefined;
 }
 
 /** The certificate presented to clients, its source, and the requirements on clients. */
-export interface ClientCertificate {
+export interface ServerCertificate {
   readonly source: CertificateSource;
   readonly current: Certificate;
-  readonly terms: TlsTerms;
+  readonly policy: TlsPolicy;
 }
 
 /** Requirements on clients, which are unaffected by certificate rotation. */
-export interface TlsTerms extends Pick<NodeTlsOptions, "ciphers" | "minVersion" | "maxVersion"> {
+export interface TlsPolicy extends Pick<NodeTlsOptions, "ciphers" | "minVersion" | "maxVersion"> {
   readonly requireClientCert: boolean;
   readonly certNames: readonly string[] | undefined;
   readonly certHosts: readonly string[] | undefined;
@@ -153,11 +153,11 @@ export interface ListenerTls extends NodeTlsOptions {
 
 /** Validated options, with defaults applied. */
 export interface ResolvedServeOptions {
-  readonly listen: readonly ListenPlace[];
+  readonly listen: readonly ListenAddress[];
   readonly advertise: readonly string[] | undefined;
   readonly tls: ListenerTls | undefined;
-  readonly certificate: ClientCertificate | undefined;
-  readonly auth: LoginOptions;
+  readonly certificate: ServerCertificate | undefined;
+  readonly auth: ResolvedAuthOptions;
   readonly http: { readonly [K in keyof HttpOptions]-?: NonNullable<HttpOptions[K]> } | undefined;
   readonly requestBytesMax: number;
   readonly connectionsMax: number;
@@ -166,16 +166,16 @@ export interface ResolvedServeOptions {
   readonly keepaliveMs: number;
   readonly keepaliveTimeoutMs: number;
   /** The requested number of threads. The actual number may be lower. */
-  readonly frontEnds: number;
+  readonly serverThreads: number;
   /**
    * Memory limits across all server threads: the first for incomplete or pending requests, the
    * second for responses that clients have not read.
    */
   readonly requestsBytesMax: number;
-  readonly answersBytesMax: number;
+  readonly responsesBytesMax: number;
 }
 
-const KNOWN = new Set([
+const KNOWN_OPTIONS = new Set([
   "listen",
   "advertise",
   "tls",
@@ -188,9 +188,9 @@ const KNOWN = new Set([
   "watchProgressNotifyMs",
   "keepaliveMs",
   "keepaliveTimeoutMs",
-  "frontEnds",
+  "serverThreads",
 ]);
-const KNOWN_TLS = new Set([
+const KNOWN_TLS_OPTIONS = new Set([
   "cert",
   "key",
   "ca",
@@ -203,65 +203,97 @@ const KNOWN_TLS = new Set([
   "minVersion",
   "maxVersion",
 ]);
-const KNOWN_HTTP = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics"]);
+const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics"]);
 const WIRE_REQUEST_BYTES_MAX = 2_097_152;
-const LISTENERS_MAX = 16;
+const LISTEN_ADDRESSES_MAX = 16;
 /** The largest value of `concurrentStreamsMax`. */
-export const STREAMS_CEILING = 1_000_000;
+export const CONCURRENT_STREAMS_CEILING = 1_000_000;
 /** Maximum number of threads per server. */
-export const FRONT_ENDS_MAX = 32;
-/** Maximum number of threads when `frontEnds` is not set. */
-const FRONT_ENDS_DEFAULT_MAX = 8;
+export const SERVER_THREADS_MAX = 32;
+/** Maximum number of threads when `serverThreads` is not set. */
+const SERVER_THREADS_DEFAULT_MAX = 8;
 /** Same default as etcd. */
 const WATCH_PROGRESS_NOTIFY_MS = 600_000;
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions {
-  checkOptions(options, KNOWN, "options");
+  checkOptions(options, KNOWN_OPTIONS, "options");
   const { listen = "127.0.0.1:2379", advertise, tls, insecure, http = true } = options;
   if (typeof listen !== "string" && !Array.isArray(listen))
     throw invalidArgument("listen", `must be an address or an array of addresses, got ${describeValue(listen)}`);
   const texts: readonly string[] = typeof listen === "string" ? [listen] : listen;
-  if (texts.length === 0 || texts.length > LISTENERS_MAX)
-    throw invalidArgument("listen", `must have 1 to ${LISTENERS_MAX} addresses`);
+  if (texts.length === 0 || texts.length > LISTEN_ADDRESSES_MAX)
+    throw invalidArgument("listen", `must have 1 to ${LISTEN_ADDRESSES_MAX} addresses`);
   const addresses = texts.map((text) => {
-    const place = typeof text === "string" ? parsePlace(text, tls !== undefined) : undefined;
-    if (place === undefined) throw invalidArgument("listen", `must be "host:port" or "unix:PATH", got ${JSON.stringify(text)}`);
-    if (!place.isSecure && insecure !== true && !isLocal(place)) {
+    const address = typeof text === "string" ? parseListenAddress(text, tls !== undefined) : undefined;
+    if (address === undefined) throw invalidArgument("listen", `must be "host:port" or "unix:PATH", got ${JSON.stringify(text)}`);
+    if (!address.isSecure && insecure !== true && !isLocalListenAddress(address)) {
       throw invalidArgument("listen", `${text} is reachable from other machines; set tls, or insecure: true to allow plaintext`);
     }
-    if (place.isSecure && tls === undefined) throw invalidArgument("listen", `${text} requires tls`);
-    return place;
+    if (address.isSecure && tls === undefined) throw invalidArgument("listen", `${text} requires tls`);
+    return address;
   });
-  checkAdvertised(advertise ?? []);
-  if (typeof http === "object") checkOptions(http, KNOWN_HTTP, "http");
+  validateAdvertisedUrls(advertise ?? []);
+  if (typeof http === "object") checkOptions(http, KNOWN_HTTP_OPTIONS, "http");
   const { allowedHosts = [], allowedOrigins = [], gateway = true, metrics = "open" } = typeof http === "object" ? http : {};
   checkChoice(metrics, "http.metrics", ["open", "user", "root"]);
   const certificate = tls === undefined ? undefined : resolveTls(tls);
-  const memory = memoryBounds(usableMemory());
+  const memory = computeMemoryLimits(usableMemory());
   return {
     listen: addresses,
     advertise,
-    tls: certificate === undefined ? undefined : listenerTls(certificate.current, certificate.terms),
+    tls: certificate === undefined ? undefined : toListenerTls(certificate.current, certificate.policy),
     certificate,
-    auth: resolveLoginOptions(options.auth),
+    auth: resolveAuthOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
-    requestBytesMax: count(options.requestBytesMax, "requestBytesMax", WIRE_REQUEST_BYTES_MAX, SERVER_REQUEST_BYTES_CEILING),
-    connectionsMax: count(options.connectionsMax, "connectionsMax", SERVER_CONNECTIONS_DEFAULT, SERVER_CONNECTIONS_CEILING),
-    concurrentStreamsMax: count(options.concurrentStreamsMax, "concurrentStreamsMax", SERVER_STREAMS_DEFAULT, STREAMS_CEILING),
-    watchProgressNotifyMs: count(options.watchProgressNotifyMs, "watchProgressNotifyMs", WATCH_PROGRESS_NOTIFY_MS, TIMER_MS_MAX),
+    requestBytesMax: resolvePositiveInteger(
+      options.requestBytesMax,
+      "requestBytesMax",
+      WIRE_REQUEST_BYTES_MAX,
+      SERVER_REQUEST_BYTES_CEILING,
+    ),
+    connectionsMax: resolvePositiveInteger(
+      options.connectionsMax,
+      "connectionsMax",
+      SERVER_CONNECTIONS_DEFAULT,
+      SERVER_CONNECTIONS_CEILING,
+    ),
+    concurrentStreamsMax: resolvePositiveInteger(
+      options.concurrentStreamsMax,
+      "concurrentStreamsMax",
+      SERVER_STREAMS_DEFAULT,
+      CONCURRENT_STREAMS_CEILING,
+    ),
+    watchProgressNotifyMs: resolvePositiveInteger(
+      options.watchProgressNotifyMs,
+      "watchProgressNotifyMs",
+      WATCH_PROGRESS_NOTIFY_MS,
+      TIMER_MS_MAX,
+    ),
     keepaliveMs:
-      options.keepaliveMs === 0 ? 0 : count(options.keepaliveMs, "keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX),
-    keepaliveTimeoutMs: count(options.keepaliveTimeoutMs, "keepaliveTimeoutMs", HTTP2_LIMITS.keepaliveTimeoutMs, TIMER_MS_MAX),
-    frontEnds: count(options.frontEnds, "frontEnds", Math.min(defaultFrontEnds(), memory.frontEndsMax), FRONT_ENDS_MAX),
+      options.keepaliveMs === 0
+        ? 0
+        : resolvePositiveInteger(options.keepaliveMs, "keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX),
+    keepaliveTimeoutMs: resolvePositiveInteger(
+      options.keepaliveTimeoutMs,
+      "keepaliveTimeoutMs",
+      HTTP2_LIMITS.keepaliveTimeoutMs,
+      TIMER_MS_MAX,
+    ),
+    serverThreads: resolvePositiveInteger(
+      options.serverThreads,
+      "serverThreads",
+      Math.min(defaultServerThreads(), memory.serverThreadsMax),
+      SERVER_THREADS_MAX,
+    ),
     requestsBytesMax: memory.clientRequestsBytesMax,
-    answersBytesMax: memory.clientAnswersBytesMax,
+    responsesBytesMax: memory.clientResponsesBytesMax,
   };
 }
 
 /** Validates the TLS options and loads the certificate. Throws INVALID_ARGUMENT. */
-function resolveTls(tls: ServerTlsOptions): ClientCertificate {
-  checkOptions(tls, KNOWN_TLS, "tls");
+function resolveTls(tls: ServerTlsOptions): ServerCertificate {
+  checkOptions(tls, KNOWN_TLS_OPTIONS, "tls");
   const {
     cert,
     key,
@@ -291,7 +323,7 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
     key,
     ca,
     crl,
-    isOfOwnAuthority: false,
+    mustChainToCa: false,
     uses: ["server"],
     host: undefined,
   };
@@ -301,23 +333,23 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   } catch (cause) {
     throw invalidArgument("tls", messageOf(cause));
   }
-  return { source, current: readCertificate(source), terms: { requireClientCert, certNames, certHosts, certUris, ...versions } };
+  return { source, current: readCertificate(source), policy: { requireClientCert, certNames, certHosts, certUris, ...versions } };
 }
 
 /** Builds the node:tls options from the current certificate and the requirements on clients. */
-export function listenerTls({ cert, key, ca, revoked }: Certificate, terms: TlsTerms): ListenerTls {
-  const { requireClientCert, certNames: names, certHosts: hosts, certUris: uris, ...versions } = terms;
-  const clients = ca === undefined ? {} : { ca, requestCert: true, rejectUnauthorized: requireClientCert };
-  return { cert, key, ...clients, ...versions, rules: certificateRules({ names, hosts, uris, revoked }) };
+export function toListenerTls({ cert, key, ca, revoked }: Certificate, policy: TlsPolicy): ListenerTls {
+  const { requireClientCert, certNames: names, certHosts: hosts, certUris: uris, ...versions } = policy;
+  const clientAuth = ca === undefined ? {} : { ca, requestCert: true, rejectUnauthorized: requireClientCert };
+  return { cert, key, ...clientAuth, ...versions, rules: certificateRules({ names, hosts, uris, revoked }) };
 }
 
 /** Leaves one core for the node, and one for its disk and everything else. */
-function defaultFrontEnds(): number {
-  return Math.min(FRONT_ENDS_DEFAULT_MAX, Math.max(1, availableParallelism() - 2));
+function defaultServerThreads(): number {
+  return Math.min(SERVER_THREADS_DEFAULT_MAX, Math.max(1, availableParallelism() - 2));
 }
 
-function count(value: number | undefined, argument: string, otherwise: number, max: number): number {
-  if (value === undefined) return otherwise;
+function resolvePositiveInteger(value: number | undefined, argument: string, defaultValue: number, max: number): number {
+  if (value === undefined) return defaultValue;
   if (!Number.isInteger(value) || value < 1 || value > max)
     throw invalidArgument(argument, `must be an integer from 1 to ${max}`);
   return value;

@@ -12,35 +12,37 @@ import { createCaller } from "../core/kv/accounts/caller.ts";
 import { CommandBatch } from "../core/kv/commands/command.ts";
 import { connect, Engine } from "../index.ts";
 import { freePorts } from "../host/node-free-ports.ts";
-import { startWithUsers, tokenOf } from "./test/http-users.ts";
+import { startWithUsers, fetchAuthToken } from "./test/http-users.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 
 const [KV, AUTH] = ["etcdserverpb.KV", "etcdserverpb.Auth"] as const;
-const SOON = { timeout: 60_000 };
-const LINUX = { ...SOON, skip: process.platform === "linux" ? false : "requires /dev/full" };
+const TEST_TIMEOUT = { timeout: 60_000 };
+const LINUX_ONLY = { ...TEST_TIMEOUT, skip: process.platform === "linux" ? false : "requires /dev/full" };
 
 /** Returns each line as "user@address operation keys about revision outcome". */
-function linesOf(text: string): readonly string[] {
+function summarizeAuditLog(text: string): readonly string[] {
   return text
     .trim()
     .split("\n")
     .map((line) => {
       const { user = "", address = "", operation, keys = [], about = {}, revision, outcome } = JSON.parse(line);
-      const shown = keys.map(({ key, end }: Record<string, string>) => (end === undefined ? key : `${key}..${end}`));
-      const parts = [`${user}@${address.replace("127.0.0.1", "net")}`, operation, ...shown, ...Object.values(about)];
+      const ranges = keys.map(({ key, end }: Record<string, string>) => (end === undefined ? key : `${key}..${end}`));
+      const parts = [`${user}@${address.replace("127.0.0.1", "net")}`, operation, ...ranges, ...Object.values(about)];
       return [...parts, ...(revision === undefined ? [] : [revision]), outcome].join(" ");
     });
 }
 
-test("each change and each denial logs one line, whichever entry point it used", SOON, async (context) => {
+test("each change and each denial logs one line, whichever entry point it used", TEST_TIMEOUT, async (context) => {
   const to = path.join(temporaryDirectory(context), "audit");
   const { engine, address, client } = await startWithUsers(context, {}, { audit: { to } });
-  const token = await tokenOf(address, "ann");
+  const token = await fetchAuthToken(address, "ann");
   const asAnn = { headers: ["token", token] };
-  const http = (method: string, at: string, body?: string): Promise<unknown> =>
-    fetch(`http://${address}${at}`, { method, headers: { authorization: token }, body: body ?? null }).then((it) => it.text());
+  const http = (method: string, route: string, body?: string): Promise<unknown> =>
+    fetch(`http://${address}${route}`, { method, headers: { authorization: token }, body: body ?? null }).then((response) =>
+      response.text(),
+    );
   const watch = client.stream("etcdserverpb.Watch", "Watch", asAnn);
-  const watched = watch[Symbol.asyncIterator]();
+  const watchResponses = watch[Symbol.asyncIterator]();
   const put = (key: string) => ({ request_put: { key: bytes(key) } });
   const remote = await connect({ endpoints: [address], auth: { token }, thread: "inline" });
   const ann = engine.as("ann");
@@ -59,8 +61,8 @@ test("each change and each denial logs one line, whichever entry point it used",
     [() => client.call(AUTH, "UserList", {}, asAnn), "ann@net UserList denied"],
     [() => client.call(AUTH, "Authenticate", { name: "bob", password: "x" }), "bob@net Authenticate unauthenticated"],
     [() => client.call(AUTH, "Authenticate", { name: "nobody", password: "x" }), "@net Authenticate unauthenticated"],
-    [() => (watch.send({ create_request: { key: bytes("z") } }), watched.next()), "ann@net Watch z..z\0 denied"],
-    [() => (watch.send({ create_request: { key: bytes("a/w") } }), watched.next())],
+    [() => (watch.send({ create_request: { key: bytes("z") } }), watchResponses.next()), "ann@net Watch z..z\0 denied"],
+    [() => (watch.send({ create_request: { key: bytes("a/w") } }), watchResponses.next())],
     [() => http("POST", "/v3/kv/put", '{"key":"YS80"}'), "ann@net Put a/4 4 ok"],
     [() => http("DELETE", "/kv/a/?prefix"), "ann@net DeleteRange a/..a0 5 ok"],
     [() => http("GET", "/kv/z"), "ann@net Range z denied"],
@@ -75,7 +77,7 @@ test("each change and each denial logs one line, whichever entry point it used",
     [
       () =>
         fetch(`http://${address}/kv/a/e?watch`, { headers: { authorization: token } }).then(
-          (it) => void it.text().catch(() => {}),
+          (response) => void response.text().catch(() => {}),
         ),
     ],
     [() => engine.put("z", "the application's own")],
@@ -88,7 +90,7 @@ test("each change and each denial logs one line, whichever entry point it used",
   ];
   for (const [step] of steps) await step().catch(() => {});
   await engine.close();
-  assert.deepEqual(linesOf(readFileSync(to, "utf8")), [
+  assert.deepEqual(summarizeAuditLog(readFileSync(to, "utf8")), [
     ...["root", "ann", "bob"].map((name) => `@net UserAdd ${name} 1 ok`),
     "@ RoleAdd a/..a0 team readwrite 1 ok",
     "@ UserGrantRole ann team 1 ok",
@@ -99,21 +101,24 @@ test("each change and each denial logs one line, whichever entry point it used",
   ]);
 });
 
-test("a membership change is logged, as is a write whose caller does not wait for it", SOON, async (context) => {
+test("a membership change is logged, as is a write whose caller does not wait for it", TEST_TIMEOUT, async (context) => {
   const to = path.join(temporaryDirectory(context), "audit");
   const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
   const { engine, client } = await startServed(context, {}, { peer, audit: { to } });
   const request = { peerURLs: ["http://127.0.0.1:1"], isLearner: true };
   const { member } = await client.call("etcdserverpb.Cluster", "MemberAdd", request);
   // The server does the same with the writes of a connect() client whose stream ends.
-  const { context: own, gate } = internalsOf(engine)!;
-  const calls = new UserCalls(own, gate, createCaller({ user: "ann" }));
+  const { context: engineContext, authCache } = internalsOf(engine)!;
+  const calls = new UserCalls(engineContext, authCache, createCaller({ user: "ann" }));
   const batch = new CommandBatch();
   batch.put(bytes("a"), bytes("1"));
   const write = { kind: "write", record: batch.finish(), commands: 1, timeoutMs: 5_000 } as const;
-  calls.cancel(calls.ask(5_000, (call) => ({ ...write, call }), true).call);
+  calls.cancel(calls.request(5_000, (call) => ({ ...write, call }), true).call);
   await engine.close();
-  assert.deepEqual(linesOf(readFileSync(to, "utf8")), [`@net MemberAdd ${member!.ID} 127.0.0.1:1 ok`, "ann@ Put a unknown"]);
+  assert.deepEqual(summarizeAuditLog(readFileSync(to, "utf8")), [
+    `@net MemberAdd ${member!.ID} 127.0.0.1:1 ok`,
+    "ann@ Put a unknown",
+  ]);
 });
 
 test("an audit log that cannot be created is rejected before the node starts", async (context) => {
@@ -124,15 +129,26 @@ test("an audit log that cannot be created is rejected before the node starts", a
   });
 });
 
-test("no secret reaches the log, the audit log or an error, and monitoring names no user", SOON, async (context) => {
+test("no secret reaches the log, the audit log or an error, and monitoring names no user", TEST_TIMEOUT, async (context) => {
   const [metricsPort, peerPort] = await freePorts(2);
   const { program, address } = await startServer(context, [
-    ...["--audit-log", "stdout", "--log-level", "debug", "--bcrypt-cost", "4", "--front-ends", "2", "--metrics-access", "user"],
+    ...[
+      "--audit-log",
+      "stdout",
+      "--log-level",
+      "debug",
+      "--bcrypt-cost",
+      "4",
+      "--server-threads",
+      "2",
+      "--metrics-access",
+      "user",
+    ],
     ...["--listen-metrics-urls", `http://127.0.0.1:${metricsPort}`, "--listen-peer-urls", `http://127.0.0.1:${peerPort}`],
   ]);
   const [password, wrong, value, hash] = ["SECRETpassword", "SECRETwrong", "SECRETvalue", await hashPassword("x", 4)];
   const errors: string[] = [];
-  const refused = (call: Promise<unknown>): Promise<unknown> =>
+  const expectRejection = (call: Promise<unknown>): Promise<unknown> =>
     call.then(assert.fail as never, (error) => errors.push(inspect(error)));
   const client = new WireClient(context, address);
   await client.call(AUTH, "UserAdd", { name: "root", password });
@@ -144,49 +160,49 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
   });
   await client.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
   await client.call(AUTH, "AuthEnable", {});
-  const tokens = [await tokenOf(address, "root", password), await tokenOf(address, "NAMEDuser", "x")] as const;
+  const tokens = [await fetchAuthToken(address, "root", password), await fetchAuthToken(address, "NAMEDuser", "x")] as const;
   const [asRoot, asUser] = tokens.map((token) => ({ headers: ["token", token] }));
   const put = { key: bytes("NAMEDprefix/1"), value: bytes(value) };
   // Each connection may reach a different server thread.
   for (let i = 0; i < 12; i++) await new WireClient(context, address).call(KV, "Put", put, asRoot);
   await client.call(KV, "Txn", { compare: [{ key: put.key, value: put.value }], failure: [{ request_put: put }] }, asRoot);
   await client.call(AUTH, "UserChangePassword", { name: "NAMEDuser", password: `${password}2` }, asRoot);
-  await refused(client.call(KV, "Put", put, asUser));
-  await refused(client.call(KV, "Put", put, { headers: ["token", `${wrong}.5`] }));
-  await refused(client.call(AUTH, "Authenticate", { name: "root", password: wrong }));
-  await refused(client.call(AUTH, "Authenticate", { name: password, password: "root" }));
-  await refused(client.call(AUTH, "UserAdd", { name: "root", hashedPassword: hash }, asRoot));
-  await refused(client.call(AUTH, "UserAdd", { name: "x", hashedPassword: wrong }, asRoot));
-  await refused(client.call(AUTH, "UserAdd", { name: "x", password: wrong.repeat(9) }, asRoot));
-  for (const at of ["/login", "/v3/auth/authenticate"]) {
+  await expectRejection(client.call(KV, "Put", put, asUser));
+  await expectRejection(client.call(KV, "Put", put, { headers: ["token", `${wrong}.5`] }));
+  await expectRejection(client.call(AUTH, "Authenticate", { name: "root", password: wrong }));
+  await expectRejection(client.call(AUTH, "Authenticate", { name: password, password: "root" }));
+  await expectRejection(client.call(AUTH, "UserAdd", { name: "root", hashedPassword: hash }, asRoot));
+  await expectRejection(client.call(AUTH, "UserAdd", { name: "x", hashedPassword: wrong }, asRoot));
+  await expectRejection(client.call(AUTH, "UserAdd", { name: "x", password: wrong.repeat(9) }, asRoot));
+  for (const route of ["/login", "/v3/auth/authenticate"]) {
     for (const body of [
       `{"name":"root","password":${wrong}}`,
       `{"name":"root","password":["${wrong}"]}`,
       `{"name":1,"password":"${wrong}"`,
     ])
-      errors.push(await (await fetch(`http://${address}${at}?token=${wrong}`, { method: "POST", body })).text());
+      errors.push(await (await fetch(`http://${address}${route}?token=${wrong}`, { method: "POST", body })).text());
   }
 
   const status = await client.call("etcdserverpb.Maintenance", "Status", {}, asRoot);
   assert.match(status.warnings.join(), /peer port checks no certificates/);
-  let monitored = inspect(status, { depth: 9 });
-  for (const at of [address, `127.0.0.1:${metricsPort}`]) {
-    assert.deepEqual([(await fetch(`http://${at}/metrics`)).status, (await fetch(`http://${at}/readyz`)).status], [401, 200]);
-    monitored += await (await fetch(`http://${at}/metrics`, { headers: { authorization: tokens[0] } })).text();
+  let monitoringOutput = inspect(status, { depth: 9 });
+  for (const host of [address, `127.0.0.1:${metricsPort}`]) {
+    assert.deepEqual([(await fetch(`http://${host}/metrics`)).status, (await fetch(`http://${host}/readyz`)).status], [401, 200]);
+    monitoringOutput += await (await fetch(`http://${host}/metrics`, { headers: { authorization: tokens[0] } })).text();
   }
   assert.equal((await fetch(`http://127.0.0.1:${metricsPort}/kv/a`, { headers: { authorization: tokens[0] } })).status, 404);
-  assert.match(monitored, /d_engine_audit_dropped_lines_total 0/);
-  assert.doesNotMatch(monitored, /NAMED/);
+  assert.match(monitoringOutput, /d_engine_audit_dropped_lines_total 0/);
+  assert.doesNotMatch(monitoringOutput, /NAMED/);
 
   program.child.kill("SIGTERM");
-  assert.equal(await program.ended, 0);
+  assert.equal(await program.exited, 0);
   assert.match(program.stderr, /peer port checks no certificates/);
-  assert.equal(linesOf(program.stdout).filter((line) => /^root@net Put NAMEDprefix\/1 \d+ ok$/.test(line)).length, 12);
-  const everything = [program.stdout, program.stderr, monitored, ...errors].join("\n");
+  assert.equal(summarizeAuditLog(program.stdout).filter((line) => /^root@net Put NAMEDprefix\/1 \d+ ok$/.test(line)).length, 12);
+  const everything = [program.stdout, program.stderr, monitoringOutput, ...errors].join("\n");
   for (const secret of ["SECRET", hash.slice(7), "$2a$", "$2b$", ...tokens])
-    for (const form of [secret, Buffer.from(secret).toString("base64"), Buffer.from(secret).toString("hex")])
+    for (const encoded of [secret, Buffer.from(secret).toString("base64"), Buffer.from(secret).toString("hex")])
       assert.equal(
-        everything.split("\n").find((line) => line.includes(form)),
+        everything.split("\n").find((line) => line.includes(encoded)),
         undefined,
       );
 });
@@ -194,7 +210,7 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
 for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]) {
   test(
     `with ${fault} under its audit log, a server keeps serving, reports the problem, and shuts down on request`,
-    LINUX,
+    LINUX_ONLY,
     async (context) => {
       const to = fault === "a full disk" ? "/dev/full" : "stdout";
       const { program, address } = await startServer(context, [
@@ -208,17 +224,17 @@ for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]
       else program.child.stdout!.pause();
       const client = new WireClient(context, address);
       const request = { key: bytes("k".repeat(250)) };
-      const dropped = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
+      const fetchMetrics = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
       // Small rounds let the writer fill the pipe before the buffer fills.
       for (let round = 0; round < 40; round++)
         await Promise.all(Array.from({ length: 50 }, () => client.call(KV, "Put", request)));
-      assert.match(await dropped(), /d_engine_audit_dropped_lines_total [1-9]/);
+      assert.match(await fetchMetrics(), /d_engine_audit_dropped_lines_total [1-9]/);
       assert.equal((await client.call(KV, "Range", request)).kvs[0]?.version, 2_000);
       const exited = new Promise((resolve) => program.child.once("exit", resolve));
       program.child.kill("SIGTERM");
       assert.equal(await exited, 0);
       program.child.stdout!.destroy();
-      await program.said(/the audit log is not complete/);
+      await program.waitForOutput(/the audit log is not complete/);
     },
   );
 }

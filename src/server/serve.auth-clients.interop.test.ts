@@ -9,9 +9,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe } from "node:test";
 import { Etcd3, EtcdAuthenticationFailedError, EtcdLockFailedError, EtcdPermissionDeniedError } from "etcd3";
-import { Program } from "../cli/test/processes.ts";
+import { CliProcess } from "../cli/test/processes.ts";
 import { passwordOf, READ, READ_WRITE } from "./test/auth/accounts.ts";
-import { runScenesAgainst, scene, type Scene, type StartScene } from "./test/auth/scene.ts";
+import { runScenariosAgainst, authScenario, type AuthScenario, type StartAuthScenario } from "./test/auth/scene.ts";
 import { call } from "./test/auth/ways.ts";
 import { comparable, etcdctl } from "./test/etcdctl.ts";
 import { repoPath } from "../../test/support/paths.ts";
@@ -23,7 +23,7 @@ const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
  * The user app has its own prefix, the prefix of Python's locks, and the role news for reading the
  * key news.
  */
-async function startWithApp(start: StartScene): Promise<Scene> {
+async function startWithApp(start: StartAuthScenario): Promise<AuthScenario> {
   const s = await start();
   await s.addUser("app", [READ_WRITE, "app/", "app0"], [READ_WRITE, "/locks/", "/locks0"]);
   await s.addRole("app", "news", [READ, "news"]);
@@ -31,7 +31,7 @@ async function startWithApp(start: StartScene): Promise<Scene> {
   return s;
 }
 
-runScenesAgainst("this server", "etcd 3.7");
+runScenariosAgainst("this server", "etcd 3.7");
 
 void describe("real clients authenticate", { concurrency: 4 }, () => {
   for (const [name, variable, command] of [
@@ -39,30 +39,30 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
     ["jetcd in Java", "ETCD_JAVA_CLASS_PATH", ["java", "-cp", ETCD_JAVA_CLASS_PATH, "JetcdClient"]],
     ["etcd3 in Python", "ETCD_PYTHON", [ETCD_PYTHON, PYTHON_CLIENT]],
   ] as const) {
-    scene(
+    authScenario(
       `A program authenticates with ${name}`,
       async (start, context) => {
         const s = await startWithApp(start);
         const environment = s.isOurs ? {} : { IS_REAL_ETCD: "1" };
-        const program = new Program(context, ["logins", s.address], { command: command as readonly string[], environment });
-        assert.deepEqual([await program.ended, program.stdout], [0, "ok\n"], program.stdout + program.stderr);
+        const program = new CliProcess(context, ["logins", s.address], { command: command as readonly string[], environment });
+        assert.deepEqual([await program.exited, program.stdout], [0, "ok\n"], program.stdout + program.stderr);
       },
       { skip: process.env[variable] === undefined && `${variable} is not set` },
     );
   }
 
-  scene("A program authenticates with etcd3 from npm", async (start, context) => {
+  authScenario("A program authenticates with etcd3 from npm", async (start, context) => {
     const s = await startWithApp(start);
-    const logIn = (password: string): Etcd3 => {
+    const connectAsApp = (password: string): Etcd3 => {
       const client = new Etcd3({ hosts: `http://${s.address}`, auth: { username: "app", password } });
       context.after(() => client.close());
       return client;
     };
-    await assert.rejects(logIn("wrong").get("app/k").string(), EtcdAuthenticationFailedError);
-    const app = logIn(passwordOf("app"));
+    await assert.rejects(connectAsApp("wrong").get("app/k").string(), EtcdAuthenticationFailedError);
+    const app = connectAsApp(passwordOf("app"));
     await app.put("app/k").value("1");
     await assert.rejects(app.get("other").string(), EtcdPermissionDeniedError);
-    await s.must(call("Auth.UserChangePassword", { name: "app", password: passwordOf("app") }));
+    await s.mustCall(call("Auth.UserChangePassword", { name: "app", password: passwordOf("app") }));
     assert.equal(await app.get("app/k").string(), "1");
     await app
       .lock("app/lock")
@@ -72,11 +72,11 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
     const watcher = await app.watch().key("news").create();
     await Promise.all([once(watcher, "put"), s.put("news")]);
     if (!s.isOurs) return watcher.cancel();
-    const revoked = s.must(call("Auth.UserRevokeRole", { name: "app", role: "news" }));
+    const revoked = s.mustCall(call("Auth.UserRevokeRole", { name: "app", role: "news" }));
     await assert.rejects(Promise.all([once(watcher, "put"), revoked.then(() => s.put("news"))]), EtcdPermissionDeniedError);
   });
 
-  scene(
+  authScenario(
     "etcdctl manages users and authenticates",
     async (start, context) => {
       const s = await start();
@@ -102,12 +102,12 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
       await run("--user=app:a put app/k 1", "OK\n");
       await run("--user=app:a lock app/lock echo inside", "inside\n");
       if (!s.isOurs) return;
-      const watch = new Program(context, ["--endpoints", s.address, "--user=app:a", "watch", "--rev=1", "app/k"], {
+      const watch = new CliProcess(context, ["--endpoints", s.address, "--user=app:a", "watch", "--rev=1", "app/k"], {
         command: [NEWEST_ETCDCTL!],
       });
-      await watch.said(/PUT\napp\/k\n1\n/);
+      await watch.waitForOutput(/PUT\napp\/k\n1\n/);
       await run("--user=root:r user revoke-role app own", "Role own is revoked from user app\n");
-      await watch.said(/watch is canceled by the server/);
+      await watch.waitForOutput(/watch is canceled by the server/);
     },
     { skip: NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set" },
   );

@@ -9,76 +9,77 @@ import { gatewayPathsOf } from "../api/schema/services.ts";
 import { remoteAttempts } from "./test/auth/every-remote-request.ts";
 import { routeAttempts, routesWithoutCase } from "./test/auth/every-route.ts";
 import { RPC_CASES } from "./test/auth/every-rpc.ts";
-import { PlantedServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
-import { BAD_TOKEN, inBand, unknown } from "./test/auth/outcomes.ts";
+import { SeededServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
+import { BAD_TOKEN, inBand, asUnknownError } from "./test/auth/outcomes.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 
-const SOON = { timeout: 120_000 };
+const TEST_TIMEOUT = { timeout: 120_000 };
 
-type Send = (asked: Call, token: string | undefined) => Promise<Reply>;
+type Send = (rpcCall: Call, token: string | undefined) => Promise<Reply>;
 
-const ofRecipe = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : unknown(outcome));
+const toRecipeOutcome = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : asUnknownError(outcome));
 
 /** Returns the attempts for one RPC over one transport. */
-function attemptsOf(rpc: Call, send: Send): readonly Attempt[] {
+function rpcAttempts(rpc: Call, send: Send): readonly Attempt[] {
   if (rpc.name === "Remote.Calls") return [];
-  const refusal = rpc.name === "Watch.Watch" ? { refusal: inBand } : /^(Lock|Election)\./.test(rpc.name) && { refusal: ofRecipe };
-  return RPC_CASES[rpc.name].map(([needs, request, more], number) => ({
+  const rejection =
+    rpc.name === "Watch.Watch" ? { rejection: inBand } : /^(Lock|Election)\./.test(rpc.name) && { rejection: toRecipeOutcome };
+  return RPC_CASES[rpc.name].map(([required, request, overrides], number) => ({
     name: `${rpc.name}, case ${number}`,
-    needs,
+    required,
     send: (token) => send({ ...rpc, request }, token),
-    ...more,
-    ...refusal,
+    ...overrides,
+    ...rejection,
   }));
 }
 
 /** Returns the attempts for every gateway path. */
 function gatewayAttempts(sendTo: (path: string) => Send): readonly Attempt[] {
-  return RPCS.flatMap((rpc) => gatewayPathsOf(rpc.service, rpc.method).flatMap((path) => attemptsOf(rpc, sendTo(path))));
+  return RPCS.flatMap((rpc) => gatewayPathsOf(rpc.service, rpc.method).flatMap((path) => rpcAttempts(rpc, sendTo(path))));
 }
 
-const headersOf = (name: string, token: string | undefined): string[] => (token === undefined ? [] : [name, token]);
+const tokenHeaders = (name: string, token: string | undefined): string[] => (token === undefined ? [] : [name, token]);
 
-void test("every gRPC method serves only authorized users", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
-  const send: Send = (asked, token) => server.ways.grpc(asked, headersOf("token", token));
+void test("every gRPC method serves only authorized users", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
+  const send: Send = (rpcCall, token) => server.transports.grpc(rpcCall, tokenHeaders("token", token));
   const reflection = RPCS.find(({ method }) => method === "ServerReflectionInfo")!;
-  const older = { ...reflection, path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" };
-  await server.tryAll([...RPCS, older].flatMap((rpc) => attemptsOf(rpc, send)));
+  const v1alpha = { ...reflection, path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" };
+  await server.tryAll([...RPCS, v1alpha].flatMap((rpc) => rpcAttempts(rpc, send)));
 });
 
-void test("every gateway path serves only authorized users", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
+void test("every gateway path serves only authorized users", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
   await server.tryAll(
-    gatewayAttempts((path) => (asked, token) => server.ways.gateway(asked, headersOf("authorization", token), path)),
+    gatewayAttempts((path) => (rpcCall, token) => server.transports.gateway(rpcCall, tokenHeaders("authorization", token), path)),
   );
 });
 
-void test("every WebSocket serves only authorized users", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
+void test("every WebSocket serves only authorized users", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
   // The older release's paths lead to the same methods.
   await server.tryAll(
-    gatewayAttempts((path) => (asked, token) => server.ways.webSocket(asked, token, path.replace("/v3/", "/v3beta/"))),
+    gatewayAttempts((path) => (rpcCall, token) => server.transports.webSocket(rpcCall, token, path.replace("/v3/", "/v3beta/"))),
   );
 });
 
-void test("every connect() protocol request serves only authorized users", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
+void test("every connect() protocol request serves only authorized users", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
   await server.tryAll(remoteAttempts(server));
 });
 
-void test("every other HTTP path serves only authorized users", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
+void test("every other HTTP path serves only authorized users", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
   assert.deepEqual(routesWithoutCase(server), []);
   await server.tryAll(routeAttempts(server));
 });
 
-void test("the check detects a call that is served when it should be denied", SOON, async (context) => {
-  const server = await PlantedServer.start(context);
-  const asRoot: Send = (asked) => server.ask("root", asked);
+void test("the check detects a call that is served when it should be denied", TEST_TIMEOUT, async (context) => {
+  const server = await SeededServer.start(context);
+  const asRoot: Send = (rpcCall) => server.callAs("root", rpcCall);
   const tryAsRoot = (name: string): Promise<void> =>
     server.tryAll(
-      attemptsOf(
+      rpcAttempts(
         RPCS.find((rpc) => rpc.name === name)!,
         asRoot,
       ),

@@ -20,10 +20,10 @@ interface Members {
 async function openMembers(context: TestContext, options: Pick<EngineOptions, "limits"> = {}): Promise<Members> {
   const names = ["n1", "n2", "n3"];
   const bootstrap = await freeAddresses(names);
-  const times = { electionTimeoutMs: 1_000, heartbeatMs: 40 };
+  const timeouts = { electionTimeoutMs: 1_000, heartbeatMs: 40 };
   const engines = await Promise.all(
     names.map((name) =>
-      Engine.open({ dataDir: "memory:", name, bootstrap, peer: { listen: bootstrap[name]! }, ...times, ...options }),
+      Engine.open({ dataDir: "memory:", name, bootstrap, peer: { listen: bootstrap[name]! }, ...timeouts, ...options }),
     ),
   );
   context.after(() => Promise.all(engines.map((engine) => engine.close())));
@@ -43,19 +43,19 @@ void test("every member shows a full member's alarm until that member has space"
     clients[leader]!.outcome("etcdserverpb.KV", "Put", { key: bytes(key), value: new Uint8Array(300_000) });
   let keys = 0;
   while ((await put(`k${keys}`)) !== "8 etcdserver: mvcc: database space exceeded") keys++;
-  const seen = async (): Promise<readonly string[]> =>
+  const alarmStates = async (): Promise<readonly string[]> =>
     Promise.all(
       clients.map(async (client, i) => {
         const { alarms } = await client.call("etcdserverpb.Maintenance", "Alarm", {});
         return `${alarms.some(({ alarm }) => alarm === 1) ? "alarm" : "none"} ${(await fetch(`http://${addresses[i]!}/health`)).status}`;
       }),
     );
-  const until = async (wanted: string): Promise<void> => {
-    while ((await seen()).some((one) => one !== wanted)) await setTimeout(50);
+  const waitForState = async (expected: string): Promise<void> => {
+    while ((await alarmStates()).some((state) => state !== expected)) await setTimeout(50);
   };
-  await until("alarm 503");
+  await waitForState("alarm 503");
   await clients[1]!.call("etcdserverpb.KV", "DeleteRange", { key: bytes("k"), range_end: bytes("l") });
-  await until("none 200");
+  await waitForState("none 200");
 });
 
 void test(
@@ -93,21 +93,21 @@ void test(
       message: "etcdserver: not leader",
     });
 
-    const [last, ...gone] = [leader, (leader + 1) % 3, (leader + 2) % 3];
-    for (const i of gone) await engines[i]!.close();
-    const client = clients[last]!;
-    const probe = async (path: string): Promise<number> => (await fetch(`http://${addresses[last]!}${path}`)).status;
-    const waits = client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: bytes("lost?") });
-    const refused = assert.rejects(waits, { code: 14, message: /^etcdserver: (request timed out|no leader)$/ });
-    for await (const state of engines[last]!.stateChanges()) if (state.kind === "noQuorum") break;
+    const [remaining, ...stopped] = [leader, (leader + 1) % 3, (leader + 2) % 3];
+    for (const i of stopped) await engines[i]!.close();
+    const client = clients[remaining]!;
+    const probe = async (path: string): Promise<number> => (await fetch(`http://${addresses[remaining]!}${path}`)).status;
+    const pendingPut = client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: bytes("lost?") });
+    const rejected = assert.rejects(pendingPut, { code: 14, message: /^etcdserver: (request timed out|no leader)$/ });
+    for await (const state of engines[remaining]!.stateChanges()) if (state.kind === "noQuorum") break;
     assert.deepEqual([await probe("/livez"), await probe("/health?serializable=true"), await probe("/health")], [200, 200, 503]);
     assert.equal(await probe("/readyz"), 503);
     const local = await client.call("etcdserverpb.KV", "Range", { key: bytes("k"), serializable: true });
     assert.equal(local.count, 1);
-    await assert.rejects(client.opened("etcdserverpb.KV", "Range", { key: bytes("k") }), {
+    await assert.rejects(client.openStream("etcdserverpb.KV", "Range", { key: bytes("k") }), {
       code: 14,
       details: "etcdserver: no leader",
     });
-    await refused;
+    await rejected;
   },
 );

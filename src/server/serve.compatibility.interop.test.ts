@@ -23,51 +23,52 @@ const HAS_ETCD =
 
 /** Returns what the matrix should say about a row. */
 async function verdict(row: Row, ours: WireClient, theirs: WireClient | undefined): Promise<string> {
-  const asked = theirs !== undefined && row.notAsked === undefined ? row.ask(theirs) : undefined;
-  const [actual, expected] = await Promise.all([row.ask(ours), asked]);
-  const refusal = typeof actual === "string" ? actual : Array.isArray(actual) ? String(actual.at(-1)) : "";
-  const told = row.differs === undefined || row.differs === "" ? "" : `: ${row.differs}`;
-  if (refusal.startsWith("12 ") && told === "") return "UNIMPLEMENTED";
-  if (asked === undefined) return row.notAsked === undefined && row.differs === undefined ? "the same" : `differs${told}`;
+  const etcdOutcome = theirs !== undefined && row.skipEtcdReason === undefined ? row.run(theirs) : undefined;
+  const [actual, expected] = await Promise.all([row.run(ours), etcdOutcome]);
+  const errorText = typeof actual === "string" ? actual : Array.isArray(actual) ? String(actual.at(-1)) : "";
+  const explanation = row.differs === undefined || row.differs === "" ? "" : `: ${row.differs}`;
+  if (errorText.startsWith("12 ") && explanation === "") return "UNIMPLEMENTED";
+  if (etcdOutcome === undefined)
+    return row.skipEtcdReason === undefined && row.differs === undefined ? "the same" : `differs${explanation}`;
   if (isDeepStrictEqual(actual, expected)) return "the same";
   assert.ok(
     row.differs !== undefined,
     `${row.method}, ${row.option}: ${JSON.stringify(actual)}, and etcd ${JSON.stringify(expected)}`,
   );
-  return `differs${told}`;
+  return `differs${explanation}`;
 }
 
 void test("the matrix in docs/compatibility.md matches a comparison with etcd", { timeout: 60_000 }, async (context) => {
   const theirs = HAS_ETCD ? new WireClient(context, await startEtcd(context)) : undefined;
   const { client: ours } = await startServed(context);
   /** Each RPC's lines, in service table order. */
-  const found = new Map<string, string[]>(methodRows().map(([service, name]) => [`${service}.${name}`, []]));
+  const linesByRpc = new Map<string, string[]>(methodRows().map(([service, name]) => [`${service}.${name}`, []]));
   const failures: string[] = [];
   for (const row of ROWS) {
     try {
       // oxlint-disable-next-line no-await-in-loop -- each counts on those before
-      const said = await verdict(row, ours, theirs);
-      if (!row.option.startsWith("for ")) found.get(`${row.service}.${row.method}`)!.push(`${row.option} | ${said}`);
+      const result = await verdict(row, ours, theirs);
+      if (!row.option.startsWith("for ")) linesByRpc.get(`${row.service}.${row.method}`)!.push(`${row.option} | ${result}`);
     } catch (error) {
       failures.push(String((error as Error).message));
     }
   }
   assert.deepEqual(failures, []);
-  const unasked = [...found].filter(([name, rows]) => rows.length === 0 && /^etcdserverpb|^v3|^grpc\.health/.test(name));
-  assert.deepEqual(unasked, [], "every etcd RPC must have a row");
-  const lines = [...found].flatMap(([name, rows]) =>
-    rows.map((one, i) => `| ${i === 0 ? name.replace(/^.*\.(?=.*\.)/, "") : ""} | ${one} |`),
+  const uncovered = [...linesByRpc].filter(([name, rows]) => rows.length === 0 && /^etcdserverpb|^v3|^grpc\.health/.test(name));
+  assert.deepEqual(uncovered, [], "every etcd RPC must have a row");
+  const lines = [...linesByRpc].flatMap(([name, rows]) =>
+    rows.map((line, i) => `| ${i === 0 ? name.replace(/^.*\.(?=.*\.)/, "") : ""} | ${line} |`),
   );
   const matrix = `${BEGIN}\n| RPC | request | compared with etcd 3.4.23 |\n| --- | --- | --- |\n${lines.join("\n")}\n\n${END}`;
   const document = readFileSync(DOCUMENT, "utf8");
-  const written = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
+  const documented = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
   if (process.env["UPDATE_COMPATIBILITY"] === "1")
     writeFileSync(
       DOCUMENT,
-      document.replace(written, () => matrix),
+      document.replace(documented, () => matrix),
     );
-  else if (HAS_ETCD) assert.equal(written, matrix);
-  else assert.deepEqual(unimplemented(written), unimplemented(matrix));
+  else if (HAS_ETCD) assert.equal(documented, matrix);
+  else assert.deepEqual(unimplemented(documented), unimplemented(matrix));
   if (!HAS_ETCD) context.diagnostic("etcd 3.4 is not installed, so only the services were checked");
 });
 

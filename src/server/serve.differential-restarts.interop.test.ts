@@ -14,9 +14,9 @@ import { test, type TestContext } from "node:test";
 import { messageToJson } from "../api/codec/json-codec.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import { openProcesses } from "./test/differential-pairs.ts";
-import { compare, describe, shrink } from "./test/differential-run.ts";
+import { compare, formatDifference, shrink } from "./test/differential-run.ts";
 import { Servers } from "./test/servers.ts";
-import { makeDisturbedSteps, type Step } from "./test/differential-steps.ts";
+import { generateStepsWithFaults, type Step } from "./test/differential-steps.ts";
 import { bytes, isInstalled, WireClient } from "./test/wire.ts";
 import { listenTo } from "../rpc/test/streams.ts";
 import { until } from "../host/test/until.ts";
@@ -27,25 +27,25 @@ const SEEDS = Number(process.env["DIFFERENTIAL_PROCESS_SEEDS"] ?? 1);
 const STEPS = Number(process.env["DIFFERENTIAL_PROCESS_STEPS"] ?? 120);
 const SHRINK_MS_MAX = Number(process.env["DIFFERENTIAL_SHRINK_MS"] ?? 60_000);
 
-const KINDS: readonly (readonly [what: string, members: number])[] = [
+const TOPOLOGIES: readonly (readonly [description: string, members: number])[] = [
   ["one server that is stopped, killed and restarted", 1],
   ["three members that change leaders and are stopped, killed and restarted", 3],
 ];
 
-for (const [what, members] of KINDS) {
+for (const [description, members] of TOPOLOGIES) {
   for (let seed = SEED; seed < SEED + SEEDS; seed++) {
     void test(
-      `all responses and events match etcd's with ${what}, sequence ${seed}`,
+      `all responses and events match etcd's with ${description}, sequence ${seed}`,
       { skip: SKIP },
       async (context: TestContext) => {
         const open = (): ReturnType<typeof openProcesses> => openProcesses(members);
-        const steps = makeDisturbedSteps(seed, STEPS, members);
-        const used = new Map<string, number>();
-        const difference = await compare(open, steps, used);
-        for (const [rule, count] of used) context.diagnostic(`${count} times: ${rule}`);
-        if (difference === undefined) return assert.ok(used.has("stop"), "no server was stopped");
-        const shorter = await shrink(open, steps, difference, SHRINK_MS_MAX);
-        assert.fail(describe(seed, shorter.steps, shorter.difference));
+        const steps = generateStepsWithFaults(seed, STEPS, members);
+        const ruleCounts = new Map<string, number>();
+        const difference = await compare(open, steps, ruleCounts);
+        for (const [rule, count] of ruleCounts) context.diagnostic(`${count} times: ${rule}`);
+        if (difference === undefined) return assert.ok(ruleCounts.has("stop"), "no server was stopped");
+        const shrunk = await shrink(open, steps, difference, SHRINK_MS_MAX);
+        assert.fail(formatDifference(seed, shrunk.steps, shrunk.difference));
       },
     );
   }
@@ -71,13 +71,13 @@ void test("the comparison detects a server that loses an acknowledged write when
 });
 
 /** Retries until a member responds without an error, since it may reject calls while there is no leader. */
-async function insist<T>(call: () => Promise<T>): Promise<T> {
-  for (let tries = 1; ; tries++) {
+async function retryWhileUnavailable<T>(call: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
     try {
       // oxlint-disable-next-line no-await-in-loop -- one after another
       return await call();
     } catch (error) {
-      if (tries === 20 || !RpcError.is(error) || error.code !== GrpcStatus.UNAVAILABLE) throw error;
+      if (attempt === 20 || !RpcError.is(error) || error.code !== GrpcStatus.UNAVAILABLE) throw error;
     }
   }
 }
@@ -86,8 +86,8 @@ void test(
   "a lease and its keys expire in one revision even if the leader that was timing it is killed",
   { skip: SKIP, timeout: 60_000 },
   async (context) => {
-    const play = async (whose: "etcd" | "ours"): Promise<unknown> => {
-      const servers = await Servers.start(context, whose, 3);
+    const run = async (implementation: "etcd" | "ours"): Promise<unknown> => {
+      const servers = await Servers.start(context, implementation, 3);
       const clients = servers.addresses.map((address) => new WireClient(context, address));
       const [first, second] = clients as [WireClient, WireClient];
       const lease = "0000000000000005";
@@ -96,21 +96,21 @@ void test(
         await second.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease });
       const { leader } = await first.call("etcdserverpb.Maintenance", "Status", {});
       const { members } = await first.call("etcdserverpb.Cluster", "MemberList", {});
-      const leading = Number(members.find(({ ID }) => ID === leader)!.name.slice(1)) - 1;
-      await servers.stop(leading, "SIGKILL");
-      const left = clients[(leading + 1) % 3]!;
-      await insist(() => left.call("etcdserverpb.KV", "Range", { key: bytes("a") }));
-      const told: unknown[] = [];
-      const call = left.stream("etcdserverpb.Watch", "Watch");
+      const leaderIndex = Number(members.find(({ ID }) => ID === leader)!.name.slice(1)) - 1;
+      await servers.stop(leaderIndex, "SIGKILL");
+      const follower = clients[(leaderIndex + 1) % 3]!;
+      await retryWhileUnavailable(() => follower.call("etcdserverpb.KV", "Range", { key: bytes("a") }));
+      const received: unknown[] = [];
+      const call = follower.stream("etcdserverpb.Watch", "Watch");
       listenTo(call, {
-        onMessage: ({ events }) => told.push(...events.map((event) => messageToJson("mvccpb.Event", event))),
+        onMessage: ({ events }) => received.push(...events.map((event) => messageToJson("mvccpb.Event", event))),
       });
       call.send({ create_request: { key: Uint8Array.of(0), range_end: Uint8Array.of(0), start_revision: 2, prev_kv: true } });
-      await until(() => told.length === 6, 30_000);
+      await until(() => received.length === 6, 30_000);
       call.cancel();
-      return { told, left: await left.outcome("etcdserverpb.Lease", "LeaseLeases", {}) };
+      return { told: received, remainingLeases: await follower.outcome("etcdserverpb.Lease", "LeaseLeases", {}) };
     };
-    const [theirs, ours] = await Promise.all([play("etcd"), play("ours")]);
+    const [theirs, ours] = await Promise.all([run("etcd"), run("ours")]);
     assert.deepEqual(ours, theirs);
   },
 );

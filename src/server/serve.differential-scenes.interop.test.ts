@@ -7,9 +7,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MessageInit } from "../api/schema/messages.ts";
 import { compare, type Pair } from "./test/differential-run.ts";
-import { eventsOf, id, keysUnder, playBefore } from "./test/differential-scene.ts";
+import { collectEvents, id, waitForKeyCount, compareWithEtcd } from "./test/differential-scene.ts";
 import { openPair as open } from "./test/differential-pairs.ts";
-import { Back, makeSteps, type Step } from "./test/differential-steps.ts";
+import { RelativeRevision, generateSteps, type Step } from "./test/differential-steps.ts";
 import { bytes, skipWithout, text, WireClient } from "./test/wire.ts";
 import { until } from "../host/test/until.ts";
 
@@ -19,8 +19,8 @@ void test(
   "a lease does not expire early, and expiry deletes its keys in key order at one revision",
   { skip: SKIP },
   async (context) => {
-    await playBefore(context, async (client) => {
-      const { told, revisions, close } = eventsOf(client);
+    await compareWithEtcd(context, async (client) => {
+      const { received: events, revisions, close } = collectEvents(client);
       const grantedAt = performance.now();
       await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(5), TTL: 4 });
       const keys = ["z", "a", "m", "a/1"];
@@ -28,45 +28,45 @@ void test(
       // One key is detached from the lease, and one is deleted early.
       await client.call("etcdserverpb.KV", "Put", { key: bytes("m"), value: bytes("w") });
       await client.call("etcdserverpb.KV", "DeleteRange", { key: bytes("a") });
-      await until(() => told.length === keys.length + 4, 15_000);
+      await until(() => events.length === keys.length + 4, 15_000);
       const livedMs = performance.now() - grantedAt;
       close();
       return {
-        told,
+        told: events,
         isOneRevision: revisions.at(-1) === revisions.at(-2),
-        isInTime: livedMs >= 3_900,
+        livedFullTtl: livedMs >= 3_900,
         put: await client.outcome("etcdserverpb.KV", "Put", { key: bytes("z"), lease: id(5) }),
-        left: await client.outcome("etcdserverpb.Lease", "LeaseTimeToLive", { ID: id(5), keys: true }),
+        timeToLive: await client.outcome("etcdserverpb.Lease", "LeaseTimeToLive", { ID: id(5), keys: true }),
       };
     });
   },
 );
 
 void test("a lock passes to the next client that is still waiting and still has its lease", { skip: SKIP }, async (context) => {
-  await playBefore(context, async (client) => {
-    const { told, close } = eventsOf(client);
+  await compareWithEtcd(context, async (client) => {
+    const { received: events, close } = collectEvents(client);
     for (const n of [1, 2, 3, 4]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
     const lock = (n: number): Promise<unknown> => client.outcome("v3lockpb.Lock", "Lock", { name: bytes("L"), lease: id(n) });
     const first = await lock(1);
     const second = lock(2);
-    await keysUnder(client, "L", 2);
-    const impatient = new AbortController();
+    await waitForKeyCount(client, "L", 2);
+    const controller = new AbortController();
     const third = client
-      .call("v3lockpb.Lock", "Lock", { name: bytes("L"), lease: id(3) }, { signal: impatient.signal })
+      .call("v3lockpb.Lock", "Lock", { name: bytes("L"), lease: id(3) }, { signal: controller.signal })
       .catch(() => "given up");
-    await keysUnder(client, "L", 3);
+    await waitForKeyCount(client, "L", 3);
     const fourth = lock(4);
-    await keysUnder(client, "L", 4);
-    impatient.abort();
+    await waitForKeyCount(client, "L", 4);
+    controller.abort();
     await third;
-    await keysUnder(client, "L", 3);
+    await waitForKeyCount(client, "L", 3);
     await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(1) });
-    const passed = await second;
+    const acquired = await second;
     await client.call("v3lockpb.Lock", "Unlock", { key: bytes("L/2") });
     const last = await fourth;
-    await until(() => told.length === 7);
+    await until(() => events.length === 7);
     close();
-    return { first, passed, last, told };
+    return { first, passed: acquired, last, told: events };
   });
 });
 
@@ -74,7 +74,7 @@ void test(
   "an election passes to the next candidate that still has its lease, and observers see every leader",
   { skip: SKIP },
   async (context) => {
-    await playBefore(context, async (client) => {
+    await compareWithEtcd(context, async (client) => {
       const name = bytes("E");
       for (const n of [1, 2, 3]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
       const campaign = (n: number): Promise<unknown> =>
@@ -91,21 +91,21 @@ void test(
       // Ignore the response, which depends on the etcd version because the candidate's key is
       // deleted.
       void campaign(2).catch(() => {});
-      await keysUnder(client, "E", 2);
+      await waitForKeyCount(client, "E", 2);
       const third = campaign(3).then((outcome) => (typeof outcome === "string" ? outcome : "elected"));
-      await keysUnder(client, "E", 3);
-      const held: MessageInit<"v3electionpb.LeaderKey"> = {
+      await waitForKeyCount(client, "E", 3);
+      const leaderKey: MessageInit<"v3electionpb.LeaderKey"> = {
         name,
         key: bytes("E/1"),
         rev: Number(first.leader.rev),
         lease: id(1),
       };
-      const proclaimed = await client.outcome("v3electionpb.Election", "Proclaim", { leader: held, value: bytes("again") });
+      const proclaimed = await client.outcome("v3electionpb.Election", "Proclaim", { leader: leaderKey, value: bytes("again") });
       await until(() => observed.length === 2);
       await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });
-      await client.call("v3electionpb.Election", "Resign", { leader: held });
+      await client.call("v3electionpb.Election", "Resign", { leader: leaderKey });
       await until(() => observed.length === 3);
-      const lost = await client.outcome("v3electionpb.Election", "Proclaim", { leader: held, value: bytes("too late") });
+      const lost = await client.outcome("v3electionpb.Election", "Proclaim", { leader: leaderKey, value: bytes("too late") });
       const after = await third;
       await client.outcome("v3electionpb.Election", "Proclaim", {
         leader: {
@@ -140,9 +140,9 @@ const FAULTS: Readonly<Record<string, (method: string, outcome: unknown) => unkn
   "a missing `more` flag": (method, outcome) => (method === "Range" ? { ...(outcome as object), more: undefined } : outcome),
 };
 
-for (const [what, fault] of Object.entries(FAULTS)) {
-  void test(`the comparison detects ${what}`, { skip: SKIP }, async () => {
-    const difference = await compare(() => openPair(fault), makeSteps(1, 150), new Map());
+for (const [description, fault] of Object.entries(FAULTS)) {
+  void test(`the comparison detects ${description}`, { skip: SKIP }, async () => {
+    const difference = await compare(() => openPair(fault), generateSteps(1, 150), new Map());
     assert.ok(difference !== undefined);
   });
 }
@@ -159,14 +159,14 @@ void test("the comparison detects an event that only one side sends", { skip: SK
     { kind: "watch", stream: 0, settled: true, creates: [{ key: bytes("a") }] },
     put("a"),
     // This server's watch covers one more key than etcd's.
-    { kind: "watch", stream: 1, settled: true, creates: [{ key: bytes("a"), start_revision: new Back(0) }] },
+    { kind: "watch", stream: 1, settled: true, creates: [{ key: bytes("a"), start_revision: new RelativeRevision(0) }] },
     put("b"),
   ];
   const open = async (): Promise<Pair> => {
     pair = await openPair((_, outcome) => outcome);
     const { ours } = pair;
-    const take = ours.take.bind(ours);
-    ours.take = (step) =>
+    const take = ours.runStep.bind(ours);
+    ours.runStep = (step) =>
       take(
         step.kind === "watch" && step.stream === 1
           ? { ...step, creates: [{ key: bytes("a"), range_end: bytes("c"), start_revision: 1 }] }
@@ -180,8 +180,8 @@ void test("the comparison detects an event that only one side sends", { skip: SK
 
 /** Opens a pair of servers, with a fault injected into this server's responses. */
 function openPair(fault: (method: string, outcome: unknown) => unknown): Promise<Pair> {
-  return open(undefined, (endings, address) => {
-    const client = new FaultyClient(endings, address);
+  return open(undefined, (cleanups, address) => {
+    const client = new FaultyClient(cleanups, address);
     client.fault = fault;
     return client;
   });

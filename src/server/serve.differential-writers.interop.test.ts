@@ -82,7 +82,7 @@ const httpList =
     return { header: { revision: String(revision) }, revisions: kvs.map((kv) => kv.modRevision) };
   };
 
-const reading = (...ranges: readonly RangeInit[]): TxnInit["success"] => ranges.map((each) => ({ request_range: each }));
+const rangeOps = (...ranges: readonly RangeInit[]): TxnInit["success"] => ranges.map((request) => ({ request_range: request }));
 const POINT = { key: bytes(HOT_KEYS[0]!) };
 
 const SMALL_READS: Readonly<Record<string, Request>> = {
@@ -100,15 +100,15 @@ const SMALL_READS: Readonly<Record<string, Request>> = {
   RangeStream: rangeStream(HOT),
   "serializable RangeStream": rangeStream({ ...HOT, serializable: true }),
   "RangeStream of a past revision": rangeStream({ ...ALL, keys_only: true, revision: SETUP_REVISION }),
-  "read-only Txn": txn({ success: reading(POINT, HOT) }),
-  "serializable Txn": txn({ success: reading({ ...HOT, serializable: true }) }),
+  "read-only Txn": txn({ success: rangeOps(POINT, HOT) }),
+  "serializable Txn": txn({ success: rangeOps({ ...HOT, serializable: true }) }),
   "read-only Txn with a comparison": txn({
     compare: [{ ...POINT, target: 0, version: 0 }],
-    success: reading(HOT),
-    failure: reading(POINT),
+    success: rangeOps(HOT),
+    failure: rangeOps(POINT),
   }),
   "gateway Range": gateway("range", HOT),
-  "gateway Txn": gateway("txn", { success: reading(POINT, HOT) }),
+  "gateway Txn": gateway("txn", { success: rangeOps(POINT, HOT) }),
   "GET /kv": httpList("a/hot/", HOT),
 };
 
@@ -119,7 +119,7 @@ const LARGE_READS: Readonly<Record<string, Request>> = {
   "Range above 16 MiB with a sort target and no order": range({ ...ALL, sort_target: 3 }),
   "RangeStream of several pages": rangeStream(MEDIUM),
   "RangeStream above 16 MiB": rangeStream(ALL),
-  "Txn above 16 MiB": txn({ success: reading(ALL) }),
+  "Txn above 16 MiB": txn({ success: rangeOps(ALL) }),
   "gateway Range above 16 MiB": gateway("range", ALL),
   "GET /kv of several pages": httpList("a/", ALL),
 };
@@ -135,13 +135,13 @@ const WRITES: Readonly<Record<string, (key: Uint8Array, value: Uint8Array) => Re
     async ({ client }) =>
       messageToJson("etcdserverpb.DeleteRangeResponse", await client.call(KV, "DeleteRange", { key, prev_kv: true }, SLOW)),
   "Txn that reads around its put": (key, value) =>
-    txn({ success: [...reading(HOT)!, { request_put: { key, value } }, ...reading(HOT)!] }),
+    txn({ success: [...rangeOps(HOT)!, { request_put: { key, value } }, ...rangeOps(HOT)!] }),
   "nested Txn": (key, value) =>
-    txn({ success: [{ request_put: { key, value, prev_kv: true } }, { request_txn: { success: reading(HOT) } }] }),
+    txn({ success: [{ request_put: { key, value, prev_kv: true } }, { request_txn: { success: rangeOps(HOT) } }] }),
   "gateway Put": (key, value) => gateway("put", { key, value, prev_kv: true }),
 };
 
-interface Recorded {
+interface RecordedCall {
   readonly name: string;
   readonly request: Request;
   readonly revision: number;
@@ -150,7 +150,7 @@ interface Recorded {
 }
 
 /** Drops what differs between servers, and replaces large values by their digests. */
-function summary(reply: unknown): unknown {
+function summarize(reply: unknown): unknown {
   const text = JSON.stringify(reply, (_, value: unknown) =>
     typeof value === "string" && value.length > 1_000 ? createHash("sha1").update(value).digest("hex") : value,
   );
@@ -172,14 +172,14 @@ async function start(context: TestContext, program: string, members: number): Pr
 }
 
 /** Runs every read while four clients write, and returns all requests in the order of their revisions. */
-async function record(endpoints: readonly Endpoint[]): Promise<readonly Recorded[]> {
-  const history: Recorded[] = [];
+async function record(endpoints: readonly Endpoint[]): Promise<readonly RecordedCall[]> {
+  const history: RecordedCall[] = [];
   let sent = 0;
   const send = async (name: string, request: Request): Promise<void> => {
     const reply = (await request(endpoints[sent++ % endpoints.length]!)) as Reply;
     assert.ok(reply.header !== undefined, `${name}: ${JSON.stringify(reply).slice(0, 500)}`);
     const hasWritten = name === "DeleteRange" ? reply.deleted !== undefined : name in WRITES;
-    history.push({ name, request, revision: Number(reply.header.revision), hasWritten, reply: summary(reply) });
+    history.push({ name, request, revision: Number(reply.header.revision), hasWritten, reply: summarize(reply) });
   };
   const reads = new AbortController();
   const write = async (writer: number): Promise<void> => {
@@ -213,7 +213,7 @@ for (const [title, program, members] of [
       const history = await record(await start(context, program, members));
       const [reference] = await start(context, etcd, 1);
       for (const { name, request, revision, reply } of history)
-        assert.deepEqual({ name, revision, reply }, { name, revision, reply: summary(await request(reference!)) });
+        assert.deepEqual({ name, revision, reply }, { name, revision, reply: summarize(await request(reference!)) });
       const revisions = new Set(history.filter(({ hasWritten }) => !hasWritten).map(({ revision }) => revision));
       assert.ok(revisions.size > 20, "the reads ran between writes");
       context.diagnostic(`${history.length} responses, with reads at ${revisions.size} revisions`);

@@ -9,8 +9,8 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { openPair } from "./test/differential-pairs.ts";
-import { compare, describe, shrink } from "./test/differential-run.ts";
-import { makeSteps } from "./test/differential-steps.ts";
+import { compare, formatDifference, shrink } from "./test/differential-run.ts";
+import { generateSteps } from "./test/differential-steps.ts";
 import { ETCDS, skipWithout } from "./test/wire.ts";
 
 const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);
@@ -19,20 +19,20 @@ const STEPS = Number(process.env["DIFFERENTIAL_STEPS"] ?? 300);
 const SHRINK_MS_MAX = Number(process.env["DIFFERENTIAL_SHRINK_MS"] ?? 60_000);
 
 for (const version of ["3.4", "3.7"] as const) {
-  const etcd = ETCDS.find((each) => each.version === version);
+  const etcd = ETCDS.find((candidate) => candidate.version === version);
   const open = (): ReturnType<typeof openPair> => openPair(etcd);
   for (let seed = SEED; seed < SEED + SEEDS; seed++) {
     void test(
       `all responses and events match those of etcd ${version}, sequence ${seed}`,
       { skip: skipWithout(version) },
       async (context: TestContext) => {
-        const steps = makeSteps(seed, STEPS);
-        const used = new Map<string, number>();
-        const difference = await compare(open, steps, used);
-        for (const [what, count] of used) context.diagnostic(`${count} times: ${what}`);
+        const steps = generateSteps(seed, STEPS);
+        const ruleCounts = new Map<string, number>();
+        const difference = await compare(open, steps, ruleCounts);
+        for (const [rule, count] of ruleCounts) context.diagnostic(`${count} times: ${rule}`);
         if (difference === undefined) return;
-        const shorter = await shrink(open, steps, difference, SHRINK_MS_MAX);
-        assert.fail(describe(seed, shorter.steps, shorter.difference));
+        const shrunk = await shrink(open, steps, difference, SHRINK_MS_MAX);
+        assert.fail(formatDifference(seed, shrunk.steps, shrunk.difference));
       },
     );
   }

@@ -8,7 +8,7 @@ import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
 import { CLI, repoPath } from "../../test/support/paths.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
@@ -19,9 +19,9 @@ export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
 exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
 `;
 
-const MINUTES = PATTERN === undefined ? 9 : 19;
+const TIMEOUT_MINUTES = PATTERN === undefined ? 9 : 19;
 /** The tests to run in each of the two packages. */
-const WANTED = { common: PATTERN ?? "Auth|^TestUser|Role", e2e: PATTERN ?? "Auth" };
+const TEST_PATTERNS = { common: PATTERN ?? "Auth|^TestUser|Role", e2e: PATTERN ?? "Auth" };
 
 /** Returns the tests in the documented table of failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
@@ -33,29 +33,29 @@ function knownFailures(): readonly string[] {
     .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
 }
 
-for (const [folder, wanted] of Object.entries(WANTED)) {
+for (const [packageName, pattern] of Object.entries(TEST_PATTERNS)) {
   const skip = (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS or NEWEST_ETCDCTL is not set";
-  void test(`etcd's own tests pass: ${folder}`, { skip, timeout: MINUTES * 60_000 }, async (context) => {
-    const programs = temporaryDirectory(context);
-    writeFileSync(path.join(programs, "etcd"), SCRIPT, { mode: 0o755 });
-    symlinkSync(NEWEST_ETCDCTL!, path.join(programs, "etcdctl"));
+  void test(`etcd's own tests pass: ${packageName}`, { skip, timeout: TIMEOUT_MINUTES * 60_000 }, async (context) => {
+    const binDirectory = temporaryDirectory(context);
+    writeFileSync(path.join(binDirectory, "etcd"), SCRIPT, { mode: 0o755 });
+    symlinkSync(NEWEST_ETCDCTL!, path.join(binDirectory, "etcdctl"));
     // Some tests leave a data directory where they run, and all look for ../fixtures.
-    const cwd = path.join(programs, folder);
+    const cwd = path.join(binDirectory, packageName);
     mkdirSync(cwd);
-    symlinkSync(path.join(MODULE!, "fixtures"), path.join(programs, "fixtures"));
+    symlinkSync(path.join(MODULE!, "fixtures"), path.join(binDirectory, "fixtures"));
     const flags = [
       "-test.v",
-      `-test.timeout=${MINUTES - 1}m`,
-      `-test.run=${wanted}`,
+      `-test.timeout=${TIMEOUT_MINUTES - 1}m`,
+      `-test.run=${pattern}`,
       `-test.skip=${knownFailures().join("|")}`,
-      `-bin-dir=${programs}`,
+      `-bin-dir=${binDirectory}`,
     ];
-    const tests = new Program(context, flags, { command: [path.join(MODULE!, folder, "auth-tests")], cwd });
-    const code = await tests.ended;
-    const named = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
-    context.diagnostic(`etcd tests: ${named("PASS").length} passed, ${named("SKIP").length} skipped`);
-    assert.deepEqual([code, named("FAIL")], [0, []], tests.stdout.slice(-20_000));
+    const tests = new CliProcess(context, flags, { command: [path.join(MODULE!, packageName, "auth-tests")], cwd });
+    const code = await tests.exited;
+    const testsWithResult = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
+    context.diagnostic(`etcd tests: ${testsWithResult("PASS").length} passed, ${testsWithResult("SKIP").length} skipped`);
+    assert.deepEqual([code, testsWithResult("FAIL")], [0, []], tests.stdout.slice(-20_000));
     // A pattern may match tests of only one package.
-    if (PATTERN === undefined) assert.notEqual(named("PASS").length, 0);
+    if (PATTERN === undefined) assert.notEqual(testsWithResult("PASS").length, 0);
   });
 }

@@ -6,19 +6,19 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Etcd3, EtcdLeaseInvalidError, EtcdRoleNotFoundError } from "etcd3";
 import { startEtcd } from "./test/servers.ts";
-import { isInstalled, startServed, type Ending } from "./test/wire.ts";
+import { isInstalled, startServed, type CleanupScope } from "./test/wire.ts";
 
-const SERVERS: readonly (readonly [name: string, start: (context: Ending) => Promise<string>, skip: string | false])[] = [
+const SERVERS: readonly (readonly [name: string, start: (context: CleanupScope) => Promise<string>, skip: string | false])[] = [
   ["us", async (context) => (await startServed(context)).address, false],
   ["etcd", startEtcd, isInstalled("etcd") ? false : "etcd is not installed"],
 ];
 
 // The client leaves its lease timers running, which would keep this process alive after everything
 // is closed.
-const { setInterval: every, setTimeout: once } = globalThis;
+const { setInterval: realSetInterval, setTimeout: realSetTimeout } = globalThis;
 Object.assign(globalThis, {
-  setInterval: (run: () => void, ms?: number) => every(run, ms).unref(),
-  setTimeout: (run: () => void, ms?: number) => once(run, ms).unref(),
+  setInterval: (run: () => void, ms?: number) => realSetInterval(run, ms).unref(),
+  setTimeout: (run: () => void, ms?: number) => realSetTimeout(run, ms).unref(),
 });
 
 for (const [name, start, skip] of SERVERS) {
@@ -44,13 +44,13 @@ for (const [name, start, skip] of SERVERS) {
         .else(etcd.get("foo"))
         .commit();
       assert.equal(swapped.succeeded, true);
-      const refused = await etcd.if("foo", "Version", "==", 1).then(etcd.put("foo").value("no")).else(etcd.get("foo")).commit();
-      assert.equal(refused.succeeded, false);
-      assert.equal(refused.responses[0]!.response_range.kvs[0]!.value.toString(), "baz");
+      const failed = await etcd.if("foo", "Version", "==", 1).then(etcd.put("foo").value("no")).else(etcd.get("foo")).commit();
+      assert.equal(failed.succeeded, false);
+      assert.equal(failed.responses[0]!.response_range.kvs[0]!.value.toString(), "baz");
 
       const watcher = await etcd.watch().prefix("w/").create();
       const events: string[] = [];
-      const all = new Promise<void>((resolve) => {
+      const allEvents = new Promise<void>((resolve) => {
         const add = (event: string): void => {
           events.push(event);
           if (events.length === 3) resolve();
@@ -61,7 +61,7 @@ for (const [name, start, skip] of SERVERS) {
       await etcd.put("w/1").value("a");
       await etcd.put("w/2").value("b");
       assert.equal((await etcd.delete().key("w/1")).deleted, "1");
-      await all;
+      await allEvents;
       assert.deepEqual(events, ["put w/1 a", "put w/2 b", "delete w/1"]);
       await watcher.cancel();
 
@@ -117,8 +117,8 @@ for (const [name, start, skip] of SERVERS) {
       await etcd.put("counter").value(0);
       const increments = Array.from({ length: 4 }, () =>
         etcd.stm({ retries: 100 }).transact(async (tx) => {
-          const now = await tx.get("counter").number();
-          await tx.put("counter").value((now ?? 0) + 1);
+          const current = await tx.get("counter").number();
+          await tx.put("counter").value((current ?? 0) + 1);
         }),
       );
       await Promise.all(increments);
@@ -127,28 +127,32 @@ for (const [name, start, skip] of SERVERS) {
       const lease = etcd.lease(5, { autoKeepAlive: true });
       await lease.put("kept").value("1");
       const watcher = await etcd.watch().key("kept").withPreviousKV().startRevision("1").create();
-      const gone = new Promise<string>((resolve) => watcher.on("delete", (_kv, before) => resolve(before!.value.toString())));
+      const deletedValue = new Promise<string>((resolve) =>
+        watcher.on("delete", (_kv, before) => resolve(before!.value.toString())),
+      );
       await new Promise<void>((resolve) => lease.once("keepaliveSucceeded", () => resolve()));
       await lease.put("kept").value("2");
       const lost = new Promise<void>((resolve) => lease.once("lost", () => resolve()));
       // When another call revokes the lease, its holder must be notified.
       await etcd.leaseClient.leaseRevoke({ ID: await lease.grant() });
-      assert.equal(await gone, "2");
+      assert.equal(await deletedValue, "2");
       await lost;
       await watcher.cancel();
       // The client multiplexes all its watches on one stream.
       const watchers = await Promise.all(Array.from({ length: 20 }, (_, i) => etcd.watch().key(`many/${i}`).create()));
-      const all = Promise.all(
-        watchers.map((one) => new Promise<string>((resolve) => one.once("put", (kv) => resolve(kv.key.toString())))),
+      const allEvents = Promise.all(
+        watchers.map(
+          (keyWatcher) => new Promise<string>((resolve) => keyWatcher.once("put", (kv) => resolve(kv.key.toString()))),
+        ),
       );
       for (let i = 19; i >= 0; i--) await etcd.put(`many/${i}`).value("x");
       assert.deepEqual(
-        await all,
+        await allEvents,
         Array.from({ length: 20 }, (_, i) => `many/${i}`),
       );
-      await Promise.all(watchers.map((one) => one.cancel()));
-      const found = await etcd.getAll().prefix("many/").sort("Mod", "Ascend").limit(2).keys();
-      assert.deepEqual(found, ["many/19", "many/18"]);
+      await Promise.all(watchers.map((keyWatcher) => keyWatcher.cancel()));
+      const keys = await etcd.getAll().prefix("many/").sort("Mod", "Ascend").limit(2).keys();
+      assert.deepEqual(keys, ["many/19", "many/18"]);
       assert.equal((await etcd.maintenance.status()).leader !== "0", true);
       assert.equal((await etcd.cluster.memberList({})).members.length, 1);
       // A second process joins the election and takes over.

@@ -37,12 +37,12 @@ void test("operator commands work against three members of this server", { skip:
   ]);
   assert.deepEqual(members.map(([, , , , url]) => url!.replace("http://", "")).toSorted(), servers.addresses.toSorted());
   // Query one member, which must know all the others.
-  const asked = servers.addresses.slice(1, 2);
-  assert.equal(asLines(await runAt(asked, "endpoint", "health", "--cluster")).length, 3);
+  const queryEndpoints = servers.addresses.slice(1, 2);
+  assert.equal(asLines(await runAt(queryEndpoints, "endpoint", "health", "--cluster")).length, 3);
   const leaders = async (): Promise<readonly string[]> => {
-    const all = asLines(await runAt(asked, "endpoint", "status", "--cluster")).map((line) => line.split(", "));
-    assert.equal(all.length, 3);
-    return all.filter(([, , , , isLeader]) => isLeader === "true").map(([, id]) => id!);
+    const statuses = asLines(await runAt(queryEndpoints, "endpoint", "status", "--cluster")).map((line) => line.split(", "));
+    assert.equal(statuses.length, 3);
+    return statuses.filter(([, , , , isLeader]) => isLeader === "true").map(([, id]) => id!);
   };
   for (const [id] of members) {
     assert.match(await run("move-leader", id!), new RegExp(`to ${id}\\n|does not need`));
@@ -51,7 +51,7 @@ void test("operator commands work against three members of this server", { skip:
   // The members may have applied different revisions. A linearizable read on each brings them
   // level.
   for (const address of servers.addresses) await runAt([address], "get", "k1");
-  const hashes = asLines(await runAt(asked, "endpoint", "hashkv", "--cluster")).map((line) => line.split(", ")[1]);
+  const hashes = asLines(await runAt(queryEndpoints, "endpoint", "hashkv", "--cluster")).map((line) => line.split(", ")[1]);
   assert.equal(hashes.length, 3);
   assert.equal(new Set(hashes).size, 1);
   await run("compaction", "10");
@@ -59,8 +59,8 @@ void test("operator commands work against three members of this server", { skip:
   assert.equal(await run("alarm", "list"), "");
 
   const file = path.join(directory, "backup");
-  await runAt(asked, "snapshot", "save", file);
-  const program = (...args: readonly string[]): string => {
+  await runAt(queryEndpoints, "snapshot", "save", file);
+  const runCli = (...args: readonly string[]): string => {
     const { status, stdout, stderr } = spawnSync(process.execPath, [CLI, ...args], {
       encoding: "utf8",
       env: { PATH: process.env["PATH"] },
@@ -68,7 +68,7 @@ void test("operator commands work against three members of this server", { skip:
     assert.equal(status, 0, stderr);
     return stdout;
   };
-  assert.equal((JSON.parse(program("snapshot", "status", file, "--output", "json")) as { revision: number }).revision, 22);
+  assert.equal((JSON.parse(runCli("snapshot", "status", file, "--output", "json")) as { revision: number }).revision, 22);
   const before = await run("get", "", "--prefix", "-w", "fields", "--rev", "22");
   await servers.stop(0, "SIGKILL");
   const unhealthy = await etcdctl(servers.addresses.join(","), ["endpoint", "health", "--command-timeout", "8s"]);
@@ -79,7 +79,7 @@ void test("operator commands work against three members of this server", { skip:
   // A server started from the snapshot must have the data at the same revisions.
   const restored = await Servers.start(context, "ours", 1, {
     prepare: (dataDir, cluster) =>
-      program(
+      runCli(
         "snapshot",
         "restore",
         file,
@@ -94,6 +94,6 @@ void test("operator commands work against three members of this server", { skip:
       ),
   });
   const after = await etcdctl(restored.addresses[0]!, ["get", "", "--prefix", "-w", "fields", "--rev", "22"]);
-  const data = (out: string): string => out.replaceAll(/"(ClusterID|MemberID|RaftTerm)" : \d+\n/g, "");
-  assert.equal(data(after.out), data(before));
+  const withoutHeaders = (out: string): string => out.replaceAll(/"(ClusterID|MemberID|RaftTerm)" : \d+\n/g, "");
+  assert.equal(withoutHeaders(after.out), withoutHeaders(before));
 });

@@ -8,7 +8,7 @@ import { describe, test, type TestContext } from "node:test";
 import { decodeProto } from "../api/codec/message-codec.ts";
 import { messageToJson } from "../api/codec/json-codec.ts";
 import type { MessageName } from "../api/schema/messages.ts";
-import { etcdctl, withoutNames } from "./test/etcdctl.ts";
+import { etcdctl, withoutAssignedIds } from "./test/etcdctl.ts";
 import { startEtcd } from "./test/servers.ts";
 import { comparable, isInstalled, startServed } from "./test/wire.ts";
 
@@ -59,11 +59,11 @@ void describe("etcdctl output", { concurrency: true }, () => {
           const [expected, actual] = await Promise.all(
             [theirs, ours].map((address) => etcdctl(address, ["-w", format, ...args], options)),
           );
-          const plain = (outcome: typeof expected): object => {
-            const { code, out } = withoutNames(outcome!);
+          const normalize = (outcome: typeof expected): object => {
+            const { code, out } = withoutAssignedIds(outcome!);
             return { code, out: out.replaceAll(/http:\/\/\w+:?\d*/g, "URL") };
           };
-          assert.deepEqual(plain(actual), plain(expected), args.join(" "));
+          assert.deepEqual(normalize(actual), normalize(expected), args.join(" "));
         }
       },
     );
@@ -96,7 +96,7 @@ void test(
 );
 
 /** A command that runs until stopped. */
-class Running {
+class EtcdctlProcess {
   readonly ended: Promise<unknown>;
   out = "";
   readonly #child: ChildProcess;
@@ -120,15 +120,15 @@ class Running {
   }
 
   /** Resolves when the output matches. */
-  async said(pattern: RegExp): Promise<void> {
+  async waitForOutput(pattern: RegExp): Promise<void> {
     if (pattern.test(this.out)) return;
     await new Promise<void>((resolve) => {
-      const look = (): void => {
+      const check = (): void => {
         if (!pattern.test(this.out)) return;
-        this.#listeners.delete(look);
+        this.#listeners.delete(check);
         resolve();
       };
-      this.#listeners.add(look);
+      this.#listeners.add(check);
     });
   }
 
@@ -150,9 +150,9 @@ void describe("etcdctl's locks, elections and leases", { concurrency: true }, ()
       { skip: SKIP, timeout: 60_000 },
       async (context) => {
         const address = await start(context);
-        const first = new Running(context, address, "lock", "L", "--ttl", "20");
-        await first.said(/^L\/[0-9a-f]+\n/);
-        const second = new Running(
+        const first = new EtcdctlProcess(context, address, "lock", "L", "--ttl", "20");
+        await first.waitForOutput(/^L\/[0-9a-f]+\n/);
+        const second = new EtcdctlProcess(
           context,
           address,
           "lock",
@@ -164,26 +164,26 @@ void describe("etcdctl's locks, elections and leases", { concurrency: true }, ()
           "-c",
           "echo held $ETCD_LOCK_REV $ETCD_LOCK_KEY",
         );
-        const watched = new Running(context, address, "watch", "--prefix", "L/", "--rev", "1");
-        await watched.said(/PUT[^]*PUT/);
+        const lockWatch = new EtcdctlProcess(context, address, "watch", "--prefix", "L/", "--rev", "1");
+        await lockWatch.waitForOutput(/PUT[^]*PUT/);
         assert.equal(second.out, "");
         // The first holder releases the lock when it exits.
         await first.stop("SIGTERM");
         await second.ended;
         assert.match(second.out, /^held \d+ L\/[0-9a-f]+\n/);
-        await watched.said(/DELETE[^]*DELETE/);
+        await lockWatch.waitForOutput(/DELETE[^]*DELETE/);
 
-        const leading = new Running(context, address, "elect", "E", "one");
-        await leading.said(/^E\/[0-9a-f]+\none\n/);
-        const observing = new Running(context, address, "elect", "-l", "E");
-        await observing.said(/\none\n/);
-        const waiting = new Running(context, address, "elect", "E", "two");
-        const queued = new Running(context, address, "watch", "--prefix", "E/", "--rev", "1");
-        await queued.said(/PUT[^]*PUT/);
-        assert.equal(waiting.out, "");
-        await leading.stop("SIGINT");
-        await waiting.said(/^E\/[0-9a-f]+\ntwo\n/);
-        await observing.said(/\ntwo\n/);
+        const leader = new EtcdctlProcess(context, address, "elect", "E", "one");
+        await leader.waitForOutput(/^E\/[0-9a-f]+\none\n/);
+        const observer = new EtcdctlProcess(context, address, "elect", "-l", "E");
+        await observer.waitForOutput(/\none\n/);
+        const candidate = new EtcdctlProcess(context, address, "elect", "E", "two");
+        const electionWatch = new EtcdctlProcess(context, address, "watch", "--prefix", "E/", "--rev", "1");
+        await electionWatch.waitForOutput(/PUT[^]*PUT/);
+        assert.equal(candidate.out, "");
+        await leader.stop("SIGINT");
+        await candidate.waitForOutput(/^E\/[0-9a-f]+\ntwo\n/);
+        await observer.waitForOutput(/\ntwo\n/);
       },
     );
 
@@ -191,11 +191,11 @@ void describe("etcdctl's locks, elections and leases", { concurrency: true }, ()
       const address = await start(context);
       const { out } = await etcdctl(address, ["lease", "grant", "3"]);
       const lease = /^lease ([0-9a-f]+) granted/.exec(out)![1]!;
-      const keeping = new Running(context, address, "lease", "keep-alive", lease);
-      await keeping.said(/(lease \w+ keepalived with TTL\(3\)\n){2}/);
+      const keepAlive = new EtcdctlProcess(context, address, "lease", "keep-alive", lease);
+      await keepAlive.waitForOutput(/(lease \w+ keepalived with TTL\(3\)\n){2}/);
       assert.match((await etcdctl(address, ["lease", "revoke", lease])).out, /revoked/);
-      await keeping.ended;
-      assert.match(keeping.out, new RegExp(`lease ${lease} expired or revoked.\n$`));
+      await keepAlive.ended;
+      assert.match(keepAlive.out, new RegExp(`lease ${lease} expired or revoked.\n$`));
     });
   }
 });

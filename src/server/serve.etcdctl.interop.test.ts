@@ -9,7 +9,7 @@ import { isInstalled, startServed } from "./test/wire.ts";
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 const HAS_ETCD = isInstalled("etcd");
 
-const KEPT_LEASE = "694d7f2c1a3b5e09";
+const LEASE_ID = "694d7f2c1a3b5e09";
 
 const STEPS: readonly { readonly args: readonly string[]; readonly input?: string; readonly stopWhen?: string }[] = [
   { args: ["put", "foo", "bar"] },
@@ -79,11 +79,11 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["compaction", "4"] },
   { args: ["get", "foo", "--rev", "2"] },
   { args: ["watch", "foo", "--rev", "2"] },
-  { args: ["lease", "timetolive", KEPT_LEASE] },
-  { args: ["lease", "revoke", KEPT_LEASE] },
-  { args: ["lease", "keep-alive", KEPT_LEASE] },
+  { args: ["lease", "timetolive", LEASE_ID] },
+  { args: ["lease", "revoke", LEASE_ID] },
+  { args: ["lease", "keep-alive", LEASE_ID] },
   { args: ["lease", "list"] },
-  { args: ["put", "x", "y", "--lease", KEPT_LEASE] },
+  { args: ["put", "x", "y", "--lease", LEASE_ID] },
   { args: ["lock", "L", "echo", "held"] },
   { args: ["elect", "E", "value"], stopWhen: "value" },
   { args: ["elect", "-l", "E", "-w", "json"], stopWhen: "value" },
@@ -102,8 +102,8 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["get", "foo", "--command-timeout", "0s"] },
   { args: ["lease", "grant", "-1"] },
   { args: ["lease", "grant", "9000000001"] },
-  { args: ["lease", "timetolive", KEPT_LEASE, "-w", "json", "--keys"] },
-  { args: ["lease", "keep-alive", "--once", KEPT_LEASE] },
+  { args: ["lease", "timetolive", LEASE_ID, "-w", "json", "--keys"] },
+  { args: ["lease", "keep-alive", "--once", LEASE_ID] },
   { args: ["compaction", "9999"] },
   { args: ["compaction", "12", "--physical"] },
   { args: ["get", "", "--prefix", "--keys-only", "--rev", "12"] },
@@ -176,38 +176,38 @@ void test(
       env: { ...process.env, ETCDCTL_API: "3" },
       stdio: "ignore",
     });
-    const ended = new Promise((resolve) => mirror.once("close", resolve));
+    const exited = new Promise((resolve) => mirror.once("close", resolve));
     context.after(async () => {
       mirror.kill("SIGKILL");
-      await ended;
+      await exited;
     });
-    const copied = async (lines: string): Promise<void> => {
-      const endMs = performance.now() + 20_000;
+    const waitForCopy = async (lines: string): Promise<void> => {
+      const deadlineMs = performance.now() + 20_000;
       for (;;) {
         const { out } = await etcdctl(theirs, ["get", "--prefix", "copy/"]);
         if (out === lines) return;
-        if (performance.now() > endMs) assert.equal(out, lines);
+        if (performance.now() > deadlineMs) assert.equal(out, lines);
       }
     };
-    await copied("copy/1\nbefore\ncopy/2\nbefore\n");
+    await waitForCopy("copy/1\nbefore\ncopy/2\nbefore\n");
     await etcdctl(ours, ["put", "m/3", "after"]);
     await etcdctl(ours, ["del", "m/1"]);
-    await copied("copy/2\nbefore\ncopy/3\nafter\n");
+    await waitForCopy("copy/2\nbefore\ncopy/3\nafter\n");
   },
 );
 
 /** The etcdctl from etcd 3.7 (test/peers/etcd). */
-const NEWEST = process.env["NEWEST_ETCDCTL"];
+const NEWEST_ETCDCTL = process.env["NEWEST_ETCDCTL"];
 
 void test(
   "the latest etcdctl prints a new server's status and members in every format",
-  { skip: NEWEST === undefined && "NEWEST_ETCDCTL is not set" },
+  { skip: NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set" },
   async (context: TestContext) => {
     const { address, engine } = await startServed(context);
     const id = engine.memberId.replace(/^0+/, "");
     for (const format of ["simple", "table", "json", "fields"]) {
       const run = (...args: string[]): Promise<Outcome> =>
-        etcdctl(address, [...args, "--write-out", format], { program: NEWEST! });
+        etcdctl(address, [...args, "--write-out", format], { program: NEWEST_ETCDCTL! });
       const status = await run("endpoint", "status");
       assert.equal(status.code, 0, status.out);
       assert.ok(status.out.includes(address), status.out);

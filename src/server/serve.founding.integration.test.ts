@@ -29,27 +29,36 @@ test("every response carries the cluster ID, which is unknown before bootstrap",
       bootstrap,
     });
     context.after(() => engine.close());
-    const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+    const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
     context.after(() => server.close({ timeoutMs: 0 }));
     return { engine, client: new WireClient(context, server.addresses[0]!) };
   };
   const first = await open("n1");
-  const idsOf = (client: WireClient, timeoutMs: number): Promise<readonly unknown[]> =>
+  const fetchClusterIds = (client: WireClient, timeoutMs: number): Promise<readonly unknown[]> =>
     Promise.all(
       CALLS.map(([service, method, request]) =>
         client.call(service, method as never, request as never, { timeoutMs }).then(
-          (answer) => (answer as { readonly header?: { readonly cluster_id: string } }).header?.cluster_id,
+          (response) => (response as { readonly header?: { readonly cluster_id: string } }).header?.cluster_id,
           (error: { readonly code: number }) => error.code,
         ),
       ),
     );
-  const [noId, noLeader, noTime] = ["0000000000000000", 14, 4];
+  const [zeroId, unavailable, deadlineExceeded] = ["0000000000000000", 14, 4];
   // The status reports which members it is waiting for. The hash and auth status calls wait until
   // permissions are known.
-  assert.deepEqual(await idsOf(first.client, 1_500), [noId, noLeader, noTime, noLeader, noTime, noTime, noTime, noTime]);
+  assert.deepEqual(await fetchClusterIds(first.client, 1_500), [
+    zeroId,
+    unavailable,
+    deadlineExceeded,
+    unavailable,
+    deadlineExceeded,
+    deadlineExceeded,
+    deadlineExceeded,
+    deadlineExceeded,
+  ]);
   const second = await open("n2");
   await Promise.all([first, second].map(({ engine }) => engine.waitReady()));
   const { clusterId } = first.engine;
   assert.match(clusterId, /^[0-9a-f]{16}$/);
-  for (const { client } of [first, second]) assert.deepEqual(new Set(await idsOf(client, 5_000)), new Set([clusterId]));
+  for (const { client } of [first, second]) assert.deepEqual(new Set(await fetchClusterIds(client, 5_000)), new Set([clusterId]));
 });

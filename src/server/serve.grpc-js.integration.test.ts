@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { credentials, loadPackageDefinition, Metadata, type ClientDuplexStream, type ServiceError } from "@grpc/grpc-js";
-import { startServed, type Ending } from "./test/wire.ts";
+import { startServed, type CleanupScope } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
 const PROTOS = repoPath("src/api/proto");
@@ -37,13 +37,13 @@ function load(): Reply {
 
 const packages = load();
 
-async function connect(context: Ending): Promise<(service: string) => Client> {
+async function connect(context: CleanupScope): Promise<(service: string) => Client> {
   const { address } = await startServed(context);
   return (service) => {
-    const Made = service.split(".").reduce<Reply>((from, name) => from[name] as Reply, packages) as unknown as new (
-      ...args: unknown[]
-    ) => Client;
-    const client = new Made(address, credentials.createInsecure());
+    const ServiceClient = service
+      .split(".")
+      .reduce<Reply>((namespace, name) => namespace[name] as Reply, packages) as unknown as new (...args: unknown[]) => Client;
+    const client = new ServiceClient(address, credentials.createInsecure());
     context.after(() => client.close());
     return client;
   };
@@ -55,8 +55,8 @@ function call(client: Client, method: string, request: object = {}): Promise<Rep
   });
 }
 
-async function next(from: AsyncIterator<Reply>): Promise<Reply> {
-  const { value, done } = await from.next();
+async function next(iterator: AsyncIterator<Reply>): Promise<Reply> {
+  const { value, done } = await iterator.next();
   assert.ok(done !== true, "the stream must continue");
   return value;
 }
@@ -94,7 +94,7 @@ void test("grpc-js with our .proto files puts, ranges, deletes and compares", as
     ],
   });
   assert.deepEqual(
-    [txn["succeeded"], txn["responses"].map((one: Reply) => one["response"])],
+    [txn["succeeded"], txn["responses"].map((op: Reply) => op["response"])],
     [true, ["response_put", "response_txn", "response_delete_range"]],
   );
   assert.equal(txn["responses"][1].response_txn.responses[0].response_range.kvs[0].mod_revision, "4");
@@ -120,38 +120,43 @@ void test("grpc-js with our .proto files keeps leases with 64-bit IDs, watches, 
     const granted = await call(lease, "LeaseGrant", { ID, TTL: "600" });
     assert.deepEqual([granted["ID"], granted["TTL"], granted["error"]], [ID, "600", ""]);
     await call(kv, "Put", { key: Buffer.from(`of ${ID}`), lease: ID });
-    const left = await call(lease, "LeaseTimeToLive", { ID, keys: true });
-    assert.deepEqual([left["grantedTTL"], left["keys"].map(String)], ["600", [`of ${ID}`]]);
+    const timeToLive = await call(lease, "LeaseTimeToLive", { ID, keys: true });
+    assert.deepEqual([timeToLive["grantedTTL"], timeToLive["keys"].map(String)], ["600", [`of ${ID}`]]);
     const { kvs } = await call(kv, "Range", { key: Buffer.from(`of ${ID}`) });
     assert.equal(kvs[0].lease, ID);
   }
-  const alive = lease["LeaseKeepAlive"]!();
-  alive.write({ ID: "-5" });
-  const renewals = alive[Symbol.asyncIterator]() as AsyncIterator<Reply>;
+  const keepAlive = lease["LeaseKeepAlive"]!();
+  keepAlive.write({ ID: "-5" });
+  const renewals = keepAlive[Symbol.asyncIterator]() as AsyncIterator<Reply>;
   const renewed = await next(renewals);
   assert.deepEqual([renewed["ID"], renewed["TTL"]], ["-5", "600"]);
-  alive.end();
+  keepAlive.end();
   assert.equal((await renewals.next()).done, true);
 
   const watch = service("etcdserverpb.Watch")["Watch"]!();
   watch.on("error", () => {});
-  const told = watch[Symbol.asyncIterator]() as AsyncIterator<Reply>;
+  const responses = watch[Symbol.asyncIterator]() as AsyncIterator<Reply>;
   watch.write({ create_request: { key: Buffer.from("of "), range_end: Buffer.from("of!"), prev_kv: true, watch_id: "-7" } });
-  const created = await next(told);
+  const created = await next(responses);
   assert.deepEqual([created["created"], created["watch_id"], created["events"]], [true, "-7", []]);
   await call(lease, "LeaseRevoke", { ID: "9223372036854775807" });
-  const gone = await next(told);
+  const deletion = await next(responses);
   assert.deepEqual(
-    gone["events"].map(({ type, kv: deleted, prev_kv }: Reply) => [type, String(deleted.key), deleted.version, prev_kv.lease]),
+    deletion["events"].map(({ type, kv: deleted, prev_kv }: Reply) => [
+      type,
+      String(deleted.key),
+      deleted.version,
+      prev_kv.lease,
+    ]),
     [["DELETE", "of 9223372036854775807", "0", "9223372036854775807"]],
   );
   watch.write({ cancel_request: { watch_id: "-7" } });
-  const cancelled = await next(told);
+  const cancelled = await next(responses);
   assert.deepEqual([cancelled["canceled"], cancelled["compact_revision"]], [true, "0"]);
   watch.cancel();
 
-  const held = await call(service("v3lockpb.Lock"), "Lock", { name: Buffer.from("l"), lease: "-5" });
-  assert.equal(String(held["key"]), "l/-5");
+  const lock = await call(service("v3lockpb.Lock"), "Lock", { name: Buffer.from("l"), lease: "-5" });
+  assert.equal(String(lock["key"]), "l/-5");
   const elected = await call(service("v3electionpb.Election"), "Campaign", {
     name: Buffer.from("e"),
     lease: "-5",

@@ -12,17 +12,17 @@ const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
 const firstSeed = Number(process.env["SERVER_FUZZ_SEED"] ?? 1);
 
 /** Runs the application under attack. If it fails, its output ends with the seed and the error. */
-async function runAttacked(program: string): Promise<{ readonly code: number | null; readonly said: string }> {
+async function runUnderAttack(program: string): Promise<{ readonly code: number | null; readonly output: string }> {
   const child = spawn(process.execPath, [program, String(firstSeed), String(rounds)], { stdio: ["ignore", "pipe", "pipe"] });
-  let said = "";
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes: Buffer) => (said += String(bytes)));
+  let output = "";
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes: Buffer) => (output += String(bytes)));
   const code = await new Promise<number | null>((resolve) => child.once("close", resolve));
-  return { code, said };
+  return { code, output };
 }
 
 test("no client crashes the serving application or leaks a watch", { timeout: 300_000 }, async () => {
-  const { code, said } = await runAttacked(compiledPath("src/server/test/attacked-application.ts"));
-  assert.equal(code, 0, said);
+  const { code, output } = await runUnderAttack(compiledPath("src/server/test/attacked-application.ts"));
+  assert.equal(code, 0, output);
 });
 
 for (const { name, file, find, replace, error } of [
@@ -44,9 +44,9 @@ for (const { name, file, find, replace, error } of [
   test(`hostile clients detect the mutant: ${name}`, { timeout: 300_000 }, async () => {
     const { file: program, close } = await buildEdited([{ file, find, replace }], "src/server/test/attacked-application.ts");
     try {
-      const { code, said } = await runAttacked(program);
+      const { code, output } = await runUnderAttack(program);
       assert.notEqual(code, 0, "the clients must detect the mutant");
-      assert.match(said, error);
+      assert.match(output, error);
     } finally {
       await close();
     }

@@ -12,16 +12,16 @@ import { methodRows } from "../api/schema/services.ts";
 import { RpcError, type Method } from "../rpc/index.ts";
 import { bytes, startServed } from "./test/wire.ts";
 
-const same = (message: Uint8Array): Uint8Array => message;
+const identity = (message: Uint8Array): Uint8Array => message;
 
-function raw(path: string, kind: "unary" | "serverStream" | "bidi"): Method<Uint8Array, Uint8Array> {
+function rawMethod(path: string, kind: "unary" | "serverStream" | "bidi"): Method<Uint8Array, Uint8Array> {
   return {
     path,
     kind,
-    encodeRequest: same,
-    decodeRequest: same,
-    encodeResponse: same,
-    decodeResponse: (found) => Uint8Array.from(found),
+    encodeRequest: identity,
+    decodeRequest: identity,
+    encodeResponse: identity,
+    decodeResponse: (payload) => Uint8Array.from(payload),
   };
 }
 
@@ -31,7 +31,7 @@ void test("no random request to any method crashes a handler or the server", { t
   const { engine, client } = await startServed(context);
   await engine.put("k", "v");
   const failures: string[] = [];
-  const note = (path: string, error: unknown): void => {
+  const recordFailure = (path: string, error: unknown): void => {
     if (!RpcError.is(error)) throw error;
     // The RPC layer responds with these messages when a handler throws an unexpected error.
     if (error.message.includes("the handler failed") || error.message.includes("cannot be encoded"))
@@ -41,22 +41,24 @@ void test("no random request to any method crashes a handler or the server", { t
     const path = `/${service}/${name}`;
     const samples = fc.sample(messageArbitrary(request), { numRuns: RUNS, seed: 7 });
     const messages = samples.map((message) => encodeProto(request as MessageName, message as never));
-    const odd = fc.sample(fc.uint8Array({ maxLength: 50 }), { numRuns: RUNS, seed: 8 });
-    const calls = [...messages, ...odd].map(async (message) => {
+    const garbage = fc.sample(fc.uint8Array({ maxLength: 50 }), { numRuns: RUNS, seed: 8 });
+    const calls = [...messages, ...garbage].map(async (message) => {
       try {
         if (kind === "unary") {
-          await client.rpc.unary(raw(path, "unary") as Method<Uint8Array, Uint8Array, "unary">, message, { timeoutMs: 1_500 });
+          await client.rpc.unary(rawMethod(path, "unary") as Method<Uint8Array, Uint8Array, "unary">, message, {
+            timeoutMs: 1_500,
+          });
         } else if (kind === "serverStream") {
-          const method = raw(path, "serverStream") as Method<Uint8Array, Uint8Array, "serverStream">;
+          const method = rawMethod(path, "serverStream") as Method<Uint8Array, Uint8Array, "serverStream">;
           for await (const _ of client.rpc.serverStream(method, message, { timeoutMs: 300 }));
         } else {
-          const call = client.rpc.stream(raw(path, "bidi") as Method<Uint8Array, Uint8Array, "bidi">, { timeoutMs: 300 });
+          const call = client.rpc.stream(rawMethod(path, "bidi") as Method<Uint8Array, Uint8Array, "bidi">, { timeoutMs: 300 });
           call.send(message);
-          for (const more of messages.slice(0, 5)) call.send(more);
+          for (const extra of messages.slice(0, 5)) call.send(extra);
           for await (const _ of call);
         }
       } catch (error) {
-        note(path, error);
+        recordFailure(path, error);
       }
     });
     // oxlint-disable-next-line no-await-in-loop -- one method after another
@@ -102,7 +104,7 @@ void test("no HTTP path, method or body crashes the server", { timeout: 60_000 }
     '{"constructor":1,"key":"YQ=="}',
   ];
   for (const path of paths) {
-    const asked = methods.flatMap((method) =>
+    const requests = methods.flatMap((method) =>
       bodies.map(async (body) => {
         if (body !== undefined && (method === "GET" || method === "HEAD")) return;
         const response = await fetch(`http://${address}${path}`, {
@@ -118,7 +120,7 @@ void test("no HTTP path, method or body crashes the server", { timeout: 60_000 }
       }),
     );
     // oxlint-disable-next-line no-await-in-loop -- one path after another
-    await Promise.all(asked);
+    await Promise.all(requests);
   }
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200);
   await engine.put("k", "v");

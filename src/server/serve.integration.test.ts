@@ -21,7 +21,7 @@ import { compiledUrl } from "../../test/support/paths.ts";
 
 void test("invalid options are rejected before the server listens", async (context) => {
   const { engine, address } = await startServed(context);
-  const refused: readonly (readonly [ServeOptions | { readonly lisen: string }, string])[] = [
+  const invalidOptions: readonly (readonly [ServeOptions | { readonly lisen: string }, string])[] = [
     [{ listen: "0.0.0.0:0" }, "listen"],
     [{ listen: "db.example:2379" }, "listen"],
     [{ listen: "nonsense" }, "listen"],
@@ -34,7 +34,7 @@ void test("invalid options are rejected before the server listens", async (conte
     [{ listen: "127.0.0.1:0", tls: { cert: CERTIFICATE, key: KEY, requireClientCert: true } }, "tls.ca"],
     [{ listen: "127.0.0.1:0", requestBytesMax: 0 }, "requestBytesMax"],
   ];
-  for (const [options, argument] of refused) {
+  for (const [options, argument] of invalidOptions) {
     await assert.rejects(serve(engine, options as ServeOptions), (error: unknown) => {
       assert.ok(EngineError.is(error, "INVALID_ARGUMENT"), String(error));
       assert.equal(error.details.argument, argument);
@@ -43,8 +43,8 @@ void test("invalid options are rejected before the server listens", async (conte
   }
   await assert.rejects(serve(engine, { listen: address }), (error: unknown) => EngineError.is(error, "IN_USE"));
   const server = await serve(engine, { listen: "127.0.0.1:0" });
-  const wrong = { timeoutMs: 7n as unknown as number };
-  await assert.rejects(server.close(wrong), (error: unknown) => EngineError.is(error, "INVALID_ARGUMENT"));
+  const invalidCloseOptions = { timeoutMs: 7n as unknown as number };
+  await assert.rejects(server.close(invalidCloseOptions), (error: unknown) => EngineError.is(error, "INVALID_ARGUMENT"));
   await server.close();
   await assert.rejects(serve({} as Engine), (error: unknown) => EngineError.is(error, "UNSUPPORTED"));
 });
@@ -70,12 +70,12 @@ void test("with TLS, gRPC and HTTP/1.1 share the port, and clients that lack a r
     const [member] = (await secure.call("etcdserverpb.Cluster", "MemberList", {})).members;
     // The list may also include the address of the other server, which is still open.
     assert.ok(member!.clientURLs.includes(`https://${address}`), member!.clientURLs.join(" "));
-    assert.equal(await status(port, identity), 200);
-    const closed = connectTls({ port, ca: CERTIFICATE, ...identity });
-    closed.allowHalfOpen = true;
-    closed.end("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    assert.match(String((await once(closed, "data"))[0]), / 200 /, "the client has closed its sending side");
-    if (requireClientCert) await assert.rejects(status(port, {}));
+    assert.equal(await fetchLivezStatus(port, identity), 200);
+    const halfClosed = connectTls({ port, ca: CERTIFICATE, ...identity });
+    halfClosed.allowHalfOpen = true;
+    halfClosed.end("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    assert.match(String((await once(halfClosed, "data"))[0]), / 200 /, "the client has closed its sending side");
+    if (requireClientCert) await assert.rejects(fetchLivezStatus(port, {}));
   }
 });
 
@@ -88,23 +88,23 @@ void test(
     const server = await serve(engine, { listen: "127.0.0.1:0", tls: { cert: CERTIFICATE, key: KEY } });
     const port = Number(server.addresses[0]!.split(":")[1]);
     // The second client starts its handshake and then stalls.
-    const silent = [connect(port), connect(port)];
-    for (const socket of silent) socket.on("error", () => {});
-    await Promise.all(silent.map((socket) => once(socket, "connect")));
-    silent[1]!.write(Buffer.from("1603010200", "hex"));
+    const stalled = [connect(port), connect(port)];
+    for (const socket of stalled) socket.on("error", () => {});
+    await Promise.all(stalled.map((socket) => once(socket, "connect")));
+    stalled[1]!.write(Buffer.from("1603010200", "hex"));
     // This client waits for a lock.
     await engine.put("l/1", "");
     const body = JSON.stringify({ name: Buffer.from("l").toString("base64") });
     const client = connectTls({ port, ca: CERTIFICATE });
     client.write(`POST /v3/lock/lock HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`);
-    const answered = once(client, "data");
+    const response = once(client, "data");
     while ((await engine.count({ prefix: "l/" })) < 2);
-    const began = performance.now();
-    const ended = Promise.all(silent.map((socket) => once(socket.resume(), "close")));
+    const startMs = performance.now();
+    const ended = Promise.all(stalled.map((socket) => once(socket.resume(), "close")));
     await server.close();
     await ended;
-    assert.ok(performance.now() - began < 5_000);
-    assert.match(String((await answered)[0]), /^HTTP\/1\.1 50\d /);
+    assert.ok(performance.now() - startMs < 5_000);
+    assert.match(String((await response)[0]), /^HTTP\/1\.1 50\d /);
   },
 );
 
@@ -145,8 +145,8 @@ void test("a server can serve both plaintext and TLS, and with TLS accepts any H
   } as const;
   const server = await serve(engine, { listen: ["http://127.0.0.1:0", "https://127.0.0.1:0"], tls });
   context.after(() => server.close({ timeoutMs: 0 }));
-  const [clear = "", secure = ""] = server.addresses;
-  assert.equal((await fetch(`http://${clear}/livez`)).status, 200);
+  const [plaintext = "", secure = ""] = server.addresses;
+  assert.equal((await fetch(`http://${plaintext}/livez`)).status, 200);
   const request = httpsRequest(`https://${secure}/livez`, {
     ca: CERTIFICATE,
     servername: "localhost",
@@ -214,25 +214,25 @@ void test(
     const server = await serve(engine, { listen: "127.0.0.1:0", tls: { cert, key } });
     context.after(() => server.close({ timeoutMs: 0 }));
     const port = Number(server.addresses[0]!.split(":")[1]);
-    assert.equal(await status(port, {}), 200);
+    assert.equal(await fetchLivezStatus(port, {}), 200);
     await writeFile(cert, "-----BEGIN CERTIFICATE-----\nnonsense\n-----END CERTIFICATE-----\n");
     assert.throws(
       () => server.renewCertificates(),
       (error: unknown) => EngineError.is(error, "INVALID_ARGUMENT"),
     );
-    assert.equal(await status(port, {}), 200);
-    const [otherCert, otherKey] = otherCertificate(directory);
+    assert.equal(await fetchLivezStatus(port, {}), 200);
+    const [otherCert, otherKey] = createSelfSignedCertificate(directory);
     await Promise.all([writeFile(cert, otherCert), writeFile(key, otherKey)]);
     server.renewCertificates();
-    await assert.rejects(status(port, {}), { code: "DEPTH_ZERO_SELF_SIGNED_CERT" });
-    assert.equal(await status(port, { ca: otherCert }), 200);
+    await assert.rejects(fetchLivezStatus(port, {}), { code: "DEPTH_ZERO_SELF_SIGNED_CERT" });
+    assert.equal(await fetchLivezStatus(port, { ca: otherCert }), 200);
   },
 );
 
 /** Creates a self-signed certificate for 127.0.0.1 with openssl. */
-function otherCertificate(directory: string): readonly [cert: string, key: string] {
+function createSelfSignedCertificate(directory: string): readonly [cert: string, key: string] {
   const [cert, key] = [path.join(directory, "other-cert.pem"), path.join(directory, "other-key.pem")];
-  const made = spawnSync("openssl", [
+  const result = spawnSync("openssl", [
     ...[
       "req",
       "-x509",
@@ -248,11 +248,11 @@ function otherCertificate(directory: string): readonly [cert: string, key: strin
     ],
     ...["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert],
   ]);
-  assert.equal(made.status, 0, made.stderr.toString());
+  assert.equal(result.status, 0, result.stderr.toString());
   return [readFileSync(cert, "utf8"), readFileSync(key, "utf8")];
 }
 
-function status(port: number, identity: object): Promise<number | undefined> {
+function fetchLivezStatus(port: number, identity: object): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
     const request = httpsRequest(
       { host: "127.0.0.1", port, path: "/livez", ca: CERTIFICATE, agent: false, ...identity },

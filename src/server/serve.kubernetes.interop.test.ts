@@ -12,7 +12,7 @@ import { CLI } from "../../test/support/paths.ts";
 const PROGRAM = process.env["KUBERNETES_STORAGE_TESTS"];
 const SERVER = [process.execPath, CLI, "serve"];
 
-const LEFT_OUT: readonly string[] = [
+const SKIPPED_TESTS: readonly string[] = [
   // This test expects a new server's first write within 100 ms, which a busy machine can miss
   // because Node.js has not compiled that code yet. TestCompactConflict and TestCompactRevision
   // cover the same compaction behavior.
@@ -27,7 +27,7 @@ void test(
   "Kubernetes' own storage tests pass",
   { skip: PROGRAM === undefined && "KUBERNETES_STORAGE_TESTS is not set", timeout: 540_000 },
   async () => {
-    const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${LEFT_OUT.join("|")}`], {
+    const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${SKIPPED_TESTS.join("|")}`], {
       cwd: path.dirname(PROGRAM!),
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, STORAGE_SERVER: SERVER.join("\n") },

@@ -15,14 +15,14 @@ import { repoPath } from "../../test/support/paths.ts";
 const { ETCD_GO_CLIENT: go, ETCD_PYTHON: python, ETCD_JAVA_CLASS_PATH: classPath } = process.env;
 const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 /** Must match the number in the programs. */
-const TURNS = 10;
-const RIVALS = [
+const ROUNDS = 10;
+const CONTENDERS = [
   ...(go === undefined ? [] : [{ letter: "g", program: go, args: [] }]),
   ...(classPath === undefined ? [] : [{ letter: "j", program: "java", args: ["-cp", classPath, "JetcdClient"] }]),
   ...(python === undefined ? [] : [{ letter: "p", program: python, args: [PYTHON_CLIENT] }]),
 ];
 const options = {
-  skip: RIVALS.length === 0 && "none of ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH and ETCD_PYTHON is set",
+  skip: CONTENDERS.length === 0 && "none of ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH and ETCD_PYTHON is set",
   timeout: 120_000,
 };
 
@@ -30,32 +30,32 @@ void test("Go, Java, Python and the engine are mutually exclusive on a lock and 
   const { engine, address } = await startServed(context);
   const compete = async (name: string, acquire: () => Promise<AsyncDisposable>, first: AsyncDisposable): Promise<void> => {
     // Start once all contenders are queued.
-    while ((await engine.count({ prefix: `${name}/` })) <= RIVALS.length) await sleep(10);
+    while ((await engine.count({ prefix: `${name}/` })) <= CONTENDERS.length) await sleep(10);
     assert.equal((await engine.get(`${name}-turns`))!.text(), "");
     await first[Symbol.asyncDispose]();
-    for (let turn = 0; turn < TURNS; turn++) {
+    for (let round = 0; round < ROUNDS; round++) {
       await using _held = await acquire();
-      const turns = (await engine.get(`${name}-turns`))!.text();
+      const holders = (await engine.get(`${name}-turns`))!.text();
       await sleep(5);
-      await engine.put(`${name}-turns`, `${turns}n`);
+      await engine.put(`${name}-turns`, `${holders}n`);
     }
   };
-  const ways = { lock: () => engine.lock("lock"), election: () => engine.election("election").campaign({ value: "n" }) };
+  const acquirers = { lock: () => engine.lock("lock"), election: () => engine.election("election").campaign({ value: "n" }) };
   const contests: Promise<unknown>[] = [];
-  for (const [name, acquire] of Object.entries(ways)) {
+  for (const [name, acquire] of Object.entries(acquirers)) {
     await engine.put(`${name}-turns`, "");
     contests.push(compete(name, acquire, await acquire()));
   }
   const { signal } = context;
   await Promise.all([
     ...contests,
-    ...RIVALS.map(({ program, args }) => promisify(execFile)(program, [...args, "compete", address], { signal })),
+    ...CONTENDERS.map(({ program, args }) => promisify(execFile)(program, [...args, "compete", address], { signal })),
   ]);
-  const expected = ["n", ...RIVALS.map(({ letter }) => letter)].toSorted().map((letter) => letter.repeat(TURNS));
-  for (const name of Object.keys(ways)) {
-    const turns = (await engine.get(`${name}-turns`))!.text();
-    context.diagnostic(`${name}: ${turns}`);
-    assert.equal(turns.split("").toSorted().join(""), expected.join(""));
-    assert.ok(turns.indexOf("n") >= RIVALS.length, "the engine must wait for every contender queued before it");
+  const expected = ["n", ...CONTENDERS.map(({ letter }) => letter)].toSorted().map((letter) => letter.repeat(ROUNDS));
+  for (const name of Object.keys(acquirers)) {
+    const holders = (await engine.get(`${name}-turns`))!.text();
+    context.diagnostic(`${name}: ${holders}`);
+    assert.equal(holders.split("").toSorted().join(""), expected.join(""));
+    assert.ok(holders.indexOf("n") >= CONTENDERS.length, "the engine must wait for every contender queued before it");
   }
 });

@@ -14,10 +14,10 @@ for (const megabytes of [0, 1, 20]) {
     const { client, engine } = await startServed(context, {}, { timeoutMs: 60_000 });
     for (let i = 0; i < megabytes; i++) await engine.put(`a/large/${i}`, new Uint8Array(1_000_000));
     // Every later revision writes this key, so its modRevision is the list's revision.
-    const { revision: past } = await engine.put("a/0", "");
-    let isOver = false;
+    const { revision: pastRevision } = await engine.put("a/0", "");
+    let isDone = false;
     const writer = (async () => {
-      while (!isOver) await engine.put("a/0", "");
+      while (!isDone) await engine.put("a/0", "");
     })();
 
     const stream = async (request: object): Promise<readonly RangeResponse[]> => {
@@ -31,16 +31,16 @@ for (const megabytes of [0, 1, 20]) {
         for (const options of [{}, { serializable: true }, { sort_target: 3 }, { limit: 21 }]) {
           for (let round = 0; round < (megabytes === 0 ? 50 : 1); round++) {
             const parts = await list({ ...ALL, ...options });
-            const contents = Math.max(...parts.flatMap(({ kvs }) => kvs.map((kv) => kv.mod_revision)));
-            assert.equal(parts.at(-1)!.header!.revision, contents, `${name} ${JSON.stringify(options)}`);
+            const contentsRevision = Math.max(...parts.flatMap(({ kvs }) => kvs.map((kv) => kv.mod_revision)));
+            assert.equal(parts.at(-1)!.header!.revision, contentsRevision, `${name} ${JSON.stringify(options)}`);
           }
         }
         const { revision } = await engine.put("a/0", "");
-        const { header } = (await list({ ...ALL, revision: past })).at(-1)!;
+        const { header } = (await list({ ...ALL, revision: pastRevision })).at(-1)!;
         assert.ok(header!.revision >= revision, `${name} at a past revision must report the current revision`);
       }
     } finally {
-      isOver = true;
+      isDone = true;
       await writer;
     }
   });

@@ -23,7 +23,7 @@ async function fill(engine: Engine, keys: number): Promise<void> {
 }
 
 /** Returns a KV method for a client that accepts messages of any size. */
-function callOf<Q extends MessageName, R extends MessageName>(
+function createUnaryCall<Q extends MessageName, R extends MessageName>(
   context: TestContext,
   address: string,
   name: string,
@@ -43,18 +43,18 @@ function callOf<Q extends MessageName, R extends MessageName>(
   return (message) => client.unary(method, message, { timeoutMs: 60_000 });
 }
 
-const rangeOf = (
+const createRangeCall = (
   context: TestContext,
   address: string,
 ): ((request: MessageInit<"etcdserverpb.RangeRequest">) => Promise<RangeResponse>) =>
-  callOf(context, address, "Range", "etcdserverpb.RangeRequest", "etcdserverpb.RangeResponse");
+  createUnaryCall(context, address, "Range", "etcdserverpb.RangeRequest", "etcdserverpb.RangeResponse");
 
 const keysOf = ({ kvs }: RangeResponse): string[] => kvs.map(({ key }) => text(key));
 
 void test("Range returns more than 64 MiB at one revision, in every sort order", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
-  const range = rangeOf(context, address);
+  const range = createRangeCall(context, address);
   const all = { key: bytes("a"), range_end: bytes("b") };
   const keys = Array.from({ length: KEYS }, (_, i) => `a${String(i).padStart(3, "0")}`);
   const { revision } = await engine.put("x", "later");
@@ -76,31 +76,31 @@ void test("Range returns more than 64 MiB at one revision, in every sort order",
   assert.deepEqual(keysOf(byValue), keys.toReversed());
 
   // With a limit, the first keys are selected in key order. These and one more are then sorted.
-  const late = await range({ ...all, sort_target: 4, limit: 50 });
-  assert.deepEqual(keysOf(late), keys.slice(1, 51).toReversed());
-  assert.deepEqual([late.count, late.more], [KEYS, true]);
+  const limitedByValue = await range({ ...all, sort_target: 4, limit: 50 });
+  assert.deepEqual(keysOf(limitedByValue), keys.slice(1, 51).toReversed());
+  assert.deepEqual([limitedByValue.count, limitedByValue.more], [KEYS, true]);
 });
 
 void test("deletes and puts return all previous values, whatever their total size", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
-  const put = callOf(context, address, "Put", "etcdserverpb.PutRequest", "etcdserverpb.PutResponse");
+  const put = createUnaryCall(context, address, "Put", "etcdserverpb.PutRequest", "etcdserverpb.PutResponse");
   const replaced = Array.from({ length: KEYS }, (_, i) =>
     put({ key: bytes(`a${String(i).padStart(3, "0")}`), value: bytes("new"), prev_kv: true }),
   );
-  for (const { prev_kv: before } of await Promise.all(replaced)) assert.equal(before?.value.length, VALUE_BYTES);
+  for (const { prev_kv: previous } of await Promise.all(replaced)) assert.equal(previous?.value.length, VALUE_BYTES);
   await fill(engine, KEYS);
-  const deleteRange = callOf(
+  const deleteRange = createUnaryCall(
     context,
     address,
     "DeleteRange",
     "etcdserverpb.DeleteRangeRequest",
     "etcdserverpb.DeleteRangeResponse",
   );
-  const answer = await deleteRange({ key: bytes("a"), range_end: bytes("b"), prev_kv: true });
-  assert.equal(answer.deleted, KEYS);
-  assert.equal(answer.prev_kvs.length, KEYS);
-  assert.ok(answer.prev_kvs.every(({ value }) => value.length === VALUE_BYTES));
+  const response = await deleteRange({ key: bytes("a"), range_end: bytes("b"), prev_kv: true });
+  assert.equal(response.deleted, KEYS);
+  assert.equal(response.prev_kvs.length, KEYS);
+  assert.ok(response.prev_kvs.every(({ value }) => value.length === VALUE_BYTES));
   assert.equal((await engine.range({ all: true })).count, 0);
 });
 
@@ -113,24 +113,24 @@ void test("a revision of any size is one response, so a disconnected client miss
     call.send({ create_request: { key: bytes("a"), range_end: bytes("b"), prev_kv: true, fragment } });
     return call[Symbol.asyncIterator]();
   };
-  const [whole, inParts] = [watch(false), watch(true)];
+  const [whole, fragmented] = [watch(false), watch(true)];
   // oxlint-disable-next-line no-await-in-loop -- one after another
-  for (const one of [whole, inParts]) assert.equal((await one.next()).value!.created, true);
+  for (const stream of [whole, fragmented]) assert.equal((await stream.next()).value!.created, true);
   const { revision } = await engine.delete({ prefix: "a" });
   await engine.put("a", "behind it");
 
   const all = (await whole.next()).value as ProtoMessage<"etcdserverpb.WatchResponse">;
   assert.deepEqual([all.events.length, all.fragment, all.header!.revision], [keys, false, revision]);
-  const found: string[] = [];
-  for (let isMore = true; isMore;) {
+  const fragmentKeys: string[] = [];
+  for (let hasMore = true; hasMore;) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    const response = (await inParts.next()).value as ProtoMessage<"etcdserverpb.WatchResponse">;
-    isMore = response.fragment;
-    found.push(...response.events.map(({ kv }) => text(kv!.key)));
+    const response = (await fragmented.next()).value as ProtoMessage<"etcdserverpb.WatchResponse">;
+    hasMore = response.fragment;
+    fragmentKeys.push(...response.events.map(({ kv }) => text(kv!.key)));
     assert.equal(response.header!.revision, revision);
   }
   assert.deepEqual(
-    found,
+    fragmentKeys,
     all.events.map(({ kv }) => text(kv!.key)),
   );
 
@@ -138,11 +138,11 @@ void test("a revision of any size is one response, so a disconnected client miss
   const body = JSON.stringify({ create_request: { key: "YQ==", range_end: "Yg==", start_revision: revision, prev_kv: true } });
   const reader = (await fetch(`http://${address}/v3/watch`, { method: "POST", body })).body!.getReader();
   const parts: Buffer[] = [];
-  for (let linesLeft = 3; linesLeft > 0;) {
+  for (let remainingLines = 3; remainingLines > 0;) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     const { value } = (await reader.read()) as { readonly value: Uint8Array };
     parts.push(Buffer.from(value));
-    for (const byte of value) if (byte === 10) linesLeft--;
+    for (const byte of value) if (byte === 10) remainingLines--;
   }
   await reader.cancel();
   const lines = Buffer.concat(parts)

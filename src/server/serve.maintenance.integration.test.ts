@@ -16,19 +16,19 @@ void test("a snapshot is streamed in chunks that report the remaining bytes, end
   for (let i = 0; i < 60; i++)
     await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(4_000)) });
   const blobs: Uint8Array[] = [];
-  const left: number[] = [];
+  const remainingBytes: number[] = [];
   for await (const part of client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})) {
     assert.ok(part.blob.byteLength > 0 && part.blob.byteLength <= 32 << 10);
     assert.equal(part.header, undefined);
     assert.match(part.version, /^3\.\d+\.\d+$/);
     blobs.push(part.blob);
-    left.push(part.remaining_bytes);
+    remainingBytes.push(part.remaining_bytes);
   }
-  const whole = Buffer.concat(blobs);
-  assert.equal(whole.byteLength % 512, 32);
-  assert.deepEqual(Buffer.from(blobs.at(-1)!), createHash("sha256").update(whole.subarray(0, -32)).digest());
-  assert.deepEqual(left.slice(-2), [32, 0]);
-  for (const [i, more] of left.entries()) assert.ok(i === 0 || more <= left[i - 1]!);
+  const snapshot = Buffer.concat(blobs);
+  assert.equal(snapshot.byteLength % 512, 32);
+  assert.deepEqual(Buffer.from(blobs.at(-1)!), createHash("sha256").update(snapshot.subarray(0, -32)).digest());
+  assert.deepEqual(remainingBytes.slice(-2), [32, 0]);
+  for (const [i, remaining] of remainingBytes.entries()) assert.ok(i === 0 || remaining <= remainingBytes[i - 1]!);
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-"));
   context.after(() => rmSync(directory, { recursive: true }));
   const from = (async function* () {
@@ -61,10 +61,10 @@ void test("Status reports the on-disk size and how much of it is data, even for 
   assert.ok((await status()).dbSizeInUse >= first.dbSizeInUse + 10_000);
   // The node preallocates files in the background, which takes a few tenths of a second. Stores
   // count whole sectors.
-  for (const until = Date.now() + 20_000; ; await setTimeout(50)) {
-    const [{ diskBytes }, found] = await Promise.all([status(), fileBytes(dataDir)]);
-    if (Math.abs(diskBytes - found) < 4_096) break;
-    assert.ok(Date.now() < until, `Status reports ${diskBytes} bytes, but the files total ${found}`);
+  for (const deadlineMs = Date.now() + 20_000; ; await setTimeout(50)) {
+    const [{ diskBytes }, actualBytes] = await Promise.all([status(), fileBytes(dataDir)]);
+    if (Math.abs(diskBytes - actualBytes) < 4_096) break;
+    assert.ok(Date.now() < deadlineMs, `Status reports ${diskBytes} bytes, but the files total ${actualBytes}`);
   }
 });
 
@@ -97,8 +97,8 @@ void test("Status of an in-memory server reports the size of its data, which is 
 void test("the NOSPACE alarm is shown everywhere from the first rejected write until space is freed", async (context) => {
   const { client, address } = await startServed(context, {}, { limits: { dataBytesMax: 2 << 20 } });
   const value = new Uint8Array(300_000);
-  const put = (key: string, wanted: Uint8Array = value): Promise<unknown> =>
-    client.outcome("etcdserverpb.KV", "Put", { key: bytes(key), value: wanted });
+  const put = (key: string, putValue: Uint8Array = value): Promise<unknown> =>
+    client.outcome("etcdserverpb.KV", "Put", { key: bytes(key), value: putValue });
   const health = async (): Promise<unknown> => {
     const response = await fetch(`http://${address}/health`);
     return [response.status, await response.json()];
@@ -118,8 +118,8 @@ void test("the NOSPACE alarm is shown everywhere from the first rejected write u
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a full server must still be ready");
 
   await client.call("etcdserverpb.KV", "DeleteRange", { key: bytes("k0") });
-  for (const until = Date.now() + 20_000; ((await health()) as [number])[0] !== 200; await setTimeout(20))
-    assert.ok(Date.now() < until);
+  for (const deadlineMs = Date.now() + 20_000; ((await health()) as [number])[0] !== 200; await setTimeout(20))
+    assert.ok(Date.now() < deadlineMs);
   assert.notEqual(await put("k0"), noSpace);
 });
 

@@ -36,10 +36,10 @@ void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", 
   const { memberId: id } = engine;
   const update = (peerURLs: readonly string[], ID = id): Promise<readonly (readonly string[])[]> =>
     client.call(CLUSTER, "MemberUpdate", { ID, peerURLs }).then(({ members }) => members.map((member) => member.peerURLs));
-  const two = ["http://10.0.0.1:2380", "http://n1.example:2380"];
-  assert.deepEqual(await update(two), [two]);
-  assert.deepEqual(await update(two), [two], "MemberUpdate must be idempotent");
-  const noUrls = [
+  const twoUrls = ["http://10.0.0.1:2380", "http://n1.example:2380"];
+  assert.deepEqual(await update(twoUrls), [twoUrls]);
+  assert.deepEqual(await update(twoUrls), [twoUrls], "MemberUpdate must be idempotent");
+  const invalidUrls = [
     [],
     ["10.0.0.1:2380"],
     ["http://10.0.0.1"],
@@ -47,9 +47,9 @@ void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", 
     ["http://10.0.0.1:2380/"],
     ["http://0.0.0.0:2380"],
   ];
-  for (const urls of noUrls)
+  for (const urls of invalidUrls)
     await assert.rejects(update(urls), { code: 3, message: "etcdserver: given member URLs are invalid" }, urls.join(" "));
-  await assert.rejects(update(two, "00000000000000ff"), { code: 5, message: "etcdserver: member not found" });
+  await assert.rejects(update(twoUrls, "00000000000000ff"), { code: 5, message: "etcdserver: member not found" });
   assert.deepEqual((await engine.members()).members[0]?.peerAddress, "10.0.0.1:2380,n1.example:2380");
 });
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { isInstalled } from "./test/wire.ts";
-import { Served } from "./test/served-members.ts";
+import { ServedCluster } from "./test/served-members.ts";
 
 const GO_PROGRAM = process.env["ETCD_GO_CLIENT"];
 
@@ -18,14 +18,14 @@ void test(
   "etcdctl transfers leadership",
   { skip: !isInstalled("etcdctl") && "etcdctl is not installed", timeout: 60_000 },
   async (context) => {
-    const served = await Served.start(context);
-    await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));
-    for (const engine of served.engines.values()) await engine.waitReady();
-    const all = [...served.servers.values()].map(({ addresses }) => addresses[0]).join(",");
-    const goal = [...served.engines.values()].find((engine) => !engine.isLeader())!;
-    const { code, out } = await run("etcdctl", ["--endpoints", all, "move-leader", goal.memberId]);
+    const cluster = await ServedCluster.start(context);
+    await Promise.all([...cluster.engines.values()].map((engine) => cluster.waitForUrls(engine)));
+    for (const engine of cluster.engines.values()) await engine.waitReady();
+    const endpoints = [...cluster.servers.values()].map(({ addresses }) => addresses[0]).join(",");
+    const target = [...cluster.engines.values()].find((engine) => !engine.isLeader())!;
+    const { code, out } = await run("etcdctl", ["--endpoints", endpoints, "move-leader", target.memberId]);
     assert.equal(code, 0, out);
-    assert.match(out, new RegExp(`Leadership transferred from [0-9a-f]+ to ${goal.memberId.replace(/^0+/, "")}`));
+    assert.match(out, new RegExp(`Leadership transferred from [0-9a-f]+ to ${target.memberId.replace(/^0+/, "")}`));
   },
 );
 
@@ -33,9 +33,9 @@ void test(
   "Go's client discovers all endpoints from any one of them",
   { skip: GO_PROGRAM === undefined && "ETCD_GO_CLIENT is not set", timeout: 60_000 },
   async (context) => {
-    const served = await Served.start(context);
-    await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));
-    for (const { addresses } of served.servers.values())
+    const cluster = await ServedCluster.start(context);
+    await Promise.all([...cluster.engines.values()].map((engine) => cluster.waitForUrls(engine)));
+    for (const { addresses } of cluster.servers.values())
       assert.deepEqual(await run(GO_PROGRAM!, ["sync", addresses[0]!]), { code: 0, out: "ok\n" });
   },
 );

@@ -17,13 +17,13 @@ import { fieldsOf, fieldTypeOf } from "../api/schema/messages.ts";
 import { gatewayPathsOf } from "../api/schema/services.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX } from "../rpc/index.ts";
 import { grpcMessage } from "../rpc/test/raw-peer.ts";
-import { OPEN_BYTES_MAX, PROTECTED_BYTES_MAX } from "./admission.ts";
+import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "./admission.ts";
 import { ROUTE_REQUESTS } from "./test/auth/every-route.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 import type { Cost } from "./test/measured-server.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 
-const SOON = { timeout: 300_000 };
+const WITH_TIMEOUT = { timeout: 300_000 };
 const REQUEST_BYTES_MAX = 256 << 10;
 /** CPU time is far above the usual millisecond, because compilation and collections fall on some request. */
 const UNAUTHENTICATED_COST_MAX: Cost = { cpuMs: 250, allocatedBytes: 4 << 20 };
@@ -72,15 +72,15 @@ class Meter {
 /** Resolves with the HTTP status, the gRPC status and the body. */
 function overHttp2(headers: Readonly<Record<string, string>>, body: Uint8Array): Promise<string> {
   const stream = session.request(headers, { endStream: false });
-  let seen = "";
-  const note = (fields: Record<string, unknown>): void =>
-    void (seen += `${String(fields[":status"])} ${decodeURIComponent(String(fields["grpc-message"]))} `);
+  let received = "";
+  const recordStatus = (fields: Record<string, unknown>): void =>
+    void (received += `${String(fields[":status"])} ${decodeURIComponent(String(fields["grpc-message"]))} `);
   stream
-    .on("response", note)
-    .on("trailers", note)
+    .on("response", recordStatus)
+    .on("trailers", recordStatus)
     .on("error", () => {});
-  stream.on("data", (chunk: Buffer) => (seen += chunk.toString())).end(body);
-  return new Promise((resolve) => stream.on("close", () => resolve(seen)));
+  stream.on("data", (chunk: Buffer) => (received += chunk.toString())).end(body);
+  return new Promise((resolve) => stream.on("close", () => resolve(received)));
 }
 
 function overGrpc({ path }: Call, body: Uint8Array, headers: Readonly<Record<string, string>> = {}): Promise<string> {
@@ -96,7 +96,7 @@ function overHttp1(
   return new Promise((resolve, reject) => {
     const options = { method, headers: { ...headers, "content-length": body.length } };
     httpRequest(`http://${server.address}${path}`, options, (response) =>
-      resolve(text(response).then((all) => `${response.statusCode} ${all}`)),
+      resolve(text(response).then((responseBody) => `${response.statusCode} ${responseBody}`)),
     )
       .on("error", reject)
       .end(body);
@@ -105,21 +105,21 @@ function overHttp1(
 
 async function overWebSocket(path: string, message: string): Promise<string> {
   const socket = new WebSocket(`ws://${server.address}${path}`);
-  let seen = "";
-  socket.on("open", () => socket.send(message)).on("message", (data: Buffer) => (seen += data.toString()));
+  let received = "";
+  socket.on("open", () => socket.send(message)).on("message", (data: Buffer) => (received += data.toString()));
   await once(socket, "close");
-  return seen;
+  return received;
 }
 
 function isOpen({ service, method }: Call): boolean {
   return (RULES[service] as Readonly<Record<string, { readonly judging: string }>>)[method]!.judging === "open";
 }
 
-function bytesMaxOf(needsNoLogin: boolean): number {
-  return needsNoLogin ? OPEN_BYTES_MAX : PROTECTED_BYTES_MAX;
+function getBytesMax(isOpenCall: boolean): number {
+  return isOpenCall ? PUBLIC_REQUEST_BYTES_MAX : PROTECTED_REQUEST_BYTES_MAX;
 }
 
-function denialOf(rpc: Call): RegExp {
+function expectedDenial(rpc: Call): RegExp {
   return isOpen(rpc) ? /without credentials is limited/ : NO_USER;
 }
 
@@ -136,7 +136,7 @@ function withFields({ requestType }: Call, count: number): { readonly proto: Buf
   };
 }
 
-test("every RPC rejects input just over each limit of gRPC at a bounded cost", SOON, async (context) => {
+test("every RPC rejects input just over each limit of gRPC at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const rpc of RPCS) {
     const check = (input: string, body: Buffer, expected: RegExp, headers: Readonly<Record<string, string>> = {}) =>
@@ -147,10 +147,10 @@ test("every RPC rejects input just over each limit of gRPC at a bounded cost", S
         headers["token"] === server.token ? AUTHENTICATED_COST_MAX : UNAUTHENTICATED_COST_MAX,
       );
     // These bytes are malformed, so a denial shows that they were never decoded.
-    const long = Buffer.alloc(bytesMaxOf(isOpen(rpc)) + 1);
-    await check("too long", grpcMessage(long), denialOf(rpc));
-    await check("too long once inflated", grpcMessage(gzipSync(long), 1), denialOf(rpc), { "grpc-encoding": "gzip" });
-    await check("too long with a bad token", grpcMessage(long), isOpen(rpc) ? denialOf(rpc) : /invalid auth token/, {
+    const oversized = Buffer.alloc(getBytesMax(isOpen(rpc)) + 1);
+    await check("too long", grpcMessage(oversized), expectedDenial(rpc));
+    await check("too long once inflated", grpcMessage(gzipSync(oversized), 1), expectedDenial(rpc), { "grpc-encoding": "gzip" });
+    await check("too long with a bad token", grpcMessage(oversized), isOpen(rpc) ? expectedDenial(rpc) : /invalid auth token/, {
       token: BAD_TOKEN,
     });
     const many = grpcMessage(withFields(rpc, requestFieldsMax(rpc.requestType) + 1).proto);
@@ -166,18 +166,18 @@ test("every RPC rejects input just over each limit of gRPC at a bounded cost", S
   context.diagnostic(String(meter));
 });
 
-test("every path of the gateway rejects input just over each limit at a bounded cost", SOON, async (context) => {
+test("every path of the gateway rejects input just over each limit at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const rpc of RPCS) {
     for (const path of gatewayPathsOf(rpc.service, rpc.method)) {
-      const long = Buffer.from(`{"a":"${"a".repeat(bytesMaxOf(isOpen(rpc)) - 7)}"}`);
-      await meter.check(`${path}, too long`, () => overHttp1("POST", path, long), denialOf(rpc));
+      const oversized = Buffer.from(`{"a":"${"a".repeat(getBytesMax(isOpen(rpc)) - 7)}"}`);
+      await meter.check(`${path}, too long`, () => overHttp1("POST", path, oversized), expectedDenial(rpc));
       await meter.check(
         `${path}, too long over HTTP/2`,
-        () => overHttp2({ ":method": "POST", ":path": path }, long),
-        denialOf(rpc),
+        () => overHttp2({ ":method": "POST", ":path": path }, oversized),
+        expectedDenial(rpc),
       );
-      await meter.check(`${path}, too long over a WebSocket`, () => overWebSocket(path, String(long)), denialOf(rpc));
+      await meter.check(`${path}, too long over a WebSocket`, () => overWebSocket(path, String(oversized)), expectedDenial(rpc));
       const { json } = withFields(rpc, requestFieldsMax(rpc.requestType));
       const asUser = (): Promise<string> => overHttp1("POST", path, json, { authorization: server.token });
       await meter.check(`${path}, too many fields`, asUser, /^400 .*more than \d+ fields/, AUTHENTICATED_COST_MAX);
@@ -190,13 +190,13 @@ test("every path of the gateway rejects input just over each limit at a bounded 
   context.diagnostic(String(meter));
 });
 
-test("every route rejects a body just over each limit at a bounded cost", SOON, async (context) => {
+test("every route rejects a body just over each limit at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const { method, path, isOpen: isOpenRoute } of ROUTE_REQUESTS) {
-    const long = Buffer.alloc(bytesMaxOf(isOpenRoute) + 1);
+    const oversized = Buffer.alloc(getBytesMax(isOpenRoute) + 1);
     const denial = isOpenRoute ? /^429 / : /^401 /;
-    await meter.check(`${method} ${path}`, () => overHttp1(method, path, long), denial);
-    await meter.check(`${method} ${path} over HTTP/2`, () => overHttp2({ ":method": method, ":path": path }, long), denial);
+    await meter.check(`${method} ${path}`, () => overHttp1(method, path, oversized), denial);
+    await meter.check(`${method} ${path} over HTTP/2`, () => overHttp2({ ":method": method, ":path": path }, oversized), denial);
     const asUser = (): Promise<string> =>
       overHttp2({ ":method": method, ":path": path, authorization: server.token }, Buffer.alloc(2 * REQUEST_BYTES_MAX + 1));
     await meter.check(`${method} ${path} from a user`, asUser, /^413 /, AUTHENTICATED_COST_MAX);
@@ -204,7 +204,7 @@ test("every route rejects a body just over each limit at a bounded cost", SOON, 
   context.diagnostic(String(meter));
 });
 
-test("the meter detects a request that costs more than its limit", SOON, async () => {
+test("the meter detects a request that costs more than its limit", WITH_TIMEOUT, async () => {
   const txn = RPCS.find(({ name }) => name === "KV.Txn")!;
   const body = grpcMessage(withFields(txn, requestFieldsMax(txn.requestType)).proto);
   await assert.rejects(

@@ -23,15 +23,15 @@ function put(client: WireClient, key: string, value: string): Promise<ProtoMessa
 }
 
 /** Reads `count` responses. */
-async function take<T>(from: AsyncIterator<T>, count: number): Promise<T[]> {
-  const found: T[] = [];
-  while (found.length < count) {
+async function take<T>(iterator: AsyncIterator<T>, count: number): Promise<T[]> {
+  const items: T[] = [];
+  while (items.length < count) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    const { value, done } = await from.next();
+    const { value, done } = await iterator.next();
     if (done === true) throw new Error("the stream ended early");
-    found.push(value);
+    items.push(value);
   }
-  return found;
+  return items;
 }
 
 function openWatch(client: WireClient): { readonly call: WatchCall; readonly responses: AsyncIterator<WatchResponse> } {
@@ -102,8 +102,8 @@ void test("a watch on compacted history is created, then canceled with the oldes
   assert.equal(cancelled!.header!.revision, 0);
   // Clients also cancel such a watch themselves, and must get a response.
   call.send({ cancel_request: { watch_id: id(0) } });
-  const [answer] = await take(responses, 1);
-  assert.equal(answer!.canceled, true);
+  const [response] = await take(responses, 1);
+  assert.equal(response!.canceled, true);
   call.send({ create_request: { key: bytes("a"), start_revision: 3 } });
   const [, first] = await take(responses, 2);
   assert.equal(first!.events[0]!.kv!.mod_revision, 3);
@@ -120,7 +120,7 @@ void test("progress is sent after all events up to its revision, and only on a s
   for (let i = 0; i < 20; i++) void put(client, "a", String(i));
   const { header } = await put(client, "b", "last");
   call.send({ progress_request: {} });
-  let seen = 0;
+  let eventCount = 0;
   for (;;) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     const [response] = await take(responses, 1);
@@ -128,9 +128,9 @@ void test("progress is sent after all events up to its revision, and only on a s
       assert.ok(response!.header!.revision >= header!.revision);
       break;
     }
-    seen += response!.events.length;
+    eventCount += response!.events.length;
   }
-  assert.equal(seen, 21);
+  assert.equal(eventCount, 21);
   call.cancel();
 });
 
@@ -142,7 +142,7 @@ void test("progress does not overtake the old events of a watch created just aft
   await take(responses, 1);
   call.send({ progress_request: {} });
   call.send({ create_request: { key: bytes("k"), start_revision: 2 } });
-  const seen: number[] = [];
+  const revisions: number[] = [];
   for (;;) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     const [response] = await take(responses, 1);
@@ -150,10 +150,10 @@ void test("progress does not overtake the old events of a watch created just aft
       assert.equal(response!.header!.revision, 51);
       break;
     }
-    seen.push(...response!.events.map((event) => event.kv!.mod_revision));
+    revisions.push(...response!.events.map((event) => event.kv!.mod_revision));
   }
   assert.deepEqual(
-    seen,
+    revisions,
     Array.from({ length: 50 }, (_, i) => i + 2),
   );
   call.cancel();
@@ -188,9 +188,9 @@ void test("an immediately canceled watch is first reported as created, in reques
   call.send({ create_request: { key: bytes("b"), watch_id: id(2) } });
   call.send({ cancel_request: { watch_id: id(2) } });
   call.send({ create_request: { key: bytes("c"), watch_id: id(3) } });
-  const told = await take(responses, 4);
+  const received = await take(responses, 4);
   assert.deepEqual(
-    told.map(({ watch_id, created, canceled }) => [watch_id, created, canceled]),
+    received.map(({ watch_id, created, canceled }) => [watch_id, created, canceled]),
     [
       [id(1), true, false],
       [id(2), true, false],
@@ -251,14 +251,14 @@ void test("renewals on a stream get responses in order, even for missing leases,
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 100 });
   const call = client.stream("etcdserverpb.Lease", "LeaseKeepAlive");
   // A client multiplexes all its leases, possibly many, on one stream.
-  const asked = [ID, id(1), ID, id(0), ID, ...Array.from({ length: 20_000 }, () => ID)];
-  for (const one of asked) call.send({ ID: one });
+  const leaseIds = [ID, id(1), ID, id(0), ID, ...Array.from({ length: 20_000 }, () => ID)];
+  for (const leaseId of leaseIds) call.send({ ID: leaseId });
   call.end();
-  const answers = [];
-  for await (const answer of call) answers.push([answer.ID, answer.TTL]);
+  const responses = [];
+  for await (const response of call) responses.push([response.ID, response.TTL]);
   assert.deepEqual(
-    answers,
-    asked.map((one) => [one, one === ID ? 100 : 0]),
+    responses,
+    leaseIds.map((leaseId) => [leaseId, leaseId === ID ? 100 : 0]),
   );
 });
 
@@ -270,18 +270,18 @@ void test("a lease has a TTL of 2 to 9,000,000,000 seconds, and a 63-bit ID if t
   for (const TTL of [-5, 0, 1, 2]) assert.equal((await grant({ TTL })).TTL, 2);
   const ids = await Promise.all(Array.from({ length: 50 }, async () => (await grant({ TTL: 100 })).ID));
   assert.equal(new Set(ids).size, 50);
-  assert.ok(ids.every((one) => one < "8"));
+  assert.ok(ids.every((leaseId) => leaseId < "8"));
   assert.equal((await grant({ TTL: 9_000_000_000 })).TTL, 9_000_000_000);
   await assert.rejects(grant({ TTL: 9_000_000_001 }), { code: 11, message: "etcdserver: too large lease TTL" });
-  const gone = await client.call("etcdserverpb.Lease", "LeaseTimeToLive", { ID: id(5), keys: true });
-  assert.deepEqual([gone.ID, gone.TTL, gone.grantedTTL], [id(5), -1, 0]);
+  const missing = await client.call("etcdserverpb.Lease", "LeaseTimeToLive", { ID: id(5), keys: true });
+  assert.deepEqual([missing.ID, missing.TTL, missing.grantedTTL], [id(5), -1, 0]);
   assert.equal((await client.call("etcdserverpb.Lease", "LeaseLeases", {})).leases.length, 55);
 });
 
 void test("leases are listed in expiry order", async (context) => {
   const { client } = await startServed(context);
   const ids = [id(3), "ffffffffffffffff", id(1), "0123456789abcdef", "8000000000000000", id(200)];
-  for (const [at, ID] of ids.entries()) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID, TTL: 600 + at });
+  for (const [index, ID] of ids.entries()) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID, TTL: 600 + index });
   const { leases, header } = await client.call("etcdserverpb.Lease", "LeaseLeases", {});
   assert.deepEqual(
     leases.map(({ ID }) => ID),
@@ -306,11 +306,11 @@ void test("a streamed range has all of the range's kvs, with the other fields at
     parts.flatMap(({ kvs }) => kvs.map(({ key }) => text(key))),
     whole.kvs.map(({ key }) => text(key)),
   );
-  const some = [];
+  const limited = [];
   for await (const part of client.serverStream("etcdserverpb.KV", "RangeStream", { ...request, limit: 150 }))
-    some.push(part.range_response!);
-  assert.equal(some.flatMap(({ kvs }) => kvs).length, 150);
-  assert.deepEqual([some.at(-1)!.more, some.at(-1)!.count], [true, 400]);
+    limited.push(part.range_response!);
+  assert.equal(limited.flatMap(({ kvs }) => kvs).length, 150);
+  assert.deepEqual([limited.at(-1)!.more, limited.at(-1)!.count], [true, 400]);
   const sorted = client.serverStream("etcdserverpb.KV", "RangeStream", { ...request, sort_order: 2 })[Symbol.asyncIterator]();
   await assert.rejects(sorted.next(), { code: 12 });
 });
@@ -339,12 +339,12 @@ void test("a lock passes between clients in request order, and a client that abo
     return lock;
   });
   await until(async () => (await keys()) === 3);
-  const impatient = new AbortController();
-  const asked = client.call("v3lockpb.Lock", "Lock", { name, lease: await lease() }, { signal: impatient.signal });
-  const givenUp = assert.rejects(asked, { code: 1 });
+  const controller = new AbortController();
+  const lockRequest = client.call("v3lockpb.Lock", "Lock", { name, lease: await lease() }, { signal: controller.signal });
+  const aborted = assert.rejects(lockRequest, { code: 1 });
   await until(async () => (await keys()) === 4);
-  impatient.abort();
-  await givenUp;
+  controller.abort();
+  await aborted;
   await until(async () => (await keys()) === 3);
   await client.call("v3lockpb.Lock", "Unlock", { key: first.key });
   await client.call("v3lockpb.Lock", "Unlock", { key: (await second).key });
@@ -373,14 +373,14 @@ void test("a client waiting for a lock or election is rejected as soon as its le
     [campaign, "election: not leader"],
   ] as const) {
     const holder = (await wait()) as { readonly key?: Uint8Array; readonly leader?: { readonly key: Uint8Array } };
-    for (const end of ["revoked", "expired", "deleted"]) {
-      const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: end === "expired" ? 2 : 600 });
-      const refused = assert.rejects(wait(ID), { code: 2, message });
+    for (const cause of ["revoked", "expired", "deleted"]) {
+      const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: cause === "expired" ? 2 : 600 });
+      const rejected = assert.rejects(wait(ID), { code: 2, message });
       await until(async () => (await candidates()).length === 2);
-      if (end === "revoked") await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID });
-      if (end === "deleted")
+      if (cause === "revoked") await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID });
+      if (cause === "deleted")
         await client.call("etcdserverpb.KV", "DeleteRange", { key: (await candidates()).find(({ lease }) => lease === ID)!.key });
-      await refused;
+      await rejected;
       assert.equal((await candidates()).length, 1, "only the holder's key must remain");
     }
     await client.call("v3lockpb.Lock", "Unlock", { key: holder.key ?? holder.leader!.key });
@@ -392,33 +392,36 @@ void test("an election has one leader, and observers see its latest value and th
   const name = bytes("E");
   await assert.rejects(client.call("v3electionpb.Election", "Leader", { name }), { code: 2, message: "election: no leader" });
   const observed = client.serverStream("v3electionpb.Election", "Observe", { name })[Symbol.asyncIterator]();
-  const one = await client.call("v3electionpb.Election", "Campaign", { name, value: bytes("one") });
-  const two = client.call("v3electionpb.Election", "Campaign", { name, value: bytes("two") });
+  const first = await client.call("v3electionpb.Election", "Campaign", { name, value: bytes("one") });
+  const second = client.call("v3electionpb.Election", "Campaign", { name, value: bytes("two") });
   assert.equal(text((await take(observed, 1))[0]!.kv!.value), "one");
-  await client.call("v3electionpb.Election", "Proclaim", { leader: one.leader, value: bytes("uno") });
+  await client.call("v3electionpb.Election", "Proclaim", { leader: first.leader, value: bytes("uno") });
   assert.equal(text((await take(observed, 1))[0]!.kv!.value), "uno");
-  await client.call("v3electionpb.Election", "Resign", { leader: one.leader });
+  await client.call("v3electionpb.Election", "Resign", { leader: first.leader });
   assert.equal(text((await take(observed, 1))[0]!.kv!.value), "two");
   assert.equal(text((await client.call("v3electionpb.Election", "Leader", { name })).kv!.value), "two");
-  const { leader } = await two;
+  const { leader } = await second;
   assert.ok(leader !== undefined);
-  const lost = { leader: one.leader, value: bytes("x") };
-  await assert.rejects(client.call("v3electionpb.Election", "Proclaim", lost), { code: 2, message: "election: not leader" });
+  const staleProclaim = { leader: first.leader, value: bytes("x") };
+  await assert.rejects(client.call("v3electionpb.Election", "Proclaim", staleProclaim), {
+    code: 2,
+    message: "election: not leader",
+  });
   // Resigning again is a no-op, not an error.
-  await client.call("v3electionpb.Election", "Resign", { leader: one.leader });
+  await client.call("v3electionpb.Election", "Resign", { leader: first.leader });
   await observed.return?.();
 });
 
 void test("a stream's headers are sent as soon as the client cannot miss anything, even with no event", async (context) => {
   const { client } = await startServed(context);
   const opened = await Promise.all([
-    client.opened("etcdserverpb.Watch", "Watch"),
-    client.opened("etcdserverpb.Lease", "LeaseKeepAlive"),
-    client.opened("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo"),
-    client.opened("v3electionpb.Election", "Observe", { name: bytes("nobody stands") }),
-    client.opened("d_engine.client.RaftClientService", "Watch", { key: bytes("quiet") }),
-    client.opened("d_engine.client.RaftClientService", "WatchMembership", {}),
-    client.opened("grpc.health.v1.Health", "Watch", {}),
+    client.openStream("etcdserverpb.Watch", "Watch"),
+    client.openStream("etcdserverpb.Lease", "LeaseKeepAlive"),
+    client.openStream("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo"),
+    client.openStream("v3electionpb.Election", "Observe", { name: bytes("nobody stands") }),
+    client.openStream("d_engine.client.RaftClientService", "Watch", { key: bytes("quiet") }),
+    client.openStream("d_engine.client.RaftClientService", "WatchMembership", {}),
+    client.openStream("grpc.health.v1.Health", "Watch", {}),
   ]);
   for (const call of opened) call.cancel();
 });
@@ -428,15 +431,15 @@ void test("d-engine's own protocol writes, reads, scans and watches, with a nume
   const service = "d_engine.client.RaftClientService";
   const write = (command: MessageInit<"d_engine.client.WriteCommand">): Promise<ProtoMessage<"d_engine.client.ClientResponse">> =>
     client.call(service, "HandleClientWrite", { client_id: 1, command });
-  const watched = (await client.opened(service, "Watch", { key: bytes("/a/"), prefix: true, prev_kv: true }))[
+  const watched = (await client.openStream(service, "Watch", { key: bytes("/a/"), prefix: true, prev_kv: true }))[
     Symbol.asyncIterator
   ]();
   await write({ insert: { key: bytes("/a/b"), value: bytes("v0") } });
-  const [seen] = await take(watched, 1);
+  const [event] = await take(watched, 1);
   const members = client.serverStream(service, "WatchMembership", {})[Symbol.asyncIterator]();
   assert.equal((await take(members, 1))[0]!.members.length, 1);
   await members.return?.();
-  assert.equal(text(seen!.key), "/a/b");
+  assert.equal(text(event!.key), "/a/b");
   assert.equal((await write({ compare_and_swap: { key: bytes("/a/c"), new_value: bytes("1") } })).write_result?.succeeded, true);
   assert.equal((await write({ compare_and_swap: { key: bytes("/a/c"), new_value: bytes("2") } })).write_result?.succeeded, false);
   assert.equal(
@@ -463,9 +466,9 @@ void test("d-engine's own protocol writes, reads, scans and watches, with a nume
   await write({ delete: { key: bytes("/a/b") } });
   assert.equal((await write({ insert: { key: new Uint8Array(0), value: bytes("x") } })).error, 4003);
   assert.equal((await write({})).error, 4003);
-  const misnamed = client.serverStream(service, "Watch", { key: bytes("a"), prefix: true });
-  const refused = misnamed[Symbol.asyncIterator]();
-  await assert.rejects(refused.next(), { code: 3 });
+  const invalidWatch = client.serverStream(service, "Watch", { key: bytes("a"), prefix: true });
+  const responses = invalidWatch[Symbol.asyncIterator]();
+  await assert.rejects(responses.next(), { code: 3 });
   const cluster = await client.call("d_engine.server.cluster.ClusterManagementService", "GetClusterMetadata", {});
   assert.deepEqual([cluster.nodes.length, cluster.nodes[0]!.role, cluster.nodes[0]!.status], [1, 3, 3]);
   assert.equal(cluster.current_leader_id, cluster.nodes[0]!.id);
@@ -480,10 +483,10 @@ void test("the data hash is tied to a revision and comes with the first revision
   assert.deepEqual([empty.hash_revision, empty.compact_revision], [1, -1]);
   for (let i = 0; i < 30; i++) await put(client, `k${i % 7}`, "v".repeat(50_000));
   const at20 = await hash(20);
-  const now = await hash(0);
-  assert.deepEqual([at20.hash_revision, now.hash_revision, now.header!.revision], [20, 31, 31]);
-  assert.notEqual(at20.hash, now.hash);
-  assert.equal((await client.call("etcdserverpb.Maintenance", "Hash", {})).hash, now.hash);
+  const latest = await hash(0);
+  assert.deepEqual([at20.hash_revision, latest.hash_revision, latest.header!.revision], [20, 31, 31]);
+  assert.notEqual(at20.hash, latest.hash);
+  assert.equal((await client.call("etcdserverpb.Maintenance", "Hash", {})).hash, latest.hash);
   await client.call("etcdserverpb.KV", "Compact", { revision: 20 });
   const again = await hash(20);
   assert.deepEqual([again.hash, again.compact_revision], [at20.hash, 20]);
@@ -499,13 +502,13 @@ void test("health and reflection respond as tools expect", async (context) => {
   assert.equal((await take(health, 1))[0]!.status, 3);
   await health.return?.();
   const call = client.stream("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo");
-  const answers = call[Symbol.asyncIterator]();
+  const responses = call[Symbol.asyncIterator]();
   call.send({ list_services: "" });
   for (const file_containing_symbol of ["etcdserverpb.KV", "etcdserverpb.KV.Put", "mvccpb.Event.EventType", "no.such"]) {
     call.send({ file_containing_symbol });
   }
   call.send({ file_by_filename: "kv.proto" });
-  const [services, ...files] = await take(answers, 6);
+  const [services, ...files] = await take(responses, 6);
   assert.ok(services!.list_services_response!.service.some(({ name }) => name === "etcdserverpb.Watch"));
   const names = files.map(({ file_descriptor_response, error_response }) =>
     file_descriptor_response === undefined
@@ -522,9 +525,16 @@ void test("health and reflection respond as tools expect", async (context) => {
 void test("a malformed message is rejected with etcd's error, and an unknown method is unimplemented", async (context) => {
   const { client } = await startServed(context);
   const raw = (path: string, request: Uint8Array): Promise<Uint8Array> => {
-    const same = (message: Uint8Array): Uint8Array => message;
+    const identity = (message: Uint8Array): Uint8Array => message;
     return client.rpc.unary(
-      { path, kind: "unary", encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
+      {
+        path,
+        kind: "unary",
+        encodeRequest: identity,
+        decodeRequest: identity,
+        encodeResponse: identity,
+        decodeResponse: identity,
+      },
       request,
     );
   };

@@ -13,7 +13,7 @@ import { bytes, startServed, WireClient } from "./test/wire.ts";
 const { cert, key } = MEMBER_TLS;
 const ca = Buffer.from(MEMBER_TLS.ca);
 
-for (const [schemes, frontEnds] of [
+for (const [schemes, serverThreads] of [
   [["http", "https"], 1],
   [["https", "http"], 2],
 ] as const) {
@@ -22,9 +22,9 @@ for (const [schemes, frontEnds] of [
     const listen = schemes.map((scheme) => `${scheme}://127.0.0.1:${port}`);
     const records: LogRecord[] = [];
     const log = (record: LogRecord): void => void records.push(record);
-    const { address, client, server } = await startServed(context, { listen, frontEnds, tls: { cert, key } }, { log });
-    for (const each of [client, new WireClient(context, address, { ca })])
-      await each.call("etcdserverpb.KV", "Put", { key: bytes("k") });
+    const { address, client, server } = await startServed(context, { listen, serverThreads, tls: { cert, key } }, { log });
+    for (const wireClient of [client, new WireClient(context, address, { ca })])
+      await wireClient.call("etcdserverpb.KV", "Put", { key: bytes("k") });
     assert.equal((await fetch(`http://${address}/health`)).status, 200);
     const [response] = await once(get(`https://${address}/health`, { ca, agent: false }), "response");
     assert.equal(response.resume().statusCode, 200);
@@ -52,7 +52,7 @@ const NO_ALIASES = process.platform === "linux" ? false : "127.0.0.2 is not a lo
 void test("idle connections to a mixed port evict only those of their own address", { skip: NO_ALIASES }, async (context) => {
   const [port = 0] = await freePorts(1);
   const listen = ["http", "https"].map((scheme) => `${scheme}://127.0.0.1:${port}`);
-  await startServed(context, { listen, frontEnds: 1, tls: { cert, key } });
+  await startServed(context, { listen, serverThreads: 1, tls: { cert, key } });
   const open = async (localAddress: string): Promise<Socket> => {
     const socket = connect({ port, host: "127.0.0.1", localAddress }).on("error", () => {});
     context.after(() => socket.destroy());

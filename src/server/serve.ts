@@ -4,34 +4,34 @@
  * caller owns the engine, which stays open when the server closes.
  */
 import type { Certificate } from "../client/certificates/certificate.ts";
-import type { CertificateUse } from "../client/certificates/certificates.ts";
+import type { CertificateHandle } from "../client/certificates/certificates.ts";
 import { checkNumber, checkOptions } from "../client/checks.ts";
 import type { Engine } from "../client/engine.ts";
 import { canAttach } from "../client/opening/attached-engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { EngineError } from "../errors.ts";
-import { announced, reachable } from "./advertised.ts";
-import { frontThreadFile, hasThreadFile } from "../thread-files.ts";
-import { FrontEnd, type FrontLog } from "./threads/front-end.ts";
-import { FrontThreads } from "./threads/front-threads.ts";
+import { filterPublishableUrls, toReachableAddress } from "./advertised.ts";
+import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
+import { ServerStack, type ServerThreadLog } from "./threads/front-end.ts";
+import { ServerWorkerPool } from "./threads/front-threads.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
 import type { Routes } from "./http/routes.ts";
-import { formatPlace, sharePort, type ListenPlace } from "./listen-addresses.ts";
-import { listenerTls, resolveServeOptions } from "./serve-options.ts";
-import type { ClientCertificate, ListenerTls, ResolvedServeOptions, ServeOptions } from "./serve-options.ts";
+import { formatListenAddress, sharePort, type ListenAddress } from "./listen-addresses.ts";
+import { toListenerTls, resolveServeOptions } from "./serve-options.ts";
+import type { ServerCertificate, ListenerTls, ResolvedServeOptions, ServeOptions } from "./serve-options.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 
-const CLOSE_TIMEOUT_MS = 5_000;
-const KNOWN_CLOSE: ReadonlySet<string> = new Set(["timeoutMs"]);
+const SERVER_CLOSE_TIMEOUT_MS = 5_000;
+const KNOWN_CLOSE_OPTIONS: ReadonlySet<string> = new Set(["timeoutMs"]);
 
 /** A running server. */
 export interface Server extends AsyncDisposable {
   /** The listen addresses, as "host:port" or "unix:PATH". */
   readonly addresses: readonly string[];
   /** Number of server threads, including the calling thread. */
-  readonly frontEnds: number;
+  readonly serverThreads: number;
   /**
    * Reloads the certificate files, for example after a rotation. The server also polls them every 5
    * seconds. If the new files are invalid, throws INVALID_ARGUMENT and keeps the old certificates.
@@ -51,58 +51,67 @@ export interface Server extends AsyncDisposable {
  */
 export async function serve(engine: Engine, options: ServeOptions = {}): Promise<Server> {
   const resolved = resolveServeOptions(options);
-  const places: ListenPlace[] = [];
-  const frontEnds = canHaveSeveral(engine, resolved) ? resolved.frontEnds : 1;
-  const clientUrls = (): readonly string[] => resolved.advertise ?? urlsOf(places, engine);
-  const first = new FrontEnd(engine, resolved, { frontEnd: 0, frontEnds, counts: undefined }, clientUrls);
-  const { status, addresses: told } = internalsOf(engine)!;
-  let threads: FrontThreads | undefined;
+  const addresses: ListenAddress[] = [];
+  const serverThreads = supportsMultipleThreads(engine, resolved) ? resolved.serverThreads : 1;
+  const clientUrls = (): readonly string[] => resolved.advertise ?? getClientUrls(addresses, engine);
+  const first = new ServerStack(engine, resolved, { threadIndex: 0, serverThreads, counters: undefined }, clientUrls);
+  const { status, addresses: clientAddresses } = internalsOf(engine)!;
+  let threads: ServerWorkerPool | undefined;
   try {
-    for (const place of resolved.listen) {
+    for (const address of resolved.listen) {
       // Bind sequentially, so that the addresses keep the order of the options and port 0 cannot
       // take a port that an earlier address specifies.
       // oxlint-disable-next-line no-await-in-loop -- at most sixteen
-      places.push(await openFirst(first, place, frontEnds > 1 && !places.some((open) => sharePort(open, place))));
+      addresses.push(await openFirst(first, address, serverThreads > 1 && !addresses.some((bound) => sharePort(bound, address))));
     }
-    if (frontEnds > 1) {
-      const log: FrontLog = (...line) => status.log(...line);
-      threads = new FrontThreads({
+    if (serverThreads > 1) {
+      const log: ServerThreadLog = (...line) => status.log(...line);
+      threads = new ServerWorkerPool({
         engine,
         options: resolved,
-        places,
+        addresses,
         clientUrls: clientUrls(),
-        frontEnds,
-        counts: first.counts,
+        serverThreads,
+        counters: first.counters,
         log,
       });
       await threads.open();
     }
   } catch (error) {
     await first.close(0);
-    throw listenError(error, resolved);
+    throw toListenError(error, resolved);
   }
-  const takeBack = told.add(announced(clientUrls()));
-  const shown: ShownCertificate = { tls: resolved.tls, onRenewed: [] };
+  const withdrawAddresses = clientAddresses.add(filterPublishableUrls(clientUrls()));
+  const presented: PresentedCertificate = { tls: resolved.tls, onRenewed: [] };
   const certificate =
-    resolved.certificate === undefined ? undefined : watchCertificate(engine, resolved.certificate, { first, threads, shown });
-  const server = new RunningServer({ first, threads, addresses: places.map(formatPlace), frontEnds, certificate, takeBack });
+    resolved.certificate === undefined
+      ? undefined
+      : watchCertificate(engine, resolved.certificate, { first, threads, presented });
+  const server = new RunningServer({
+    first,
+    threads,
+    addresses: addresses.map(formatListenAddress),
+    serverThreads,
+    certificate,
+    withdrawAddresses,
+  });
   routes.set(server, first.routes);
-  shownCertificates.set(server, shown);
+  presentedCertificates.set(server, presented);
   return server;
 }
 
 /** Rotates the certificate in all server threads. A thread that restarts later gets the latest one. */
 function watchCertificate(
   engine: Engine,
-  { source, current, terms }: ClientCertificate,
-  fronts: Pick<Running, "first" | "threads"> & { readonly shown: ShownCertificate },
-): CertificateUse {
+  { source, current, policy }: ServerCertificate,
+  targets: Pick<RunningServerParts, "first" | "threads"> & { readonly presented: PresentedCertificate },
+): CertificateHandle {
   const onRenewed = (renewed: Certificate): void => {
-    const tls = listenerTls(renewed, terms);
-    fronts.first.renew(tls);
-    fronts.threads?.renew(tls);
-    fronts.shown.tls = tls;
-    for (const callback of fronts.shown.onRenewed) callback(tls);
+    const tls = toListenerTls(renewed, policy);
+    targets.first.setCertificates(tls);
+    targets.threads?.setCertificates(tls);
+    targets.presented.tls = tls;
+    for (const callback of targets.presented.onRenewed) callback(tls);
   };
   return internalsOf(engine)!.certificates.add({ use: "clients", source, current, onRenewed });
 }
@@ -111,94 +120,96 @@ function watchCertificate(
  * Returns whether multiple server threads are possible. A bundle may lack the thread's entry file,
  * in which case there is only one.
  */
-function canHaveSeveral(engine: Engine, { listen }: ResolvedServeOptions): boolean {
-  return canAttach(engine) && canSharePort() && hasThreadFile(frontThreadFile()) && listen.some(({ kind }) => kind === "tcp");
+function supportsMultipleThreads(engine: Engine, { listen }: ResolvedServeOptions): boolean {
+  return canAttach(engine) && canSharePort() && hasThreadFile(serverThreadFile()) && listen.some(({ kind }) => kind === "tcp");
 }
 
 const routes = new WeakMap<Server, Routes>();
 
 /** Returns the plain HTTP routes of a server created by this copy of the package. */
-export function routesOf(server: Server): Routes {
+export function getServerRoutes(server: Server): Routes {
   return routes.get(server)!;
 }
 
 /** The certificate presented to clients. Other listeners in the process can present it too. */
-interface ShownCertificate {
+interface PresentedCertificate {
   tls: ListenerTls | undefined;
   readonly onRenewed: ((tls: ListenerTls) => void)[];
 }
 
-const shownCertificates = new WeakMap<Server, ShownCertificate>();
+const presentedCertificates = new WeakMap<Server, PresentedCertificate>();
 
 /**
  * Returns the certificate presented by a server from this copy of the package, or undefined without
  * TLS. `onRenewed` is called with each new certificate.
  */
-export function tlsOf(server: Server, onRenewed: (tls: ListenerTls) => void): ListenerTls | undefined {
-  const shown = shownCertificates.get(server)!;
-  shown.onRenewed.push(onRenewed);
-  return shown.tls;
+export function subscribeToServerTls(server: Server, onRenewed: (tls: ListenerTls) => void): ListenerTls | undefined {
+  const presented = presentedCertificates.get(server)!;
+  presented.onRenewed.push(onRenewed);
+  return presented.tls;
 }
 
 /** Listens in the first server thread, which picks the port that the others will share. */
-async function openFirst(front: FrontEnd, place: ListenPlace, isShared: boolean): Promise<ListenPlace> {
-  if (place.kind === "unix" || !isShared) return front.open(place, false);
-  return front.open(await findSharedPort(place), true);
+async function openFirst(stack: ServerStack, address: ListenAddress, isShared: boolean): Promise<ListenAddress> {
+  if (address.kind === "unix" || !isShared) return stack.open(address, false);
+  return stack.open(await findSharedPort(address), true);
 }
 
 /** Returns the client URLs. Unix domain sockets are omitted because other machines cannot reach them. */
-function urlsOf(places: readonly ListenPlace[], engine: Engine): readonly string[] {
+function getClientUrls(addresses: readonly ListenAddress[], engine: Engine): readonly string[] {
   const { peerAddress } = internalsOf(engine)!.status.node;
-  return places
+  return addresses
     .filter(({ kind }) => kind === "tcp")
-    .map((place) => `${place.isSecure ? "https" : "http"}://${reachable(formatPlace(place), peerAddress)}`);
+    .map(
+      (address) => `${address.isSecure ? "https" : "http"}://${toReachableAddress(formatListenAddress(address), peerAddress)}`,
+    );
 }
 
-function listenError(error: unknown, options: ResolvedServeOptions): unknown {
+function toListenError(error: unknown, options: ResolvedServeOptions): unknown {
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
   if (code !== "EADDRINUSE") return error;
-  const at = options.listen.map(formatPlace).join(", ");
+  const at = options.listen.map(formatListenAddress).join(", ");
   return new EngineError("IN_USE", `address already in use: ${at}`, { what: "port", at }, { cause: error });
 }
 
-interface Running {
-  readonly first: FrontEnd;
-  readonly threads: FrontThreads | undefined;
+interface RunningServerParts {
+  readonly first: ServerStack;
+  readonly threads: ServerWorkerPool | undefined;
   readonly addresses: readonly string[];
-  readonly frontEnds: number;
-  readonly certificate: CertificateUse | undefined;
+  readonly serverThreads: number;
+  readonly certificate: CertificateHandle | undefined;
   /** Withdraws the server's advertised addresses, so that clients are no longer directed here. */
-  readonly takeBack: () => void;
+  readonly withdrawAddresses: () => void;
 }
 
 class RunningServer implements Server {
   readonly addresses: readonly string[];
-  readonly frontEnds: number;
-  readonly #parts: Running;
+  readonly serverThreads: number;
+  readonly #parts: RunningServerParts;
   #closing: Promise<void> | undefined;
 
-  constructor(parts: Running) {
+  constructor(parts: RunningServerParts) {
     this.addresses = parts.addresses;
-    this.frontEnds = parts.frontEnds;
+    this.serverThreads = parts.serverThreads;
     this.#parts = parts;
   }
 
   renewCertificates(): void {
-    this.#parts.certificate?.reread();
+    this.#parts.certificate?.reload();
   }
 
   async close(options: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
-    checkOptions(options, KNOWN_CLOSE, "options");
-    const { timeoutMs = CLOSE_TIMEOUT_MS } = options;
+    checkOptions(options, KNOWN_CLOSE_OPTIONS, "options");
+    const { timeoutMs = SERVER_CLOSE_TIMEOUT_MS } = options;
     checkNumber(timeoutMs, "timeoutMs", { min: 0, max: TIMER_MS_MAX, integer: false });
     this.#closing ??= this.#close(timeoutMs);
     await this.#closing;
   }
 
   async #close(graceMs: number): Promise<void> {
-    const { first, threads, certificate, takeBack } = this.#parts;
-    takeBack();
-    certificate?.end();
+    const { first, threads, certificate, withdrawAddresses } = this.#parts;
+    withdrawAddresses();
+    certificate?.close();
     await Promise.all([first.close(graceMs), threads?.close(graceMs)]);
   }
 

@@ -28,9 +28,9 @@ void test("1,000 watches on a stalled connection use almost no memory, then resu
     while (written < WRITES) await engine.put("k", `${written++}${VALUE}`);
   };
   await Promise.all([writer(), writer(), writer()]);
-  const grown = process.memoryUsage().rss - before;
+  const growthBytes = process.memoryUsage().rss - before;
   // If each watch buffered its own events, they would take 300 MB.
-  assert.ok(grown < 100 << 20, `RSS grew by ${grown >> 20} MiB`);
+  assert.ok(growthBytes < 100 << 20, `RSS grew by ${growthBytes >> 20} MiB`);
 
   const revisions = new Map<string, number[]>();
   for (let events = 0; events < WATCHES * WRITES;) {
@@ -47,7 +47,7 @@ void test("1,000 watches on a stalled connection use almost no memory, then resu
   assert.equal(new Set(first).size, WRITES);
   assert.deepEqual(
     first,
-    first!.toSorted((one, other) => one - other),
+    first!.toSorted((a, b) => a - b),
   );
   for (const seen of revisions.values()) assert.deepEqual(seen, first);
   call.cancel();

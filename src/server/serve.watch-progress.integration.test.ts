@@ -17,12 +17,12 @@ void test("an idle watch with progress_notify gets progress after the interval, 
     return { watch_id: Number(watch_id), revision: Number(header!.revision), events: events.length };
   };
   assert.deepEqual([(await next()).watch_id, (await next()).watch_id], [1, 2]);
-  for (let told = 0; told < 3; told++) assert.deepEqual(await next(), { watch_id: 1, revision: 1, events: 0 });
+  for (let i = 0; i < 3; i++) assert.deepEqual(await next(), { watch_id: 1, revision: 1, events: 0 });
   const { revision } = await engine.put("elsewhere", "1");
   for (;;) {
-    const told = await next();
-    assert.deepEqual([told.watch_id, told.events], [1, 0]);
-    if (told.revision === revision) break;
+    const progress = await next();
+    assert.deepEqual([progress.watch_id, progress.events], [1, 0]);
+    if (progress.revision === revision) break;
   }
 });
 
@@ -53,12 +53,12 @@ void test("requested progress is neither behind nor ahead of the events of any w
   const call = client.stream("etcdserverpb.Watch", "Watch");
   for (const key of keys) call.send({ create_request: { key: bytes(key), progress_notify: true, start_revision: 1 } });
   call.send({ progress_request: {} });
-  let isOver = false;
+  let isDone = false;
   const writers = keys.slice(0, -1).map(async (key) => {
-    while (!isOver) await Promise.all(Array.from({ length: 5 }, () => engine.put(key, "")));
+    while (!isDone) await Promise.all(Array.from({ length: 5 }, () => engine.put(key, "")));
   });
   const seen = new Set<number>();
-  let [highest, proven, responses] = [1, 1, 0];
+  let [highest, verified, responses] = [1, 1, 0];
   try {
     for await (const { watch_id, header, events, created } of call) {
       for (const { kv } of events) seen.add(kv!.mod_revision);
@@ -69,12 +69,12 @@ void test("requested progress is neither behind nor ahead of the events of any w
       highest = Math.max(highest, revision);
       if (!isRequested) continue;
       // Every revision has an event for one of the watches.
-      while (proven < revision) assert.ok(seen.has(++proven), `progress at ${revision} without the event at ${proven}`);
+      while (verified < revision) assert.ok(seen.has(++verified), `progress at ${revision} without the event at ${verified}`);
       if (++responses === 200) break;
       call.send({ progress_request: {} });
     }
   } finally {
-    isOver = true;
+    isDone = true;
     await Promise.all(writers);
   }
 });

@@ -9,46 +9,46 @@
  */
 import type { Socket } from "node:net";
 import { FairShare, type Share } from "../host/fair-share.ts";
-import { callPeerOf, type CallPeer } from "../rpc/index.ts";
+import { getCallPeer, type CallPeer } from "../rpc/index.ts";
 
 /** Deadlines for an unauthenticated connection, measured from when it was opened. */
-export interface StrangerTimes {
-  readonly askedMs: number;
-  readonly cutMs: number;
+export interface UnauthenticatedTimeouts {
+  readonly drainAfterMs: number;
+  readonly closeAfterMs: number;
   /** How often the deadlines are checked. */
-  readonly checkMs: number;
+  readonly checkIntervalMs: number;
 }
 
 /** An idle HTTP/1.1 connection times out between the two deadlines. */
-const TIMES: StrangerTimes = { askedMs: 60_000, cutMs: 150_000, checkMs: 5_000 };
+const DEFAULT_TIMEOUTS: UnauthenticatedTimeouts = { drainAfterMs: 60_000, closeAfterMs: 150_000, checkIntervalMs: 5_000 };
 
-interface Stranger {
+interface TrackedConnection {
   readonly socket: Socket;
   readonly sinceMs: number;
   readonly share: Share;
-  isAsked: boolean;
+  isDraining: boolean;
 }
 
-export interface StrangersOptions {
+export interface UnauthenticatedConnectionsOptions {
   readonly countMax: number;
   readonly onEvicted?: () => void;
   readonly isAuthEnabled: () => boolean;
   /** Asks an HTTP/2 client to move to a new connection. */
-  readonly askToLeave: (socket: Socket) => void;
+  readonly drain: (socket: Socket) => void;
 }
 
 /** The unauthenticated connections of one server thread. */
-export class Strangers {
-  readonly #options: StrangersOptions;
-  readonly #times: StrangerTimes;
+export class UnauthenticatedConnections {
+  readonly #options: UnauthenticatedConnectionsOptions;
+  readonly #timeouts: UnauthenticatedTimeouts;
   /** Oldest first. */
-  readonly #strangers = new Map<CallPeer, Stranger>();
+  readonly #connections = new Map<CallPeer, TrackedConnection>();
   readonly #budget: FairShare;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(options: StrangersOptions, times: StrangerTimes = TIMES) {
+  constructor(options: UnauthenticatedConnectionsOptions, timeouts: UnauthenticatedTimeouts = DEFAULT_TIMEOUTS) {
     this.#options = options;
-    this.#times = times;
+    this.#timeouts = timeouts;
     this.#budget = new FairShare(options.countMax);
   }
 
@@ -59,49 +59,49 @@ export class Strangers {
   /** Tracks a new connection. */
   add(socket: Socket): void {
     if (!this.#options.isAuthEnabled()) return;
-    const peer = callPeerOf(socket);
+    const peer = getCallPeer(socket);
     const share = this.#budget.add(peer.address, this, () => {
       this.#options.onEvicted?.();
-      this.#cut(peer);
+      this.#destroy(peer);
     });
-    this.#strangers.set(peer, { socket, sinceMs: performance.now(), share, isAsked: false });
-    socket.once("close", () => this.#forget(peer));
-    this.#timer ??= setInterval(() => this.#check(), this.#times.checkMs).unref();
+    this.#connections.set(peer, { socket, sinceMs: performance.now(), share, isDraining: false });
+    socket.once("close", () => this.#untrack(peer));
+    this.#timer ??= setInterval(() => this.#check(), this.#timeouts.checkIntervalMs).unref();
     share.grow(1);
   }
 
   /** Records that an authenticated user made a call on this peer's connection. */
-  welcome(peer: CallPeer): void {
-    if (this.#strangers.size > 0) this.#forget(peer);
+  markAuthenticated(peer: CallPeer): void {
+    if (this.#connections.size > 0) this.#untrack(peer);
   }
 
   /** Returns whether this peer's connection should close after its next response. */
-  isAskedToLeave(peer: CallPeer): boolean {
-    return this.#strangers.get(peer)?.isAsked === true;
+  shouldClose(peer: CallPeer): boolean {
+    return this.#connections.get(peer)?.isDraining === true;
   }
 
   #check(): void {
-    if (!this.#options.isAuthEnabled()) for (const peer of this.#strangers.keys()) this.#forget(peer);
+    if (!this.#options.isAuthEnabled()) for (const peer of this.#connections.keys()) this.#untrack(peer);
     const nowMs = performance.now();
-    for (const [peer, stranger] of this.#strangers) {
-      const ageMs = nowMs - stranger.sinceMs;
-      if (ageMs < this.#times.askedMs) break;
-      if (!stranger.isAsked) this.#options.askToLeave(stranger.socket);
-      else if (ageMs >= this.#times.cutMs) this.#cut(peer);
-      stranger.isAsked = true;
+    for (const [peer, connection] of this.#connections) {
+      const ageMs = nowMs - connection.sinceMs;
+      if (ageMs < this.#timeouts.drainAfterMs) break;
+      if (!connection.isDraining) this.#options.drain(connection.socket);
+      else if (ageMs >= this.#timeouts.closeAfterMs) this.#destroy(peer);
+      connection.isDraining = true;
     }
-    if (this.#strangers.size > 0) return;
+    if (this.#connections.size > 0) return;
     clearInterval(this.#timer);
     this.#timer = undefined;
   }
 
-  #cut(peer: CallPeer): void {
-    this.#strangers.get(peer)?.socket.destroy();
-    this.#forget(peer);
+  #destroy(peer: CallPeer): void {
+    this.#connections.get(peer)?.socket.destroy();
+    this.#untrack(peer);
   }
 
-  #forget(peer: CallPeer): void {
-    this.#strangers.get(peer)?.share.release();
-    this.#strangers.delete(peer);
+  #untrack(peer: CallPeer): void {
+    this.#connections.get(peer)?.share.release();
+    this.#connections.delete(peer);
   }
 }

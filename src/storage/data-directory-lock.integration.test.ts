@@ -20,7 +20,7 @@ function newDirectory(name = `d${directories++}`): string {
   return path;
 }
 
-async function refusal(directory: string): Promise<EngineError<"IN_USE">> {
+async function expectInUse(directory: string): Promise<EngineError<"IN_USE">> {
   const error = await lockDataDirectory(directory, random).then(
     () => assert.fail("the lock must be rejected"),
     (thrown: unknown) => thrown,
@@ -32,7 +32,7 @@ async function refusal(directory: string): Promise<EngineError<"IN_USE">> {
 test("a second engine in the same process gets the directory only after the first releases it", async () => {
   const directory = newDirectory();
   const lock = await lockDataDirectory(directory, random);
-  assert.deepEqual((await refusal(directory)).details, { what: "dataDir", at: directory, pid: process.pid });
+  assert.deepEqual((await expectInUse(directory)).details, { what: "dataDir", at: directory, pid: process.pid });
   lock.release();
   lock.release();
   (await lockDataDirectory(directory, random)).release();
@@ -76,11 +76,11 @@ test("the error names the process that holds the directory, and killing that pro
       child.stdout.once("data", () => resolve());
       child.once("exit", () => reject(new Error("the child exited early")));
     });
-    assert.equal((await refusal(directory)).details.pid, child.pid);
+    assert.equal((await expectInUse(directory)).details.pid, child.pid);
   } finally {
-    const ended = new Promise((resolve) => child.once("exit", resolve));
+    const exited = new Promise((resolve) => child.once("exit", resolve));
     child.kill("SIGKILL");
-    await ended;
+    await exited;
   }
   (await lockDataDirectory(directory, random)).release();
 });
@@ -91,7 +91,7 @@ test("an unresponsive holder still holds the directory", async () => {
   const server = createServer((socket) => sockets.push(socket));
   await new Promise<void>((resolve) => server.listen(`${directory}/lock-2.new`, resolve));
   renameSync(`${directory}/lock-2.new`, `${directory}/lock-00000000cafecafe.sock`);
-  assert.equal((await refusal(directory)).details.pid, undefined);
+  assert.equal((await expectInUse(directory)).details.pid, undefined);
   for (const socket of sockets) socket.destroy();
   server.close();
 });
@@ -102,7 +102,7 @@ test(
   async () => {
     const directory = newDirectory(`${"long".repeat(20)}/${"path".repeat(20)}`);
     const lock = await lockDataDirectory(directory, random);
-    assert.equal((await refusal(directory)).details.pid, process.pid);
+    assert.equal((await expectInUse(directory)).details.pid, process.pid);
     lock.release();
     (await lockDataDirectory(directory, random)).release();
     assert.deepEqual(readdirSync(directory), []);

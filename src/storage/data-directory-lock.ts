@@ -27,16 +27,16 @@ export interface DataDirectoryLock {
 }
 
 /** Timeout for a holder to send its PID. */
-const ANSWER_MS_MAX = 1000;
+const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
 /** How long a candidate waits for another, and how often it polls. */
-const CANDIDATE_MS_MAX = 3000;
-const CANDIDATE_POLL_MS = 10;
+const DIRECTORY_LOCK_CANDIDATE_WAIT_MS = 3000;
+const DIRECTORY_LOCK_CANDIDATE_POLL_MS = 10;
 /** How often the holder is polled while waiting for the directory. */
-const HOLDER_POLL_MS = 100;
-const HOLDER_ANSWER_BYTES_MAX = 256;
+const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
+const DIRECTORY_LOCK_RESPONSE_BYTES_MAX = 256;
 /** A socket address (sun_path) holds 108 bytes on Linux and 104 elsewhere, including the terminating NUL. */
 const SOCKET_PATH_BYTES_MAX = 103;
-const NAME = /^lock-([0-9a-f]{16})\.sock$/;
+const SOCKET_NAME = /^lock-([0-9a-f]{16})\.sock$/;
 
 interface Holder {
   readonly state: "dead" | "candidate" | "holder";
@@ -49,37 +49,37 @@ interface Holder {
  * directory cannot be locked, and with INVALID_ARGUMENT if its path is too long.
  */
 export async function lockDataDirectory(directory: string, random: Random, waitMs = 0): Promise<DataDirectoryLock> {
-  const until = performance.now() + waitMs;
+  const deadline = performance.now() + waitMs;
   for (;;) {
     try {
       return process.platform === "win32" ? await lockPipe(directory) : await lockSocket(directory, random);
     } catch (error) {
-      if (!EngineError.is(error, "IN_USE") || performance.now() >= until) throw error;
+      if (!EngineError.is(error, "IN_USE") || performance.now() >= deadline) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, HOLDER_POLL_MS));
+    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_HOLDER_POLL_MS));
   }
 }
 
 async function lockPipe(directory: string): Promise<DataDirectoryLock> {
   const name = createHash("sha256").update(realpathSync(directory).toLowerCase()).digest("hex").slice(0, 32);
   const path = `\\\\.\\pipe\\d-engine-${name}`;
-  const server = answering(() => "holder");
+  const server = createLockServer(() => "holder");
   try {
     await listen(server, path);
   } catch (error) {
     server.close();
     const { code } = error as NodeJS.ErrnoException;
-    if (code !== "EADDRINUSE" && code !== "EACCES") throw lockFailed(directory, error);
-    throw inUse(directory, (await ask(path)).pid);
+    if (code !== "EADDRINUSE" && code !== "EACCES") throw lockFailedError(directory, error);
+    throw inUseError(directory, (await probe(path)).pid);
   }
   return { release: () => void server.close() };
 }
 
 async function lockSocket(directory: string, random: Random): Promise<DataDirectoryLock> {
   const id = randomId(random);
-  const sockets = socketDirectory(directory, `lock-${id}.sock`);
+  const sockets = openSocketDirectory(directory, `lock-${id}.sock`);
   let held = false;
-  const server = answering(() => (held ? "holder" : "candidate"));
+  const server = createLockServer(() => (held ? "holder" : "candidate"));
   const path = `${directory}/lock-${id}.sock`;
   let renamed = false;
   const release = (): void => {
@@ -93,35 +93,35 @@ async function lockSocket(directory: string, random: Random): Promise<DataDirect
     await listen(server, sockets.pathOf(temporary));
     renameSync(`${directory}/${temporary}`, path);
     renamed = true;
-    await waitForOthers(directory, { id, sockets });
+    await waitForRivals(directory, { id, sockets });
     held = true;
     return { release };
   } catch (error) {
     release();
     if (EngineError.is(error)) throw error;
-    throw lockFailed(directory, error);
+    throw lockFailedError(directory, error);
   }
 }
 
-async function waitForOthers(directory: string, own: { readonly id: string; readonly sockets: SocketDirectory }): Promise<void> {
-  const until = performance.now() + CANDIDATE_MS_MAX;
+async function waitForRivals(directory: string, own: { readonly id: string; readonly sockets: SocketDirectory }): Promise<void> {
+  const deadline = performance.now() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
   for (;;) {
-    let waiting: Holder | undefined;
+    let rival: Holder | undefined;
     for (const name of readdirSync(directory)) {
-      const other = NAME.exec(name)?.[1];
+      const other = SOCKET_NAME.exec(name)?.[1];
       if (other === undefined || other === own.id) continue;
-      const holder = await ask(own.sockets.pathOf(name));
+      const holder = await probe(own.sockets.pathOf(name));
       if (holder.state === "dead") removeSocket(`${directory}/${name}`);
-      else if (holder.state === "holder" || other < own.id) throw inUse(directory, holder.pid);
-      else waiting = holder;
+      else if (holder.state === "holder" || other < own.id) throw inUseError(directory, holder.pid);
+      else rival = holder;
     }
-    if (waiting === undefined) return;
-    if (performance.now() > until) throw inUse(directory, waiting.pid);
-    await new Promise((resolve) => setTimeout(resolve, CANDIDATE_POLL_MS));
+    if (rival === undefined) return;
+    if (performance.now() > deadline) throw inUseError(directory, rival.pid);
+    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_CANDIDATE_POLL_MS));
   }
 }
 
-function answering(state: () => "holder" | "candidate"): Server {
+function createLockServer(state: () => "holder" | "candidate"): Server {
   const server = createServer((socket) => {
     socket.on("error", () => socket.destroy());
     socket.end(`${JSON.stringify({ pid: process.pid, state: state() })}\n`);
@@ -146,7 +146,7 @@ function listen(server: Server, path: string): Promise<void> {
  * Queries the state of the process listening on a socket. One that times out or sends garbage is
  * still alive, and counts as a holder.
  */
-function ask(path: string): Promise<Holder> {
+function probe(path: string): Promise<Holder> {
   return new Promise((resolve) => {
     let text = "";
     const socket = connect(path);
@@ -155,24 +155,24 @@ function ask(path: string): Promise<Holder> {
       socket.destroy();
       resolve(holder);
     };
-    const timer = setTimeout(() => settle({ state: "holder", pid: undefined }), ANSWER_MS_MAX);
+    const timer = setTimeout(() => settle({ state: "holder", pid: undefined }), DIRECTORY_LOCK_PROBE_TIMEOUT_MS);
     socket.setEncoding("utf8");
-    socket.on("data", (part: string) => {
-      text = (text + part).slice(0, HOLDER_ANSWER_BYTES_MAX);
+    socket.on("data", (chunk: string) => {
+      text = (text + chunk).slice(0, DIRECTORY_LOCK_RESPONSE_BYTES_MAX);
     });
     socket.on("error", (error: NodeJS.ErrnoException) => {
       const isDead = error.code === "ECONNREFUSED" || error.code === "ENOENT";
       settle({ state: isDead ? "dead" : "holder", pid: undefined });
     });
-    socket.on("end", () => settle(readAnswer(text)));
+    socket.on("end", () => settle(parseProbeResponse(text)));
   });
 }
 
-function readAnswer(text: string): Holder {
+function parseProbeResponse(text: string): Holder {
   try {
-    const answer = JSON.parse(text) as { pid?: unknown; state?: unknown };
-    const pid = typeof answer.pid === "number" ? answer.pid : undefined;
-    return { state: answer.state === "candidate" ? "candidate" : "holder", pid };
+    const response = JSON.parse(text) as { pid?: unknown; state?: unknown };
+    const pid = typeof response.pid === "number" ? response.pid : undefined;
+    return { state: response.state === "candidate" ? "candidate" : "holder", pid };
   } catch {
     return { state: "holder", pid: undefined };
   }
@@ -187,7 +187,7 @@ interface SocketDirectory {
  * Resolves socket paths in a directory. On Linux, a path too long for a socket address is shortened
  * by going through the directory's file descriptor.
  */
-function socketDirectory(directory: string, longestName: string): SocketDirectory {
+function openSocketDirectory(directory: string, longestName: string): SocketDirectory {
   if (Buffer.byteLength(`${directory}/${longestName}`) <= SOCKET_PATH_BYTES_MAX) {
     return { pathOf: (name) => `${directory}/${name}`, close: () => {} };
   }
@@ -213,13 +213,13 @@ function removeSocket(path: string): void {
   }
 }
 
-function inUse(directory: string, pid: number | undefined): EngineError<"IN_USE"> {
-  const by = pid === undefined ? "another process" : pid === process.pid ? "this process" : `process ${pid}`;
+function inUseError(directory: string, pid: number | undefined): EngineError<"IN_USE"> {
+  const holder = pid === undefined ? "another process" : pid === process.pid ? "this process" : `process ${pid}`;
   const details = { what: "dataDir", at: directory, ...(pid === undefined ? {} : { pid }) } as const;
-  return new EngineError("IN_USE", `${directory} is in use by ${by}`, details);
+  return new EngineError("IN_USE", `${directory} is in use by ${holder}`, details);
 }
 
-function lockFailed(directory: string, error: unknown): EngineError<"DISK_FAILED"> {
+function lockFailedError(directory: string, error: unknown): EngineError<"DISK_FAILED"> {
   const errno = (error as NodeJS.ErrnoException).code ?? "UNKNOWN";
   const message = `failed to lock data directory ${directory}: ${errno}`;
   return new EngineError("DISK_FAILED", message, { operation: "lock", path: directory, errno }, { cause: error });

@@ -9,7 +9,7 @@
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { numberKey, readNumberKey } from "./records/record-index.ts";
 import { PartWriter, readRecords } from "./records/store-format.ts";
-import { corrupt } from "./storage-failure.ts";
+import { corruptFileError } from "./storage-failure.ts";
 import type { StateStore, Storage } from "./storage.ts";
 
 /** Size of the slices in which streams are read and written. */
@@ -18,7 +18,7 @@ export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
 export const PAGE_TAG = 112;
 
 /** Writes one snapshot. Calls must not overlap, except that abandon() may be called at any time. */
-export class ImageWriter {
+export class SnapshotStreamWriter {
   readonly #storage: Pick<Storage, "createStore">;
   readonly #meta: SnapshotMeta;
   readonly #parts = new PartWriter();
@@ -43,7 +43,7 @@ export class ImageWriter {
     this.#bytes += bytes.byteLength;
     // Each part is its own batch. This is safe because the store holds no state until it has a
     // header.
-    if (this.#parts.isFull) await (await this.#opened()).write(this.#parts.take(), { last: true });
+    if (this.#parts.isFull) await (await this.#getStore()).write(this.#parts.take(), { last: true });
   }
 
   /**
@@ -67,13 +67,13 @@ export class ImageWriter {
   }
 
   /**
-   * Finishes the snapshot and makes it the starting point of recovery. See StateStore.name() for
+   * Finishes the snapshot and makes it the starting point of recovery. See StateStore.activate() for
    * `resetLog`.
    */
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
-    const store = await this.#opened();
-    await store.write(this.#parts.take(), { last: true, header: { meta: this.#meta, pageBytes: this.#bytes, isImage: true } });
-    await store.name(options);
+    const store = await this.#getStore();
+    await store.write(this.#parts.take(), { last: true, header: { meta: this.#meta, pageBytes: this.#bytes, isSnapshot: true } });
+    await store.activate(options);
   }
 
   /** Removes what was written. A no-op after commit(). Never rejects. */
@@ -82,7 +82,7 @@ export class ImageWriter {
     await store?.abandon();
   }
 
-  #opened(): Promise<StateStore> {
+  #getStore(): Promise<StateStore> {
     this.#store ??= this.#storage.createStore();
     return this.#store;
   }
@@ -98,19 +98,20 @@ export async function* readPages(store: Pick<StateStore, "file" | "header" | "re
   let pages = 0;
   let bytes = 0;
   for (let part = await next(); part !== undefined; part = await next(part)) {
-    const found: Uint8Array[] = [];
-    const from = part;
-    readRecords(from, {
-      put: (keyAt, keyBytes, _at, end) => {
-        const number = readNumberKey(from.subarray(keyAt, keyAt + keyBytes))!.high;
-        if (number !== pages++) throw corrupt({ path: file, offset: 0, expected: `page ${pages - 1}`, found: `page ${number}` });
-        bytes += end - keyAt - keyBytes;
-        found.push(from.subarray(keyAt + keyBytes, end));
+    const pageViews: Uint8Array[] = [];
+    const records = part;
+    readRecords(records, {
+      put: (keyOffset, keyBytes, _offset, end) => {
+        const pageNumber = readNumberKey(records.subarray(keyOffset, keyOffset + keyBytes))!.high;
+        if (pageNumber !== pages++)
+          throw corruptFileError({ path: file, offset: 0, expected: `page ${pages - 1}`, found: `page ${pageNumber}` });
+        bytes += end - keyOffset - keyBytes;
+        pageViews.push(records.subarray(keyOffset + keyBytes, end));
       },
       delete: () => {},
     });
-    yield* found;
+    yield* pageViews;
   }
   if (bytes !== header!.pageBytes)
-    throw corrupt({ path: file, offset: 0, expected: `${header!.pageBytes} bytes of pages`, found: `${bytes}` });
+    throw corruptFileError({ path: file, offset: 0, expected: `${header!.pageBytes} bytes of pages`, found: `${bytes}` });
 }

@@ -7,27 +7,27 @@ import { openDiskStorage } from "./thread/disk-storage.ts";
 import { logStoreSuite } from "./log-store-suite.ts";
 import { createMemoryStorage } from "./memory-storage.ts";
 import type { LogStore, LogWrite, Storage } from "./storage.ts";
-import { meta, newSim, openSim } from "./test/fixture.ts";
+import { meta, createSimFileSystem, openSim } from "./test/fixture.ts";
 
 const directories: string[] = [];
 after(() => directories.forEach((directory) => rmSync(directory, { recursive: true, force: true })));
 
-async function founded(storage: Storage): Promise<Storage> {
-  await storage.found(meta());
+async function bootstrapped(storage: Storage): Promise<Storage> {
+  await storage.bootstrap(meta());
   return storage;
 }
 
 async function onDisk(thread: "worker" | "inline"): Promise<Storage> {
   const directory = mkdtempSync(`${tmpdir()}/d-engine-suite-`);
   directories.push(directory);
-  return founded(await openDiskStorage({ directory, unsafeNoFsync: true, thread, segmentBytes: 64 * 1024 }));
+  return bootstrapped(await openDiskStorage({ directory, unsafeNoFsync: true, thread, segmentBytes: 64 * 1024 }));
 }
 
 const STORES: Readonly<Record<string, () => Promise<LogStore>>> = {
-  "the memory storage": () => founded(createMemoryStorage()),
+  "the memory storage": () => bootstrapped(createMemoryStorage()),
   "the disk storage inline": () => onDisk("inline"),
   "the disk storage in its thread": () => onDisk("worker"),
-  "the disk storage on a simulated disk": async () => founded((await openSim(newSim())).storage),
+  "the disk storage on a simulated disk": async () => bootstrapped((await openSim(createSimFileSystem())).storage),
 };
 
 for (const [store, open] of Object.entries(STORES)) {
@@ -37,10 +37,10 @@ for (const [store, open] of Object.entries(STORES)) {
 }
 
 /** Creates a mutant: a correct store with one bug. */
-function canary(plant: (store: Storage) => Partial<LogStore>): () => Promise<LogStore> {
+function createMutant(mutate: (store: Storage) => Partial<LogStore>): () => Promise<LogStore> {
   return async () => {
-    const store = await founded(createMemoryStorage());
-    const planted = plant(store);
+    const store = await bootstrapped(createMemoryStorage());
+    const overrides = mutate(store);
     return {
       get firstIndex() {
         return store.firstIndex;
@@ -48,53 +48,53 @@ function canary(plant: (store: Storage) => Partial<LogStore>): () => Promise<Log
       get lastIndex() {
         return store.lastIndex;
       },
-      append: planted.append ?? ((write) => store.append(write)),
-      read: planted.read ?? ((range) => store.read(range)),
-      discard: planted.discard ?? ((through) => store.discard(through)),
-      close: planted.close ?? (() => store.close()),
+      append: overrides.append ?? ((write) => store.append(write)),
+      read: overrides.read ?? ((range) => store.read(range)),
+      discard: overrides.discard ?? ((through) => store.discard(through)),
+      close: overrides.close ?? (() => store.close()),
     };
   };
 }
 
-const filled = (store: Storage, write: LogWrite): LogWrite => {
+const withoutGap = (store: Storage, write: LogWrite): LogWrite => {
   const first = write.entries[0];
   return first !== undefined && first.index > store.lastIndex + 1 ? { ...write, entries: [] } : write;
 };
 
-const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
-  "swallows a write that leaves a gap": canary((store) => ({ append: (write) => store.append(filled(store, write)) })),
-  "keeps the entries after a replaced one": canary((store) => {
-    const kept: Entry[] = [];
+const MUTANTS: Readonly<Record<string, () => Promise<LogStore>>> = {
+  "swallows a write that leaves a gap": createMutant((store) => ({ append: (write) => store.append(withoutGap(store, write)) })),
+  "keeps the entries after a replaced one": createMutant((store) => {
+    const retained: Entry[] = [];
     return {
       append: async (write) => {
         await store.append(write);
-        for (const one of write.entries) kept[one.index] = one;
+        for (const stored of write.entries) retained[stored.index] = stored;
       },
       read: async ({ from, through, bytesMax }) => {
-        const entries = kept.slice(from, through + 1);
+        const entries = retained.slice(from, through + 1);
         if (from < 1 || through < from || entries.length < through + 1 - from) return store.read({ from, through, bytesMax });
         return store.lastIndex >= through ? store.read({ from, through, bytesMax }) : entries;
       },
     };
   }),
-  "reads past bytesMax": canary((store) => ({ read: (range) => store.read({ ...range, bytesMax: range.bytesMax * 2 }) })),
-  "returns no entry if bytesMax is small": canary((store) => ({
+  "reads past bytesMax": createMutant((store) => ({ read: (range) => store.read({ ...range, bytesMax: range.bytesMax * 2 }) })),
+  "returns no entry if bytesMax is small": createMutant((store) => ({
     read: async (range) => (range.bytesMax < 10 ? [] : store.read(range)),
   })),
-  "accepts a read beyond its end": canary((store) => ({
+  "accepts a read beyond its end": createMutant((store) => ({
     read: (range) => store.read({ ...range, through: Math.min(range.through, store.lastIndex) }),
   })),
-  "returns buffers that it writes to later": canary((store) => {
+  "returns buffers that it writes to later": createMutant((store) => {
     const buffer = new Uint8Array(4096);
     return {
       read: async (range) => {
         const entries = await store.read(range);
-        let at = 0;
-        return entries.map((one) => {
-          if (at + one.record.byteLength > buffer.byteLength) return one;
-          buffer.set(one.record, at);
-          at += one.record.byteLength;
-          return { ...one, record: buffer.subarray(at - one.record.byteLength, at) };
+        let offset = 0;
+        return entries.map((stored) => {
+          if (offset + stored.record.byteLength > buffer.byteLength) return stored;
+          buffer.set(stored.record, offset);
+          offset += stored.record.byteLength;
+          return { ...stored, record: buffer.subarray(offset - stored.record.byteLength, offset) };
         });
       },
       append: async (write) => {
@@ -103,7 +103,7 @@ const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
       },
     };
   }),
-  "discards entries that no snapshot includes": canary((store) => {
+  "discards entries that no snapshot includes": createMutant((store) => {
     let discarded = 0;
     return {
       discard: async (through) => {
@@ -112,14 +112,17 @@ const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
       read: (range) => store.read({ ...range, from: range.from <= discarded ? 0 : range.from }),
     };
   }),
-  "accepts writes after it was closed": canary((store) => ({ close: async () => {}, append: (write) => store.append(write) })),
-  "completes writes out of order": canary((store) => ({
+  "accepts writes after it was closed": createMutant((store) => ({
+    close: async () => {},
+    append: (write) => store.append(write),
+  })),
+  "completes writes out of order": createMutant((store) => ({
     append: async (write) => {
       await store.append(write);
-      if ((write.entries[0]?.index ?? 0) % 2 === 1) for (let turn = 0; turn < 20; turn++) await Promise.resolve();
+      if ((write.entries[0]?.index ?? 0) % 2 === 1) for (let i = 0; i < 20; i++) await Promise.resolve();
     },
   })),
-  "accepts a decreasing term": canary((store) => {
+  "accepts a decreasing term": createMutant((store) => {
     let highest = 0;
     return {
       append: async (write) => {
@@ -130,14 +133,14 @@ const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
       },
     };
   }),
-  "loses entries that are written together with a vote": canary((store) => ({
+  "loses entries that are written together with a vote": createMutant((store) => ({
     append: (write) => store.append(write.vote === undefined ? write : { vote: write.vote, entries: write.entries.slice(0, 1) }),
   })),
 };
 
 describe("the log store suite rejects a store that", () => {
-  for (const [planted, open] of Object.entries(CANARIES)) {
-    test(planted, async () => {
+  for (const [bug, open] of Object.entries(MUTANTS)) {
+    test(bug, async () => {
       const failures: string[] = [];
       for (const { name, run } of logStoreSuite(open)) await run().catch(() => failures.push(name));
       assert.notEqual(failures.length, 0);

@@ -19,7 +19,7 @@ export interface SuiteCase {
 
 /**
  * Creates the test cases. `open` must return an empty store whose log starts at index 1. For a
- * Storage, it must first call found() with index 0 and term 0.
+ * Storage, it must first call actual() with index 0 and term 0.
  */
 export function logStoreSuite(open: () => Promise<LogStore>): readonly SuiteCase[] {
   return CASES.map(({ name, check }) => ({
@@ -39,19 +39,19 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   {
     name: "a new log is empty and starts at index 1",
     check: async (store) => {
-      same(store.firstIndex, 1, "firstIndex");
-      same(store.lastIndex, 0, "lastIndex");
-      await refuses(store.read({ from: 1, through: 1, bytesMax: 1000 }), "a read of an empty log");
+      assertEqual(store.firstIndex, 1, "firstIndex");
+      assertEqual(store.lastIndex, 0, "lastIndex");
+      await assertRejects(store.read({ from: 1, through: 1, bytesMax: 1000 }), "a read of an empty log");
     },
   },
   {
     name: "entries are read back as they were written",
     check: async (store) => {
-      const entries = [entry(1, 1, 0), entry(2, 1, 1), entry(3, 2, 700), entry(4, 2, 40_000)];
+      const entries = [createEntry(1, 1, 0), createEntry(2, 1, 1), createEntry(3, 2, 700), createEntry(4, 2, 40_000)];
       await store.append({ vote: { term: 1, votedFor: "00000000000000aa" }, entries: entries.slice(0, 2) });
       await store.append({ vote: undefined, entries: entries.slice(2) });
-      same(store.lastIndex, 4, "lastIndex");
-      await holds(store, entries);
+      assertEqual(store.lastIndex, 4, "lastIndex");
+      await assertLogContains(store, entries);
     },
   },
   {
@@ -59,155 +59,162 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     check: async (store) => {
       await store.append({ vote: undefined, entries: [] });
       await store.append({ vote: { term: 3, votedFor: undefined }, entries: [] });
-      same(store.lastIndex, 0, "lastIndex");
-      await store.append({ vote: undefined, entries: [entry(1, 3, 5)] });
+      assertEqual(store.lastIndex, 0, "lastIndex");
+      await store.append({ vote: undefined, entries: [createEntry(1, 3, 5)] });
       await store.append({ vote: { term: 4, votedFor: "00000000000000bb" }, entries: [] });
-      await holds(store, [entry(1, 3, 5)]);
+      await assertLogContains(store, [createEntry(1, 3, 5)]);
     },
   },
   {
     name: "concurrent writes keep their order",
     check: async (store) => {
-      const entries = Array.from({ length: 300 }, (_, at) => entry(at + 1, 1 + Math.floor(at / 100), at % 37));
+      const entries = Array.from({ length: 300 }, (_, i) => createEntry(i + 1, 1 + Math.floor(i / 100), i % 37));
       const order: number[] = [];
       await Promise.all(
-        entries.map(async (one) => {
-          await store.append({ vote: undefined, entries: [one] });
-          order.push(one.index);
+        entries.map(async (written) => {
+          await store.append({ vote: undefined, entries: [written] });
+          order.push(written.index);
         }),
       );
-      same(order.join(), entries.map((one) => one.index).join(), "completion order");
-      await holds(store, entries);
+      assertEqual(order.join(), entries.map((written) => written.index).join(), "completion order");
+      await assertLogContains(store, entries);
     },
   },
   {
     name: "a write with a gap is rejected and changes nothing",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [entry(1, 1, 9)] });
-      await refuses(store.append({ vote: undefined, entries: [entry(3, 1, 9)] }), "a write that leaves a gap");
-      await refuses(store.append({ vote: undefined, entries: [entry(2, 1, 9), entry(4, 1, 9)] }), "a write with a gap");
-      same(store.lastIndex, 1, "lastIndex");
-      await holds(store, [entry(1, 1, 9)]);
+      await store.append({ vote: undefined, entries: [createEntry(1, 1, 9)] });
+      await assertRejects(store.append({ vote: undefined, entries: [createEntry(3, 1, 9)] }), "a write that leaves a gap");
+      await assertRejects(
+        store.append({ vote: undefined, entries: [createEntry(2, 1, 9), createEntry(4, 1, 9)] }),
+        "a write with a gap",
+      );
+      assertEqual(store.lastIndex, 1, "lastIndex");
+      await assertLogContains(store, [createEntry(1, 1, 9)]);
     },
   },
   {
     name: "a write with a lower term than the last entry is rejected",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [entry(1, 5, 9)] });
-      await refuses(store.append({ vote: undefined, entries: [entry(2, 4, 9)] }), "a write of a lower term");
-      await holds(store, [entry(1, 5, 9)]);
+      await store.append({ vote: undefined, entries: [createEntry(1, 5, 9)] });
+      await assertRejects(store.append({ vote: undefined, entries: [createEntry(2, 4, 9)] }), "a write of a lower term");
+      await assertLogContains(store, [createEntry(1, 5, 9)]);
     },
   },
   {
     name: "a write to an existing index replaces that entry and all after it",
     check: async (store) => {
-      const old = Array.from({ length: 10 }, (_, at) => entry(at + 1, 1, 100));
+      const old = Array.from({ length: 10 }, (_, i) => createEntry(i + 1, 1, 100));
       await store.append({ vote: undefined, entries: old });
-      const replaced = [entry(4, 2, 50), entry(5, 2, 60)];
+      const replaced = [createEntry(4, 2, 50), createEntry(5, 2, 60)];
       await store.append({ vote: { term: 2, votedFor: undefined }, entries: replaced });
-      same(store.lastIndex, 5, "lastIndex");
-      await holds(store, [...old.slice(0, 3), ...replaced]);
-      await refuses(store.read({ from: 6, through: 6, bytesMax: 1000 }), "a read of a replaced entry");
-      const more = [entry(6, 3, 7)];
+      assertEqual(store.lastIndex, 5, "lastIndex");
+      await assertLogContains(store, [...old.slice(0, 3), ...replaced]);
+      await assertRejects(store.read({ from: 6, through: 6, bytesMax: 1000 }), "a read of a replaced entry");
+      const more = [createEntry(6, 3, 7)];
       await store.append({ vote: undefined, entries: more });
-      await holds(store, [...old.slice(0, 3), ...replaced, ...more]);
+      await assertLogContains(store, [...old.slice(0, 3), ...replaced, ...more]);
     },
   },
   {
     name: "entries replaced before they were durable stay replaced",
     check: async (store) => {
       const writes = [
-        [entry(1, 1, 8), entry(2, 1, 8), entry(3, 1, 8)],
-        [entry(2, 2, 9)],
-        [entry(2, 3, 10), entry(3, 3, 11)],
-        [entry(1, 4, 12)],
+        [createEntry(1, 1, 8), createEntry(2, 1, 8), createEntry(3, 1, 8)],
+        [createEntry(2, 2, 9)],
+        [createEntry(2, 3, 10), createEntry(3, 3, 11)],
+        [createEntry(1, 4, 12)],
       ];
       await Promise.all(writes.map((entries) => store.append({ vote: undefined, entries })));
-      same(store.lastIndex, 1, "lastIndex");
-      await holds(store, [entry(1, 4, 12)]);
+      assertEqual(store.lastIndex, 1, "lastIndex");
+      await assertLogContains(store, [createEntry(1, 4, 12)]);
     },
   },
   {
     name: "a read stops before it exceeds bytesMax, but returns at least one entry",
     check: async (store) => {
-      const entries = Array.from({ length: 20 }, (_, at) => entry(at + 1, 1, 1000));
+      const entries = Array.from({ length: 20 }, (_, i) => createEntry(i + 1, 1, 1000));
       await store.append({ vote: undefined, entries });
       const bytes = entries[0]!.record.byteLength;
-      same((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries read with a limit of one byte");
-      same(
+      assertEqual((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries read with a limit of one byte");
+      assertEqual(
         (await store.read({ from: 3, through: 20, bytesMax: bytes * 4 })).length,
         4,
         "entries read with a limit of four entries",
       );
-      same(
+      assertEqual(
         (await store.read({ from: 3, through: 20, bytesMax: bytes * 5 - 1 })).length,
         4,
         "entries read with a limit just below five entries",
       );
-      same((await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length, 2, "entries read to the end of the log");
+      assertEqual(
+        (await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length,
+        2,
+        "entries read to the end of the log",
+      );
     },
   },
   {
     name: "a long read returns many small entries and a large one",
     check: async (store) => {
       const entries: Entry[] = [];
-      for (let index = 1; index <= 400; index++) entries.push(entry(index, 1, index === 200 ? 600_000 : 2500));
-      for (let at = 0; at < entries.length; at += 7) {
-        await store.append({ vote: undefined, entries: entries.slice(at, at + 7) });
+      for (let index = 1; index <= 400; index++) entries.push(createEntry(index, 1, index === 200 ? 600_000 : 2500));
+      for (let i = 0; i < entries.length; i += 7) {
+        await store.append({ vote: undefined, entries: entries.slice(i, i + 7) });
       }
-      await holds(store, entries);
-      equalEntries(await store.read({ from: 150, through: 250, bytesMax: 10_000_000 }), entries.slice(149, 250));
+      await assertLogContains(store, entries);
+      assertEntriesEqual(await store.read({ from: 150, through: 250, bytesMax: 10_000_000 }), entries.slice(149, 250));
     },
   },
   {
     name: "a read outside the log is rejected",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [entry(1, 1, 1), entry(2, 1, 1)] });
-      await refuses(store.read({ from: 0, through: 1, bytesMax: 100 }), "a read before the first entry");
-      await refuses(store.read({ from: 1, through: 3, bytesMax: 100 }), "a read beyond the last entry");
-      await refuses(store.read({ from: 2, through: 1, bytesMax: 100 }), "a read of a range that ends before it begins");
+      await store.append({ vote: undefined, entries: [createEntry(1, 1, 1), createEntry(2, 1, 1)] });
+      await assertRejects(store.read({ from: 0, through: 1, bytesMax: 100 }), "a read before the first entry");
+      await assertRejects(store.read({ from: 1, through: 3, bytesMax: 100 }), "a read beyond the last entry");
+      await assertRejects(store.read({ from: 2, through: 1, bytesMax: 100 }), "a read of a range that ends before it begins");
     },
   },
   {
     name: "entries already read are unaffected by later writes",
     check: async (store) => {
-      await store.append({ vote: undefined, entries: [entry(1, 1, 100), entry(2, 1, 100)] });
+      await store.append({ vote: undefined, entries: [createEntry(1, 1, 100), createEntry(2, 1, 100)] });
       const before = await store.read({ from: 1, through: 2, bytesMax: 10_000 });
-      await store.append({ vote: undefined, entries: [entry(2, 2, 100)] });
+      await store.append({ vote: undefined, entries: [createEntry(2, 2, 100)] });
       for (let index = 3; index < 40; index++) {
-        await store.append({ vote: undefined, entries: [entry(index, 2, 100)] });
+        await store.append({ vote: undefined, entries: [createEntry(index, 2, 100)] });
       }
-      equalEntries(before, [entry(1, 1, 100), entry(2, 1, 100)]);
+      assertEntriesEqual(before, [createEntry(1, 1, 100), createEntry(2, 1, 100)]);
     },
   },
   {
     name: "entries not covered by a snapshot are not discarded",
     check: async (store) => {
-      const entries = Array.from({ length: 50 }, (_, at) => entry(at + 1, 1, 200));
+      const entries = Array.from({ length: 50 }, (_, i) => createEntry(i + 1, 1, 200));
       await store.append({ vote: undefined, entries });
       await store.discard(50);
-      same(store.firstIndex, 1, "firstIndex");
-      await holds(store, entries);
+      assertEqual(store.firstIndex, 1, "firstIndex");
+      await assertLogContains(store, entries);
     },
   },
   {
     name: "a closed store rejects calls, and close is idempotent",
     check: async (store) => {
-      const write = store.append({ vote: undefined, entries: [entry(1, 1, 3)] });
+      const write = store.append({ vote: undefined, entries: [createEntry(1, 1, 3)] });
       const closed = store.close();
       await write;
       await closed;
       await store.close();
-      await refuses(store.append({ vote: undefined, entries: [entry(2, 1, 3)] }), "a write after close()", "CLOSED");
-      await refuses(store.read({ from: 1, through: 1, bytesMax: 3 }), "a read after close()", "CLOSED");
+      await assertRejects(store.append({ vote: undefined, entries: [createEntry(2, 1, 3)] }), "a write after close()", "CLOSED");
+      await assertRejects(store.read({ from: 1, through: 1, bytesMax: 3 }), "a read after close()", "CLOSED");
     },
   },
 ];
 
 /** Creates an entry whose bytes are unique within the suite. */
-function entry(index: number, term: number, payloadBytes: number): Entry {
+function createEntry(index: number, term: number, payloadBytes: number): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
-  for (let at = ENTRY_HEADER_BYTES; at < record.byteLength; at++) record[at] = (index * 31 + term * 7 + at) & 0xff;
+  for (let i = ENTRY_HEADER_BYTES; i < record.byteLength; i++) record[i] = (index * 31 + term * 7 + i) & 0xff;
   return sealEntry(record, {
     index,
     term,
@@ -217,33 +224,38 @@ function entry(index: number, term: number, payloadBytes: number): Entry {
   });
 }
 
-async function holds(store: LogStore, entries: readonly Entry[]): Promise<void> {
+async function assertLogContains(store: LogStore, entries: readonly Entry[]): Promise<void> {
   const last = entries[entries.length - 1]!.index;
-  same(store.lastIndex, last, "lastIndex");
-  const found: Entry[] = [];
-  while (found.length < entries.length) {
-    const page = await store.read({ from: entries[found.length]!.index, through: last, bytesMax: 100_000 });
+  assertEqual(store.lastIndex, last, "lastIndex");
+  const actual: Entry[] = [];
+  while (actual.length < entries.length) {
+    const page = await store.read({ from: entries[actual.length]!.index, through: last, bytesMax: 100_000 });
     if (page.length === 0) throw new Error("read returned no entries");
-    found.push(...page);
+    actual.push(...page);
   }
-  equalEntries(found, entries);
+  assertEntriesEqual(actual, entries);
 }
 
-function equalEntries(found: readonly Entry[], wanted: readonly Entry[]): void {
-  same(found.length, wanted.length, "number of entries");
-  wanted.forEach((one, at) => {
-    const other = found[at]!;
-    const fields =
-      other.index === one.index && other.term === one.term && other.kind === one.kind && other.clockMs === one.clockMs;
-    const bytes =
-      other.record.byteLength === one.record.byteLength && other.record.every((byte, position) => byte === one.record[position]);
-    if (!fields || !bytes) throw new Error(`entry ${one.index} of term ${one.term} was read back with different contents`);
+function assertEntriesEqual(actual: readonly Entry[], expected: readonly Entry[]): void {
+  assertEqual(actual.length, expected.length, "number of entries");
+  expected.forEach((expectedEntry, i) => {
+    const actualEntry = actual[i]!;
+    const hasSameFields =
+      actualEntry.index === expectedEntry.index &&
+      actualEntry.term === expectedEntry.term &&
+      actualEntry.kind === expectedEntry.kind &&
+      actualEntry.clockMs === expectedEntry.clockMs;
+    const hasSameBytes =
+      actualEntry.record.byteLength === expectedEntry.record.byteLength &&
+      actualEntry.record.every((byte, position) => byte === expectedEntry.record[position]);
+    if (!hasSameFields || !hasSameBytes)
+      throw new Error(`entry ${expectedEntry.index} of term ${expectedEntry.term} was read back with different contents`);
   });
 }
 
-async function refuses(
+async function assertRejects(
   promise: Promise<unknown>,
-  what: string,
+  description: string,
   code: "INVALID_ARGUMENT" | "CLOSED" = "INVALID_ARGUMENT",
 ): Promise<void> {
   let error: unknown;
@@ -252,9 +264,9 @@ async function refuses(
   } catch (caught) {
     error = caught;
   }
-  if (!EngineError.is(error, code)) throw new Error(`${what} must be rejected with ${code}`, { cause: error });
+  if (!EngineError.is(error, code)) throw new Error(`${description} must be rejected with ${code}`, { cause: error });
 }
 
-function same(found: unknown, wanted: unknown, what: string): void {
-  if (found !== wanted) throw new Error(`${what} is ${String(found)}, expected ${String(wanted)}`);
+function assertEqual(actual: unknown, expected: unknown, description: string): void {
+  if (actual !== expected) throw new Error(`${description} is ${String(actual)}, expected ${String(expected)}`);
 }

@@ -5,7 +5,7 @@
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
-import { checkLogWrite, noteTerms } from "./log/log-checks.ts";
+import { checkLogWrite, recordTerms } from "./log/log-checks.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "./storage.ts";
 import { TermRuns } from "./log/term-runs.ts";
 
@@ -52,14 +52,14 @@ class MemoryStorage implements Storage {
   async append(write: LogWrite): Promise<void> {
     this.#checkOpen();
     const log = this.#base === undefined ? undefined : { base: this.#base, lastIndex: this.lastIndex, terms: this.#terms };
-    const wrong = checkLogWrite(log, write);
-    if (wrong !== undefined) throw wrong;
+    const error = checkLogWrite(log, write);
+    if (error !== undefined) throw error;
     const first = write.entries[0];
     if (first === undefined) return;
-    for (let at = first.index - this.#firstIndex; at < this.#entries.length; at++)
-      this.#logBytes -= this.#entries[at]!.record.byteLength;
+    for (let i = first.index - this.#firstIndex; i < this.#entries.length; i++)
+      this.#logBytes -= this.#entries[i]!.record.byteLength;
     this.#entries.length = first.index - this.#firstIndex;
-    noteTerms(this.#terms, write);
+    recordTerms(this.#terms, write);
     for (const entry of write.entries) {
       this.#entries.push(entry);
       this.#logBytes += entry.record.byteLength;
@@ -75,15 +75,15 @@ class MemoryStorage implements Storage {
         `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
       );
     }
-    const found: Entry[] = [];
+    const entries: Entry[] = [];
     let bytes = 0;
     for (let index = from; index <= through; index++) {
       const entry = this.#entries[index - this.#firstIndex]!;
       bytes += entry.record.byteLength;
-      if (found.length > 0 && bytes > bytesMax) break;
-      found.push(entry);
+      if (entries.length > 0 && bytes > bytesMax) break;
+      entries.push(entry);
     }
-    return found;
+    return entries;
   }
 
   async discard(through: number): Promise<void> {
@@ -98,14 +98,14 @@ class MemoryStorage implements Storage {
 
   async createStore(): Promise<StateStore> {
     this.#checkOpen();
-    return new MemoryStore((store, resetLog) => this.#name(store, resetLog));
+    return new MemoryStore((store, resetLog) => this.#activate(store, resetLog));
   }
 
-  async found(meta: SnapshotMeta): Promise<void> {
+  async bootstrap(meta: SnapshotMeta): Promise<void> {
     this.#checkOpen();
     if (this.#base !== undefined && (this.lastIndex !== this.#base.lastIncludedIndex || this.store !== undefined))
-      throw invalidArgument("found", "log already contains entries or a snapshot");
-    this.#begin(meta);
+      throw invalidArgument("bootstrap", "log already contains entries or a snapshot");
+    this.#resetLog(meta);
   }
 
   async saveIdentity(_bytes: Uint8Array): Promise<void> {
@@ -122,11 +122,11 @@ class MemoryStorage implements Storage {
     // Memory is never full.
   }
 
-  async makeRoom(): Promise<boolean> {
+  async restoreReserve(): Promise<boolean> {
     return false;
   }
 
-  async giveRoom(): Promise<void> {
+  async releaseReserveAndRoll(): Promise<void> {
     // Memory is never full.
   }
 
@@ -134,7 +134,7 @@ class MemoryStorage implements Storage {
     if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
   }
 
-  #begin(base: SnapshotMeta): void {
+  #resetLog(base: SnapshotMeta): void {
     this.#base = base;
     this.#entries = [];
     this.#logBytes = 0;
@@ -142,21 +142,21 @@ class MemoryStorage implements Storage {
     this.#terms = new TermRuns([{ index: base.lastIncludedIndex, term: base.lastIncludedTerm }]);
   }
 
-  #name(store: MemoryStore, resetLog: boolean): void {
+  #activate(store: MemoryStore, resetLog: boolean): void {
     this.#checkOpen();
     const { meta } = store.header!;
     const { lastIncludedIndex } = meta;
-    if (resetLog) this.#begin(meta);
+    if (resetLog) this.#resetLog(meta);
     else {
-      const isInside =
+      const isInLog =
         this.#base !== undefined && lastIncludedIndex >= this.#base.lastIncludedIndex && lastIncludedIndex <= this.lastIndex;
-      if (!isInside || this.#terms.at(lastIncludedIndex) !== meta.lastIncludedTerm) {
+      if (!isInLog || this.#terms.at(lastIncludedIndex) !== meta.lastIncludedTerm) {
         throw invalidArgument("resetLog", `log does not contain entry ${lastIncludedIndex}, or already has a newer base`);
       }
       this.#base = meta;
       this.#logBytes = 0;
-      for (let at = lastIncludedIndex + 1 - this.#firstIndex; at < this.#entries.length; at++) {
-        this.#logBytes += this.#entries[at]!.record.byteLength;
+      for (let i = lastIncludedIndex + 1 - this.#firstIndex; i < this.#entries.length; i++) {
+        this.#logBytes += this.#entries[i]!.record.byteLength;
       }
     }
     this.store = store;
@@ -170,11 +170,11 @@ class MemoryStorage implements Storage {
 class MemoryStore implements StateStore {
   readonly file = "memory";
   header: StoreHeader | undefined;
-  readonly #name: (store: MemoryStore, resetLog: boolean) => void;
+  readonly #onActivate: (store: MemoryStore, resetLog: boolean) => void;
   #parts: Uint8Array[] = [];
 
-  constructor(name: (store: MemoryStore, resetLog: boolean) => void) {
-    this.#name = name;
+  constructor(onActivate: (store: MemoryStore, resetLog: boolean) => void) {
+    this.#onActivate = onActivate;
   }
 
   async write(part: Uint8Array, { header }: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void> {
@@ -182,8 +182,8 @@ class MemoryStore implements StateStore {
     this.header = header;
   }
 
-  async name({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
-    this.#name(this, resetLog);
+  async activate({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
+    this.#onActivate(this, resetLog);
   }
 
   read(): () => Promise<Uint8Array | undefined> {

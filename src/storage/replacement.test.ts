@@ -6,17 +6,17 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { loadIdentity, saveIdentity } from "./identity-file.ts";
-import { replaceMember, setMemberAside } from "./replacement.ts";
-import { endingAfter, KILLED } from "./test/ending-file-system.ts";
+import { replaceMember, archiveMember } from "./replacement.ts";
+import { fileSystemKilledAfter, KILLED } from "./test/ending-file-system.ts";
 
 const root = mkdtempSync(join(tmpdir(), "d-engine-replacement-"));
 after(() => rmSync(root, { recursive: true }));
-const real = createNodeFileSystem({ sync: false });
+const realFileSystem = createNodeFileSystem({ sync: false });
 
 /** Writes a member with one or more segments and a store. Each file contains the member's name. */
 function writeMember(directory: string, name: string, segments: readonly number[]): void {
   mkdirSync(directory, { recursive: true });
-  saveIdentity(real, directory, Buffer.from(name));
+  saveIdentity(realFileSystem, directory, Buffer.from(name));
   for (const segment of segments) writeFileSync(join(directory, `${String(segment).padStart(12, "0")}.log`), name);
   const store = join(directory, `store-${"0".repeat(15)}${name.length}`);
   mkdirSync(store);
@@ -24,13 +24,13 @@ function writeMember(directory: string, name: string, segments: readonly number[
 }
 
 /** Returns all member files in the directory, as text. */
-function membersIn(directory: string): readonly string[] {
-  const found = [Buffer.from(loadIdentity(real, directory) ?? []).toString()];
+function readMemberFiles(directory: string): readonly string[] {
+  const contents = [Buffer.from(loadIdentity(realFileSystem, directory) ?? []).toString()];
   for (const name of readdirSync(directory)) {
-    if (name.endsWith(".log")) found.push(`log of ${readFileSync(join(directory, name), "utf8")}`);
-    if (name.startsWith("store-")) found.push(`store of ${readFileSync(join(directory, name, "1"), "utf8")}`);
+    if (name.endsWith(".log")) contents.push(`log of ${readFileSync(join(directory, name), "utf8")}`);
+    if (name.startsWith("store-")) contents.push(`store of ${readFileSync(join(directory, name, "1"), "utf8")}`);
   }
-  return found;
+  return contents;
 }
 
 test("both the new and the old member end up complete, wherever the first attempt is interrupted", () => {
@@ -39,24 +39,24 @@ test("both the new and the old member end up complete, wherever the first attemp
     const directory = join(root, String(changes));
     writeMember(directory, "old one", [3, 4, 5]);
     writeMember(join(directory, "next"), "new", [1]);
-    const replacement = { directory, next: join(directory, "next"), kept: join(directory, "kept") };
-    let isWhole = true;
+    const replacement = { directory, next: join(directory, "next"), archive: join(directory, "kept") };
+    let isComplete = true;
     try {
-      replaceMember(endingAfter(changes), replacement);
+      replaceMember(fileSystemKilledAfter(changes), replacement);
     } catch (error) {
       assert.equal((error as Error).message, KILLED);
-      isWhole = false;
+      isComplete = false;
       interrupted++;
-      const [identity, ...files] = membersIn(directory);
+      const [identity, ...files] = readMemberFiles(directory);
       if (identity === "old one")
         assert.deepEqual(files, ["log of old one", "log of old one", "log of old one", "store of old one"]);
       // Opening compares the identity with the log, so it would accept these files only if both
       // were new.
       else assert.ok(!files.includes("log of new") || !files.some((file) => file.endsWith("old one")), files.join());
-      replaceMember(real, replacement);
+      replaceMember(realFileSystem, replacement);
     }
-    assert.deepEqual(membersIn(directory), ["new", "log of new", "store of new"], `after ${changes} changes`);
-    assert.deepEqual(membersIn(replacement.kept), [
+    assert.deepEqual(readMemberFiles(directory), ["new", "log of new", "store of new"], `after ${changes} changes`);
+    assert.deepEqual(readMemberFiles(replacement.archive), [
       "old one",
       "log of old one",
       "log of old one",
@@ -64,25 +64,25 @@ test("both the new and the old member end up complete, wherever the first attemp
       "store of old one",
     ]);
     assert.ok(!existsSync(replacement.next));
-    if (isWhole) break;
+    if (isComplete) break;
   }
   assert.ok(interrupted > 10, `only ${interrupted} interruption points`);
 });
 
 test("a member that is set aside stays complete, wherever the first attempt is interrupted", () => {
-  for (let changes = 0, isWhole = false; !isWhole; changes++) {
+  for (let changes = 0, isComplete = false; !isComplete; changes++) {
     const directory = join(root, `aside-${changes}`);
     writeMember(directory, "old one", [3, 4]);
-    const aside = { directory, kept: join(directory, "kept"), identity: Buffer.from("new") };
+    const options = { directory, archive: join(directory, "kept"), identity: Buffer.from("new") };
     try {
-      setMemberAside(endingAfter(changes), aside);
-      isWhole = true;
+      archiveMember(fileSystemKilledAfter(changes), options);
+      isComplete = true;
     } catch (error) {
       assert.equal((error as Error).message, KILLED);
-      assert.equal(membersIn(directory)[0], "old one", "the old identity must remain, so that the next open retries");
-      setMemberAside(real, aside);
+      assert.equal(readMemberFiles(directory)[0], "old one", "the old identity must remain, so that the next open retries");
+      archiveMember(realFileSystem, options);
     }
-    assert.deepEqual(membersIn(directory), ["new"], `after ${changes} changes`);
-    assert.deepEqual(membersIn(aside.kept), ["old one", "log of old one", "log of old one", "store of old one"]);
+    assert.deepEqual(readMemberFiles(directory), ["new"], `after ${changes} changes`);
+    assert.deepEqual(readMemberFiles(options.archive), ["old one", "log of old one", "log of old one", "store of old one"]);
   }
 });

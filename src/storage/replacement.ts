@@ -13,7 +13,7 @@
 import type { FileSystem } from "../host/file-system.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
 import { STORE_NAME } from "./log/log-state.ts";
-import { segmentNumber } from "./log/segment.ts";
+import { parseSegmentNumber } from "./log/segment.ts";
 import { SHUTDOWN_FILE } from "./log/shutdown-record.ts";
 import { copySmallFile } from "./small-file.ts";
 
@@ -22,10 +22,10 @@ export interface Replacement {
   /** The directory with the new member, which is complete and closed. */
   readonly next: string;
   /** The directory for the old member. It either does not exist yet or was created by this replacement. */
-  readonly kept: string;
+  readonly archive: string;
 }
 
-const isSegment = (name: string): boolean => segmentNumber(name) !== undefined;
+const isSegment = (name: string): boolean => parseSegmentNumber(name) !== undefined;
 const isStore = (name: string): boolean => STORE_NAME.test(name);
 /** The shutdown record moves before its log, so that it is never compared with another log. */
 const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOWN_FILE.name;
@@ -34,16 +34,16 @@ const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOW
  * The directory must be locked. After a crash, a second call with the same arguments completes the
  * replacement. Throws a FileError, or CORRUPT if an identity is unreadable.
  */
-export function replaceMember(fileSystem: FileSystem, { directory, next, kept }: Replacement): void {
+export function replaceMember(fileSystem: FileSystem, { directory, next, archive }: Replacement): void {
   const hasLog = (path: string): boolean => fileSystem.list(path).some(isSegment);
-  fileSystem.makeDirectory(kept);
-  if (loadIdentity(fileSystem, kept) === undefined) copyIdentity(fileSystem, directory, kept);
+  fileSystem.makeDirectory(archive);
+  if (loadIdentity(fileSystem, archive) === undefined) copyIdentity(fileSystem, directory, archive);
   copyIdentity(fileSystem, next, directory);
   // The new log is a single file and moves before its store, so as long as `next` has a log, the
   // one in the directory is the old one. The old log moves after its store.
   if (hasLog(next) && hasLog(directory)) {
-    move(fileSystem, directory, kept, precedesLog);
-    move(fileSystem, directory, kept, isSegment);
+    move(fileSystem, directory, archive, precedesLog);
+    move(fileSystem, directory, archive, isSegment);
   }
   move(fileSystem, next, directory, isSegment);
   move(fileSystem, next, directory, isStore);
@@ -52,34 +52,34 @@ export function replaceMember(fileSystem: FileSystem, { directory, next, kept }:
 }
 
 /**
- * Moves a member's files to the subdirectory `kept`, leaving only the new identity. The directory
+ * Moves a member's files to the subdirectory `archive`, leaving only the new identity. The directory
  * itself stays, because it may be a mount point, and must be locked. The identity is replaced last,
  * so that a second call can finish after a crash.
  */
-export function setMemberAside(
+export function archiveMember(
   fileSystem: FileSystem,
-  { directory, kept, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
+  { directory, archive, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
 ): void {
-  fileSystem.makeDirectory(kept);
-  copyIdentity(fileSystem, directory, kept);
-  move(fileSystem, directory, kept, precedesLog);
-  move(fileSystem, directory, kept, isSegment);
+  fileSystem.makeDirectory(archive);
+  copyIdentity(fileSystem, directory, archive);
+  move(fileSystem, directory, archive, precedesLog);
+  move(fileSystem, directory, archive, isSegment);
   saveIdentity(fileSystem, directory, identity);
 }
 
 /**
- * Like setMemberAside(), for corrupt files. Here the identity is replaced first, because a partly
+ * Like archiveMember(), for corrupt files. Here the identity is replaced first, because a partly
  * moved log might otherwise open as the old member's, with entries missing.
  */
-export function setCorruptMemberAside(
+export function archiveCorruptMember(
   fileSystem: FileSystem,
-  { directory, kept, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
+  { directory, archive, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
 ): void {
-  fileSystem.makeDirectory(kept);
-  if (!fileSystem.exists(`${kept}/${IDENTITY_FILE.name}`)) copyIdentity(fileSystem, directory, kept);
+  fileSystem.makeDirectory(archive);
+  if (!fileSystem.exists(`${archive}/${IDENTITY_FILE.name}`)) copyIdentity(fileSystem, directory, archive);
   saveIdentity(fileSystem, directory, identity);
-  move(fileSystem, directory, kept, precedesLog);
-  move(fileSystem, directory, kept, isSegment);
+  move(fileSystem, directory, archive, precedesLog);
+  move(fileSystem, directory, archive, isSegment);
 }
 
 function copyIdentity(fileSystem: FileSystem, from: string, to: string): void {

@@ -8,7 +8,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { FileSystem } from "../host/file-system.ts";
-import { corrupt, newerFormat } from "./storage-failure.ts";
+import { corruptFileError, newerFormatError } from "./storage-failure.ts";
 
 const VERSION = 1;
 export const SMALL_FILE_HEADER_BYTES = 16;
@@ -37,14 +37,14 @@ export function loadSmallFile(fileSystem: FileSystem, directory: string, kind: S
   const bytes = readUnverified(fileSystem, directory, kind);
   if (bytes === undefined) return undefined;
   const path = `${directory}/${kind.name}`;
-  const bad = (found: string): Error => corrupt({ path, offset: 0, expected: kind.description, found });
-  if (bytes.byteLength < SMALL_FILE_HEADER_BYTES) throw bad(`${bytes.byteLength} bytes`);
+  const corruptError = (found: string): Error => corruptFileError({ path, offset: 0, expected: kind.description, found });
+  if (bytes.byteLength < SMALL_FILE_HEADER_BYTES) throw corruptError(`${bytes.byteLength} bytes`);
   const view = new DataView(bytes.buffer);
-  if (view.getUint32(0, true) !== kind.magic) throw bad("a wrong magic number");
-  if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw bad("a length mismatch");
-  if (view.getUint32(12, true) !== checksum(bytes)) throw bad("a checksum mismatch");
+  if (view.getUint32(0, true) !== kind.magic) throw corruptError("a wrong magic number");
+  if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw corruptError("a length mismatch");
+  if (view.getUint32(12, true) !== checksum(bytes)) throw corruptError("a checksum mismatch");
   const version = view.getUint32(4, true);
-  if (version !== VERSION) throw newerFormat(path, { found: version, supported: VERSION });
+  if (version !== VERSION) throw newerFormatError(path, { found: version, supported: VERSION });
   return bytes.slice(SMALL_FILE_HEADER_BYTES);
 }
 

@@ -1,15 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError } from "../errors.ts";
-import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "./test/fixture.ts";
+import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "./test/fixture.ts";
 
 test("a failed sync fails the storage, and nothing is retried", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false });
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   await storage.append({ vote: undefined, entries: [entry(1, 1)] });
   fileSystem.fail({ operation: "dataSync", errno: "EIO" });
-  const writes = [entry(2, 1), entry(3, 1), entry(4, 1)].map((one) => storage.append({ vote: undefined, entries: [one] }));
+  const writes = [entry(2, 1), entry(3, 1), entry(4, 1)].map((item) => storage.append({ vote: undefined, entries: [item] }));
   const settled = await Promise.allSettled(writes);
   for (const outcome of settled) assert.ok(outcome.status === "rejected" && EngineError.is(outcome.reason, "DISK_FAILED"));
   const failure = await storage.failed;
@@ -24,36 +24,41 @@ test("a failed sync fails the storage, and nothing is retried", async () => {
 });
 
 test("after a failed sync, a reopened storage persists cached data before returning it", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false });
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   await storage.append({ vote: undefined, entries: [entry(1, 1)] });
   fileSystem.fail({ operation: "dataSync", errno: "EIO" });
   await assert.rejects(storage.append({ vote: undefined, entries: [entry(2, 1)] }), { code: "DISK_FAILED" });
 
   // A power failure at this point would lose the entry, because it never reached the disk.
-  const lost = fileSystem.durableCopy();
-  assert.deepEqual(plain(await readAll((await openSim(lost, { background: false })).storage)), plain([entry(1, 1)]));
+  const durable = fileSystem.durableCopy();
+  assert.deepEqual(
+    formatEntries(await readAll((await openSim(durable, { background: false })).storage)),
+    formatEntries([entry(1, 1)]),
+  );
 
   fileSystem.endProcess();
   const reopened = await openSim(fileSystem, { background: false });
-  const seen = plain(await readAll(reopened.storage));
-  assert.deepEqual(seen, plain([entry(1, 1), entry(2, 1)]));
+  const recovered = formatEntries(await readAll(reopened.storage));
+  assert.deepEqual(recovered, formatEntries([entry(1, 1), entry(2, 1)]));
   fileSystem.crash({ sector: () => "old", entry: () => false });
   const after = await openSim(fileSystem, { background: false });
-  assert.deepEqual(plain(await readAll(after.storage)), seen);
+  assert.deepEqual(formatEntries(await readAll(after.storage)), recovered);
 });
 
 for (const operation of ["create", "write", "dataSync"] as const) {
   test(`on a full disk, a snapshot is abandoned and the log continues: ${operation}`, async () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const { storage } = await openSim(fileSystem, { background: false });
-    await storage.found(meta());
+    await storage.bootstrap(meta());
     await storage.append({ vote: undefined, entries: [entry(1, 1), entry(2, 1)] });
     for (let after = 0; ; after++) {
       fileSystem.fail({ operation, errno: "ENOSPC", pathPart: "store-", after });
       // oxlint-disable-next-line no-await-in-loop -- one image after the other
-      const outcome = await nameImage(storage, { index: 1, bytes: new Uint8Array(3 << 20) }).catch((error: unknown) => error);
+      const outcome = await commitTestSnapshot(storage, { index: 1, bytes: new Uint8Array(3 << 20) }).catch(
+        (error: unknown) => error,
+      );
       fileSystem.clearFaults();
       if (outcome === undefined) break;
       assert.ok(EngineError.is(outcome, "NO_SPACE"), String(outcome));
@@ -71,9 +76,9 @@ for (const operation of ["create", "write", "dataSync"] as const) {
 }
 
 test("opening rejects with DISK_FAILED if any kind of file operation fails", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   await storage.saveIdentity(new Uint8Array([1]));
   await storage.append({ vote: undefined, entries: [entry(1, 1)] });
   for (const operation of ["create", "write", "dataSync", "rename", "remove", "syncDirectory", "read"] as const) {
@@ -84,7 +89,7 @@ test("opening rejects with DISK_FAILED if any kind of file operation fails", asy
 });
 
 test("a corrupt or truncated identity file is CORRUPT", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);
   await storage.saveIdentity(Buffer.from("who I am"));
   const path = fileSystem.paths().find((name) => name.endsWith("/identity"))!;

@@ -39,15 +39,24 @@ export interface DiscardedTail {
   readonly bytes: number;
 }
 
-export function corrupt(at: { path: string; offset: number; expected: string; found: string }): EngineError<"CORRUPT"> {
-  return new EngineError("CORRUPT", `${at.path} is corrupt at byte ${at.offset}: expected ${at.expected}, found ${at.found}`, at);
+export function corruptFileError(details: {
+  path: string;
+  offset: number;
+  expected: string;
+  found: string;
+}): EngineError<"CORRUPT"> {
+  return new EngineError(
+    "CORRUPT",
+    `${details.path} is corrupt at byte ${details.offset}: expected ${details.expected}, found ${details.found}`,
+    details,
+  );
 }
 
 /**
  * Returns the error for data at an unsupported feature level. `writtenBy` is the version that wrote
  * it, if known.
  */
-export function newerFeatureLevel(
+export function newerFeatureLevelError(
   data: string,
   { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
 ): EngineError<"INCOMPATIBLE"> {
@@ -59,7 +68,7 @@ export function newerFeatureLevel(
   });
 }
 
-export function newerFormat(
+export function newerFormatError(
   path: string,
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {

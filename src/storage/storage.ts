@@ -1,10 +1,10 @@
 /**
  * A member's storage as seen by its node: the log, the record store that the log references, and
  * the member's identity. Calls are asynchronous because the disk thread performs the I/O, giving
- * priority to the log. Only appendAtOnce() writes in the caller's thread. After a failure every
+ * priority to the log. Only appendInline() writes in the caller's thread. After a failure every
  * call rejects; see `failed`.
  */
-import type { CallTimes } from "../core/time-histogram.ts";
+import type { LatencyCounts } from "../core/time-histogram.ts";
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { RecoveredLog, Vote } from "../core/raft/ready.ts";
@@ -56,7 +56,7 @@ export interface StoreHeader {
    * True if the pages hold the whole state as a snapshot stream. False if the store holds records,
    * and the pages hold only the rest of the state.
    */
-  readonly isImage: boolean;
+  readonly isSnapshot: boolean;
 }
 
 /** One of this member's record stores, as seen by the node. See records/record-store.ts. */
@@ -80,13 +80,16 @@ export interface StateStore {
    * Without it, the log must contain the state's last included entry, or this rejects with
    * INVALID_ARGUMENT.
    */
-  name(options: { readonly resetLog: boolean }): Promise<void>;
+  activate(options: { readonly resetLog: boolean }): Promise<void>;
   /**
    * Reads the records from `start` (inclusive) to `end` (exclusive) in key order, as of the first
-   * call to the returned function. Each call returns the next part, or undefined at the end. `done`
+   * call to the returned function. Each call returns the next part, or undefined at the end. `recycled`
    * is an earlier part that the caller has finished with, whose memory is reused.
    */
-  read(range: { readonly start: Uint8Array; readonly end: Uint8Array }): (done?: Uint8Array) => Promise<Uint8Array | undefined>;
+  read(range: {
+    readonly start: Uint8Array;
+    readonly end: Uint8Array;
+  }): (recycled?: Uint8Array) => Promise<Uint8Array | undefined>;
   /** Removes a store that the log never referenced. A no-op after name(). */
   abandon(): Promise<void>;
 }
@@ -94,7 +97,7 @@ export interface StateStore {
 export interface Recovered {
   /** The bytes saved by saveIdentity(), or undefined in a new directory. */
   readonly identity: Uint8Array | undefined;
-  /** The recovered log, or undefined if neither found() nor StateStore.name() has started one. */
+  /** The recovered log, or undefined if neither bootstrap() nor StateStore.name() has started one. */
   readonly log: RecoveredLog | undefined;
   readonly discarded?: readonly DiscardedTail[];
 }
@@ -106,7 +109,7 @@ export interface Storage extends LogStore {
    * are small and the disk is fast and idle (log/lent-tail.ts). Returns false if the entries are
    * not durable, in which case the caller must immediately pass the same entries to append().
    */
-  appendAtOnce?(entries: readonly Entry[]): boolean;
+  appendInline?(entries: readonly Entry[]): boolean;
   /**
    * The store that the log references, or undefined if the log still starts from the empty
    * bootstrap state.
@@ -122,7 +125,7 @@ export interface Storage extends LogStore {
    * references, which must then hold the state at entry meta.lastIncludedIndex. Rejects with
    * INVALID_ARGUMENT if the log cannot be bootstrapped again.
    */
-  found(meta: SnapshotMeta): Promise<void>;
+  bootstrap(meta: SnapshotMeta): Promise<void>;
   /** Replaces the identity atomically. The new one is durable when the promise resolves. */
   saveIdentity(bytes: Uint8Array): Promise<void>;
   /**
@@ -130,7 +133,7 @@ export interface Storage extends LogStore {
    * saves a new identity. Until then, such a storage rejects every other call. Absent for storage
    * without a disk.
    */
-  setAside?(name: string, identity: Uint8Array): Promise<void>;
+  archiveCorrupt?(name: string, identity: Uint8Array): Promise<void>;
   /** Size in bytes of the log after its base. The node uses this to decide when to advance the base. */
   readonly logBytes: number;
   /** Size in bytes of the rest of the log. Only followers can need these entries. */
@@ -140,7 +143,7 @@ export interface Storage extends LogStore {
    * Counts and latencies of log syncs and store batches since the storage was opened. Undefined
    * without a disk.
    */
-  readonly times?: { readonly sync: CallTimes; readonly commit: CallTimes };
+  readonly times?: { readonly sync: LatencyCounts; readonly commit: LatencyCounts };
   /** Latency of the last fdatasync, in milliseconds. */
   readonly syncMs: number;
   /**
@@ -156,14 +159,14 @@ export interface Storage extends LogStore {
    * Tries to reserve one more slice of space on a full disk. Returns true if there was space and
    * the caller should call again immediately. The last slice clears `full`.
    */
-  makeRoom(): Promise<boolean>;
+  restoreReserve(): Promise<boolean>;
   /**
    * Releases a quarter of `reserveBytes` on a full disk, so that the store has space for a batch.
    * This happens only once until `full` clears. Once the store has caught up with the current log,
-   * discard() can remove those entries. Do not call makeRoom() before then, because it would take
+   * discard() can remove those entries. Do not call restoreReserve() before then, because it would take
    * the space back.
    */
-  giveRoom(): Promise<void>;
+  releaseReserveAndRoll(): Promise<void>;
   /**
    * Resolves with DISK_FAILED, NO_SPACE or CORRUPT if a file operation fails or a file is corrupt.
    * Every later call rejects with the same error.

@@ -3,7 +3,7 @@
  * promises or streams, the time driver advances virtual time. If the machine crashes, they all
  * reject, because an application on that machine would die too.
  */
-import { failure } from "../client/caller-stack.ts";
+import { rejectWithCallerStack } from "../client/caller-stack.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
@@ -13,13 +13,13 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 /** Parts of an engine whose methods are wrapped like the engine's own. */
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth"]);
 /** Lease and collection methods that return synchronously, even after a crash. */
-const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
+const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
 /** View methods that also return synchronously after a crash, because a view keeps its last state. */
 const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
 /** Methods that return a handle synchronously. They throw after a crash. */
 const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace", "as"]);
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
-const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
+const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
   ["leader", undefined],
   ["health", { live: false, ready: false, reasons: ["the machine crashed"] }],
@@ -30,37 +30,37 @@ const STREAMS: ReadonlySet<string | symbol> = new Set([
   Symbol.asyncIterator,
 ]);
 
-export interface FollowedEngine<C extends Client = Engine> {
+export interface DrivenEngine<C extends Client = Engine> {
   readonly engine: C;
   /** Rejects everything in flight, because the machine has crashed. */
-  end(): void;
+  crash(): void;
 }
 
 /** Restores the promise chain that links an error to its caller, which the driver breaks. */
-function toCaller(error: unknown): PromiseLike<never> {
-  if (EngineError.is(error)) return failure(error);
+function rethrowToCaller(error: unknown): PromiseLike<never> {
+  if (EngineError.is(error)) return rejectWithCallerStack(error);
   throw error;
 }
 
-export function followEngine<C extends Client>(target: C, driver: TimeDriver): FollowedEngine<C> {
+export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriver): DrivenEngine<C> {
   const rejects = new Set<(error: Error) => void>();
-  let isOver = false;
-  const gone = (): EngineError => new EngineError("CLOSED", "the machine crashed", {}, { mayHaveApplied: true });
-  const onEnd = (reject: (error: Error) => void): (() => void) => {
+  let hasCrashed = false;
+  const crashError = (): EngineError => new EngineError("CLOSED", "the machine crashed", {}, { mayHaveApplied: true });
+  const onCrash = (reject: (error: Error) => void): (() => void) => {
     rejects.add(reject);
     return () => rejects.delete(reject);
   };
-  const endedStream = { next: () => Promise.reject(gone()), [Symbol.asyncIterator]: (): unknown => endedStream };
-  const follow = (result: unknown): unknown => {
+  const crashedStream = { next: () => Promise.reject(crashError()), [Symbol.asyncIterator]: (): unknown => crashedStream };
+  const wrapResult = (result: unknown): unknown => {
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
-    if ("then" in result) return driver.wait((result as Promise<unknown>).then(handle), onEnd).catch(toCaller);
+    if ("then" in result) return driver.wait((result as Promise<unknown>).then(wrapHandle), onCrash).catch(rethrowToCaller);
     return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result
       ? wrap(result)
-      : handle(result);
+      : wrapHandle(result);
   };
   /** Wraps values that have methods of their own, for example a lease. */
-  const handle = (value: unknown): unknown =>
+  const wrapHandle = (value: unknown): unknown =>
     typeof value === "object" && value !== null && Symbol.asyncDispose in value && value !== target ? wrap(value) : value;
   const wrap = <T extends object>(object: T): T =>
     new Proxy(object, {
@@ -68,25 +68,25 @@ export function followEngine<C extends Client>(target: C, driver: TimeDriver): F
         const value: unknown = Reflect.get(object, name, object);
         if (SERVICES.has(name)) return wrap(value as object);
         if (typeof value !== "function") return value;
-        if (AT_ONCE.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
+        if (SYNC_METHODS.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
         return (...parameters: readonly unknown[]): unknown => {
-          if (isOver) {
-            if (ANSWERS_AFTER_CRASH.has(name)) return ANSWERS_AFTER_CRASH.get(name);
-            if (HANDLES.has(name)) throw gone();
+          if (hasCrashed) {
+            if (RESULTS_AFTER_CRASH.has(name)) return RESULTS_AFTER_CRASH.get(name);
+            if (HANDLES.has(name)) throw crashError();
             if (name === "ref" || name === "unref") return proxy;
             if (name === "close" || name === Symbol.asyncDispose) return Promise.resolve();
-            return STREAMS.has(name) || (name === "list" && "putOp" in object) ? endedStream : Promise.reject(gone());
+            return STREAMS.has(name) || (name === "list" && "putOp" in object) ? crashedStream : Promise.reject(crashError());
           }
-          return follow(Reflect.apply(value, object, parameters));
+          return wrapResult(Reflect.apply(value, object, parameters));
         };
       },
     });
   const proxy = wrap(target);
   return {
     engine: proxy,
-    end: () => {
-      isOver = true;
-      for (const reject of [...rejects]) reject(gone());
+    crash: () => {
+      hasCrashed = true;
+      for (const reject of [...rejects]) reject(crashError());
       // Job functions run in the test's own process, so only their signals can stop them.
       internalsOf(target as Client as Engine)
         ?.scope.close()

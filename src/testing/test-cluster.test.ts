@@ -17,7 +17,7 @@ class Counter {
     this.#key = `counters/${name}`;
   }
 
-  async raise(): Promise<number> {
+  async increment(): Promise<number> {
     for (;;) {
       const before = (await this.#client.get(this.#key))?.text();
       const next = Number(before ?? "0") + 1;
@@ -29,27 +29,27 @@ class Counter {
 test("a small application counts correctly while its leader crashes", async () => {
   const cluster = await createTestCluster({ seed: 42 });
   try {
-    const raise = async (name: string): Promise<number> => {
+    const runClient = async (name: string): Promise<number> => {
       const counter = new Counter(cluster.engine(name), "visits");
       for (let count = 0; count < 20; count++) {
-        await counter.raise();
+        await counter.increment();
         await cluster.clock.sleep(10);
       }
       return 20;
     };
     const leader = await cluster.leader();
     const others = ["n1", "n2", "n3"].filter((name) => name !== leader.name);
-    const working = Promise.all(others.map(raise));
+    const working = Promise.all(others.map(runClient));
     await cluster.clock.sleep(100);
     await cluster.crash(leader.name);
     const counted = (await working).reduce((sum, count) => sum + count, 0);
     const [first] = others;
     assert.ok(first !== undefined);
     assert.equal((await cluster.engine(first).get("counters/visits"))?.text(), String(counted));
-    const back = await cluster.restart(leader.name);
+    const restarted = await cluster.restart(leader.name);
     // Peers back off before redialing a machine that did not respond.
-    await back.waitReady({ timeoutMs: 30_000 });
-    assert.equal((await back.get("counters/visits"))?.text(), "40");
+    await restarted.waitReady({ timeoutMs: 30_000 });
+    assert.equal((await restarted.get("counters/visits"))?.text(), "40");
   } finally {
     await cluster.close();
   }
@@ -120,21 +120,21 @@ test("acknowledged writes survive a crash of all members, and calls to a crashed
   const cluster = await createTestCluster({ seed: 3 });
   try {
     await cluster.engine("n1").put("a", "1");
-    const kept = cluster.engine("n1");
-    const waiting = cluster.engine("n3").watch("a");
-    const next = waiting[Symbol.asyncIterator]().next();
+    const staleEngine = cluster.engine("n1");
+    const watch = cluster.engine("n3").watch("a");
+    const next = watch[Symbol.asyncIterator]().next();
     for (const name of ["n1", "n2", "n3"]) await cluster.crash(name);
     await assert.rejects(next, (error) => EngineError.is(error, "CLOSED"));
     assert.throws(() => cluster.engine("n1"), /n1 is down/);
     // Synchronous methods still return, and everything else rejects.
-    assert.equal(kept.isLeader(), false);
-    assert.equal(kept.health().live, false);
-    const isGone = (error: unknown): boolean => EngineError.is(error, "CLOSED");
-    await assert.rejects(kept.get("a"), isGone);
-    for (const stream of [kept.watch("a"), kept.scan({ prefix: "a" }), kept.stateChanges()]) {
+    assert.equal(staleEngine.isLeader(), false);
+    assert.equal(staleEngine.health().live, false);
+    const isClosedError = (error: unknown): boolean => EngineError.is(error, "CLOSED");
+    await assert.rejects(staleEngine.get("a"), isClosedError);
+    for (const stream of [staleEngine.watch("a"), staleEngine.scan({ prefix: "a" }), staleEngine.stateChanges()]) {
       await assert.rejects(async () => {
         for await (const _ of stream) assert.fail("a crashed machine delivered an item");
-      }, isGone);
+      }, isClosedError);
     }
     for (const name of ["n1", "n2", "n3"]) await cluster.restart(name);
     await cluster.settle();
@@ -160,10 +160,10 @@ test("a paused leader is replaced, a full disk is reported, and both recover", a
     await cluster.clock.advance(1_000);
     assert.equal(cluster.engine(other).state.kind, "failed");
     cluster.disk(other, "ok");
-    const again = await cluster.restart(other);
+    const restarted = await cluster.restart(other);
     // Peers back off before redialing a machine that did not respond.
-    await again.waitReady({ timeoutMs: 30_000 });
-    assert.equal((await again.get("a"))?.text(), "2");
+    await restarted.waitReady({ timeoutMs: 30_000 });
+    assert.equal((await restarted.get("a"))?.text(), "2");
   } finally {
     await cluster.close();
   }
@@ -194,9 +194,9 @@ test("real time follows the wall clock", async () => {
   const cluster = await createTestCluster({ seed: 8, time: "real", engine: { electionTimeoutMs: 60, heartbeatMs: 10 } });
   try {
     await cluster.engine("n1").put("a", "1");
-    const begun = performance.now();
+    const startedAt = performance.now();
     await cluster.clock.sleep(30);
-    assert.ok(performance.now() - begun >= 25);
+    assert.ok(performance.now() - startedAt >= 25);
   } finally {
     await cluster.close();
   }
@@ -204,7 +204,7 @@ test("real time follows the wall clock", async () => {
 
 test("leader() and settle() do not return a leader that was paused, cut off or crashed", async () => {
   await using cluster = await createTestCluster({ seed: 1 });
-  const others = (name: string): string[] => ["n1", "n2", "n3"].filter((each) => each !== name);
+  const others = (name: string): string[] => ["n1", "n2", "n3"].filter((other) => other !== name);
   const first = await cluster.leader();
   cluster.partition(others(first.name));
   const second = await cluster.leader();
@@ -222,7 +222,7 @@ test("leader() and settle() do not return a leader that was paused, cut off or c
 
 test("settle() does not wait for an engine that cannot catch up, and says so if there is no majority", async () => {
   await using cluster = await createTestCluster({ seed: 1 });
-  const [name] = ["n1", "n2", "n3"].filter((each) => !cluster.engine(each).isLeader()) as [string];
+  const [name] = ["n1", "n2", "n3"].filter((other) => !cluster.engine(other).isLeader()) as [string];
   const leader = await cluster.leader();
   for (const [fault, state] of [
     ["full", "full"],

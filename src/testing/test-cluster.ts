@@ -10,7 +10,7 @@ import type { EngineOptions } from "../client/options/engine-options.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { ConnectOptions, RemoteClient } from "../remote/options.ts";
 import { SimClients } from "./simulated/sim-clients.ts";
-import { followEngine, type FollowedEngine } from "./test-cluster-engine.ts";
+import { createDrivenEngine, type DrivenEngine } from "./test-cluster-engine.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "./simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "./simulated/sim-network.ts";
@@ -90,35 +90,35 @@ export interface TestCluster extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-const NODES_MAX = 9;
+const TEST_CLUSTER_NODES_MAX = 9;
 /** leader() and settle() give up after this time, or after this many election timeouts if that is longer. */
-const WAIT_MS_MIN = 120_000;
-const WAIT_ELECTIONS = 30;
+const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
+const TEST_CLUSTER_WAIT_ELECTIONS = 30;
 /** In these states an engine never catches up. */
-const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "closed", "removed"]);
+const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "closed", "removed"]);
 const SLOW_DISK = { minMs: 50, maxMs: 200 };
 
-const KNOWN: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine"]);
-const KNOWN_LINK: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
+const OPTION_NAMES: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine"]);
+const LINK_FAULT_NAMES: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
 /** Engine options that the cluster sets itself. */
-const OWN_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
+const RESERVED_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
 
 /** Resolves when all nodes are open and serving. Rejects with INVALID_ARGUMENT. */
 export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
-  checkOptions(options, KNOWN, "options");
+  checkOptions(options, OPTION_NAMES, "options");
   const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual" } = options;
-  if (!Number.isSafeInteger(nodes) || nodes < 1 || nodes > NODES_MAX)
-    throw invalidArgument("nodes", `must be an integer from 1 to ${NODES_MAX}, got ${String(nodes)}`);
+  if (!Number.isSafeInteger(nodes) || nodes < 1 || nodes > TEST_CLUSTER_NODES_MAX)
+    throw invalidArgument("nodes", `must be an integer from 1 to ${TEST_CLUSTER_NODES_MAX}, got ${String(nodes)}`);
   if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `must be an integer, got ${String(seed)}`);
   checkChoice(time, "time", ["virtual", "real"]);
-  for (const name of OWN_ENGINE_OPTIONS)
+  for (const name of RESERVED_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "must not be set, because the test cluster sets it for each engine");
   const cluster = new VirtualCluster(
     new SimCluster({ seed, nodes, engine: options.engine ?? {} }),
     seed,
     time,
-    Math.max(WAIT_MS_MIN, WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),
+    Math.max(TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),
   );
   await cluster.open();
   return cluster;
@@ -129,7 +129,7 @@ class VirtualCluster implements TestCluster {
   readonly clock: TestCluster["clock"];
   readonly #cluster: SimCluster;
   readonly #driver: TimeDriver;
-  readonly #followed = new Map<string, FollowedEngine>();
+  readonly #engines = new Map<string, DrivenEngine>();
   readonly #remotes: SimClients;
   readonly #clients: Client[] = [];
   readonly #fullDisks = new Set<string>();
@@ -144,7 +144,7 @@ class VirtualCluster implements TestCluster {
     this.#driver = driver;
     this.#remotes = new SimClients(cluster);
     cluster.onOpened = (node, engine) => {
-      this.#followed.set(node.name, followEngine(engine, driver));
+      this.#engines.set(node.name, createDrivenEngine(engine, driver));
       this.#remotes.serve(node);
     };
     const sleep = async (ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void> => {
@@ -161,24 +161,26 @@ class VirtualCluster implements TestCluster {
   async open(): Promise<void> {
     const { nodes } = this.#cluster;
     for (const node of nodes) this.#cluster.start(node);
-    await this.#driver.until(() => nodes.every((node) => node.engine?.state.kind === "ready" || node.openingError !== undefined));
-    for (const { openingError } of nodes) if (openingError !== undefined) throw openingError;
+    await this.#driver.waitUntil(() =>
+      nodes.every((node) => node.engine?.state.kind === "ready" || node.openError !== undefined),
+    );
+    for (const { openError } of nodes) if (openError !== undefined) throw openError;
   }
 
   get engines(): readonly Engine[] {
-    return this.#cluster.nodes.flatMap(({ name }) => this.#followed.get(name)?.engine ?? []);
+    return this.#cluster.nodes.flatMap(({ name }) => this.#engines.get(name)?.engine ?? []);
   }
 
   engine(name: string): Engine {
     const node = this.#node(name);
-    const followed = this.#followed.get(node.name);
-    if (followed === undefined) throw invalidArgument("name", `${name} is down`);
-    return followed.engine;
+    const driven = this.#engines.get(node.name);
+    if (driven === undefined) throw invalidArgument("name", `${name} is down`);
+    return driven.engine;
   }
 
   async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<RemoteClient> {
     if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
-    const { engine: client } = followEngine(await this.#driver.wait(this.#remotes.connect(options)), this.#driver);
+    const { engine: client } = createDrivenEngine(await this.#driver.wait(this.#remotes.connect(options)), this.#driver);
     this.#clients.push(client);
     return client;
   }
@@ -187,7 +189,7 @@ class VirtualCluster implements TestCluster {
     const deadline = this.#cluster.scheduler.now + this.#waitMsMax;
     for (;;) {
       const claimants = (): readonly SimNode[] => this.#running().filter(({ engine }) => engine!.isLeader());
-      await this.#until(() => claimants().length > 0, deadline, "has no leader");
+      await this.#waitUntil(() => claimants().length > 0, deadline, "has no leader");
       // A leader that is cut off does not know it yet. A linearizable read shows whether a majority follows it.
       for (const engine of claimants().map(({ name }) => this.engine(name)))
         if ((await engine.members({ timeoutMs: 5_000 }).catch(() => undefined)) !== undefined && engine.isLeader()) return engine;
@@ -197,11 +199,11 @@ class VirtualCluster implements TestCluster {
 
   #running(): readonly SimNode[] {
     return this.#cluster.nodes.filter(
-      ({ engine, process }) => engine !== undefined && process?.isRunning === true && !ENDED_STATES.has(engine.state.kind),
+      ({ engine, process }) => engine !== undefined && process?.isRunning === true && !TERMINAL_STATES.has(engine.state.kind),
     );
   }
 
-  async #until(holds: () => boolean, deadline: number, problem: string): Promise<void> {
+  async #waitUntil(condition: () => boolean, deadline: number, problem: string): Promise<void> {
     const { scheduler } = this.#cluster;
     // A long wait polls less often, so that a hopeless one fails quickly.
     for (
@@ -209,7 +211,7 @@ class VirtualCluster implements TestCluster {
       scheduler.now <= deadline;
       await this.#driver.sleep(1 + Math.floor((scheduler.now - startedAt) / 1_000))
     )
-      if (holds()) return;
+      if (condition()) return;
     const states = this.#cluster.nodes.map(
       ({ name, engine, process }) => `${name} is ${process?.isPaused === true ? "paused" : (engine?.state.kind ?? "down")}`,
     );
@@ -218,12 +220,12 @@ class VirtualCluster implements TestCluster {
   }
 
   partition(...groups: readonly (readonly string[])[]): void {
-    const named = groups.flat().map((name) => this.#machine(name));
-    this.#cluster.network.partition([...new Set([...this.#cluster.nodes.map(({ name }) => name), ...named])], groups);
+    const machines = groups.flat().map((name) => this.#machine(name));
+    this.#cluster.network.partition([...new Set([...this.#cluster.nodes.map(({ name }) => name), ...machines])], groups);
   }
 
   link(from: string, to: string, fault: LinkFault | "cut"): void {
-    if (fault !== "cut") checkOptions(fault, KNOWN_LINK, "fault");
+    if (fault !== "cut") checkOptions(fault, LINK_FAULT_NAMES, "fault");
     const { lossRate = 0, duplicateRate = 0, delayMs } = fault === "cut" ? {} : fault;
     for (const [name, rate] of Object.entries({ lossRate, duplicateRate }))
       checkNumber(rate, name, { min: 0, max: 1, integer: false });
@@ -243,10 +245,10 @@ class VirtualCluster implements TestCluster {
 
   async crash(name: string): Promise<void> {
     const node = this.#node(name);
-    const followed = this.#followed.get(name);
-    this.#followed.delete(name);
+    const driven = this.#engines.get(name);
+    this.#engines.delete(name);
     this.#cluster.crash(node);
-    followed?.end();
+    driven?.crash();
     // Let the code that awaited the engine run before anything else happens.
     await Promise.resolve();
   }
@@ -255,8 +257,8 @@ class VirtualCluster implements TestCluster {
     const node = this.#node(name);
     if (node.process !== undefined) await this.crash(name);
     this.#cluster.start(node);
-    await this.#driver.until(() => node.engine !== undefined || node.openingError !== undefined);
-    if (node.openingError !== undefined) throw node.openingError;
+    await this.#driver.waitUntil(() => node.engine !== undefined || node.openError !== undefined);
+    if (node.openError !== undefined) throw node.openError;
     return this.engine(name);
   }
 
@@ -288,10 +290,10 @@ class VirtualCluster implements TestCluster {
       const follows = (node: SimNode): boolean =>
         (node.engine!.state.kind === "ready" || (node.engine!.state.kind === "full" && this.#fullDisks.size > 0)) &&
         node.engine!.leader()?.id === leader.engine!.memberId &&
-        this.#cluster.inside(node)?.appliedIndex === this.#cluster.inside(leader)?.appliedIndex;
+        this.#cluster.inspect(node)?.appliedIndex === this.#cluster.inspect(leader)?.appliedIndex;
       return running.every((node) => follows(node) || (this.#fullDisks.has(node.name) && node.engine!.state.kind === "full"));
     };
-    await this.#until(isSettled, this.#cluster.scheduler.now + this.#waitMsMax, "has not settled");
+    await this.#waitUntil(isSettled, this.#cluster.scheduler.now + this.#waitMsMax, "has not settled");
   }
 
   close(): Promise<void> {

@@ -9,10 +9,10 @@
 import type { Socket } from "node:net";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "./frame.ts";
-import { encodeHello, encodeRefusal, PING_BODY, PONG_BODY, type LinkPurpose } from "./hello.ts";
+import { encodeHello, encodeRejection, PING_BODY, PONG_BODY, type ConnectionPurpose } from "./hello.ts";
 import type { TransportLimits } from "./limits.ts";
 import { PeerSendQueue } from "./send-queue.ts";
-import { CLOSED, socketProblem } from "./socket-problem.ts";
+import { CLOSED_BY_PEER, describeSocketError } from "./socket-problem.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello } from "./transport.ts";
 
@@ -28,7 +28,7 @@ export interface PeerConnectionEvents {
  * The TCP keepalive interval, which catches long silences on an unmonitored connection. Beats catch
  * everything else.
  */
-export const KEEP_ALIVE_MS = 15_000;
+export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 
 /** A connection that this member has dialed or accepted. */
 export class PeerConnection {
@@ -42,8 +42,8 @@ export class PeerConnection {
   #isFinished = false;
   #error: string | undefined;
   #beatsSilent = 0;
-  #beatsStuck = 0;
-  #writesTakenBefore = 0;
+  #beatsStalled = 0;
+  #lastWritesCompleted = 0;
 
   constructor(socket: Socket, limits: TransportLimits, events: PeerConnectionEvents) {
     this.#socket = socket;
@@ -54,12 +54,12 @@ export class PeerConnection {
     });
     this.queue = new PeerSendQueue(socket, limits);
     socket.setNoDelay(true);
-    socket.setKeepAlive(true, KEEP_ALIVE_MS);
+    socket.setKeepAlive(true, PEER_TCP_KEEP_ALIVE_MS);
     socket.on("data", this.#onData);
     socket.on("error", (error: NodeJS.ErrnoException) => {
-      this.#error = socketProblem(error);
+      this.#error = describeSocketError(error);
     });
-    socket.on("end", () => this.close(CLOSED));
+    socket.on("end", () => this.close(CLOSED_BY_PEER));
     socket.on("close", () => this.close("connection lost"));
   }
 
@@ -76,14 +76,14 @@ export class PeerConnection {
   }
 
   /** Starts metering this connection's traffic, now that the peer is known. */
-  meterBy(meter: TrafficMeter | undefined): void {
+  setMeter(meter: TrafficMeter | undefined): void {
     this.#meter = meter;
     meter?.add(this);
   }
 
-  /** Sends the handshake. Must be called before open(). `wanted` is the member that was dialed. */
-  sendHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberId): void {
-    this.sendControl(encodeHello(hello, purpose, wanted));
+  /** Sends the handshake. Must be called before open(). `target` is the member that was dialed. */
+  sendHello(hello: Hello, purpose: ConnectionPurpose, target?: MemberId): void {
+    this.sendControl(encodeHello(hello, purpose, target));
   }
 
   /** Sends a control frame before open(). */
@@ -101,11 +101,11 @@ export class PeerConnection {
    * Sends the reason for a rejection. The connection closes once the peer closes it, so the caller
    * must bound that wait.
    */
-  refuse(reason: string): void {
-    this.finish(encodeRefusal(reason));
+  reject(reason: string): void {
+    this.finish(encodeRejection(reason));
   }
 
-  /** Sends a final control frame, and closes in the same way as refuse(). */
+  /** Sends a final control frame, and closes in the same way as reject(). */
   finish(body: Uint8Array): void {
     if (this.#closed || this.#isFinished) return;
     this.#isFinished = true;
@@ -127,30 +127,30 @@ export class PeerConnection {
   }
 
   /**
-   * Checks that the connection is alive. `asks` is true on the dialing side, which sends the pings.
+   * Checks that the connection is alive. `sendsPings` is true on the dialing side, which sends the pings.
    *
    * This counts beats rather than time, so a process that was paused for a minute counts one missed
    * beat instead of thirty, and first reads the bytes that have arrived.
    */
-  beat(asks: boolean, beatsSilentMax: number): void {
+  beat(sendsPings: boolean, beatsSilentMax: number): void {
     this.#beatsSilent += 1;
-    const taken = this.queue.writesTaken;
-    this.#beatsStuck = this.queue.isWriting && taken === this.#writesTakenBefore ? this.#beatsStuck + 1 : 0;
-    this.#writesTakenBefore = taken;
+    const writesCompleted = this.queue.completedWrites;
+    this.#beatsStalled = this.queue.isWriting && writesCompleted === this.#lastWritesCompleted ? this.#beatsStalled + 1 : 0;
+    this.#lastWritesCompleted = writesCompleted;
     if (this.#beatsSilent > beatsSilentMax) {
       this.close("keepalive timed out");
-    } else if (this.#beatsStuck > this.#limits.beatsSilentMax) {
+    } else if (this.#beatsStalled > this.#limits.silentIntervalsMax) {
       this.close("peer is not reading");
-    } else if (asks) {
-      this.#control(PING_BODY);
+    } else if (sendsPings) {
+      this.#queueControl(PING_BODY);
     }
   }
 
-  answerPing(): void {
-    this.#control(PONG_BODY);
+  sendPong(): void {
+    this.#queueControl(PONG_BODY);
   }
 
-  #control(body: Uint8Array): void {
+  #queueControl(body: Uint8Array): void {
     // Queue at most one control frame, so that a peer that pings without reading cannot exhaust
     // memory.
     if (this.queue.pendingBytes("control") === 0) this.queue.offer("control", [body], undefined);

@@ -38,11 +38,11 @@ test("the same frames are read however the stream is split", () => {
     fc.property(frames, fc.array(fc.nat(60), { minLength: 1, maxLength: 200 }), (sent, cuts) => {
       const stream = join(sent.map(({ lane, body }) => encodeFrame(lane, [body])));
       const chunks: Uint8Array[] = [];
-      let at = 0;
-      for (let i = 0; at < stream.byteLength; i += 1) {
+      let offset = 0;
+      for (let i = 0; offset < stream.byteLength; i += 1) {
         const length = (cuts[i % cuts.length] as number) + (i % cuts.length === 0 ? 1 : 0);
-        chunks.push(stream.slice(at, at + length));
-        at += length;
+        chunks.push(stream.slice(offset, offset + length));
+        offset += length;
       }
       const { frames: read, problem } = readAll(chunks);
       assert.equal(problem, undefined);
@@ -84,10 +84,10 @@ test("a single flipped bit is always detected, and nothing is delivered", () => 
 });
 
 test("a body with another lane's header is rejected", () => {
-  const one = encodeFrame("urgent", [Uint8Array.of(1, 2, 3)]);
-  const other = encodeFrame("bulk", [Uint8Array.of(1, 2, 3)]);
-  other.set(one.subarray(4, 8), 4);
-  assert.match(readAll([other]).problem ?? "", /checksum/);
+  const urgent = encodeFrame("urgent", [Uint8Array.of(1, 2, 3)]);
+  const bulk = encodeFrame("bulk", [Uint8Array.of(1, 2, 3)]);
+  bulk.set(urgent.subarray(4, 8), 4);
+  assert.match(readAll([bulk]).problem ?? "", /checksum/);
 });
 
 test("other protocols are rejected immediately", () => {

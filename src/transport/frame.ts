@@ -24,19 +24,19 @@ const FRAME_VERSION = 1;
 const LANES: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 
 /** Writes the header of a frame whose body consists of these parts. */
-export function writeFrameHeader(into: Uint8Array, offset: number, lane: FrameLane, body: readonly Uint8Array[]): void {
+export function writeFrameHeader(target: Uint8Array, offset: number, lane: FrameLane, body: readonly Uint8Array[]): void {
   const code = LANES.indexOf(lane);
   let length = 0;
   for (const part of body) length += part.byteLength;
   const mix = mixHeader(length, FRAME_VERSION, code);
   let crc = mix;
   for (const part of body) crc = crc32(part, crc);
-  putUint32(into, offset, length);
-  putUint32(into, offset + 4, crc);
-  into[offset + 8] = FRAME_VERSION;
-  into[offset + 9] = code;
-  into[offset + 10] = mix >>> 16;
-  into[offset + 11] = mix >>> 24;
+  putUint32(target, offset, length);
+  putUint32(target, offset + 4, crc);
+  target[offset + 8] = FRAME_VERSION;
+  target[offset + 9] = code;
+  target[offset + 10] = mix >>> 16;
+  target[offset + 11] = mix >>> 24;
 }
 
 /** Returns a whole frame as a new array. This copies the body, so use it only for small frames. */
@@ -45,10 +45,10 @@ export function encodeFrame(lane: FrameLane, body: readonly Uint8Array[]): Uint8
   for (const part of body) length += part.byteLength;
   const frame = new Uint8Array(length);
   writeFrameHeader(frame, 0, lane, body);
-  let at = PEER_FRAME_HEADER_BYTES;
+  let offset = PEER_FRAME_HEADER_BYTES;
   for (const part of body) {
-    frame.set(part, at);
-    at += part.byteLength;
+    frame.set(part, offset);
+    offset += part.byteLength;
   }
   return frame;
 }
@@ -91,13 +91,13 @@ export class PeerFrameReader {
    */
   read(chunk: Uint8Array): string | undefined {
     const end = chunk.byteLength;
-    let at = 0;
-    while (at < end && !this.#stopped) {
+    let offset = 0;
+    while (offset < end && !this.#stopped) {
       if (this.#body !== undefined) {
-        const taken = Math.min(this.#length - this.#bodyFilled, end - at);
-        this.#body.set(chunk.subarray(at, at + taken), this.#bodyFilled);
-        this.#bodyFilled += taken;
-        at += taken;
+        const copied = Math.min(this.#length - this.#bodyFilled, end - offset);
+        this.#body.set(chunk.subarray(offset, offset + copied), this.#bodyFilled);
+        this.#bodyFilled += copied;
+        offset += copied;
         if (this.#bodyFilled < this.#length) return undefined;
         const body = this.#body;
         this.#body = undefined;
@@ -105,24 +105,24 @@ export class PeerFrameReader {
         continue;
       }
       let problem: string | undefined;
-      if (this.#headerFilled === 0 && end - at >= PEER_FRAME_HEADER_BYTES) {
-        problem = this.#readHeader(chunk, at);
-        at += PEER_FRAME_HEADER_BYTES;
+      if (this.#headerFilled === 0 && end - offset >= PEER_FRAME_HEADER_BYTES) {
+        problem = this.#readHeader(chunk, offset);
+        offset += PEER_FRAME_HEADER_BYTES;
       } else {
-        const taken = Math.min(PEER_FRAME_HEADER_BYTES - this.#headerFilled, end - at);
-        this.#header.set(chunk.subarray(at, at + taken), this.#headerFilled);
-        this.#headerFilled += taken;
-        at += taken;
+        const copied = Math.min(PEER_FRAME_HEADER_BYTES - this.#headerFilled, end - offset);
+        this.#header.set(chunk.subarray(offset, offset + copied), this.#headerFilled);
+        this.#headerFilled += copied;
+        offset += copied;
         if (this.#headerFilled < PEER_FRAME_HEADER_BYTES) return undefined;
         this.#headerFilled = 0;
         problem = this.#readHeader(this.#header, 0);
       }
       if (problem !== undefined) return this.#fail(problem);
-      if (end - at >= this.#length) {
+      if (end - offset >= this.#length) {
         // Bodies are always plain Uint8Arrays. subarray() would return a Buffer if the chunk is
         // one.
-        const body = new Uint8Array(chunk.buffer, chunk.byteOffset + at, this.#length);
-        at += this.#length;
+        const body = new Uint8Array(chunk.buffer, chunk.byteOffset + offset, this.#length);
+        offset += this.#length;
         if (!this.#deliver(body)) return this.#fail("frame checksum mismatch");
       } else {
         this.#body = new Uint8Array(this.#length);
@@ -168,11 +168,11 @@ function mixHeader(length: number, version: number, lane: number): number {
   return (Math.imul(length, 0x9e3779b1) ^ Math.imul(((version << 8) | lane) + 1, 0x85ebca6b)) >>> 0;
 }
 
-function putUint32(into: Uint8Array, offset: number, value: number): void {
-  into[offset] = value;
-  into[offset + 1] = value >>> 8;
-  into[offset + 2] = value >>> 16;
-  into[offset + 3] = value >>> 24;
+function putUint32(target: Uint8Array, offset: number, value: number): void {
+  target[offset] = value;
+  target[offset + 1] = value >>> 8;
+  target[offset + 2] = value >>> 16;
+  target[offset + 3] = value >>> 24;
 }
 
 function getUint32(bytes: Uint8Array, offset: number): number {

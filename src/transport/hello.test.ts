@@ -1,7 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { commonProtocol, decodeControl, encodeAnswer, encodeHello, encodeRefusal, PING_BODY, PONG_BODY } from "./hello.ts";
+import {
+  commonProtocol,
+  decodeControl,
+  encodeControlResponse,
+  encodeHello,
+  encodeRejection,
+  PING_BODY,
+  PONG_BODY,
+} from "./hello.ts";
 import type { Hello } from "./transport.ts";
 
 const hello: Hello = {
@@ -20,10 +28,10 @@ const hello: Hello = {
 test("a handshake round-trips with its purpose", () => {
   for (const purpose of ["consensus", "snapshot"] as const) {
     assert.deepEqual(decodeControl(encodeHello(hello, purpose)), { kind: "hello", purpose, hello });
-    const wanted = "00000000000000ff";
-    const dialling = encodeHello(hello, purpose, wanted);
-    for (const bytes of [dialling, new Uint8Array([...dialling, 1, 2, 3])])
-      assert.deepEqual(decodeControl(bytes), { kind: "hello", purpose, hello, wanted });
+    const target = "00000000000000ff";
+    const dialingHello = encodeHello(hello, purpose, target);
+    for (const bytes of [dialingHello, new Uint8Array([...dialingHello, 1, 2, 3])])
+      assert.deepEqual(decodeControl(bytes), { kind: "hello", purpose, hello, target });
   }
 });
 
@@ -35,8 +43,8 @@ test("bytes that a later version appends to a handshake are ignored", () => {
 test("a handshake is rejected if it is truncated, comes from another program, or has impossible versions", () => {
   const bytes = encodeHello(hello, "consensus");
   for (let length = 1; length < bytes.byteLength; length += 1) assert.equal(decodeControl(bytes.subarray(0, length)), undefined);
-  for (let place = 1; place < 7; place += 1) {
-    assert.equal(decodeControl(bytes.map((byte, i) => (i === place ? byte ^ 1 : byte))), undefined);
+  for (let offset = 1; offset < 7; offset += 1) {
+    assert.equal(decodeControl(bytes.map((byte, i) => (i === offset ? byte ^ 1 : byte))), undefined);
   }
   assert.equal(decodeControl(encodeHello({ ...hello, protocolMin: 4 }, "consensus")), undefined);
   assert.equal(decodeControl(encodeHello({ ...hello, memberId: "nobody" }, "consensus")), undefined);
@@ -44,10 +52,10 @@ test("a handshake is rejected if it is truncated, comes from another program, or
 });
 
 test("a rejection's reason is one line of bounded length", () => {
-  assert.deepEqual(decodeControl(encodeRefusal("no: ü")), { kind: "refusal", reason: "no: ü" });
-  assert.deepEqual(decodeControl(encodeRefusal("a\nb\u001b[31m")), { kind: "refusal", reason: "a b [31m" });
-  const long = decodeControl(encodeRefusal("x".repeat(5000)));
-  assert.ok(long?.kind === "refusal" && long.reason.length === 1000);
+  assert.deepEqual(decodeControl(encodeRejection("no: ü")), { kind: "rejection", reason: "no: ü" });
+  assert.deepEqual(decodeControl(encodeRejection("a\nb\u001b[31m")), { kind: "rejection", reason: "a b [31m" });
+  const long = decodeControl(encodeRejection("x".repeat(5000)));
+  assert.ok(long?.kind === "rejection" && long.reason.length === 1000);
   assert.equal(decodeControl(Uint8Array.of(2, 0xff)), undefined);
 });
 
@@ -69,5 +77,5 @@ test("the negotiated version is the highest that both sides support", () => {
 
 test("a response can be large", () => {
   const bytes = new Uint8Array(1 << 20).fill(7);
-  assert.deepEqual(decodeControl(encodeAnswer(bytes)), { kind: "answer", bytes });
+  assert.deepEqual(decodeControl(encodeControlResponse(bytes)), { kind: "response", bytes });
 });

@@ -12,45 +12,45 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import type { Hello } from "./transport.ts";
 
 /** Which of a member's two connections this is. */
-export type LinkPurpose = "consensus" | "snapshot";
+export type ConnectionPurpose = "consensus" | "snapshot";
 
 /** A decoded control frame. */
 export type ControlFrame =
-  /** `wanted` is the member that the sender is trying to reach, if it dialed. */
-  | { readonly kind: "hello"; readonly purpose: LinkPurpose; readonly hello: Hello; readonly wanted?: MemberId }
-  | { readonly kind: "refusal"; readonly reason: string }
+  /** `target` is the member that the sender is trying to reach, if it dialed. */
+  | { readonly kind: "hello"; readonly purpose: ConnectionPurpose; readonly hello: Hello; readonly target?: MemberId }
+  | { readonly kind: "rejection"; readonly reason: string }
   /**
    * A connection may start with a single request instead of a handshake. The response ends the
    * connection.
    */
-  | { readonly kind: "question" | "answer"; readonly bytes: Uint8Array }
+  | { readonly kind: "request" | "response"; readonly bytes: Uint8Array }
   | { readonly kind: "ping" }
   | { readonly kind: "pong" }
   /** A frame from a later version. Ignored after the handshake. */
   | { readonly kind: "unknown" };
 
 const HELLO = 1;
-const REFUSAL = 2;
+const REJECTION = 2;
 const PING = 3;
 const PONG = 4;
-const QUESTION = 5;
-const ANSWER = 6;
+const REQUEST = 5;
+const RESPONSE = 6;
 /** "d-eng" followed by the layout version. No other protocol starts this way. */
 const MAGIC = [0x64, 0x2d, 0x65, 0x6e, 0x67, 0x01] as const;
-const PURPOSES: readonly LinkPurpose[] = ["consensus", "snapshot"];
+const PURPOSES: readonly ConnectionPurpose[] = ["consensus", "snapshot"];
 const FIXED_BYTES = 40;
-const TEXT_BYTES_MAX = 4096;
+const HELLO_TEXT_BYTES_MAX = 4096;
 /** Length of a member ID as text. */
 const ID_BYTES = 16;
-const REASON_LENGTH_MAX = 1000;
+const HELLO_REJECTION_LENGTH_MAX = 1000;
 
 /** Encodes a handshake. Throws RangeError if one of its strings exceeds 4,096 bytes. */
-export function encodeHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberId): Uint8Array {
-  const known = [hello.clusterId, hello.memberId, hello.incarnation, hello.name, hello.peerAddress];
-  const texts = [...known, ...(wanted === undefined ? [] : [wanted])].map((text) => encodeText(text));
+export function encodeHello(hello: Hello, purpose: ConnectionPurpose, target?: MemberId): Uint8Array {
+  const fields = [hello.clusterId, hello.memberId, hello.incarnation, hello.name, hello.peerAddress];
+  const texts = [...fields, ...(target === undefined ? [] : [target])].map((text) => encodeText(text));
   let length = FIXED_BYTES;
   for (const text of texts) {
-    if (text.byteLength > TEXT_BYTES_MAX) throw new RangeError(`handshake string of ${text.byteLength} bytes is too long`);
+    if (text.byteLength > HELLO_TEXT_BYTES_MAX) throw new RangeError(`handshake string of ${text.byteLength} bytes is too long`);
     length += 2 + text.byteLength;
   }
   const bytes = new Uint8Array(length);
@@ -63,18 +63,18 @@ export function encodeHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberI
   view.setFloat64(16, hello.featureLevel, true);
   view.setFloat64(24, hello.bootId, true);
   view.setFloat64(32, hello.electionTimeoutMs, true);
-  let at = FIXED_BYTES;
+  let offset = FIXED_BYTES;
   for (const text of texts) {
-    view.setUint16(at, text.byteLength, true);
-    bytes.set(text, at + 2);
-    at += 2 + text.byteLength;
+    view.setUint16(offset, text.byteLength, true);
+    bytes.set(text, offset + 2);
+    offset += 2 + text.byteLength;
   }
   return bytes;
 }
 
 /** Encodes a rejection, truncating the reason to 1,000 characters. */
-export function encodeRefusal(reason: string): Uint8Array {
-  return encodeBody(REFUSAL, encodeText(reason.slice(0, REASON_LENGTH_MAX)));
+export function encodeRejection(reason: string): Uint8Array {
+  return encodeBody(REJECTION, encodeText(reason.slice(0, HELLO_REJECTION_LENGTH_MAX)));
 }
 
 function encodeBody(kind: number, content: Uint8Array): Uint8Array {
@@ -84,12 +84,12 @@ function encodeBody(kind: number, content: Uint8Array): Uint8Array {
   return bytes;
 }
 
-export function encodeQuestion(question: Uint8Array): Uint8Array {
-  return encodeBody(QUESTION, question);
+export function encodeControlRequest(request: Uint8Array): Uint8Array {
+  return encodeBody(REQUEST, request);
 }
 
-export function encodeAnswer(answer: Uint8Array): Uint8Array {
-  return encodeBody(ANSWER, answer);
+export function encodeControlResponse(response: Uint8Array): Uint8Array {
+  return encodeBody(RESPONSE, response);
 }
 
 export const PING_BODY: Uint8Array = Uint8Array.of(PING);
@@ -102,34 +102,34 @@ export function decodeControl(body: Uint8Array): ControlFrame | undefined {
       return undefined;
     case HELLO:
       return decodeHello(body);
-    case REFUSAL: {
+    case REJECTION: {
       const text = decodeText(body.subarray(1));
       if (text === undefined) return undefined;
       // The text is shown to users, so keep it to one line of limited length.
-      return { kind: "refusal", reason: text.replace(/[\p{Cc}\p{Zl}\p{Zp}]/gu, " ").slice(0, REASON_LENGTH_MAX) };
+      return { kind: "rejection", reason: text.replace(/[\p{Cc}\p{Zl}\p{Zp}]/gu, " ").slice(0, HELLO_REJECTION_LENGTH_MAX) };
     }
     case PING:
       return { kind: "ping" };
     case PONG:
       return { kind: "pong" };
-    case QUESTION:
-      return { kind: "question", bytes: body.subarray(1) };
-    case ANSWER:
-      return { kind: "answer", bytes: body.subarray(1) };
+    case REQUEST:
+      return { kind: "request", bytes: body.subarray(1) };
+    case RESPONSE:
+      return { kind: "response", bytes: body.subarray(1) };
     default:
       return { kind: "unknown" };
   }
 }
 
 /** Returns the highest version that both members support, or undefined if there is none. */
-export function commonProtocol(one: Hello, other: Hello): number | undefined {
-  const highest = Math.min(one.protocolMax, other.protocolMax);
-  return highest >= Math.max(one.protocolMin, other.protocolMin) ? highest : undefined;
+export function commonProtocol(a: Hello, b: Hello): number | undefined {
+  const highest = Math.min(a.protocolMax, b.protocolMax);
+  return highest >= Math.max(a.protocolMin, b.protocolMin) ? highest : undefined;
 }
 
 function decodeHello(body: Uint8Array): ControlFrame | undefined {
   if (body.byteLength < FIXED_BYTES) return undefined;
-  for (const [place, byte] of MAGIC.entries()) if (body[1 + place] !== byte) return undefined;
+  for (const [index, byte] of MAGIC.entries()) if (body[1 + index] !== byte) return undefined;
   const purpose = PURPOSES[body[7] as number];
   if (purpose === undefined) return undefined;
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
@@ -140,15 +140,15 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   const electionTimeoutMs = view.getFloat64(32, true);
   if (protocolMin > protocolMax || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
   const texts: string[] = [];
-  let at = FIXED_BYTES;
+  let offset = FIXED_BYTES;
   while (texts.length < 5) {
-    if (body.byteLength - at < 2) return undefined;
-    const length = view.getUint16(at, true);
-    if (length > TEXT_BYTES_MAX || body.byteLength - at - 2 < length) return undefined;
-    const text = decodeText(body.subarray(at + 2, at + 2 + length));
+    if (body.byteLength - offset < 2) return undefined;
+    const length = view.getUint16(offset, true);
+    if (length > HELLO_TEXT_BYTES_MAX || body.byteLength - offset - 2 < length) return undefined;
+    const text = decodeText(body.subarray(offset + 2, offset + 2 + length));
     if (text === undefined) return undefined;
     texts.push(text);
-    at += 2 + length;
+    offset += 2 + length;
   }
   const [clusterId, memberId, incarnation, name, peerAddress] = texts as [string, string, string, string, string];
   if (!isMemberId(memberId)) return undefined;
@@ -164,9 +164,9 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
     featureLevel,
     electionTimeoutMs,
   };
-  const hasWanted = body.byteLength >= at + 2 + ID_BYTES && view.getUint16(at, true) === ID_BYTES;
-  const wanted = hasWanted ? decodeText(body.subarray(at + 2, at + 2 + ID_BYTES)) : undefined;
-  return wanted !== undefined && isMemberId(wanted)
-    ? { kind: "hello", purpose, hello, wanted }
+  const hasTarget = body.byteLength >= offset + 2 + ID_BYTES && view.getUint16(offset, true) === ID_BYTES;
+  const target = hasTarget ? decodeText(body.subarray(offset + 2, offset + 2 + ID_BYTES)) : undefined;
+  return target !== undefined && isMemberId(target)
+    ? { kind: "hello", purpose, hello, target }
     : { kind: "hello", purpose, hello };
 }

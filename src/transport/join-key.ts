@@ -17,18 +17,18 @@ const SUITE = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256" } as co
 
 /** Derives the TLS secret, and an identity for it that is safe to send in plaintext. */
 function derive(joinKey: string): { readonly psk: Buffer; readonly identity: string } {
-  const digest = (use: string): Buffer => createHmac("sha256", joinKey).update(`d-engine ${use}`).digest();
+  const digest = (label: string): Buffer => createHmac("sha256", joinKey).update(`d-engine ${label}`).digest();
   return { psk: digest("link secret"), identity: digest("key name").toString("hex", 0, 8) };
 }
 
 /** Returns listener options. There is no certificate, so no handshake succeeds without a key. */
-export function listeningWithKeys({ joinKeys }: JoinKeys): TlsOptions {
-  const known = joinKeys.map(derive);
-  return { ...SUITE, pskCallback: (_, name) => known.find(({ identity }) => identity === name)?.psk ?? null };
+export function joinKeyServerOptions({ joinKeys }: JoinKeys): TlsOptions {
+  const keys = joinKeys.map(derive);
+  return { ...SUITE, pskCallback: (_, name) => keys.find(({ identity }) => identity === name)?.psk ?? null };
 }
 
 /** Returns dial options, which reject a peer that presents a certificate instead of the key. */
-export function diallingWithKeys({ joinKeys }: JoinKeys): ConnectionOptions {
+export function joinKeyClientOptions({ joinKeys }: JoinKeys): ConnectionOptions {
   return {
     ...SUITE,
     pskCallback: () => derive(joinKeys[0]!),

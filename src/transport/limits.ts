@@ -28,7 +28,7 @@ export interface TransportLimits {
    * How many accepted connections may be in their handshake. If there is one more, the oldest
    * from the busiest source is closed.
    */
-  readonly strangersMax: number;
+  readonly handshakesMax: number;
   /** Maximum number of inbound connections that have completed their handshake. */
   readonly acceptedMax: number;
   /**
@@ -38,24 +38,24 @@ export interface TransportLimits {
   readonly backoffMinMs: number;
   readonly backoffMaxMs: number;
   /** Backoff after a rejection by either side. */
-  readonly backoffRefusedMs: number;
+  readonly backoffRejectedMs: number;
   /**
    * The keepalive interval (one beat). On each beat, connections are checked and the dialing side
    * sends a ping.
    */
-  readonly beatMs: number;
+  readonly pingIntervalMs: number;
   /**
    * Beats after which a connection is closed if nothing was received, or if bytes are queued and
    * the kernel accepts none.
    */
-  readonly beatsSilentMax: number;
+  readonly silentIntervalsMax: number;
   /**
    * The same limit for a connection that carries a snapshot, which fills every buffer on the path
    * and delays responses.
    */
-  readonly beatsSilentSnapshotMax: number;
+  readonly snapshotSilentIntervalsMax: number;
   /** Idle beats after which a snapshot connection is closed. */
-  readonly beatsIdleMax: number;
+  readonly idleIntervalsMax: number;
 }
 
 /** The default limits. */
@@ -67,13 +67,13 @@ export const TRANSPORT_LIMITS: TransportLimits = {
   socketBytesMax: 256 << 10,
   handshakeFrameBytesMax: 64 << 10,
   handshakeTimeoutMs: 5000,
-  strangersMax: 64,
+  handshakesMax: 64,
   acceptedMax: 256,
   backoffMinMs: 50,
   backoffMaxMs: 2000,
-  backoffRefusedMs: REJECTED_PEER_BACKOFF_MS,
-  beatMs: 2000,
-  beatsSilentMax: 5,
-  beatsSilentSnapshotMax: 15,
-  beatsIdleMax: 30,
+  backoffRejectedMs: REJECTED_PEER_BACKOFF_MS,
+  pingIntervalMs: 2000,
+  silentIntervalsMax: 5,
+  snapshotSilentIntervalsMax: 15,
+  idleIntervalsMax: 30,
 };

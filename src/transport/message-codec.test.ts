@@ -7,23 +7,23 @@ import { ENTRY_HEADER_BYTES, sealEntry, type Entry, type EntryKind } from "../co
 import type { AppendEntries, Message } from "../core/raft/message.ts";
 import { decodeRaftMessage, encodeRaftMessage, MESSAGE_TYPE_MAX } from "./message-codec.ts";
 
-const ends = { from: "00000000000000aa", to: "00000000000000bb" };
+const endpoints = { from: "00000000000000aa", to: "00000000000000bb" };
 const count = fc.oneof(fc.nat(1000), fc.maxSafeNat());
-const envelope = { from: fc.constant(ends.from), to: fc.constant(ends.to), term: count };
+const envelope = { from: fc.constant(endpoints.from), to: fc.constant(endpoints.to), term: count };
 const id = fc.stringMatching(/^[0-9a-f]{16}$/);
 
 const configurations: fc.Arbitrary<Configuration> = fc
   .record({
     ids: fc.uniqueArray(id, { maxLength: 9 }),
-    places: fc.array(fc.constantFrom("incoming", "outgoing", "both", "learner", "next"), { minLength: 9, maxLength: 9 }),
+    roles: fc.array(fc.constantFrom("incoming", "outgoing", "both", "learner", "next"), { minLength: 9, maxLength: 9 }),
     name: fc.string({ maxLength: 20, unit: "grapheme" }),
     addresses: fc.array(fc.string({ maxLength: 20 }), { maxLength: 3 }),
     promotable: fc.boolean(),
     featureLevel: fc.integer({ min: 1, max: 256 }),
   })
-  .map(({ ids, places, name, addresses, promotable, featureLevel }) => {
+  .map(({ ids, roles, name, addresses, promotable, featureLevel }) => {
     const sorted = [...ids].sort();
-    const at = (...wanted: readonly string[]): string[] => sorted.filter((_, i) => wanted.includes(places[i] as string));
+    const withRole = (...selected: readonly string[]): string[] => sorted.filter((_, i) => selected.includes(roles[i] as string));
     const member = (memberId: string): MemberRecord => ({
       id: memberId,
       name,
@@ -32,15 +32,15 @@ const configurations: fc.Arbitrary<Configuration> = fc
       incarnation: "1".repeat(16),
       promotable,
     });
-    const incoming = at("incoming", "both");
+    const incoming = withRole("incoming", "both");
     // A joint configuration always has new voters. If none were generated, use the old ones.
-    const old = at("outgoing", "both", "next");
+    const old = withRole("outgoing", "both", "next");
     const outgoing = incoming.length > 0 ? old : [];
     return {
       incoming: incoming.length > 0 ? incoming : old,
       outgoing,
-      learners: at("learner"),
-      learnersNext: incoming.length > 0 ? at("next") : [],
+      learners: withRole("learner"),
+      learnersNext: incoming.length > 0 ? withRole("next") : [],
       members: sorted.map(member),
       featureLevel,
     };
@@ -76,7 +76,7 @@ const appends: fc.Arbitrary<AppendEntries> = fc
       clockMs += step.clock;
       return entry({ index: prevLogIndex + 1 + i, term, clockMs, kind: step.kind }, step.payload);
     });
-    return { kind: "AppendEntries", ...ends, term: term + extraTerm, prevLogIndex, prevLogTerm, commitIndex, entries };
+    return { kind: "AppendEntries", ...endpoints, term: term + extraTerm, prevLogIndex, prevLogTerm, commitIndex, entries };
   });
 
 const messages: fc.Arbitrary<Message> = fc.oneof(
@@ -136,7 +136,7 @@ test("every message round-trips", () => {
     fc.property(messages, (message) => {
       const bytes = body(message);
       assert.ok((bytes[0] as number) >= 1 && (bytes[0] as number) <= MESSAGE_TYPE_MAX);
-      assert.deepEqual(plain(decodeRaftMessage(bytes, ends)), plain(message));
+      assert.deepEqual(plain(decodeRaftMessage(bytes, endpoints)), plain(message));
     }),
     { numRuns: 1000 },
   );
@@ -144,7 +144,7 @@ test("every message round-trips", () => {
 
 test("the sender is the member that the connection identifies", () => {
   const bytes = body({ kind: "TimeoutNow", from: "1".repeat(16), to: "2".repeat(16), term: 3 });
-  assert.deepEqual(decodeRaftMessage(bytes, ends), { kind: "TimeoutNow", ...ends, term: 3 });
+  assert.deepEqual(decodeRaftMessage(bytes, endpoints), { kind: "TimeoutNow", ...endpoints, term: 3 });
 });
 
 test("records are sent without a copy and received as views", () => {
@@ -153,7 +153,7 @@ test("records are sent without a copy and received as views", () => {
       const parts = encodeRaftMessage(message);
       message.entries.forEach(({ record }, i) => assert.equal(parts[i + 1], record));
       const bytes = body(message);
-      const decoded = decodeRaftMessage(bytes, ends);
+      const decoded = decodeRaftMessage(bytes, endpoints);
       assert.ok(decoded?.kind === "AppendEntries");
       for (const { record } of decoded.entries) assert.equal(record.buffer, bytes.buffer);
     }),
@@ -166,8 +166,8 @@ test("a body that is too short or too long is rejected", () => {
     fc.property(messages, fc.nat(), (message, seed) => {
       const bytes = body(message);
       const short = bytes.subarray(0, seed % bytes.byteLength);
-      assert.equal(decodeRaftMessage(short, ends), undefined);
-      assert.equal(decodeRaftMessage(new Uint8Array([...bytes, 0]), ends), undefined);
+      assert.equal(decodeRaftMessage(short, endpoints), undefined);
+      assert.equal(decodeRaftMessage(new Uint8Array([...bytes, 0]), endpoints), undefined);
     }),
     { numRuns: 500 },
   );
@@ -181,13 +181,13 @@ test("arbitrary bytes yield a well-formed message or undefined, and never throw"
       .map(([type, rest]) => Uint8Array.of(type, 1, 0, 0, 0, 0, 0, 0, ...rest)),
     fc.tuple(messages, fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 4 })).map(([message, changes]) => {
       const bytes = body(message);
-      for (const [place, value] of changes) bytes[place % bytes.byteLength] = value;
+      for (const [offset, value] of changes) bytes[offset % bytes.byteLength] = value;
       return bytes;
     }),
   );
   fc.assert(
     fc.property(hostile, (bytes) => {
-      const message = decodeRaftMessage(bytes, ends);
+      const message = decodeRaftMessage(bytes, endpoints);
       if (message === undefined) return;
       for (const value of Object.values(message)) {
         if (typeof value === "number") assert.ok(Number.isSafeInteger(value) && value >= 0);
@@ -201,7 +201,7 @@ test("arbitrary bytes yield a well-formed message or undefined, and never throw"
         }
       }
       // A message that decodes must round-trip.
-      assert.deepEqual(decodeRaftMessage(body(message), ends), message);
+      assert.deepEqual(decodeRaftMessage(body(message), endpoints), message);
     }),
     { numRuns: 3000 },
   );
@@ -212,7 +212,7 @@ test("entries with a gap, a decreasing term or clock, or a term ahead of the sen
   const first = entry(fields, Uint8Array.of(1));
   const append = (...entries: readonly Entry[]): Message => ({
     kind: "AppendEntries",
-    ...ends,
+    ...endpoints,
     term: 4,
     prevLogIndex: 7,
     prevLogTerm: 2,
@@ -220,11 +220,11 @@ test("entries with a gap, a decreasing term or clock, or a term ahead of the sen
     entries,
   });
   const second = (change: Partial<typeof fields>): Entry => entry({ ...fields, index: 9, ...change }, Uint8Array.of(2));
-  assert.notEqual(decodeRaftMessage(body(append(first, second({}))), ends), undefined);
+  assert.notEqual(decodeRaftMessage(body(append(first, second({}))), endpoints), undefined);
   for (const change of [{ index: 10 }, { index: 8 }, { term: 2 }, { clockMs: 9 }, { term: 5 }]) {
-    assert.equal(decodeRaftMessage(body(append(first, second(change))), ends), undefined, JSON.stringify(change));
+    assert.equal(decodeRaftMessage(body(append(first, second(change))), endpoints), undefined, JSON.stringify(change));
   }
-  assert.equal(decodeRaftMessage(body(append(entry({ ...fields, term: 1 }, Uint8Array.of()))), ends), undefined);
+  assert.equal(decodeRaftMessage(body(append(entry({ ...fields, term: 1 }, Uint8Array.of()))), endpoints), undefined);
 });
 
 test("numbers that are not non-negative safe integers are rejected", () => {
@@ -232,7 +232,7 @@ test("numbers that are not non-negative safe integers are rejected", () => {
     for (const field of ["term", "commitIndex", "round", "clockMs"]) {
       const message = {
         kind: "Heartbeat",
-        ...ends,
+        ...endpoints,
         term: 1,
         commitIndex: 1,
         leaderCommitIndex: 1,
@@ -240,16 +240,16 @@ test("numbers that are not non-negative safe integers are rejected", () => {
         clockMs: 1,
         [field]: bad,
       } as Message;
-      assert.equal(decodeRaftMessage(body(message), ends), undefined, `${field} ${bad}`);
+      assert.equal(decodeRaftMessage(body(message), endpoints), undefined, `${field} ${bad}`);
     }
   }
 });
 
 test("an unknown type, version, flag or padding byte is rejected", () => {
-  const bytes = body({ kind: "Heartbeat", ...ends, term: 1, commitIndex: 1, leaderCommitIndex: 1, round: 1, clockMs: 1 });
-  const changed = (place: number, value: number): Uint8Array => bytes.map((byte, i) => (i === place ? value : byte));
-  assert.notEqual(decodeRaftMessage(bytes, ends), undefined);
-  for (const [place, value] of [
+  const bytes = body({ kind: "Heartbeat", ...endpoints, term: 1, commitIndex: 1, leaderCommitIndex: 1, round: 1, clockMs: 1 });
+  const changed = (offset: number, value: number): Uint8Array => bytes.map((byte, i) => (i === offset ? value : byte));
+  assert.notEqual(decodeRaftMessage(bytes, endpoints), undefined);
+  for (const [offset, value] of [
     [0, 0],
     [0, 11],
     [0, 32],
@@ -261,7 +261,7 @@ test("an unknown type, version, flag or padding byte is rejected", () => {
     [3, 1],
     [7, 1],
   ] as const) {
-    assert.equal(decodeRaftMessage(changed(place, value), ends), undefined, `${place} = ${value}`);
+    assert.equal(decodeRaftMessage(changed(offset, value), endpoints), undefined, `${offset} = ${value}`);
   }
 });
 
@@ -284,23 +284,23 @@ test("an offer with a malformed or impossible configuration is rejected", () => 
     featureLevel: 1,
   };
   const snapshot = { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0.5, configuration };
-  const bytes = body({ kind: "InstallSnapshot", ...ends, term: 1, snapshot });
+  const bytes = body({ kind: "InstallSnapshot", ...endpoints, term: 1, snapshot });
   const fields = bytes.byteLength - encodeConfiguration(configuration).byteLength;
-  assert.notEqual(decodeRaftMessage(bytes, ends), undefined);
-  assert.equal(decodeRaftMessage(bytes.subarray(0, fields), ends), undefined);
+  assert.notEqual(decodeRaftMessage(bytes, endpoints), undefined);
+  assert.equal(decodeRaftMessage(bytes.subarray(0, fields), endpoints), undefined);
   // The first change corrupts the version. The others corrupt the first voter's ID, giving the list
   // an unknown or duplicate member.
-  for (const place of [fields, fields + 4, fields + 11]) {
+  for (const offset of [fields, fields + 4, fields + 11]) {
     assert.equal(
       decodeRaftMessage(
-        bytes.map((byte, i) => (i === place ? byte ^ 0x81 : byte)),
-        ends,
+        bytes.map((byte, i) => (i === offset ? byte ^ 0x81 : byte)),
+        endpoints,
       ),
       undefined,
-      `${place}`,
+      `${offset}`,
     );
   }
   const clock = bytes.slice();
   new DataView(clock.buffer).setFloat64(32, Number.NaN, true);
-  assert.equal(decodeRaftMessage(clock, ends), undefined);
+  assert.equal(decodeRaftMessage(clock, endpoints), undefined);
 });

@@ -19,7 +19,7 @@ export const MESSAGE_TYPE_MAX = 31;
 const MESSAGE_VERSION = 1;
 
 /** The member at the other end of the connection, and the one that reads the message. */
-export interface MessageEnds {
+export interface MessageRoute {
   readonly from: MemberId;
   readonly to: MemberId;
 }
@@ -112,14 +112,14 @@ function encodeFields(message: Message, flags: number, fields: number, a = 0, b 
  * * A number is fractional, negative, or too large to be exact.
  * * The entries are not contiguous from prevLogIndex, or their terms or lease clocks decrease.
  */
-export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message | undefined {
+export function decodeRaftMessage(body: Uint8Array, route: MessageRoute): Message | undefined {
   if (body.byteLength < HEADER_BYTES || body[1] !== MESSAGE_VERSION) return undefined;
   const flags = body[2] as number;
   for (let i = 3; i < 8; i += 1) if (body[i] !== 0) return undefined;
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   const term = readCount(view, 8);
   if (term < 0) return undefined;
-  const { from, to } = ends;
+  const { from, to } = route;
   switch (body[0]) {
     case TYPES.RequestVote: {
       if (!hasShape(body, 2, FLAG_PRE_VOTE | FLAG_TRANSFER)) return undefined;
@@ -200,8 +200,8 @@ export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message 
 }
 
 /** Returns whether the body has exactly this many fields and only these flags. */
-function hasShape(body: Uint8Array, fields: number, flagsKnown: number): boolean {
-  return body.byteLength === HEADER_BYTES + fields * 8 && ((body[2] as number) & ~flagsKnown) === 0;
+function hasShape(body: Uint8Array, fields: number, allowedFlags: number): boolean {
+  return body.byteLength === HEADER_BYTES + fields * 8 && ((body[2] as number) & ~allowedFlags) === 0;
 }
 
 /** Returns the number, or -1 if it is fractional, negative, or too large to be exact. */
@@ -211,7 +211,7 @@ function readCount(view: DataView, offset: number): number {
   return Number.isSafeInteger(value) && value >= 0 ? value + 0 : -1;
 }
 
-interface Expected {
+interface ExpectedEntries {
   readonly count: number;
   readonly prevLogIndex: number;
   readonly prevLogTerm: number;
@@ -219,20 +219,20 @@ interface Expected {
   readonly term: number;
 }
 
-function decodeEntries(body: Uint8Array, offset: number, expected: Expected): readonly Entry[] | undefined {
+function decodeEntries(body: Uint8Array, offset: number, expected: ExpectedEntries): readonly Entry[] | undefined {
   // `count` is untrusted, but the loop is bounded because each entry consumes bytes of the body.
-  let at = offset;
+  let position = offset;
   let term = expected.prevLogTerm;
   let clockMs = 0;
   const entries: Entry[] = [];
   for (let i = 1; i <= expected.count; i += 1) {
-    const entry = decodeEntry(body, at);
+    const entry = decodeEntry(body, position);
     if (entry === undefined || entry.index !== expected.prevLogIndex + i) return undefined;
     if (entry.term < term || entry.term > expected.term || entry.clockMs < clockMs) return undefined;
     term = entry.term;
     clockMs = entry.clockMs;
     entries.push(entry);
-    at += entry.record.byteLength;
+    position += entry.record.byteLength;
   }
-  return at === body.byteLength ? entries : undefined;
+  return position === body.byteLength ? entries : undefined;
 }

@@ -15,11 +15,11 @@ import { isIP } from "node:net";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import type { MemberPlace } from "../host/address.ts";
+import type { MemberEndpoint } from "../host/address.ts";
 import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./connection.ts";
 import type { FrameLane } from "./frame.ts";
-import { commonProtocol, decodeControl, type LinkPurpose } from "./hello.ts";
+import { commonProtocol, decodeControl, type ConnectionPurpose } from "./hello.ts";
 import type { TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-problem.ts";
@@ -28,53 +28,53 @@ import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane } from "./transport.ts";
 
 /** Context shared by all of a transport's connections. */
-export interface LinkContext {
+export interface PeerContext {
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: TransportLimits;
   readonly resolver: PeerResolver;
   hello(): Hello;
-  judge(hello: Hello): string | undefined;
+  admit(hello: Hello): string | undefined;
   /** Returns undefined if the member is not a peer. */
   meter(member: MemberId): TrafficMeter | undefined;
   /** Returns the current certificates, or undefined if peer connections are not encrypted. */
   tls(): DialTls | undefined;
   /** Addresses at which any of the members may be found. */
-  readonly hints: readonly MemberPlace[];
+  readonly hints: readonly MemberEndpoint[];
   /** Returns the member's last inbound dial, if there was one. */
-  lastCall(member: MemberId): PeerCall | undefined;
+  lastInboundDial(member: MemberId): InboundDial | undefined;
 }
 
 /** What a peer revealed about itself when it dialed this member. */
-export interface PeerCall {
+export interface InboundDial {
   /** Its source address. A Unix domain socket has none. */
   readonly ip: string | undefined;
   /** Its advertised peer addresses. */
-  readonly places: readonly MemberPlace[];
+  readonly endpoints: readonly MemberEndpoint[];
 }
 
 /** Timeout for the first dial back to a peer that connected from an unexpected address. */
-const CALL_BACK_MS = 1_000;
+const DIAL_BACK_TIMEOUT_MS = 1_000;
 
 /** Events that an outbound connection reports to its transport. */
-export interface OutgoingLinkEvents {
+export interface OutboundConnectionEvents {
   onUp(hello: Hello): void;
   /** Called once after onUp. */
   onDown(reason: string): void;
-  onRefused(reason: string): void;
+  onRejected(reason: string): void;
   /** The connection could not be established, or it broke. */
   onProblem(problem: string): void;
 }
 
 /** The outbound connection to one peer, for one purpose. */
-export class OutgoingLink {
-  readonly #context: LinkContext;
+export class OutboundConnection {
+  readonly #context: PeerContext;
   readonly #peer: MemberId;
   /** The peer's addresses, which are tried in sequence. */
-  readonly #places: readonly MemberPlace[];
-  readonly #purpose: LinkPurpose;
-  readonly #events: OutgoingLinkEvents;
-  #state: "idle" | "dialling" | "up" | "waiting" | "closed" = "idle";
+  readonly #endpoints: readonly MemberEndpoint[];
+  readonly #purpose: ConnectionPurpose;
+  readonly #events: OutboundConnectionEvents;
+  #state: "idle" | "dialing" | "up" | "waiting" | "closed" = "idle";
   #connection: PeerConnection | undefined;
   #timer: Timer | undefined;
   /** Number of failures since the last connection that survived at least one beat. */
@@ -95,14 +95,14 @@ export class OutgoingLink {
    * The peer dialed us during this dial. It may have rejected ours just before, when it did not
    * know this member yet.
    */
-  #wasCalled = false;
+  #wasDialed = false;
   /** Why either side rejected the other during the last dial. */
-  #refusal: string | undefined;
+  #rejection: string | undefined;
   /** Why none of the peer's own addresses can be dialed. */
-  #unknown: string | undefined;
-  #beatsIdle = 0;
+  #resolveProblem: string | undefined;
+  #idleIntervals = 0;
   /** When the last ping was sent, if it is still unacknowledged. */
-  #askedAt: number | undefined;
+  #pingSentAt: number | undefined;
   #lastFailure: string | undefined;
   /** With optional TLS: whether the next dial uses plaintext. */
   #usesPlaintext = false;
@@ -110,14 +110,14 @@ export class OutgoingLink {
   #mayFallBack = false;
 
   constructor(
-    context: LinkContext,
-    peer: { readonly id: MemberId; readonly places: readonly MemberPlace[] },
-    purpose: LinkPurpose,
-    events: OutgoingLinkEvents,
+    context: PeerContext,
+    peer: { readonly id: MemberId; readonly endpoints: readonly MemberEndpoint[] },
+    purpose: ConnectionPurpose,
+    events: OutboundConnectionEvents,
   ) {
     this.#context = context;
     this.#peer = peer.id;
-    this.#places = peer.places;
+    this.#endpoints = peer.endpoints;
     this.#purpose = purpose;
     this.#events = events;
   }
@@ -131,16 +131,16 @@ export class OutgoingLink {
     return this.#lastFailure;
   }
 
-  /** Sends a frame. Returns false if it was dropped, in which case `written` is not called. */
-  send(lane: Lane, parts: readonly Uint8Array[], written: (() => void) | undefined): boolean {
+  /** Sends a frame. Returns false if it was dropped, in which case `onWritten` is not called. */
+  send(lane: Lane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
     if (this.#purpose === "snapshot") {
       if (this.#state === "idle") this.start();
       // Frames sent while dialing are queued until the connection is up, and dropped if the dial
       // fails.
-      if (this.#state === "dialling" && this.#refusal !== undefined) return false;
+      if (this.#state === "dialing" && this.#rejection !== undefined) return false;
     } else if (this.#state !== "up") return false;
-    this.#beatsIdle = 0;
-    return this.#connection?.queue.offer(lane, parts, written) ?? false;
+    this.#idleIntervals = 0;
+    return this.#connection?.queue.offer(lane, parts, onWritten) ?? false;
   }
 
   flush(): void {
@@ -165,9 +165,9 @@ export class OutgoingLink {
    * closed immediately. Otherwise it would take many seconds to notice, because a machine that
    * loses power does not close its connections.
    */
-  nudge(bootId: number): void {
+  onInboundDial(bootId: number): void {
     if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the peer restarted");
-    this.#wasCalled = true;
+    this.#wasDialed = true;
     this.#dialNow();
   }
 
@@ -177,7 +177,7 @@ export class OutgoingLink {
     const { own, called, guessed } = this.#targets();
     const likely = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
     const isElsewhere = !likely.some((target) => isSameTarget(target, this.#target));
-    if (this.#state === "dialling" && isElsewhere) {
+    if (this.#state === "dialing" && isElsewhere) {
       this.#mayFallBack = false;
       this.#connection?.close("the peer moved to another address");
     }
@@ -189,23 +189,23 @@ export class OutgoingLink {
 
   /** Called when a host's addresses are resolved or change. */
   onResolved(host: string): void {
-    if (this.#places.some((place) => "host" in place && place.host === host)) this.#dialNow();
+    if (this.#endpoints.some((endpoint) => "host" in endpoint && endpoint.host === host)) this.#dialNow();
   }
 
-  beat(): void {
+  checkLiveness(): void {
     const connection = this.#connection;
     if (this.#state !== "up" || connection === undefined) return;
     this.#backoffMs = 0;
     const { limits } = this.#context;
     if (this.#purpose === "snapshot") {
-      this.#beatsIdle = connection.queue.pendingBytes("snapshot") === 0 ? this.#beatsIdle + 1 : 0;
-      if (this.#beatsIdle > limits.beatsIdleMax) {
+      this.#idleIntervals = connection.queue.pendingBytes("snapshot") === 0 ? this.#idleIntervals + 1 : 0;
+      if (this.#idleIntervals > limits.idleIntervalsMax) {
         connection.close("idle");
         return;
       }
     }
-    this.#askedAt ??= this.#context.clock.now();
-    connection.beat(true, this.#purpose === "snapshot" ? limits.beatsSilentSnapshotMax : limits.beatsSilentMax);
+    this.#pingSentAt ??= this.#context.clock.now();
+    connection.beat(true, this.#purpose === "snapshot" ? limits.snapshotSilentIntervalsMax : limits.silentIntervalsMax);
   }
 
   /** Closes the connection permanently. */
@@ -227,48 +227,52 @@ export class OutgoingLink {
    */
   #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
     const { resolver, hints } = this.#context;
-    const resolved = (all: readonly MemberPlace[]): readonly DialTarget[] =>
-      all.flatMap((place): readonly DialTarget[] =>
-        "path" in place ? [place] : resolver.addresses(place.host).map((ip) => ({ ip, ...place })),
+    const resolve = (candidates: readonly MemberEndpoint[]): readonly DialTarget[] =>
+      candidates.flatMap((endpoint): readonly DialTarget[] =>
+        "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
       );
-    const own = resolved(this.#places);
-    const { ip: caller, places = [] } = this.#context.lastCall(this.#peer) ?? {};
-    const isKnown = caller === undefined || own.some((target) => "ip" in target && target.ip === caller);
-    const called = places.flatMap((place): readonly DialTarget[] => {
-      if ("path" in place) return [place];
-      if (isIP(place.host) !== 0) return [{ ip: place.host, ...place }];
-      return isKnown ? [] : [{ ip: caller, ...place }];
+    const own = resolve(this.#endpoints);
+    const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
+    const isKnown = sourceIp === undefined || own.some((target) => "ip" in target && target.ip === sourceIp);
+    const called = endpoints.flatMap((endpoint): readonly DialTarget[] => {
+      if ("path" in endpoint) return [endpoint];
+      if (isIP(endpoint.host) !== 0) return [{ ip: endpoint.host, ...endpoint }];
+      return isKnown ? [] : [{ ip: sourceIp, ...endpoint }];
     });
-    const guessed = places.flatMap((place): readonly DialTarget[] =>
-      isKnown || "path" in place || isIP(place.host) === 0 ? [] : [{ ip: caller, ...place }],
+    const guessed = endpoints.flatMap((endpoint): readonly DialTarget[] =>
+      isKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
     );
     const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
-    return { own, called: called.filter(isNew), guessed: [...guessed, ...resolved(hints).filter(isNew)] };
+    return { own, called: called.filter(isNew), guessed: [...guessed, ...resolve(hints).filter(isNew)] };
   }
 
   #dial(): void {
     const { limits, resolver } = this.#context;
     const { own, called, guessed } = this.#targets();
     const targets = [...called, ...own, ...guessed];
-    const at = this.#attempts % Math.max(1, targets.length);
-    const isCallBack = this.#attempts === 0 && called.length > 0;
-    this.#isGuess = isCallBack || at >= called.length + own.length;
-    const target = targets[at];
+    const position = this.#attempts % Math.max(1, targets.length);
+    const isDialBack = this.#attempts === 0 && called.length > 0;
+    this.#isGuess = isDialBack || position >= called.length + own.length;
+    const target = targets[position];
     this.#attempts += 1;
     this.#target = target;
-    this.#wasCalled = false;
-    this.#refusal = undefined;
-    const hosts = own.length > 0 ? [] : this.#places.flatMap((place) => ("host" in place ? [place.host] : []));
-    const unknown = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
-    this.#unknown = own.length > 0 ? undefined : unknown;
-    if (target === undefined) return this.#wait(unknown);
-    this.#connect(target, isCallBack ? Math.min(CALL_BACK_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs, false);
+    this.#wasDialed = false;
+    this.#rejection = undefined;
+    const hosts = own.length > 0 ? [] : this.#endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+    const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
+    this.#resolveProblem = own.length > 0 ? undefined : resolveProblem;
+    if (target === undefined) return this.#backOff(resolveProblem);
+    this.#connect(
+      target,
+      isDialBack ? Math.min(DIAL_BACK_TIMEOUT_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs,
+      false,
+    );
   }
 
   #connect(target: DialTarget, timeoutMs: number, isFallback: boolean): void {
     const { clock, limits } = this.#context;
     const tls = this.#context.tls();
-    this.#state = "dialling";
+    this.#state = "dialing";
     this.#mayFallBack = false;
     const socket = dial(target, this.#usesPlaintext ? undefined : tls, () =>
       connection.sendHello(this.#context.hello(), this.#purpose, this.#peer),
@@ -285,13 +289,13 @@ export class OutgoingLink {
   #onFrame(connection: PeerConnection, lane: FrameLane, body: Uint8Array): void {
     const control = lane === "control" ? decodeControl(body) : undefined;
     switch (control?.kind) {
-      case "refusal":
-        this.#refusal = `rejected by the peer: ${control.reason}`;
-        connection.close(this.#refusal);
-        if (!this.#isGuess) this.#events.onRefused(control.reason);
+      case "rejection":
+        this.#rejection = `rejected by the peer: ${control.reason}`;
+        connection.close(this.#rejection);
+        if (!this.#isGuess) this.#events.onRejected(control.reason);
         return;
       case "hello":
-        if (this.#state === "dialling" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
+        if (this.#state === "dialing" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
         else connection.close("unexpected hello");
         return;
       case "pong":
@@ -302,8 +306,8 @@ export class OutgoingLink {
       case "unknown":
         if (this.#state !== "up") connection.close("the first frame was not a hello");
         return;
-      case "question":
-      case "answer":
+      case "request":
+      case "response":
       case undefined:
         connection.close("unexpected frame");
     }
@@ -311,20 +315,20 @@ export class OutgoingLink {
 
   #onPong(): void {
     const { clock, meter } = this.#context;
-    if (this.#askedAt !== undefined && this.#purpose === "consensus")
-      meter(this.#peer)?.roundTrips.add(clock.now() - this.#askedAt);
-    this.#askedAt = undefined;
+    if (this.#pingSentAt !== undefined && this.#purpose === "consensus")
+      meter(this.#peer)?.roundTrips.add(clock.now() - this.#pingSentAt);
+    this.#pingSentAt = undefined;
   }
 
   #onHello(connection: PeerConnection, hello: Hello): void {
-    const refusal = this.#judge(hello);
+    const rejection = this.#checkHello(hello);
     // The handshake callback may have changed the peers.
-    if (this.#connection !== connection || this.#state !== "dialling") return;
-    if (refusal !== undefined) {
-      this.#refusal = `rejected by this member: ${refusal}`;
-      if (!this.#isGuess) this.#lastFailure = this.#refusal;
+    if (this.#connection !== connection || this.#state !== "dialing") return;
+    if (rejection !== undefined) {
+      this.#rejection = `rejected by this member: ${rejection}`;
+      if (!this.#isGuess) this.#lastFailure = this.#rejection;
       // The handshake timer bounds the wait for the peer.
-      connection.refuse(refusal);
+      connection.reject(rejection);
       return;
     }
     this.#timer?.cancel();
@@ -332,19 +336,19 @@ export class OutgoingLink {
     this.#state = "up";
     this.#bootId = hello.bootId;
     this.#lastFailure = undefined;
-    this.#beatsIdle = 0;
-    this.#askedAt = undefined;
-    connection.meterBy(this.#context.meter(this.#peer));
+    this.#idleIntervals = 0;
+    this.#pingSentAt = undefined;
+    connection.setMeter(this.#context.meter(this.#peer));
     connection.open();
     this.#events.onUp(hello);
   }
 
-  #judge(hello: Hello): string | undefined {
-    const own = this.#context.hello();
+  #checkHello(hello: Hello): string | undefined {
+    const local = this.#context.hello();
     if (hello.memberId !== this.#peer) {
       return `found member ${hello.memberId} (${hello.name}) at the address of member ${this.#peer}`;
     }
-    return protocolRefusal(own, hello) ?? this.#context.judge(hello);
+    return checkProtocol(local, hello) ?? this.#context.admit(hello);
   }
 
   #onClosed(connection: PeerConnection, reason: string): void {
@@ -353,7 +357,7 @@ export class OutgoingLink {
     this.#timer?.cancel();
     const wasUp = this.#state === "up";
     if (reason === "idle") this.#state = "idle";
-    else if (this.#refusal !== undefined) this.#wait(this.#refusal);
+    else if (this.#rejection !== undefined) this.#backOff(this.#rejection);
     else if (!wasUp && this.#mayFallBack) {
       this.#usesPlaintext = !this.#usesPlaintext;
       this.#connect(this.#target!, this.#context.limits.handshakeTimeoutMs, true);
@@ -361,45 +365,45 @@ export class OutgoingLink {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
-      this.#wait(explainClosed(reason, wasTlsHandshake));
+      this.#backOff(explainClosed(reason, wasTlsHandshake));
     }
     if (wasUp) this.#events.onDown(reason);
   }
 
-  #wait(reason: string): void {
+  #backOff(reason: string): void {
     const { clock, limits, random, resolver } = this.#context;
-    for (const place of this.#places) if ("host" in place) resolver.refresh(place.host);
+    for (const endpoint of this.#endpoints) if ("host" in endpoint) resolver.refresh(endpoint.host);
     this.#state = "waiting";
     // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
-    const problem = this.#isGuess ? this.#unknown : reason;
+    const problem = this.#isGuess ? this.#resolveProblem : reason;
     if (problem !== undefined) {
       this.#lastFailure = problem;
       this.#events.onProblem(problem);
     }
     this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
-    const longestMs =
-      this.#isGuess || (this.#refusal !== undefined && this.#wasCalled)
+    const backoffMs =
+      this.#isGuess || (this.#rejection !== undefined && this.#wasDialed)
         ? limits.backoffMinMs
-        : this.#refusal !== undefined
-          ? limits.backoffRefusedMs
+        : this.#rejection !== undefined
+          ? limits.backoffRejectedMs
           : this.#backoffMs;
-    this.#timer = clock.setTimer(withJitter(longestMs, random), () => {
+    this.#timer = clock.setTimer(withJitter(backoffMs, random), () => {
       if (this.#purpose === "snapshot") this.#state = "idle";
       else this.#dial();
     });
   }
 }
 
-function isSameTarget(one: DialTarget, other: DialTarget | undefined): boolean {
-  if (other === undefined || "path" in one || "path" in other)
-    return other !== undefined && "path" in one && "path" in other && one.path === other.path;
-  return one.ip === other.ip && one.port === other.port;
+function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {
+  if (other === undefined || "path" in target || "path" in other)
+    return other !== undefined && "path" in target && "path" in other && target.path === other.path;
+  return target.ip === other.ip && target.port === other.port;
 }
 
 /** Returns why two members cannot communicate, or undefined if they can. */
-export function protocolRefusal(own: Hello, other: Hello): string | undefined {
-  if (commonProtocol(own, other) !== undefined) return undefined;
+export function checkProtocol(local: Hello, remote: Hello): string | undefined {
+  if (commonProtocol(local, remote) !== undefined) return undefined;
   const range = ({ protocolMin, protocolMax }: Hello): string => `${protocolMin} to ${protocolMax}`;
-  return `no common protocol version: ${own.name} supports ${range(own)}, ${other.name} supports ${range(other)}`;
+  return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}`;
 }

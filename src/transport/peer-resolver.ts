@@ -20,7 +20,7 @@ const PEER_DNS_TIMEOUT_MS = 2_000;
 const PEER_DNS_TRIES = 2;
 
 /** Queries DNS, and calls back with the addresses or the reason why there are none. */
-export type AskNameServer = (name: string, answer: (addresses: readonly string[], problem: string | undefined) => void) => void;
+export type DnsQuery = (name: string, callback: (addresses: readonly string[], problem: string | undefined) => void) => void;
 
 export interface PeerResolverOptions {
   readonly clock: Clock;
@@ -34,31 +34,31 @@ export interface PeerResolverOptions {
    * Default: none.
    */
   readonly searchDomains?: readonly string[];
-  /** Default: REFRESH_MS. */
+  /** Default: PEER_DNS_REFRESH_MS. */
   readonly refreshMs?: number;
-  /** Default: RETRY_MS. */
+  /** Default: PEER_DNS_RETRY_MS. */
   readonly retryMs?: number;
   /** Default: c-ares. */
-  readonly ask?: AskNameServer;
+  readonly query?: DnsQuery;
 }
 
 /** Interval at which a name is resolved again. */
-const REFRESH_MS = 30_000;
+const PEER_DNS_REFRESH_MS = 30_000;
 /** Backoff after the first failed lookup. It doubles with each further failure. */
-const RETRY_MS = 500;
-const SEARCH_DOMAINS_MAX = 8;
-const ADDRESSES_MAX = 16;
+const PEER_DNS_RETRY_MS = 500;
+const PEER_SEARCH_DOMAINS_MAX = 8;
+const PEER_HOST_ADDRESSES_MAX = 16;
 
-interface Name {
+interface HostEntry {
   addresses: readonly string[];
   problem: string | undefined;
   timer: Timer | undefined;
-  users: number;
+  refCount: number;
   /** Number of consecutive failed lookups. */
   /** The backoff after the last of consecutive failures, or 0. */
   backoffMs: number;
   /** When the last lookup started. */
-  askedAt: number;
+  lookedUpAt: number;
 }
 
 /** Caches the addresses of the names passed to retain(). */
@@ -68,8 +68,8 @@ export class PeerResolver {
   readonly #searchDomains: readonly string[];
   readonly #refreshMs: number;
   readonly #retryMs: number;
-  readonly #ask: AskNameServer;
-  readonly #names = new Map<string, Name>();
+  readonly #query: DnsQuery;
+  readonly #names = new Map<string, HostEntry>();
   readonly #listeners = new Set<(host: string) => void>();
   /** The hosts file as last read. It is parsed again only when it changes. */
   #hosts = { text: "", names: parseHosts("") };
@@ -78,19 +78,19 @@ export class PeerResolver {
   constructor(options: PeerResolverOptions) {
     this.#clock = options.clock;
     this.#readHosts = options.readHosts ?? (() => "");
-    this.#searchDomains = (options.searchDomains ?? []).slice(0, SEARCH_DOMAINS_MAX);
-    this.#refreshMs = options.refreshMs ?? REFRESH_MS;
-    this.#retryMs = options.retryMs ?? RETRY_MS;
-    this.#ask = options.ask ?? askCares;
+    this.#searchDomains = (options.searchDomains ?? []).slice(0, PEER_SEARCH_DOMAINS_MAX);
+    this.#refreshMs = options.refreshMs ?? PEER_DNS_REFRESH_MS;
+    this.#retryMs = options.retryMs ?? PEER_DNS_RETRY_MS;
+    this.#query = options.query ?? queryCares;
   }
 
   /**
-   * Calls `run` with each name whose addresses are resolved or change. Returns a function that
+   * Calls `listener` with each name whose addresses are resolved or change. Returns a function that
    * unsubscribes.
    */
-  onChange(run: (host: string) => void): () => void {
-    this.#listeners.add(run);
-    return () => this.#listeners.delete(run);
+  onChange(listener: (host: string) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
   /** Resolves the host now and periodically, until every retain() has been matched by a release(). */
@@ -98,32 +98,32 @@ export class PeerResolver {
     if (this.#closed || isIP(host) !== 0) return;
     let name = this.#names.get(host);
     if (name === undefined) {
-      name = { addresses: [], problem: "not resolved yet", timer: undefined, users: 0, backoffMs: 0, askedAt: 0 };
+      name = { addresses: [], problem: "not resolved yet", timer: undefined, refCount: 0, backoffMs: 0, lookedUpAt: 0 };
       this.#names.set(host, name);
       this.#lookUp(host, name);
     }
-    name.users += 1;
+    name.refCount += 1;
   }
 
   /**
    * Resolves the host again after a failed connection, since it may come back with a new address.
-   * Happens at most once per RETRY_MS. A host that is unknown to DNS keeps its existing retry
+   * Happens at most once per PEER_DNS_RETRY_MS. A host that is unknown to DNS keeps its existing retry
    * schedule.
    */
   refresh(host: string): void {
     const name = this.#names.get(host);
     // No timer means that a lookup is in flight.
-    if (name?.timer === undefined || (name.backoffMs > 0 && this.#local(host) === undefined)) return;
+    if (name?.timer === undefined || (name.backoffMs > 0 && this.#resolveLocally(host) === undefined)) return;
     name.timer.cancel();
-    const inMs = Math.max(0, name.askedAt + this.#retryMs - this.#clock.now());
-    name.timer = this.#clock.setTimer(inMs, () => this.#lookUp(host, name));
+    const delayMs = Math.max(0, name.lookedUpAt + this.#retryMs - this.#clock.now());
+    name.timer = this.#clock.setTimer(delayMs, () => this.#lookUp(host, name));
   }
 
   release(host: string): void {
     const name = this.#names.get(host);
     if (name === undefined) return;
-    name.users -= 1;
-    if (name.users > 0) return;
+    name.refCount -= 1;
+    if (name.refCount > 0) return;
     name.timer?.cancel();
     this.#names.delete(host);
   }
@@ -146,16 +146,16 @@ export class PeerResolver {
   }
 
   /** Returns the addresses of a host that resolves without DNS, or undefined. */
-  #local(host: string): readonly string[] | undefined {
+  #resolveLocally(host: string): readonly string[] | undefined {
     const text = this.#readHosts();
     if (text !== this.#hosts.text) this.#hosts = { text, names: parseHosts(text) };
     return this.#hosts.names.get(host) ?? (host === "localhost" ? ["127.0.0.1"] : undefined);
   }
 
-  #lookUp(host: string, name: Name): void {
+  #lookUp(host: string, name: HostEntry): void {
     name.timer = undefined;
-    name.askedAt = this.#clock.now();
-    this.#find(host, (addresses, problem) => {
+    name.lookedUpAt = this.#clock.now();
+    this.#resolve(host, (addresses, problem) => {
       if (this.#closed || this.#names.get(host) !== name) return;
       if (addresses.length === 0) {
         name.problem = problem ?? "no addresses";
@@ -166,42 +166,42 @@ export class PeerResolver {
         name.addresses = addresses;
         name.problem = undefined;
         name.backoffMs = 0;
-        if (changed) for (const run of this.#listeners) run(host);
+        if (changed) for (const listener of this.#listeners) listener(host);
       }
       name.timer = this.#clock.setTimer(name.backoffMs === 0 ? this.#refreshMs : name.backoffMs, () => this.#lookUp(host, name));
     });
   }
 
-  #find(host: string, answer: Parameters<AskNameServer>[1]): void {
-    const local = this.#local(host);
-    if (local === undefined) this.#askEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], answer);
-    else answer(local, undefined);
+  #resolve(host: string, callback: Parameters<DnsQuery>[1]): void {
+    const local = this.#resolveLocally(host);
+    if (local === undefined) this.#queryEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], callback);
+    else callback(local, undefined);
   }
 
-  #askEach(names: readonly string[], answer: (addresses: readonly string[], problem: string | undefined) => void): void {
+  #queryEach(names: readonly string[], callback: (addresses: readonly string[], problem: string | undefined) => void): void {
     const [name, ...others] = names as [string, ...string[]];
-    this.#ask(name, (addresses, problem) => {
-      const literal = [...new Set(addresses.filter((address) => isIP(address) !== 0))].sort().slice(0, ADDRESSES_MAX);
-      if (literal.length > 0 || others.length === 0 || this.#closed) answer(literal, problem);
-      else this.#askEach(others, answer);
+    this.#query(name, (addresses, problem) => {
+      const ips = [...new Set(addresses.filter((address) => isIP(address) !== 0))].sort().slice(0, PEER_HOST_ADDRESSES_MAX);
+      if (ips.length > 0 || others.length === 0 || this.#closed) callback(ips, problem);
+      else this.#queryEach(others, callback);
     });
   }
 }
 
 /** Each query uses a new resolver, so that changes to the machine's name servers take effect. */
-function askCares(name: string, answer: (addresses: readonly string[], problem: string | undefined) => void): void {
+function queryCares(name: string, callback: (addresses: readonly string[], problem: string | undefined) => void): void {
   const resolver = new Resolver({ timeout: PEER_DNS_TIMEOUT_MS, tries: PEER_DNS_TRIES });
-  const found: string[] = [];
+  const results: string[] = [];
   let problem: string | undefined;
-  let open = 2;
-  const take = (error: NodeJS.ErrnoException | null, addresses: readonly string[] | undefined): void => {
-    if (error === null) found.push(...(addresses ?? []));
+  let pending = 2;
+  const onResult = (error: NodeJS.ErrnoException | null, addresses: readonly string[] | undefined): void => {
+    if (error === null) results.push(...(addresses ?? []));
     else problem ??= error.code ?? error.message;
-    open -= 1;
-    if (open === 0) answer(found, problem);
+    pending -= 1;
+    if (pending === 0) callback(results, problem);
   };
-  resolver.resolve4(name, take);
-  resolver.resolve6(name, take);
+  resolver.resolve4(name, onResult);
+  resolver.resolve6(name, onResult);
 }
 
 /**
@@ -214,9 +214,9 @@ export function parseHosts(text: string): ReadonlyMap<string, readonly string[]>
     const [address, ...hosts] = line.replace(/#.*/, "").trim().split(/\s+/);
     if (address === undefined || isIP(address) === 0) continue;
     for (const host of hosts) {
-      const known = names.get(host.toLowerCase()) ?? [];
-      if (!known.includes(address) && known.length < ADDRESSES_MAX) known.push(address);
-      names.set(host.toLowerCase(), known);
+      const addresses = names.get(host.toLowerCase()) ?? [];
+      if (!addresses.includes(address) && addresses.length < PEER_HOST_ADDRESSES_MAX) addresses.push(address);
+      names.set(host.toLowerCase(), addresses);
     }
   }
   return names;

@@ -11,10 +11,10 @@ import { checkServerIdentity, connect as connectTls, createSecureContext } from 
 import type { PeerCertificate, SecureContext, SecureContextOptions, TlsOptions, TLSSocket } from "node:tls";
 import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
-import { refusalByRules, type CertificateRules } from "../host/certificate-rules.ts";
+import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { InvariantError } from "../core/assert.ts";
-import { diallingWithKeys, listeningWithKeys, type JoinKeys } from "./join-key.ts";
-import { socketProblem } from "./socket-problem.ts";
+import { joinKeyClientOptions, joinKeyServerOptions, type JoinKeys } from "./join-key.ts";
+import { describeSocketError } from "./socket-problem.ts";
 
 /** The extended key usages "TLS Web Server Authentication" and "any". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
@@ -39,23 +39,23 @@ export interface TlsConfig {
 }
 
 /** Members authenticate with either certificates or a join key. */
-export type LinkSecurity = TlsConfig | JoinKeys;
+export type PeerSecurity = TlsConfig | JoinKeys;
 
 /** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
-export function isTlsOptional(config: LinkSecurity | DialTls | undefined): boolean {
+export function isTlsOptional(config: PeerSecurity | DialTls | undefined): boolean {
   return config !== undefined && "optional" in config && config.optional === true;
 }
 
 /** Returns the TLS options for a listener. */
-export function listenerOptions(config: LinkSecurity): TlsOptions {
-  // refusalOfCaller() verifies the certificate, because Node.js would not report whose it rejected.
+export function listenerOptions(config: PeerSecurity): TlsOptions {
+  // verifyInboundPeer() verifies the certificate, because Node.js would not report whose it rejected.
   return "joinKeys" in config
-    ? listeningWithKeys(config)
+    ? joinKeyServerOptions(config)
     : { ...contextOptions(config), requestCert: true, rejectUnauthorized: false };
 }
 
 /** Returns whether accepted inbound peers have proved that they may be members. */
-export function verifiesCallers(config: LinkSecurity | undefined): boolean {
+export function verifiesInboundPeers(config: PeerSecurity | undefined): boolean {
   return config !== undefined && !isTlsOptional(config) && ("joinKeys" in config || config.rejectUnauthorized !== false);
 }
 
@@ -91,7 +91,7 @@ interface DialCertificate {
 }
 
 /** Creates the TLS settings for dialing. Throws the same errors as createPeerContext(). */
-export function createDialTls(config: LinkSecurity): DialTls {
+export function createDialTls(config: PeerSecurity): DialTls {
   if ("joinKeys" in config) return config;
   const { serverName, rejectUnauthorized, rules, client, optional } = config;
   return {
@@ -107,7 +107,7 @@ export function createDialTls(config: LinkSecurity): DialTls {
  * Returns why an inbound peer's certificate is rejected, or undefined if it may be a member. If
  * members have separate certificates for dialing, those are client certificates.
  */
-export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string | undefined {
+export function verifyInboundPeer(socket: TLSSocket, config: PeerSecurity): string | undefined {
   // The TLS handshake has already proved possession of the key.
   if ("joinKeys" in config) return undefined;
   const { rejectUnauthorized, rules, client } = config;
@@ -116,10 +116,10 @@ export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string
   if (certificate === undefined) return "the peer presented no certificate";
   // Node.js has verified the certificate against the CA, but has not acted on the result.
   if (!socket.authorized)
-    return socketProblem(Object.assign(new Error("invalid certificate"), { code: String(socket.authorizationError) }));
-  if (client === undefined && !servesServers(certificate))
+    return describeSocketError(Object.assign(new Error("invalid certificate"), { code: String(socket.authorizationError) }));
+  if (client === undefined && !allowsServerAuth(certificate))
     return "the peer's certificate is valid only for client authentication";
-  return rules === undefined ? undefined : refusalByRules(certificate, rules);
+  return rules === undefined ? undefined : checkCertificateRules(certificate, rules);
 }
 
 /**
@@ -127,7 +127,7 @@ export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string
  * connections, so a certificate that it uses in both directions must be. Rejecting client-only
  * certificates lets clients and members share a CA.
  */
-function servesServers({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }): boolean {
+function allowsServerAuth({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }): boolean {
   // A certificate without extended key usages is valid for all of them.
   return keyUsage === undefined || keyUsage.includes(SERVER_AUTH) || keyUsage.includes(ANY_USE);
 }
@@ -147,15 +147,15 @@ export type DialTarget =
 export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () => void): Socket {
   // Unix domain sockets are not encrypted.
   if ("path" in target) return connectPlain({ path: target.path }, onReady);
-  const place = { host: target.ip, port: target.port, lookup: neverLookup };
-  if (tls === undefined) return connectPlain(place, onReady);
-  if ("joinKeys" in tls) return connectTls({ ...place, ...diallingWithKeys(tls) }, onReady);
+  const endpoint = { host: target.ip, port: target.port, lookup: neverLookup };
+  if (tls === undefined) return connectPlain(endpoint, onReady);
+  if ("joinKeys" in tls) return connectTls({ ...endpoint, ...joinKeyClientOptions(tls) }, onReady);
   const name = tls.serverName ?? target.host;
   // A SPIFFE certificate identifies a workload by its URI alone, wherever it runs.
   const checksHost = tls.serverName !== undefined || tls.rules?.uris === undefined;
   return connectTls(
     {
-      ...place,
+      ...endpoint,
       secureContext: tls.context,
       rejectUnauthorized: tls.rejectUnauthorized,
       // By default Node.js would match the certificate against the IP address, but it is issued for
@@ -169,8 +169,8 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
 }
 
 function checkRules({ raw }: PeerCertificate, rules: CertificateRules | undefined): Error | undefined {
-  const refusal = rules === undefined ? undefined : refusalByRules(new X509Certificate(raw), rules);
-  return refusal === undefined ? undefined : new Error(refusal);
+  const rejection = rules === undefined ? undefined : checkCertificateRules(new X509Certificate(raw), rules);
+  return rejection === undefined ? undefined : new Error(rejection);
 }
 
 function neverLookup(hostname: string): never {

@@ -3,10 +3,10 @@
  * has no peer connections yet. The member responds immediately and closes the connection.
  */
 import { EngineError } from "../errors.ts";
-import type { MemberPlace } from "../host/address.ts";
+import type { MemberEndpoint } from "../host/address.ts";
 import { PeerConnection } from "./connection.ts";
-import { decodeControl, encodeQuestion } from "./hello.ts";
-import type { LinkContext } from "./outgoing-link.ts";
+import { decodeControl, encodeControlRequest } from "./hello.ts";
+import type { PeerContext } from "./outgoing-link.ts";
 import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-problem.ts";
 
@@ -14,42 +14,46 @@ import { explainClosed } from "./socket-problem.ts";
  * Maximum response size. It may list 64 members, each with a name and an address of 1,024
  * characters, at up to three bytes per character.
  */
-const ANSWER_BYTES_MAX = 1 << 20;
+const PEER_RESPONSE_BYTES_MAX = 1 << 20;
 
 /** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
-export function askPlaces(context: LinkContext, places: readonly MemberPlace[], question: Uint8Array): Promise<Uint8Array> {
+export function sendPeerRequest(
+  context: PeerContext,
+  endpoints: readonly MemberEndpoint[],
+  request: Uint8Array,
+): Promise<Uint8Array> {
   const { random, resolver } = context;
-  const targets = places.flatMap((place): readonly DialTarget[] =>
-    "path" in place ? [place] : resolver.addresses(place.host).map((ip) => ({ ip, ...place })),
+  const targets = endpoints.flatMap((endpoint): readonly DialTarget[] =>
+    "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
   );
   // Pick one address at random, because the requester retries.
   const target = targets[random.uint32() % Math.max(1, targets.length)];
-  const hosts = places.flatMap((place) => ("host" in place ? [place.host] : []));
+  const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
   if (target === undefined) {
     return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
   }
   const tls = context.tls();
-  const answer = askOnce(context, { target, hosts, tls }, question);
-  return isTlsOptional(tls) ? answer.catch(() => askOnce(context, { target, hosts, tls: undefined }, question)) : answer;
+  const response = sendOnce(context, { target, hosts, tls }, request);
+  return isTlsOptional(tls) ? response.catch(() => sendOnce(context, { target, hosts, tls: undefined }, request)) : response;
 }
 
-function askOnce(
-  { clock, limits, resolver }: LinkContext,
+function sendOnce(
+  { clock, limits, resolver }: PeerContext,
   { target, hosts, tls }: { readonly target: DialTarget; readonly hosts: readonly string[]; readonly tls: DialTls | undefined },
-  question: Uint8Array,
+  request: Uint8Array,
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const socket = dial(target, tls, () => connection.sendControl(encodeQuestion(question)));
+    const socket = dial(target, tls, () => connection.sendControl(encodeControlRequest(request)));
     const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
       connection.close(`no response within ${limits.handshakeTimeoutMs} ms`),
     );
     const connection: PeerConnection = new PeerConnection(
       socket,
-      { ...limits, handshakeFrameBytesMax: ANSWER_BYTES_MAX },
+      { ...limits, handshakeFrameBytesMax: PEER_RESPONSE_BYTES_MAX },
       {
         onFrame: (lane, body) => {
           const control = lane === "control" ? decodeControl(body) : undefined;
-          if (control?.kind === "answer") resolve(control.bytes);
+          if (control?.kind === "response") resolve(control.bytes);
           connection.close("the peer sent no response");
         },
         onClosed: (reason) => {

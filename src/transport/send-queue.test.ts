@@ -3,11 +3,11 @@ import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
 import fc from "fast-check";
 import { PeerFrameReader, type FrameLane } from "./frame.ts";
-import { PeerSendQueue, type LaneBounds } from "./send-queue.ts";
+import { PeerSendQueue, type LaneLimits } from "./send-queue.ts";
 import { eventually } from "./test/test-member.ts";
 
-const SOON = { timeout: 20_000 };
-const BOUNDS: LaneBounds = {
+const TEST_TIMEOUT = { timeout: 20_000 };
+const LIMITS: LaneLimits = {
   urgentBytesMax: 1 << 20,
   bulkBytesMax: 4 << 20,
   snapshotBytesMax: 1 << 20,
@@ -15,8 +15,8 @@ const BOUNDS: LaneBounds = {
 };
 
 interface Pair {
-  readonly near: Socket;
-  readonly far: Socket;
+  readonly local: Socket;
+  readonly remote: Socket;
   readonly read: { readonly lane: FrameLane; readonly body: Uint8Array }[];
 }
 
@@ -25,24 +25,24 @@ async function pair(t: TestContext): Promise<Pair> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen({ host: "127.0.0.1", port: 0 }, resolve));
   const accepted = new Promise<Socket>((resolve) => server.once("connection", resolve));
-  const near = connect({ host: "127.0.0.1", port: (server.address() as AddressInfo).port });
-  await new Promise<void>((resolve) => near.once("connect", resolve));
-  const far = await accepted;
+  const local = connect({ host: "127.0.0.1", port: (server.address() as AddressInfo).port });
+  await new Promise<void>((resolve) => local.once("connect", resolve));
+  const remote = await accepted;
   const read: Pair["read"] = [];
   const reader = new PeerFrameReader(64 << 20, (lane, body) => read.push({ lane, body: body.slice() }));
-  far.on("data", (chunk) => assert.equal(reader.read(chunk), undefined));
-  for (const socket of [near, far]) socket.on("error", () => {});
+  remote.on("data", (chunk) => assert.equal(reader.read(chunk), undefined));
+  for (const socket of [local, remote]) socket.on("error", () => {});
   t.after(() => {
-    near.destroy();
-    far.destroy();
+    local.destroy();
+    remote.destroy();
     server.close();
   });
-  return { near, far, read };
+  return { local, remote, read };
 }
 
-test("frames with any number of parts arrive intact and in order per lane", SOON, async (t) => {
-  const { near, read } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
+test("frames with any number of parts arrive intact and in order per lane", TEST_TIMEOUT, async (t) => {
+  const { local, read } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
   const part = fc.oneof(
     fc.uint8Array({ maxLength: 40 }),
@@ -70,18 +70,18 @@ test("frames with any number of parts arrive intact and in order per lane", SOON
     assert.equal(queue.pendingBytes(lane), 0);
   }
   assert.deepEqual(
-    [...written].sort((one, two) => one - two),
+    [...written].sort((a, b) => a - b),
     Array.from({ length: offered }, (_, i) => i),
   );
   assert.equal(queue.isWriting, false);
 });
 
-test("a frame completes if its last part is empty and the socket's budget ends just before it", SOON, async (t) => {
-  const { near, read } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
+test("a frame completes if its last part is empty and the socket's budget ends just before it", TEST_TIMEOUT, async (t) => {
+  const { local, read } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
   let written = 0;
-  const filling = new Uint8Array(BOUNDS.socketBytesMax - 12);
+  const filling = new Uint8Array(LIMITS.socketBytesMax - 12);
   assert.equal(
     queue.offer("bulk", [filling, new Uint8Array(0)], () => (written += 1)),
     true,
@@ -91,19 +91,19 @@ test("a frame completes if its last part is empty and the socket's budget ends j
   assert.equal(queue.pendingBytes("bulk"), 0);
 });
 
-test("the frames of one iteration are sent in one write", SOON, async (t) => {
-  const { near, read } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
+test("the frames of one iteration are sent in one write", TEST_TIMEOUT, async (t) => {
+  const { local, read } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
   for (let i = 0; i < 200; i += 1) queue.offer("urgent", [new Uint8Array(30).fill(i)], undefined);
   queue.offer("bulk", [new Uint8Array(10_000)], undefined);
   await eventually(() => read.length === 201 && !queue.isWriting);
-  assert.equal(queue.writesTaken, 1);
+  assert.equal(queue.completedWrites, 1);
 });
 
-test("frames offered before open() are queued, and a closed queue accepts none", SOON, async (t) => {
-  const { near, read } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
+test("frames offered before open() are queued, and a closed queue accepts none", TEST_TIMEOUT, async (t) => {
+  const { local, read } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
   const order: string[] = [];
   queue.offer("bulk", [Uint8Array.of(1)], () => order.push("bulk"));
   queue.offer("urgent", [Uint8Array.of(2)], () => order.push("urgent"));
@@ -112,7 +112,7 @@ test("frames offered before open() are queued, and a closed queue accepts none",
   queue.open();
   await eventually(() => order.length === 2 && read.length === 2);
   assert.deepEqual(order, ["urgent", "bulk"]);
-  near.destroy();
+  local.destroy();
   queue.close();
   assert.equal(
     queue.offer("urgent", [Uint8Array.of(3)], () => order.push("never")),
@@ -122,22 +122,22 @@ test("frames offered before open() are queued, and a closed queue accepts none",
   assert.equal(order.length, 2);
 });
 
-test("the overhead of many small frames counts toward the limit", SOON, async (t) => {
-  const { near } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
-  let taken = 0;
-  while (queue.offer("urgent", [Uint8Array.of(1)], undefined)) taken += 1;
-  assert.ok(taken > 1000 && taken <= BOUNDS.urgentBytesMax / 64, `${taken} frames`);
+test("the overhead of many small frames counts toward the limit", TEST_TIMEOUT, async (t) => {
+  const { local } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
+  let accepted = 0;
+  while (queue.offer("urgent", [Uint8Array.of(1)], undefined)) accepted += 1;
+  assert.ok(accepted > 1000 && accepted <= LIMITS.urgentBytesMax / 64, `${accepted} frames`);
 });
 
-test("`written` can offer more frames", SOON, async (t) => {
-  const { near, read } = await pair(t);
-  const queue = new PeerSendQueue(near, BOUNDS);
+test("`written` can offer more frames", TEST_TIMEOUT, async (t) => {
+  const { local, read } = await pair(t);
+  const queue = new PeerSendQueue(local, LIMITS);
   queue.open();
-  let left = 50;
+  let remaining = 50;
   const more = (): void => {
-    left -= 1;
-    if (left > 0) assert.equal(queue.offer("bulk", [new Uint8Array(100_000)], more), true);
+    remaining -= 1;
+    if (remaining > 0) assert.equal(queue.offer("bulk", [new Uint8Array(100_000)], more), true);
   };
   queue.offer("bulk", [new Uint8Array(100_000)], more);
   await eventually(() => read.length === 50);

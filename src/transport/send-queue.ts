@@ -5,58 +5,58 @@
  * time while the rest waits here, so an urgent frame waits only for that share and for the frame in
  * progress.
  *
- * Parts of up to PART_COPIED_MAX bytes are coalesced with the headers into one buffer. Larger parts
+ * Parts of up to SEND_COPY_BYTES_MAX bytes are coalesced with the headers into one buffer. Larger parts
  * go to the socket in slices, without copying.
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
 
 /** The lanes, in priority order. */
-const ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
+const LANE_ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();
-const PART_COPIED_MAX = 2048;
-const NOTHING = new Uint8Array(0);
-const PIECE_BYTES_MAX = 16 << 10;
+const SEND_COPY_BYTES_MAX = 2048;
+const EMPTY = new Uint8Array(0);
+const SEND_CHUNK_BYTES_MAX = 16 << 10;
 /** Limit for the control lane. It fits a ping or a pong. */
-const CONTROL_BYTES_MAX = 1024;
+const CONTROL_LANE_BYTES_MAX = 1024;
 /**
  * Overhead charged per queued frame, so that a very large number of small frames also reaches the
  * lane's limit.
  */
-const WAITING_OVERHEAD_BYTES = 64;
+const QUEUED_FRAME_OVERHEAD_BYTES = 64;
 
 /** Limits on queued bytes; see TransportLimits. */
-export interface LaneBounds {
+export interface LaneLimits {
   readonly urgentBytesMax: number;
   readonly bulkBytesMax: number;
   readonly snapshotBytesMax: number;
   readonly socketBytesMax: number;
 }
 
-interface Waiting {
+interface QueuedFrame {
   readonly lane: number;
   readonly parts: readonly Uint8Array[];
   readonly bytes: number;
-  readonly written: (() => void) | undefined;
+  readonly onWritten: (() => void) | undefined;
 }
 
 /** A frame queue that dequeues without shifting the other frames. */
 class FrameQueue {
-  readonly #frames: (Waiting | undefined)[] = [];
-  #first = 0;
+  readonly #frames: (QueuedFrame | undefined)[] = [];
+  #head = 0;
 
-  add(frame: Waiting): void {
+  add(frame: QueuedFrame): void {
     this.#frames.push(frame);
   }
 
-  take(): Waiting | undefined {
-    const frame = this.#frames[this.#first];
+  dequeue(): QueuedFrame | undefined {
+    const frame = this.#frames[this.#head];
     if (frame === undefined) return undefined;
-    this.#frames[this.#first] = undefined;
-    this.#first += 1;
-    if (this.#first === this.#frames.length || this.#first >= 1024) {
-      this.#frames.splice(0, this.#first);
-      this.#first = 0;
+    this.#frames[this.#head] = undefined;
+    this.#head += 1;
+    if (this.#head === this.#frames.length || this.#head >= 1024) {
+      this.#frames.splice(0, this.#head);
+      this.#head = 0;
     }
     return frame;
   }
@@ -65,33 +65,33 @@ class FrameQueue {
 /** One write to the socket, and the frames that end in it. */
 interface Batch {
   readonly bytes: number;
-  readonly frames: readonly Waiting[];
+  readonly frames: readonly QueuedFrame[];
 }
 
 /** The send queue of one connection. */
 export class PeerSendQueue {
   readonly #socket: Socket;
   readonly #socketBytesMax: number;
-  readonly #bounds: readonly number[];
-  readonly #queues: readonly FrameQueue[] = ORDER.map(() => new FrameQueue());
+  readonly #laneBytesMax: readonly number[];
+  readonly #queues: readonly FrameQueue[] = LANE_ORDER.map(() => new FrameQueue());
   /** Per lane, the bytes that were offered but not yet written. */
-  readonly #pending: number[] = ORDER.map(() => 0);
+  readonly #pending: number[] = LANE_ORDER.map(() => 0);
   readonly #batches: Batch[] = [];
   #bytesInSocket = 0;
-  #bytesWaiting = 0;
+  #bytesQueued = 0;
   #batchesWritten = 0;
   /** The frame that did not fit into the last batch, and how much of it was sent. */
-  #current: Waiting | undefined;
+  #current: QueuedFrame | undefined;
   #currentPart = 0;
   #currentOffset = 0;
   #flowing = false;
   #flushing = false;
   #closed = false;
 
-  constructor(socket: Socket, bounds: LaneBounds) {
+  constructor(socket: Socket, limits: LaneLimits) {
     this.#socket = socket;
-    this.#socketBytesMax = bounds.socketBytesMax;
-    this.#bounds = [CONTROL_BYTES_MAX, bounds.urgentBytesMax, bounds.bulkBytesMax, bounds.snapshotBytesMax];
+    this.#socketBytesMax = limits.socketBytesMax;
+    this.#laneBytesMax = [CONTROL_LANE_BYTES_MAX, limits.urgentBytesMax, limits.bulkBytesMax, limits.snapshotBytesMax];
   }
 
   /** Starts sending, including the frames that were offered earlier. */
@@ -102,17 +102,17 @@ export class PeerSendQueue {
 
   /**
    * Enqueues a frame. Returns false if the lane is full or the queue is closed, in which case
-   * `written` is not called.
+   * `onWritten` is not called.
    */
-  offer(lane: FrameLane, parts: readonly Uint8Array[], written: (() => void) | undefined): boolean {
-    const code = ORDER.indexOf(lane);
+  offer(lane: FrameLane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
+    const code = LANE_ORDER.indexOf(lane);
     let bytes = PEER_FRAME_HEADER_BYTES;
     for (const part of parts) bytes += part.byteLength;
-    const pending = this.pendingBytes(lane) + bytes + WAITING_OVERHEAD_BYTES;
-    if (this.#closed || pending > (this.#bounds[code] as number)) return false;
+    const pending = this.pendingBytes(lane) + bytes + QUEUED_FRAME_OVERHEAD_BYTES;
+    if (this.#closed || pending > (this.#laneBytesMax[code] as number)) return false;
     this.#pending[code] = pending;
-    this.#bytesWaiting += bytes;
-    (this.#queues[code] as FrameQueue).add({ lane: code, parts, bytes, written });
+    this.#bytesQueued += bytes;
+    (this.#queues[code] as FrameQueue).add({ lane: code, parts, bytes, onWritten });
     this.#flushSoon();
     return true;
   }
@@ -122,7 +122,7 @@ export class PeerSendQueue {
    * per-frame overhead.
    */
   pendingBytes(lane: FrameLane): number {
-    return this.#pending[ORDER.indexOf(lane)] as number;
+    return this.#pending[LANE_ORDER.indexOf(lane)] as number;
   }
 
   /** Whether the socket has bytes that the kernel has not accepted yet. */
@@ -131,29 +131,29 @@ export class PeerSendQueue {
   }
 
   /** Number of writes that the kernel has accepted. Used to detect progress. */
-  get writesTaken(): number {
+  get completedWrites(): number {
     return this.#batchesWritten;
   }
 
   /**
-   * Closes the queue and calls `written` for every queued or in-flight frame. The socket must
+   * Closes the queue and calls `onWritten` for every queued or in-flight frame. The socket must
    * already be destroyed, because the bytes may change from then on.
    */
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
-    const dropped: Waiting[] = [];
+    const dropped: QueuedFrame[] = [];
     for (const batch of this.#batches) dropped.push(...batch.frames);
     if (this.#current !== undefined) dropped.push(this.#current);
     for (const queue of this.#queues) {
-      for (let frame = queue.take(); frame !== undefined; frame = queue.take()) dropped.push(frame);
+      for (let frame = queue.dequeue(); frame !== undefined; frame = queue.dequeue()) dropped.push(frame);
     }
     this.#batches.length = 0;
     this.#current = undefined;
     this.#bytesInSocket = 0;
-    this.#bytesWaiting = 0;
+    this.#bytesQueued = 0;
     this.#pending.fill(0);
-    for (const frame of dropped) frame.written?.();
+    for (const frame of dropped) frame.onWritten?.();
   }
 
   /** Sends the queued frames now instead of in a microtask. */
@@ -171,68 +171,68 @@ export class PeerSendQueue {
 
   readonly #flush = (): void => {
     this.#flushing = false;
-    if (this.#closed || this.#bytesWaiting === 0) return;
-    const room = this.#socketBytesMax - this.#bytesInSocket;
+    if (this.#closed || this.#bytesQueued === 0) return;
+    const freeBytes = this.#socketBytesMax - this.#bytesInSocket;
     // A few large writes are cheaper than many small ones, so wait until half of the share is free
     // again.
-    if (room < this.#socketBytesMax / 2) return;
-    this.#write(room);
+    if (freeBytes < this.#socketBytesMax / 2) return;
+    this.#write(freeBytes);
   };
 
-  #write(room: number): void {
-    const pieces: Uint8Array[] = [];
-    const frames: Waiting[] = [];
+  #write(freeBytes: number): void {
+    const chunks: Uint8Array[] = [];
+    const frames: QueuedFrame[] = [];
     /**
      * The buffer in which small parts are coalesced. The bytes from `from` to `to` are not in
-     * `pieces` yet.
+     * `chunks` yet.
      */
-    let piece: Uint8Array = NOTHING;
+    let chunk: Uint8Array = EMPTY;
     let from = 0;
     let to = 0;
     let bytes = 0;
     const reserve = (length: number): void => {
-      if (piece.byteLength - to >= length) return;
-      if (to > from) pieces.push(piece.subarray(from, to));
+      if (chunk.byteLength - to >= length) return;
+      if (to > from) chunks.push(chunk.subarray(from, to));
       // The memory is uninitialized, and small buffers come from the Node.js pool. Every byte that
       // is sent is written first.
-      piece = Buffer.allocUnsafe(Math.max(length, Math.min(PIECE_BYTES_MAX, this.#bytesWaiting, room - bytes)));
+      chunk = Buffer.allocUnsafe(Math.max(length, Math.min(SEND_CHUNK_BYTES_MAX, this.#bytesQueued, freeBytes - bytes)));
       from = 0;
       to = 0;
     };
-    while (bytes < room) {
+    while (bytes < freeBytes) {
       let frame = this.#current;
       if (frame === undefined) {
-        frame = this.#take();
+        frame = this.#dequeue();
         if (frame === undefined) break;
         this.#current = frame;
         this.#currentPart = 0;
         this.#currentOffset = 0;
         reserve(PEER_FRAME_HEADER_BYTES);
-        writeFrameHeader(piece, to, ORDER[frame.lane] as FrameLane, frame.parts);
+        writeFrameHeader(chunk, to, LANE_ORDER[frame.lane] as FrameLane, frame.parts);
         to += PEER_FRAME_HEADER_BYTES;
         bytes += PEER_FRAME_HEADER_BYTES;
-        this.#bytesWaiting -= PEER_FRAME_HEADER_BYTES;
+        this.#bytesQueued -= PEER_FRAME_HEADER_BYTES;
       }
       while (this.#currentPart < frame.parts.length) {
         const part = frame.parts[this.#currentPart] as Uint8Array;
         // An empty part needs no space. If it waited for some, its frame would stay unfinished with
         // nothing left to send.
-        if (bytes >= room && part.byteLength > 0) break;
-        let taken: number;
-        if (part.byteLength <= PART_COPIED_MAX) {
-          taken = part.byteLength;
-          reserve(taken);
-          piece.set(part, to);
-          to += taken;
+        if (bytes >= freeBytes && part.byteLength > 0) break;
+        let partBytes: number;
+        if (part.byteLength <= SEND_COPY_BYTES_MAX) {
+          partBytes = part.byteLength;
+          reserve(partBytes);
+          chunk.set(part, to);
+          to += partBytes;
         } else {
-          taken = Math.min(part.byteLength - this.#currentOffset, room - bytes);
-          if (to > from) pieces.push(piece.subarray(from, to));
+          partBytes = Math.min(part.byteLength - this.#currentOffset, freeBytes - bytes);
+          if (to > from) chunks.push(chunk.subarray(from, to));
           from = to;
-          pieces.push(part.subarray(this.#currentOffset, this.#currentOffset + taken));
+          chunks.push(part.subarray(this.#currentOffset, this.#currentOffset + partBytes));
         }
-        bytes += taken;
-        this.#bytesWaiting -= taken;
-        this.#currentOffset += taken;
+        bytes += partBytes;
+        this.#bytesQueued -= partBytes;
+        this.#currentOffset += partBytes;
         if (this.#currentOffset === part.byteLength) {
           this.#currentPart += 1;
           this.#currentOffset = 0;
@@ -242,20 +242,20 @@ export class PeerSendQueue {
       frames.push(frame);
       this.#current = undefined;
     }
-    if (to > from) pieces.push(piece.subarray(from, to));
+    if (to > from) chunks.push(chunk.subarray(from, to));
     this.#bytesInSocket += bytes;
     this.#batches.push({ bytes, frames });
-    const last = pieces.pop();
+    const last = chunks.pop();
     if (last === undefined) return;
-    if (pieces.length > 0) this.#socket.cork();
-    for (const earlier of pieces) this.#socket.write(earlier);
+    if (chunks.length > 0) this.#socket.cork();
+    for (const earlier of chunks) this.#socket.write(earlier);
     this.#socket.write(last, this.#onWritten);
-    if (pieces.length > 0) this.#socket.uncork();
+    if (chunks.length > 0) this.#socket.uncork();
   }
 
-  #take(): Waiting | undefined {
+  #dequeue(): QueuedFrame | undefined {
     for (const queue of this.#queues) {
-      const frame = queue.take();
+      const frame = queue.dequeue();
       if (frame !== undefined) return frame;
     }
     return undefined;
@@ -272,9 +272,9 @@ export class PeerSendQueue {
     this.#bytesInSocket -= batch.bytes;
     this.#batchesWritten += 1;
     for (const frame of batch.frames) {
-      this.#pending[frame.lane] = (this.#pending[frame.lane] as number) - frame.bytes - WAITING_OVERHEAD_BYTES;
+      this.#pending[frame.lane] = (this.#pending[frame.lane] as number) - frame.bytes - QUEUED_FRAME_OVERHEAD_BYTES;
     }
     this.#flushSoon();
-    for (const frame of batch.frames) frame.written?.();
+    for (const frame of batch.frames) frame.onWritten?.();
   };
 }

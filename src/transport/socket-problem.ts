@@ -1,34 +1,34 @@
 /** Human-readable explanations of why a peer connection failed or broke. */
 
 /** Reported when the peer gives no reason. */
-export const CLOSED = "the peer closed the connection";
-const AUTHORITY = "the peer's certificate is not signed by a trusted CA";
-const NO_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
+export const CLOSED_BY_PEER = "the peer closed the connection";
+const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
+const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
 /** Messages for socket and TLS errors, by code. */
 const PROBLEMS: Readonly<Record<string, string>> = {
   ECONNREFUSED: "connection refused",
   ENOENT: "no such socket",
-  ECONNRESET: CLOSED,
-  EPIPE: CLOSED,
+  ECONNRESET: CLOSED_BY_PEER,
+  EPIPE: CLOSED_BY_PEER,
   EHOSTUNREACH: "host unreachable",
   ENETUNREACH: "network unreachable",
   ETIMEDOUT: "connection timed out",
   CERT_HAS_EXPIRED: "the peer's certificate has expired",
   CERT_NOT_YET_VALID: "the peer's certificate is not yet valid",
-  SELF_SIGNED_CERT_IN_CHAIN: AUTHORITY,
-  DEPTH_ZERO_SELF_SIGNED_CERT: AUTHORITY,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: AUTHORITY,
-  UNABLE_TO_GET_ISSUER_CERT: AUTHORITY,
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: AUTHORITY,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CA,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CA,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CA,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CA,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CA,
   ERR_SSL_WRONG_VERSION_NUMBER: "the peer does not use TLS",
-  ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE: NO_KEY,
-  "ERR_SSL_SSL/TLS_ALERT_HANDSHAKE_FAILURE": NO_KEY,
+  ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE: MISSING_JOIN_KEY,
+  "ERR_SSL_SSL/TLS_ALERT_HANDSHAKE_FAILURE": MISSING_JOIN_KEY,
   ERR_SSL_TLSV1_ALERT_UNKNOWN_CA: "the peer does not trust this member's certificate",
   ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED: "the peer requires a client certificate",
 };
 
 /** Describes the problem, followed by the error code for searchability. */
-export function socketProblem(error: NodeJS.ErrnoException & { readonly host?: string }): string {
+export function describeSocketError(error: NodeJS.ErrnoException & { readonly host?: string }): string {
   const { code, message, host } = error;
   if (code === undefined) return message;
   const problem =
@@ -43,5 +43,7 @@ export function socketProblem(error: NodeJS.ErrnoException & { readonly host?: s
  * rejects a certificate often closes silently.
  */
 export function explainClosed(reason: string, isTlsHandshake: boolean): string {
-  return isTlsHandshake && reason.startsWith(CLOSED) ? `${reason}: it may have rejected this member's certificate` : reason;
+  return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER)
+    ? `${reason}: it may have rejected this member's certificate`
+    : reason;
 }

@@ -6,54 +6,54 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { encodeRefusal } from "./hello.ts";
+import { encodeRejection } from "./hello.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { ManualClock } from "./test/manual-clock.ts";
 import { Relay } from "./test/relay.ts";
-import { bytesOf, eventually, helloOf, RawListener, TestMember, turns } from "./test/test-member.ts";
+import { toFrameParts, eventually, createTestHello, RawListener, TestMember, waitIterations } from "./test/test-member.ts";
 import type { TcpTransportOptions } from "./tcp-transport.ts";
 import type { Hello, PeerTraffic } from "./transport.ts";
 
-const SOON = { timeout: 20_000 };
+const TEST_TIMEOUT = { timeout: 20_000 };
 
 async function open(
   t: TestContext,
   number: number,
   options: Partial<TcpTransportOptions> = {},
-  change: Partial<Hello> = {},
+  overrides: Partial<Hello> = {},
 ): Promise<TestMember> {
-  const member = await new TestMember(number, change).open(options);
+  const member = await new TestMember(number, overrides).open(options);
   t.after(() => member.transport.close());
   return member;
 }
 
-async function relay(t: TestContext, target: TestMember): Promise<{ readonly cable: Relay; readonly address: string }> {
-  const cable = new Relay(target.address.address);
-  t.after(() => cable.close());
-  return { cable, address: await cable.listen() };
+async function openRelay(t: TestContext, target: TestMember): Promise<{ readonly relay: Relay; readonly address: string }> {
+  const relay = new Relay(target.address.address);
+  t.after(() => relay.close());
+  return { relay, address: await relay.listen() };
 }
 
 function introduce(...members: readonly TestMember[]): void {
   for (const member of members) member.transport.setPeers(members.map(({ address }) => address));
 }
 
-test("two members exchange frames on all lanes", SOON, async (t) => {
+test("two members exchange frames on all lanes", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   introduce(a, b);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
   assert.deepEqual(a.hellos.get(b.id), b.hello);
   assert.deepEqual(b.hellos.get(a.id), a.hello);
   for (const lane of ["urgent", "bulk", "snapshot"] as const) {
     assert.equal(a.send(b, lane, `a to b, ${lane}`), true);
     assert.equal(b.send(a, lane, `b to a, ${lane}`), true);
   }
-  await Promise.all([a.until(() => a.received.length === 3), b.until(() => b.received.length === 3)]);
+  await Promise.all([a.waitUntil(() => a.received.length === 3), b.waitUntil(() => b.received.length === 3)]);
   for (const [member, other, text] of [
     [a, b, "b to a"],
     [b, a, "a to b"],
   ] as const) {
-    const sorted = [...member.received].sort((one, two) => one.lane.localeCompare(two.lane));
+    const sorted = [...member.received].sort((first, second) => first.lane.localeCompare(second.lane));
     assert.deepEqual(
       sorted,
       (["bulk", "snapshot", "urgent"] as const).map((lane) => ({ from: other.id, lane, text: `${text}, ${lane}` })),
@@ -61,52 +61,53 @@ test("two members exchange frames on all lanes", SOON, async (t) => {
   }
 });
 
-test("traffic and ping times between two members are measured", SOON, async (t) => {
-  const began = performance.now();
-  const limits = { beatMs: 20 };
+test("traffic and ping times between two members are measured", TEST_TIMEOUT, async (t) => {
+  const startedAt = performance.now();
+  const limits = { pingIntervalMs: 20 };
   const a = await open(t, 1, { limits });
   const b = await open(t, 2, { limits });
   introduce(a, b);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
-  const seenBy = (member: TestMember): PeerTraffic => member.transport.traffic!()[0]!;
-  const before = seenBy(a).sentBytes;
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
+  const trafficOf = (member: TestMember): PeerTraffic => member.transport.traffic!()[0]!;
+  const before = trafficOf(a).sentBytes;
   a.send(b, "bulk", "x".repeat(100_000));
-  await b.until(() => b.received.length === 1);
-  await eventually(() => seenBy(a).roundTrips.count >= 3);
-  const { member, isUp, sentBytes, sendFailures, roundTrips } = seenBy(a);
+  await b.waitUntil(() => b.received.length === 1);
+  await eventually(() => trafficOf(a).roundTrips.count >= 3);
+  const { member, isUp, sentBytes, sendFailures, roundTrips } = trafficOf(a);
   assert.deepEqual([member, isUp, sendFailures], [b.id, true, 0]);
   assert.ok(sentBytes >= before + 100_000 && sentBytes < before + 200_000, `${sentBytes - before} bytes`);
-  assert.ok(seenBy(b).receivedBytes >= 100_000);
-  assert.ok(roundTrips.sumMs > 0 && roundTrips.sumMs < performance.now() - began, `${roundTrips.sumMs} ms`);
+  assert.ok(trafficOf(b).receivedBytes >= 100_000);
+  assert.ok(roundTrips.sumMs > 0 && roundTrips.sumMs < performance.now() - startedAt, `${roundTrips.sumMs} ms`);
 
   await b.transport.close();
-  await eventually(() => !seenBy(a).isUp);
+  await eventually(() => !trafficOf(a).isUp);
   a.send(b, "urgent", "nobody is there");
-  assert.equal(seenBy(a).sendFailures, 1);
-  assert.ok(seenBy(a).sentBytes >= sentBytes, "the sent bytes counter never decreases");
+  assert.equal(trafficOf(a).sendFailures, 1);
+  assert.ok(trafficOf(a).sentBytes >= sentBytes, "the sent bytes counter never decreases");
 });
 
-test("a member with several addresses is reached at one that responds, which may be a Unix socket", SOON, async (t) => {
+test("a member with several addresses is reached at one that responds, which may be a Unix socket", TEST_TIMEOUT, async (t) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-transport-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const a = await open(t, 1);
   const b = await open(t, 2, { listen: `127.0.0.1:0,unix:${path.join(directory, "b")}` });
   const [address = "", socket = ""] = b.transport.listening?.split(",") ?? [];
   assert.match(address, /^127\.0\.0\.1:[1-9]/);
-  for (const places of [`127.0.0.1:1,${address}`, `127.0.0.1:1,${socket}`]) {
-    a.transport.setPeers([{ id: b.id, address: places }]);
-    await a.untilReport(`up ${b.id}`);
-    assert.equal(a.transport.linkCondition(b.id)?.up, true, places);
+  for (const addresses of [`127.0.0.1:1,${address}`, `127.0.0.1:1,${socket}`]) {
+    a.transport.setPeers([{ id: b.id, address: addresses }]);
+    await a.waitForReport(`up ${b.id}`);
+    assert.equal(a.transport.connectionStatus(b.id)?.up, true, addresses);
     a.transport.setPeers([]);
-    await a.untilReport(`down ${b.id}`);
+    await a.waitForReport(`down ${b.id}`);
     a.reports.length = 0;
   }
 });
 
-test("three members preserve each lane's order and call `written` once per frame", SOON, async (t) => {
+test("three members preserve each lane's order and call `written` once per frame", TEST_TIMEOUT, async (t) => {
   const members = [await open(t, 1), await open(t, 2), await open(t, 3)];
   introduce(...members);
-  for (const member of members) await member.until(() => member.reports.filter((report) => report.startsWith("up")).length === 2);
+  for (const member of members)
+    await member.waitUntil(() => member.reports.filter((report) => report.startsWith("up")).length === 2);
   const frames = 500;
   let written = 0;
   for (let i = 0; i < frames; i += 1) {
@@ -115,14 +116,14 @@ test("three members preserve each lane's order and call `written` once per frame
     for (const from of members) {
       for (const to of members) {
         if (from === to) continue;
-        while (!from.transport.send(to.id, "bulk", bytesOf(text), () => (written += 1))) {
+        while (!from.transport.send(to.id, "bulk", toFrameParts(text), () => (written += 1))) {
           written -= 1;
-          await turns(1);
+          await waitIterations(1);
         }
       }
     }
   }
-  for (const to of members) await to.until(() => to.received.length === 2 * frames);
+  for (const to of members) await to.waitUntil(() => to.received.length === 2 * frames);
   for (const to of members) {
     for (const from of members) {
       if (from !== to)
@@ -136,15 +137,15 @@ test("three members preserve each lane's order and call `written` once per frame
   for (const from of members) for (const to of members) assert.equal(from.transport.pendingBytes(to.id, "bulk"), 0);
 });
 
-test("urgent frames overtake queued bulk frames, and queued bytes are limited", SOON, async (t) => {
+test("urgent frames overtake queued bulk frames, and queued bytes are limited", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
-  listener.onPeer = (peer) => peer.sayHello(helloOf(2));
+  listener.onPeer = (peer) => peer.sendHello(createTestHello(2));
   const limits = { bulkBytesMax: 2 << 20, urgentBytesMax: 64 << 10, socketBytesMax: 128 << 10 };
   const a = await open(t, 1, { limits });
-  const b = helloOf(2).memberId;
+  const b = createTestHello(2).memberId;
   a.transport.setPeers([{ id: b, address: await listener.listen() }]);
-  await a.untilReport(`up ${b}`);
+  await a.waitForReport(`up ${b}`);
   const [reader] = listener.peers;
   assert.ok(reader !== undefined);
   reader.socket.pause();
@@ -157,17 +158,17 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
     written += 1;
   };
   // Send until both our buffers and the OS's are full, and nothing has moved for many iterations.
-  for (let still = 0; still < 50; still += 1) {
+  for (let idleIterations = 0; idleIterations < 50; idleIterations += 1) {
     while (a.transport.send(b, "bulk", bulk, onWritten)) {
       sent += 1;
-      still = 0;
+      idleIterations = 0;
     }
     dropped += 1;
-    await turns(1);
+    await waitIterations(1);
     assert.ok(a.transport.pendingBytes(b, "bulk") <= limits.bulkBytesMax);
   }
   assert.ok(a.transport.pendingBytes(b, "bulk") > limits.bulkBytesMax - 2 * frameBytes);
-  assert.equal(a.transport.send(b, "urgent", bytesOf("first"), onWritten), true);
+  assert.equal(a.transport.send(b, "urgent", toFrameParts("first"), onWritten), true);
   while (a.transport.send(b, "urgent", bulk, onWritten)) sent += 1;
   dropped += 1;
   reader.socket.resume();
@@ -182,38 +183,38 @@ test("urgent frames overtake queued bulk frames, and queued bytes are limited", 
   await eventually(() => written === sent + 1 + dropped);
 });
 
-test("a broken connection calls `written` once for each queued frame", SOON, async (t) => {
+test("a broken connection calls `written` once for each queued frame", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
-  listener.onPeer = (peer) => peer.sayHello(helloOf(2));
+  listener.onPeer = (peer) => peer.sendHello(createTestHello(2));
   const a = await open(t, 1, { limits: { bulkBytesMax: 1 << 20 } });
-  const b = helloOf(2).memberId;
+  const b = createTestHello(2).memberId;
   a.transport.setPeers([{ id: b, address: await listener.listen() }]);
-  await a.untilReport(`up ${b}`);
+  await a.waitForReport(`up ${b}`);
   listener.peers[0]?.socket.pause();
   const calls: number[] = [];
   let sent = 0;
-  for (let still = 0; still < 30; still += 1) {
+  for (let idleIterations = 0; idleIterations < 30; idleIterations += 1) {
     for (;;) {
       const number = sent;
       calls[number] = 0;
       sent += 1;
       if (!a.transport.send(b, "bulk", [new Uint8Array(50_000)], () => (calls[number] = (calls[number] as number) + 1))) break;
-      still = 0;
+      idleIterations = 0;
     }
-    await turns(1);
+    await waitIterations(1);
   }
   assert.ok(calls.some((count) => count === 0));
   listener.peers[0]?.socket.destroy();
-  await a.untilReport(`down ${b}`);
-  await turns();
+  await a.waitForReport(`down ${b}`);
+  await waitIterations();
   assert.ok(calls.every((count) => count === 1));
   assert.equal(a.transport.pendingBytes(b, "bulk"), 0);
 });
 
 test(
   "a frame is dropped, and `written` is called, if it is too large, has no peer, or its connection is down",
-  SOON,
+  TEST_TIMEOUT,
   async (t) => {
     const a = await open(t, 1, { limits: { frameBytesMax: 1000 } });
     const b = await open(t, 2);
@@ -221,359 +222,378 @@ test(
     const onWritten = (): void => {
       written += 1;
     };
-    assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
+    assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x"), onWritten), false);
     assert.equal(written, 0, "the callback is never called within send()");
     a.transport.setPeers([b.address]);
-    assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
-    await a.untilReport(`up ${b.id}`);
+    assert.equal(a.transport.send(b.id, "urgent", toFrameParts("x"), onWritten), false);
+    await a.waitForReport(`up ${b.id}`);
     assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1001)], onWritten), false);
     assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)], onWritten), true);
     await eventually(() => written === 4);
   },
 );
 
-test("connections recover when the peer restarts on the same port", SOON, async (t) => {
+test("connections recover when the peer restarts on the same port", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   introduce(a, b);
-  await a.untilReport(`up ${b.id}`);
+  await a.waitForReport(`up ${b.id}`);
   const { address } = b.address;
   for (let restart = 0; restart < 3; restart += 1) {
     a.reports.length = 0;
     await b.transport.close();
-    await a.untilReport(`down ${b.id}`);
+    await a.waitForReport(`down ${b.id}`);
     assert.equal(a.send(b, "urgent", "lost"), false);
-    assert.notEqual(a.transport.linkCondition(b.id)?.lastFailure, undefined);
+    assert.notEqual(a.transport.connectionStatus(b.id)?.lastFailure, undefined);
     a.reports.length = 0;
-    b.hello = helloOf(2, { bootId: 100 + restart });
+    b.hello = createTestHello(2, { bootId: 100 + restart });
     await b.open({ listen: address });
     b.transport.setPeers([a.address]);
-    await a.untilReport(`up ${b.id}`);
+    await a.waitForReport(`up ${b.id}`);
     assert.equal(a.hellos.get(b.id)?.bootId, 100 + restart);
-    assert.deepEqual(a.transport.linkCondition(b.id), { up: true, lastFailure: undefined });
+    assert.deepEqual(a.transport.connectionStatus(b.id), { up: true, lastFailure: undefined });
     assert.equal(a.send(b, "bulk", `hello ${restart}`), true);
-    await b.until(() => b.texts(a).includes(`hello ${restart}`));
+    await b.waitUntil(() => b.texts(a).includes(`hello ${restart}`));
   }
 });
 
-test("a connection to a vanished process is closed when the restarted process dials", SOON, async (t) => {
+test("a connection to a vanished process is closed when the restarted process dials", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
-  const { cable, address } = await relay(t, b);
+  const { relay, address } = await openRelay(t, b);
   a.transport.setPeers([{ id: b.id, address }]);
   b.transport.setPeers([a.address]);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
-  cable.freeze();
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
+  relay.freeze();
   a.reports.length = 0;
   b.transport.setPeers([]);
-  b.hello = helloOf(2, { bootId: 100 });
+  b.hello = createTestHello(2, { bootId: 100 });
   b.transport.setPeers([a.address]);
   // Otherwise, the silence would be noticed only after ten seconds.
-  await a.untilReport(`up ${b.id}`);
+  await a.waitForReport(`up ${b.id}`);
   assert.deepEqual(a.reports, [`down ${b.id}`, `up ${b.id}`]);
   assert.equal(a.hellos.get(b.id)?.bootId, 100);
   a.send(b, "urgent", "again");
-  await b.until(() => b.texts(a).includes("again"));
+  await b.waitUntil(() => b.texts(a).includes("again"));
 });
 
-test("a member that returns with a new address is immediately dialed at the address it connected from", SOON, async (t) => {
-  const b = await open(t, 2);
-  const port = b.address.address.split(":")[1];
-  b.hello = { ...b.hello, peerAddress: `b.test:${port}` };
-  // DNS still has the old address, and this side's clock is frozen.
-  const clock = new ManualClock();
-  const resolver = new PeerResolver({ clock, ask: (_name, answer) => answer(["127.0.0.9"], undefined) });
-  const a = await open(t, 1, { clock, resolver });
-  a.transport.setPeers([{ id: b.id, address: b.hello.peerAddress }]);
-  await eventually(() => a.transport.linkCondition(b.id)?.lastFailure !== undefined);
-  b.transport.setPeers([a.address]);
-  await a.untilReport(`up ${b.id}`);
-  // A member can also advertise a different address than before.
-  const moved = await open(t, 2, {}, { bootId: 8 });
-  moved.hello = { ...moved.hello, peerAddress: moved.address.address };
-  await b.transport.close();
-  moved.transport.setPeers([a.address]);
-  await a.until(() => a.hellos.get(b.id)?.bootId === 8);
-});
+test(
+  "a member that returns with a new address is immediately dialed at the address it connected from",
+  TEST_TIMEOUT,
+  async (t) => {
+    const b = await open(t, 2);
+    const port = b.address.address.split(":")[1];
+    b.hello = { ...b.hello, peerAddress: `b.test:${port}` };
+    // DNS still has the old address, and this side's clock is frozen.
+    const clock = new ManualClock();
+    const resolver = new PeerResolver({ clock, query: (_name, callback) => callback(["127.0.0.9"], undefined) });
+    const a = await open(t, 1, { clock, resolver });
+    a.transport.setPeers([{ id: b.id, address: b.hello.peerAddress }]);
+    await eventually(() => a.transport.connectionStatus(b.id)?.lastFailure !== undefined);
+    b.transport.setPeers([a.address]);
+    await a.waitForReport(`up ${b.id}`);
+    // A member can also advertise a different address than before.
+    const moved = await open(t, 2, {}, { bootId: 8 });
+    moved.hello = { ...moved.hello, peerAddress: moved.address.address };
+    await b.transport.close();
+    moved.transport.setPeers([a.address]);
+    await a.waitUntil(() => a.hellos.get(b.id)?.bootId === 8);
+  },
+);
 
-test("a member that advertises an old IP address is also tried at the address it connected from", SOON, async (t) => {
+test("a member that advertises an old IP address is also tried at the address it connected from", TEST_TIMEOUT, async (t) => {
   const b = await open(t, 2);
   b.hello = { ...b.hello, peerAddress: b.address.address.replace("127.0.0.1", "127.0.0.9") };
   const a = await open(t, 1);
   a.transport.setPeers([{ id: b.id, address: b.hello.peerAddress }]);
   b.transport.setPeers([a.address]);
-  await a.untilReport(`up ${b.id}`);
-});
-
-test("if another member responds at a peer's source address, the peer's own address is tried immediately", SOON, async (t) => {
-  const other = await open(t, 3);
-  const b = await open(t, 2);
-  // Connections come from an address where another member responds, as they do behind a gateway.
-  b.hello = { ...b.hello, peerAddress: other.address.address };
-  const a = await open(t, 1);
-  const { cable, address } = await relay(t, b);
-  cable.cut();
-  a.transport.setPeers([{ id: b.id, address }]);
-  await eventually(() => cable.dials > 0);
-  cable.mend();
-  const calledAt = performance.now();
-  b.transport.setPeers([a.address]);
-  await a.untilReport(`up ${b.id}`);
-  assert.ok(performance.now() - calledAt < 2_400, "after a rejection, the redial would wait 2.5 to 5 s");
-  assert.deepEqual(a.reports, [`up ${b.id}`]);
-});
-
-test("a member's name is resolved again as soon as a dial fails", SOON, async (t) => {
-  const b = await open(t, 2);
-  let address = "127.0.0.9";
-  const resolver = new PeerResolver({ clock: createNodeClock(), ask: (_name, answer) => answer([address], undefined) });
-  const a = await open(t, 1, { resolver });
-  a.transport.setPeers([{ id: b.id, address: `b.test:${b.address.address.split(":")[1]}` }]);
-  await eventually(() => a.transport.linkCondition(b.id)?.lastFailure !== undefined);
-  address = "127.0.0.1";
-  const changedAt = performance.now();
-  await a.untilReport(`up ${b.id}`);
-  assert.ok(performance.now() - changedAt < 5_000, "the next periodic lookup would take 30 s");
-});
-
-test("if one direction breaks, the other stays up", SOON, async (t) => {
-  const a = await open(t, 1);
-  const b = await open(t, 2);
-  const { cable, address } = await relay(t, b);
-  a.transport.setPeers([{ id: b.id, address }]);
-  b.transport.setPeers([a.address]);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
-  cable.cut();
-  await a.untilReport(`down ${b.id}`);
-  assert.equal(a.send(b, "urgent", "nothing"), false);
-  assert.equal(b.send(a, "urgent", "still here"), true);
-  await a.until(() => a.texts(b).includes("still here"));
-  assert.deepEqual(b.reports, [`up ${a.id}`]);
-  a.reports.length = 0;
-  cable.mend();
-  await a.untilReport(`up ${b.id}`);
-  assert.equal(a.send(b, "urgent", "back"), true);
-  await b.until(() => b.texts(a).includes("back"));
-});
-
-test("a rejection by the dialed side is reported with its reason", SOON, async (t) => {
-  const a = await open(t, 1);
-  const b = await open(t, 2);
-  b.judge = (hello) => `no ${hello.name} here`;
-  a.transport.setPeers([b.address]);
-  await a.untilReport(`refused ${b.id}: no n1 here`);
-  assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /no n1 here/);
-  assert.deepEqual(a.reports, [`refused ${b.id}: no n1 here`]);
-  assert.equal(a.send(b, "urgent", "x"), false);
-  await eventually(() => b.transport.connections.strangers === 0);
-});
-
-test("the reason for a missing connection ignores other members' replies at addresses tried for the peer", SOON, async (t) => {
-  const b = await open(t, 2);
-  let dials = 0;
-  b.judge = () => {
-    dials++;
-    return undefined;
-  };
-  const a = await open(t, 1, { hints: [b.address.address] });
-  const down = await open(t, 3);
-  const { address } = down;
-  await down.transport.close();
-  a.transport.setPeers([address]);
-  const reasons = new Set<string>();
-  await eventually(() => {
-    reasons.add(a.transport.linkCondition(down.id)?.lastFailure ?? "");
-    return dials === 4;
-  });
-  reasons.delete("");
-  assert.deepEqual([...reasons], ["nobody listens there (ECONNREFUSED)"]);
+  await a.waitForReport(`up ${b.id}`);
 });
 
 test(
-  "a rejection by the dialing side is reported with its reason, and a dial from the other side ends the backoff",
-  SOON,
+  "if another member responds at a peer's source address, the peer's own address is tried immediately",
+  TEST_TIMEOUT,
   async (t) => {
-    const a = await open(t, 1);
+    const other = await open(t, 3);
     const b = await open(t, 2);
-    a.judge = () => "wiped: see the manual";
-    a.transport.setPeers([b.address]);
-    await b.untilReport(`refused ${a.id}: wiped: see the manual`);
-    assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
-    await eventually(() => b.transport.connections.accepted === 0);
-    // Otherwise, `a` would wait seconds before redialing.
-    a.judge = () => undefined;
+    // Connections come from an address where another member responds, as they do behind a gateway.
+    b.hello = { ...b.hello, peerAddress: other.address.address };
+    const a = await open(t, 1);
+    const { relay, address } = await openRelay(t, b);
+    relay.cut();
+    a.transport.setPeers([{ id: b.id, address }]);
+    await eventually(() => relay.dials > 0);
+    relay.heal();
+    const dialedAt = performance.now();
     b.transport.setPeers([a.address]);
-    await a.untilReport(`up ${b.id}`);
+    await a.waitForReport(`up ${b.id}`);
+    assert.ok(performance.now() - dialedAt < 2_400, "after a rejection, the redial would wait 2.5 to 5 s");
+    assert.deepEqual(a.reports, [`up ${b.id}`]);
   },
 );
 
-test("the next dial waits longer after a rejection", SOON, async (t) => {
+test("a member's name is resolved again as soon as a dial fails", TEST_TIMEOUT, async (t) => {
+  const b = await open(t, 2);
+  let address = "127.0.0.9";
+  const resolver = new PeerResolver({ clock: createNodeClock(), query: (_name, callback) => callback([address], undefined) });
+  const a = await open(t, 1, { resolver });
+  a.transport.setPeers([{ id: b.id, address: `b.test:${b.address.address.split(":")[1]}` }]);
+  await eventually(() => a.transport.connectionStatus(b.id)?.lastFailure !== undefined);
+  address = "127.0.0.1";
+  const changedAt = performance.now();
+  await a.waitForReport(`up ${b.id}`);
+  assert.ok(performance.now() - changedAt < 5_000, "the next periodic lookup would take 30 s");
+});
+
+test("if one direction breaks, the other stays up", TEST_TIMEOUT, async (t) => {
+  const a = await open(t, 1);
+  const b = await open(t, 2);
+  const { relay, address } = await openRelay(t, b);
+  a.transport.setPeers([{ id: b.id, address }]);
+  b.transport.setPeers([a.address]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
+  relay.cut();
+  await a.waitForReport(`down ${b.id}`);
+  assert.equal(a.send(b, "urgent", "nothing"), false);
+  assert.equal(b.send(a, "urgent", "still here"), true);
+  await a.waitUntil(() => a.texts(b).includes("still here"));
+  assert.deepEqual(b.reports, [`up ${a.id}`]);
+  a.reports.length = 0;
+  relay.heal();
+  await a.waitForReport(`up ${b.id}`);
+  assert.equal(a.send(b, "urgent", "back"), true);
+  await b.waitUntil(() => b.texts(a).includes("back"));
+});
+
+test("a rejection by the dialed side is reported with its reason", TEST_TIMEOUT, async (t) => {
+  const a = await open(t, 1);
+  const b = await open(t, 2);
+  b.admit = (hello) => `no ${hello.name} here`;
+  a.transport.setPeers([b.address]);
+  await a.waitForReport(`refused ${b.id}: no n1 here`);
+  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /no n1 here/);
+  assert.deepEqual(a.reports, [`refused ${b.id}: no n1 here`]);
+  assert.equal(a.send(b, "urgent", "x"), false);
+  await eventually(() => b.transport.connections.handshaking === 0);
+});
+
+test(
+  "the reason for a missing connection ignores other members' replies at addresses tried for the peer",
+  TEST_TIMEOUT,
+  async (t) => {
+    const b = await open(t, 2);
+    let dials = 0;
+    b.admit = () => {
+      dials++;
+      return undefined;
+    };
+    const a = await open(t, 1, { hints: [b.address.address] });
+    const down = await open(t, 3);
+    const { address } = down;
+    await down.transport.close();
+    a.transport.setPeers([address]);
+    const reasons = new Set<string>();
+    await eventually(() => {
+      reasons.add(a.transport.connectionStatus(down.id)?.lastFailure ?? "");
+      return dials === 4;
+    });
+    reasons.delete("");
+    assert.deepEqual([...reasons], ["nobody listens there (ECONNREFUSED)"]);
+  },
+);
+
+test(
+  "a rejection by the dialing side is reported with its reason, and a dial from the other side ends the backoff",
+  TEST_TIMEOUT,
+  async (t) => {
+    const a = await open(t, 1);
+    const b = await open(t, 2);
+    a.admit = () => "wiped: see the manual";
+    a.transport.setPeers([b.address]);
+    await b.waitForReport(`refused ${a.id}: wiped: see the manual`);
+    assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
+    await eventually(() => b.transport.connections.accepted === 0);
+    // Otherwise, `a` would wait seconds before redialing.
+    a.admit = () => undefined;
+    b.transport.setPeers([a.address]);
+    await a.waitForReport(`up ${b.id}`);
+  },
+);
+
+test("the next dial waits longer after a rejection", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const b = await open(t, 2);
-  b.judge = () => "no";
-  const { cable, address } = await relay(t, b);
+  b.admit = () => "no";
+  const { relay, address } = await openRelay(t, b);
   const a = await open(t, 1, { clock, random: { uint32: () => 0 } });
   a.transport.setPeers([{ id: b.id, address }]);
-  await a.untilReport(`refused ${b.id}: no`);
+  await a.waitForReport(`refused ${b.id}: no`);
   clock.advance(2499);
-  await turns();
-  assert.equal(cable.dials, 1);
+  await waitIterations();
+  assert.equal(relay.dials, 1);
   clock.advance(1);
-  await eventually(() => cable.dials === 2);
+  await eventually(() => relay.dials === 2);
 });
 
-test("failed dials back off exponentially from 50 ms to 2 s", SOON, async (t) => {
+test("failed dials back off exponentially from 50 ms to 2 s", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const b = await open(t, 2);
-  const { cable, address } = await relay(t, b);
-  cable.cut();
+  const { relay, address } = await openRelay(t, b);
+  relay.cut();
   // With no beats, the redial timer is the first one due.
-  const a = await open(t, 1, { clock, random: { uint32: () => 0xffff_ffff }, limits: { beatMs: 1e9 } });
+  const a = await open(t, 1, { clock, random: { uint32: () => 0xffff_ffff }, limits: { pingIntervalMs: 1e9 } });
   a.transport.setPeers([{ id: b.id, address }]);
   for (const [dials, waitMs] of [50, 100, 200, 400, 800, 1600, 2000, 2000].entries()) {
-    await eventually(() => cable.dials === dials + 1 && clock.untilNextMs <= waitMs);
+    await eventually(() => relay.dials === dials + 1 && clock.nextDueInMs <= waitMs);
     clock.advance(waitMs - 1);
-    await turns();
-    assert.equal(cable.dials, dials + 1);
+    await waitIterations();
+    assert.equal(relay.dials, dials + 1);
     clock.advance(1);
   }
-  cable.mend();
+  relay.heal();
   clock.advance(2000);
-  await a.untilReport(`up ${b.id}`);
+  await a.waitForReport(`up ${b.id}`);
 });
 
-test("a connection is rejected if there is no common version, or if the wrong member or this one responds", SOON, async (t) => {
-  const a = await open(t, 1, {}, { protocolMin: 2, protocolMax: 3 });
-  const b = await open(t, 2, {}, { protocolMin: 1, protocolMax: 1 });
-  a.transport.setPeers([b.address]);
-  await a.untilReport(/^refused .*: no common protocol version: n2 speaks 1 to 1, n1 2 to 3$/);
-  const c = await open(t, 3);
-  const d = await open(t, 4);
-  c.transport.setPeers([{ id: "f".repeat(16), address: d.address.address }]);
-  await c.untilReport(/^refused f{16}: member 0{15}4 \(n4\) answers at the address of member f{16}$/);
-  const twin = await open(t, 4);
-  twin.transport.setPeers([{ id: "e".repeat(16), address: d.address.address }]);
-  await twin.untilReport(/^refused e{16}: a process with the same member id has dialled n4$/);
-});
+test(
+  "a connection is rejected if there is no common version, or if the wrong member or this one responds",
+  TEST_TIMEOUT,
+  async (t) => {
+    const a = await open(t, 1, {}, { protocolMin: 2, protocolMax: 3 });
+    const b = await open(t, 2, {}, { protocolMin: 1, protocolMax: 1 });
+    a.transport.setPeers([b.address]);
+    await a.waitForReport(/^refused .*: no common protocol version: n2 speaks 1 to 1, n1 2 to 3$/);
+    const c = await open(t, 3);
+    const d = await open(t, 4);
+    c.transport.setPeers([{ id: "f".repeat(16), address: d.address.address }]);
+    await c.waitForReport(/^refused f{16}: member 0{15}4 \(n4\) answers at the address of member f{16}$/);
+    const twin = await open(t, 4);
+    twin.transport.setPeers([{ id: "e".repeat(16), address: d.address.address }]);
+    await twin.waitForReport(/^refused e{16}: a process with the same member id has dialled n4$/);
+  },
+);
 
-test("a dial that reaches the wrong member does not disturb the connections to that member", SOON, async (t) => {
+test("a dial that reaches the wrong member does not disturb the connections to that member", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   a.transport.setPeers([b.address]);
-  await a.untilReport(`up ${b.id}`);
-  const gone = "f".repeat(16);
-  a.transport.setPeers([b.address, { id: gone, address: b.address.address }]);
-  await a.untilReport(/^refused f/);
+  await a.waitForReport(`up ${b.id}`);
+  const absentId = "f".repeat(16);
+  a.transport.setPeers([b.address, { id: absentId, address: b.address.address }]);
+  await a.waitForReport(/^refused f/);
   a.send(b, "urgent", "still there");
-  await b.until(() => b.texts(a).includes("still there"));
-  assert.deepEqual(a.reports, [`up ${b.id}`, `refused ${gone}: member ${b.id} (n2) answers at the address of member ${gone}`]);
+  await b.waitUntil(() => b.texts(a).includes("still there"));
+  assert.deepEqual(a.reports, [
+    `up ${b.id}`,
+    `refused ${absentId}: member ${b.id} (n2) answers at the address of member ${absentId}`,
+  ]);
 });
 
-test("a member that does not know the caller does not respond on behalf of another", SOON, async (t) => {
+test("a member that does not know the caller does not respond on behalf of another", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
-  b.judge = () => "unknown: n1 is not a member";
-  const gone = "f".repeat(16);
-  a.transport.setPeers([b.address, { id: gone, address: b.address.address }]);
-  await a.untilReport(`refused ${b.id}: unknown: n1 is not a member`);
-  await a.untilReport(`refused ${gone}: member ${b.id} (n2) answers at the address of member ${gone}`);
+  b.admit = () => "unknown: n1 is not a member";
+  const absentId = "f".repeat(16);
+  a.transport.setPeers([b.address, { id: absentId, address: b.address.address }]);
+  await a.waitForReport(`refused ${b.id}: unknown: n1 is not a member`);
+  await a.waitForReport(`refused ${absentId}: member ${b.id} (n2) answers at the address of member ${absentId}`);
 });
 
-test("members with overlapping protocol versions can communicate", SOON, async (t) => {
+test("members with overlapping protocol versions can communicate", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, {}, { protocolMin: 1, protocolMax: 3 });
   const b = await open(t, 2, {}, { protocolMin: 2, protocolMax: 9 });
   introduce(a, b);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
 });
 
-test("removing a peer closes both directions, and changing its address redials", SOON, async (t) => {
+test("removing a peer closes both directions, and changing its address redials", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   const c = await open(t, 2, {}, { name: "moved" });
   introduce(a, b);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
   a.transport.setPeers([c.address]);
   assert.deepEqual(a.reports, [`up ${b.id}`, `down ${b.id}`]);
-  await a.until(() => a.reports.length === 3);
+  await a.waitUntil(() => a.reports.length === 3);
   assert.equal(a.hellos.get(b.id)?.name, "moved");
-  b.judge = () => "you are no peer";
-  a.judge = b.judge;
+  b.admit = () => "you are no peer";
+  a.admit = b.admit;
   a.transport.setPeers([]);
   assert.deepEqual(a.reports.slice(3), [`down ${b.id}`]);
-  await b.untilReport(`down ${a.id}`);
+  await b.waitForReport(`down ${a.id}`);
   assert.equal(a.transport.connections.accepted, 0);
   assert.equal(a.transport.pendingBytes(b.id, "bulk"), 0);
-  assert.equal(a.transport.linkCondition(b.id), undefined);
+  assert.equal(a.transport.connectionStatus(b.id), undefined);
 });
 
-test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", SOON, async (t) => {
+test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
-  const a = await open(t, 1, { clock, limits: { beatsIdleMax: 3 } });
+  const a = await open(t, 1, { clock, limits: { idleIntervalsMax: 3 } });
   const b = await open(t, 2);
   a.transport.setPeers([b.address]);
-  await a.untilReport(`up ${b.id}`);
+  await a.waitForReport(`up ${b.id}`);
   assert.equal(b.transport.connections.accepted, 1);
   for (let round = 0; round < 3; round += 1) {
     assert.equal(a.send(b, "snapshot", `chunk ${round}`), true);
-    await b.until(() => b.texts(a).includes(`chunk ${round}`));
+    await b.waitUntil(() => b.texts(a).includes(`chunk ${round}`));
     assert.equal(b.transport.connections.accepted, 2);
     await eventually(() => a.transport.pendingBytes(b.id, "snapshot") === 0);
     for (let beat = 0; beat < 5; beat += 1) {
       clock.advance(2000);
-      await turns();
+      await waitIterations();
     }
     await eventually(() => b.transport.connections.accepted === 1);
   }
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
-test("a silent connection to a vanished peer is closed", SOON, async (t) => {
+test("a silent connection to a vanished peer is closed", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock });
   const b = await open(t, 2, { clock });
   const c = await open(t, 3, { clock });
-  const { cable, address } = await relay(t, b);
+  const { relay, address } = await openRelay(t, b);
   a.transport.setPeers([{ id: b.id, address }, c.address]);
-  await Promise.all([a.untilReport(`up ${b.id}`), a.untilReport(`up ${c.id}`)]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), a.waitForReport(`up ${c.id}`)]);
   for (let beat = 0; beat < 40; beat += 1) {
     clock.advance(2000);
-    await turns();
+    await waitIterations();
   }
   assert.equal(a.reports.length, 2);
-  cable.freeze();
+  relay.freeze();
   for (let beat = 0; beat < 5; beat += 1) {
     clock.advance(2000);
-    await turns();
+    await waitIterations();
   }
   assert.equal(a.reports.length, 2);
   clock.advance(2000);
   assert.deepEqual(a.reports.slice(2), [`down ${b.id}`]);
-  assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /sent nothing for too long/);
+  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /sent nothing for too long/);
   // The accepting side closes the connection later, on its own.
   assert.equal(b.transport.connections.accepted, 1);
   for (let beat = 0; beat < 12; beat += 1) {
     clock.advance(2000);
-    await turns();
+    await waitIterations();
   }
   assert.equal(b.transport.connections.accepted <= 1, true);
   assert.ok(a.reports.every((report) => !report.includes(c.id) || report.startsWith("up")));
 });
 
-test("a setPeers() call from onDown supersedes the call that triggered it", SOON, async (t) => {
+test("a setPeers() call from onDown supersedes the call that triggered it", TEST_TIMEOUT, async (t) => {
   const members = [await open(t, 2), await open(t, 3), await open(t, 4)] as const;
   const [b, c, d] = members;
   let downs = 0;
   const a = new TestMember(1);
   await a.open({
     events: {
-      judge: () => undefined,
+      admit: () => undefined,
       onFrame: () => {},
       onUp: (peer) => a.reports.push(`up ${peer}`),
       onDown: () => {
         downs += 1;
         a.transport.setPeers([d.address]);
       },
-      onRefused: () => {},
+      onRejected: () => {},
     },
   });
   t.after(() => a.transport.close());
@@ -583,11 +603,11 @@ test("a setPeers() call from onDown supersedes the call that triggered it", SOON
   await eventually(() => a.reports.length === 3);
   assert.equal(downs, 2);
   assert.equal(a.reports[2], `up ${d.id}`);
-  assert.equal(a.transport.linkCondition(b.id), undefined);
-  assert.equal(a.transport.linkCondition(c.id), undefined);
+  assert.equal(a.transport.connectionStatus(b.id), undefined);
+  assert.equal(a.transport.connectionStatus(c.id), undefined);
 });
 
-test("an unanswered dial ends after the handshake timeout", SOON, async (t) => {
+test("an unanswered dial ends after the handshake timeout", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const silent = createServer(() => {});
   await new Promise<void>((resolve) => silent.listen({ host: "127.0.0.1", port: 0 }, resolve));
@@ -605,29 +625,29 @@ test("an unanswered dial ends after the handshake timeout", SOON, async (t) => {
   a.transport.setPeers([{ id: b, address: `127.0.0.1:${(silent.address() as AddressInfo).port}` }]);
   await eventually(() => accepted === 1);
   clock.advance(4999);
-  assert.equal(a.transport.linkCondition(b)?.lastFailure, undefined);
+  assert.equal(a.transport.connectionStatus(b)?.lastFailure, undefined);
   clock.advance(1);
-  assert.match(a.transport.linkCondition(b)?.lastFailure ?? "", /no handshake within 5000 ms/);
+  assert.match(a.transport.connectionStatus(b)?.lastFailure ?? "", /no handshake within 5000 ms/);
 });
 
-test("a connection is closed if its first frame is not a handshake", SOON, async (t) => {
-  const answers: readonly (readonly Uint8Array[])[] = [
+test("a connection is closed if its first frame is not a handshake", TEST_TIMEOUT, async (t) => {
+  const responses: readonly (readonly Uint8Array[])[] = [
     [new TextEncoder().encode("SSH-2.0-OpenSSH_9.6\r\n")],
     [new Uint8Array(100_000)],
   ];
-  for (const answer of answers) {
+  for (const response of responses) {
     const listener = new RawListener();
     const a = await open(t, 1);
-    listener.onPeer = (peer) => answer.forEach((bytes) => peer.socket.write(bytes));
+    listener.onPeer = (peer) => response.forEach((bytes) => peer.socket.write(bytes));
     a.transport.setPeers([{ id: "b".repeat(16), address: await listener.listen() }]);
-    await eventually(() => a.transport.linkCondition("b".repeat(16))?.lastFailure !== undefined);
+    await eventually(() => a.transport.connectionStatus("b".repeat(16))?.lastFailure !== undefined);
     assert.deepEqual(a.reports, []);
     await a.transport.close();
     await listener.close();
   }
 });
 
-test("a member that rejects and then dials is redialed immediately, even if its dial arrives first", SOON, async (t) => {
+test("a member that rejects and then dials is redialed immediately, even if its dial arrives first", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   const a = await open(t, 1);
@@ -637,22 +657,22 @@ test("a member that rejects and then dials is redialed immediately, even if its 
   await eventually(() => listener.peers.length === 1);
   b.transport.setPeers([a.address]);
   await eventually(() => a.hellos.has(b.id) || b.reports.includes(`up ${a.id}`));
-  const refusedAt = performance.now();
-  listener.peers[0]!.say("control", encodeRefusal("joining: not yet"));
+  const rejectedAt = performance.now();
+  listener.peers[0]!.send("control", encodeRejection("joining: not yet"));
   await eventually(() => listener.peers.length === 2);
-  assert.ok(performance.now() - refusedAt < 2_400, "without the peer's dial, the redial would wait at least 2.5 s");
+  assert.ok(performance.now() - rejectedAt < 2_400, "without the peer's dial, the redial would wait at least 2.5 s");
 });
 
-test("a rejection's reason is always shown as one line", SOON, async (t) => {
+test("a rejection's reason is always shown as one line", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
-  listener.onPeer = (peer) => peer.say("control", encodeRefusal("a\nb\u0007"));
+  listener.onPeer = (peer) => peer.send("control", encodeRejection("a\nb\u0007"));
   const a = await open(t, 1);
   a.transport.setPeers([{ id: "b".repeat(16), address: await listener.listen() }]);
-  await a.untilReport(`refused ${"b".repeat(16)}: a b `);
+  await a.waitForReport(`refused ${"b".repeat(16)}: a b `);
 });
 
-test("a port in use fails with IN_USE, and an invalid or non-local address with INVALID_ARGUMENT", SOON, async (t) => {
+test("a port in use fails with IN_USE, and an invalid or non-local address with INVALID_ARGUMENT", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const at = a.address.address;
   await assert.rejects(new TestMember(2).open({ listen: at }), (error) => {
@@ -669,36 +689,36 @@ test("a port in use fails with IN_USE, and an invalid or non-local address with 
   }
 });
 
-test("a member can listen on a host name, on IPv6, or not at all", SOON, async (t) => {
+test("a member can listen on a host name, on IPv6, or not at all", TEST_TIMEOUT, async (t) => {
   const named = await open(t, 1, { listen: "localhost:0" });
   assert.match(named.address.address, /^localhost:\d+$/);
-  const mute = await new TestMember(3).open({ listen: undefined as never });
-  t.after(() => mute.transport.close());
-  assert.equal(mute.transport.listening, undefined);
-  mute.transport.setPeers([named.address]);
-  await mute.untilReport(`up ${named.id}`);
-  mute.send(named, "urgent", "by name");
-  await named.until(() => named.received.length === 1);
-  named.transport.setPeers([{ id: mute.id, address: "" }]);
-  assert.match(named.transport.linkCondition(mute.id)?.lastFailure ?? "", /cannot be dialled/);
-  let six: TestMember;
+  const dialOnly = await new TestMember(3).open({ listen: undefined as never });
+  t.after(() => dialOnly.transport.close());
+  assert.equal(dialOnly.transport.listening, undefined);
+  dialOnly.transport.setPeers([named.address]);
+  await dialOnly.waitForReport(`up ${named.id}`);
+  dialOnly.send(named, "urgent", "by name");
+  await named.waitUntil(() => named.received.length === 1);
+  named.transport.setPeers([{ id: dialOnly.id, address: "" }]);
+  assert.match(named.transport.connectionStatus(dialOnly.id)?.lastFailure ?? "", /cannot be dialled/);
+  let ipv6: TestMember;
   try {
-    six = await open(t, 6, { listen: "[::1]:0" });
+    ipv6 = await open(t, 6, { listen: "[::1]:0" });
   } catch (error) {
     assert.ok(EngineError.is(error, "INVALID_ARGUMENT"));
     t.diagnostic("no IPv6 on this machine");
     return;
   }
-  assert.match(six.address.address, /^\[::1\]:\d+$/);
-  mute.transport.setPeers([six.address]);
-  await mute.untilReport(`up ${six.id}`);
+  assert.match(ipv6.address.address, /^\[::1\]:\d+$/);
+  dialOnly.transport.setPeers([ipv6.address]);
+  await dialOnly.waitForReport(`up ${ipv6.id}`);
 });
 
-test("close() completes immediately, is idempotent, and nothing is reported after it", SOON, async (t) => {
+test("close() completes immediately, is idempotent, and nothing is reported after it", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   introduce(a, b);
-  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
+  await Promise.all([a.waitForReport(`up ${b.id}`), b.waitForReport(`up ${a.id}`)]);
   let written = 0;
   for (let i = 0; i < 10; i += 1) a.transport.send(b.id, "bulk", [new Uint8Array(1 << 20)], () => (written += 1));
   const closing = a.transport.close();
@@ -709,17 +729,17 @@ test("close() completes immediately, is idempotent, and nothing is reported afte
   assert.deepEqual(a.reports, [`up ${b.id}`]);
   a.transport.setPeers([b.address]);
   assert.equal(a.send(b, "urgent", "x"), false);
-  await b.untilReport(`down ${a.id}`);
+  await b.waitForReport(`down ${a.id}`);
 });
 
-test("a closed transport leaves no timer behind", SOON, async () => {
+test("a closed transport leaves no timer behind", TEST_TIMEOUT, async () => {
   const clock = new ManualClock();
   const a = await new TestMember(1).open({ clock });
   const b = await new TestMember(2).open({ clock });
   introduce(a, b);
-  await a.untilReport(`up ${b.id}`);
+  await a.waitForReport(`up ${b.id}`);
   a.send(b, "snapshot", "x");
   await Promise.all([a.transport.close(), b.transport.close()]);
-  await turns();
-  assert.equal(clock.waiting, 0);
+  await waitIterations();
+  assert.equal(clock.pendingTimers, 0);
 });

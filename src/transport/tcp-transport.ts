@@ -11,14 +11,14 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import { formatMemberPlaces, parseMemberPlaces, type Address, type MemberPlace } from "../host/address.ts";
+import { formatMemberEndpoints, parseMemberEndpoints, type Address, type MemberEndpoint } from "../host/address.ts";
 import { assert } from "../core/assert.ts";
 import { TRANSPORT_LIMITS, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";
-import { OutgoingLink, type LinkContext, type PeerCall } from "./outgoing-link.ts";
+import { OutboundConnection, type PeerContext, type InboundDial } from "./outgoing-link.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { createDialTls, type DialTls, type LinkSecurity, type TlsConfig } from "./peer-tls.ts";
-import { askPlaces } from "./question.ts";
+import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
+import { sendPeerRequest } from "./question.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
 
@@ -32,7 +32,7 @@ export interface TcpTransportOptions {
    * If absent, peer connections are not encrypted. The caller decides whether that is allowed
    * beyond loopback (address.ts).
    */
-  readonly tls?: LinkSecurity;
+  readonly tls?: PeerSecurity;
   /** Returns this member's handshake. Called for each connection. `memberId` never changes. */
   readonly hello: () => Hello;
   readonly events: TransportEvents;
@@ -49,7 +49,7 @@ export interface TcpTransportOptions {
 }
 
 /** Whether an outbound connection is up and, if not, why. */
-export interface LinkCondition {
+export interface PeerConnectionStatus {
   readonly up: boolean;
   readonly lastFailure: string | undefined;
 }
@@ -58,29 +58,29 @@ export interface LinkCondition {
 export interface TcpTransport extends Transport {
   setTls(tls: TlsConfig): void;
   /** Returns undefined if the member is not a peer. */
-  linkCondition(peer: MemberId): LinkCondition | undefined;
+  connectionStatus(peer: MemberId): PeerConnectionStatus | undefined;
   /** Numbers of handshaking and established inbound connections. */
-  readonly connections: { readonly strangers: number; readonly accepted: number };
+  readonly connections: { readonly handshaking: number; readonly accepted: number };
 }
 
 /** Timeout for resolving the host in `listen`. */
-const LISTEN_RESOLVE_MS = 5000;
-const CLOSE_MS_MAX = 900;
+const LISTEN_RESOLVE_TIMEOUT_MS = 5000;
+const TRANSPORT_CLOSE_MS_MAX = 900;
 /** Maximum number of a dialing peer's advertised addresses that are tried. */
-const PLACES_MAX = 16;
+const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
 
 /**
  * Opens a transport. Rejects with IN_USE if the port is taken, and with INVALID_ARGUMENT for an
  * unusable address or invalid certificates.
  *
  * onUp and onDown of TransportEvents are called in pairs. onDown is also called when setPeers()
- * removes a peer, but not by close(). Errors thrown by judge() or by event handlers propagate as
+ * removes a peer, but not by close(). Errors thrown by admit() or by event handlers propagate as
  * uncaught exceptions.
  */
 export async function createTcpTransport(options: TcpTransportOptions): Promise<TcpTransport> {
   const resolver = options.resolver ?? new PeerResolver({ clock: options.clock });
   try {
-    const transport = new TcpLinks(options, resolver);
+    const transport = new TcpPeerTransport(options, resolver);
     await transport.listen(options.listen);
     return transport;
   } catch (error) {
@@ -89,31 +89,31 @@ export async function createTcpTransport(options: TcpTransportOptions): Promise<
   }
 }
 
-interface PeerLinks {
+interface PeerConnections {
   readonly address: string;
   /** The host names being resolved for this peer. */
   readonly hosts: readonly string[];
-  readonly consensus: OutgoingLink | undefined;
-  readonly snapshot: OutgoingLink | undefined;
+  readonly consensus: OutboundConnection | undefined;
+  readonly snapshot: OutboundConnection | undefined;
 }
 
-class TcpLinks implements TcpTransport {
+class TcpPeerTransport implements TcpTransport {
   readonly #options: TcpTransportOptions;
   readonly #limits: TransportLimits;
   readonly #resolver: PeerResolver;
-  readonly #context: LinkContext;
+  readonly #context: PeerContext;
   readonly #listener: Listener | undefined;
-  readonly #peers = new Map<MemberId, PeerLinks>();
+  readonly #peers = new Map<MemberId, PeerConnections>();
   /** Meters for the same members. A meter survives a change of its member's address. */
   readonly #meters = new Map<MemberId, TrafficMeter>();
   /** Each member's last inbound dial. Entries for non-peers are dropped when the peers change. */
-  readonly #calls = new Map<MemberId, PeerCall>();
-  /** The hosts that ask() has contacted. */
-  readonly #asked = new Set<string>();
+  readonly #inboundDials = new Map<MemberId, InboundDial>();
+  /** The hosts that sendRequest() has contacted. */
+  readonly #requestedHosts = new Set<string>();
   /** Number of setPeers() calls. */
-  #changes = 0;
+  #generation = 0;
   #tls: DialTls | undefined;
-  #beat: Timer | undefined;
+  #pingTimer: Timer | undefined;
   #closed = false;
   #closing: Promise<void> | undefined;
   #listening: string | undefined;
@@ -129,26 +129,28 @@ class TcpLinks implements TcpTransport {
       limits: this.#limits,
       resolver,
       hello: options.hello,
-      judge: (hello) => options.events.judge(hello),
+      admit: (hello) => options.events.admit(hello),
       meter: (member) => this.#meters.get(member),
       tls: () => this.#tls,
-      hints: (options.hints ?? []).flatMap((address) => parseMemberPlaces(address) ?? []),
-      lastCall: (member) => this.#calls.get(member),
+      hints: (options.hints ?? []).flatMap((address) => parseMemberEndpoints(address) ?? []),
+      lastInboundDial: (member) => this.#inboundDials.get(member),
     };
     if (options.listen !== undefined) {
       this.#listener = new Listener(this.#context, options.tls, {
         onFrame: (from, lane, frame) => options.events.onFrame(from, lane, frame),
         onAccepted: ({ memberId, bootId, peerAddress }, ip) => {
-          const places = (parseMemberPlaces(peerAddress) ?? []).filter((place) => "path" in place || place.port !== 0);
-          this.#calls.set(memberId, { ip, places: places.slice(0, PLACES_MAX) });
-          this.#peers.get(memberId)?.consensus?.nudge(bootId);
+          const endpoints = (parseMemberEndpoints(peerAddress) ?? []).filter(
+            (endpoint) => "path" in endpoint || endpoint.port !== 0,
+          );
+          this.#inboundDials.set(memberId, { ip, endpoints: endpoints.slice(0, PEER_ADVERTISED_ENDPOINTS_MAX) });
+          this.#peers.get(memberId)?.consensus?.onInboundDial(bootId);
         },
-        onQuestion: (question, isTrusted) => options.events.onQuestion?.(question, isTrusted),
-        onRefused: (member, reason) => options.events.onRefused(member, reason),
-        onRefusedCaller: (caller) => options.events.onRefusedCaller?.(caller),
+        onRequest: (request, isTrusted) => options.events.onRequest?.(request, isTrusted),
+        onRejected: (member, reason) => options.events.onRejected(member, reason),
+        onRejectedConnection: (connection) => options.events.onRejectedConnection?.(connection),
       });
     }
-    for (const place of this.#context.hints) if ("host" in place) resolver.retain(place.host);
+    for (const endpoint of this.#context.hints) if ("host" in endpoint) resolver.retain(endpoint.host);
     resolver.onChange((host) => {
       for (const peer of this.#peers.values()) peer.consensus?.onResolved(host);
     });
@@ -156,78 +158,78 @@ class TcpLinks implements TcpTransport {
 
   async listen(text: string | undefined): Promise<void> {
     if (this.#listener !== undefined && text !== undefined) {
-      const places = parseMemberPlaces(text);
-      if (places === undefined) throw invalidArgument("peer.listen", `${JSON.stringify(text)} is not of the form "host:port"`);
-      const bound: MemberPlace[] = [];
-      for (const place of places) {
+      const endpoints = parseMemberEndpoints(text);
+      if (endpoints === undefined) throw invalidArgument("peer.listen", `${JSON.stringify(text)} is not of the form "host:port"`);
+      const bound: MemberEndpoint[] = [];
+      for (const endpoint of endpoints) {
         // oxlint-disable-next-line no-await-in-loop -- a few, in their order
         const listening = await this.#listener.listen(
-          "path" in place ? place : { ...place, host: await this.#resolveListen(place) },
+          "path" in endpoint ? endpoint : { ...endpoint, host: await this.#resolveListen(endpoint) },
         );
-        bound.push("path" in listening ? listening : { ...place, port: listening.port });
+        bound.push("path" in listening ? listening : { ...endpoint, port: listening.port });
       }
-      this.#listening = formatMemberPlaces(bound);
+      this.#listening = formatMemberEndpoints(bound);
     }
-    this.#armBeat();
+    this.#armPingTimer();
   }
 
   get listening(): string | undefined {
     return this.#closed ? undefined : this.#listening;
   }
 
-  get connections(): { readonly strangers: number; readonly accepted: number } {
-    return this.#listener?.counts ?? { strangers: 0, accepted: 0 };
+  get connections(): { readonly handshaking: number; readonly accepted: number } {
+    return this.#listener?.counts ?? { handshaking: 0, accepted: 0 };
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
     if (this.#closed) return;
-    const own = this.#options.hello().memberId;
-    const wanted = new Map(peers.filter(({ id }) => id !== own).map(({ id, address }) => [id, address]));
-    this.#changes += 1;
-    const change = this.#changes;
-    for (const id of this.#meters.keys()) if (!wanted.has(id)) this.#meters.delete(id);
-    for (const id of this.#calls.keys()) if (!wanted.has(id)) this.#calls.delete(id);
-    for (const id of wanted.keys()) if (!this.#meters.has(id)) this.#meters.set(id, new TrafficMeter());
+    const localId = this.#options.hello().memberId;
+    const addresses = new Map(peers.filter(({ id }) => id !== localId).map(({ id, address }) => [id, address]));
+    this.#generation += 1;
+    const generation = this.#generation;
+    for (const id of this.#meters.keys()) if (!addresses.has(id)) this.#meters.delete(id);
+    for (const id of this.#inboundDials.keys()) if (!addresses.has(id)) this.#inboundDials.delete(id);
+    for (const id of addresses.keys()) if (!this.#meters.has(id)) this.#meters.set(id, new TrafficMeter());
     for (const [id, peer] of this.#peers) {
-      if (wanted.get(id) === peer.address) continue;
+      if (addresses.get(id) === peer.address) continue;
       this.#peers.delete(id);
-      const reason = wanted.has(id) ? "the peer's address changed" : "no longer a peer";
+      const reason = addresses.has(id) ? "the peer's address changed" : "no longer a peer";
       // If only the address has changed, the peer's inbound connections stay open.
-      if (!wanted.has(id)) this.#listener?.closeMember(id, reason);
+      if (!addresses.has(id)) this.#listener?.closeMember(id, reason);
       peer.consensus?.close(reason);
       peer.snapshot?.close(reason);
       for (const host of peer.hosts) this.#resolver.release(host);
       // onDown may have reentered setPeers() with a newer list.
-      if (this.#changes !== change) return;
+      if (this.#generation !== generation) return;
     }
-    for (const [id, address] of wanted) {
+    for (const [id, address] of addresses) {
       if (!this.#peers.has(id)) this.#addPeer(id, address);
     }
   }
 
-  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean {
+  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
-    const link = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
+    const connection = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
     assert(bytes > 0, "a frame must contain at least its type");
-    if (link !== undefined && bytes <= this.#limits.frameBytesMax && link.send(lane, frame, written)) return true;
+    if (connection !== undefined && bytes <= this.#limits.frameBytesMax && connection.send(lane, frame, onWritten)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
-    if (written !== undefined) nextTick(written);
+    if (onWritten !== undefined) nextTick(onWritten);
     return false;
   }
 
-  ask(address: string, question: Uint8Array): Promise<Uint8Array> {
-    const places = parseMemberPlaces(address) ?? [];
+  sendRequest(address: string, request: Uint8Array): Promise<Uint8Array> {
+    const endpoints = parseMemberEndpoints(address) ?? [];
     // The names stay in the resolver until the transport closes. Only a joining node makes these
     // requests, and it retries.
-    for (const place of places) {
-      if (!("host" in place) || this.#asked.has(place.host)) continue;
-      this.#asked.add(place.host);
-      this.#resolver.retain(place.host);
+    for (const endpoint of endpoints) {
+      if (!("host" in endpoint) || this.#requestedHosts.has(endpoint.host)) continue;
+      this.#requestedHosts.add(endpoint.host);
+      this.#resolver.retain(endpoint.host);
     }
-    return askPlaces(this.#context, places, question);
+    return sendPeerRequest(this.#context, endpoints, request);
   }
 
   flush(): void {
@@ -252,11 +254,12 @@ class TcpLinks implements TcpTransport {
     this.#listener?.setTls(tls);
   }
 
-  linkCondition(peer: MemberId): LinkCondition | undefined {
-    const known = this.#peers.get(peer);
-    if (known === undefined) return undefined;
-    if (known.consensus === undefined) return { up: false, lastFailure: `cannot dial address ${JSON.stringify(known.address)}` };
-    return { up: known.consensus.isUp, lastFailure: known.consensus.lastFailure };
+  connectionStatus(peer: MemberId): PeerConnectionStatus | undefined {
+    const connections = this.#peers.get(peer);
+    if (connections === undefined) return undefined;
+    if (connections.consensus === undefined)
+      return { up: false, lastFailure: `cannot dial address ${JSON.stringify(connections.address)}` };
+    return { up: connections.consensus.isUp, lastFailure: connections.consensus.lastFailure };
   }
 
   close(): Promise<void> {
@@ -266,7 +269,7 @@ class TcpLinks implements TcpTransport {
 
   async #close(): Promise<void> {
     this.#closed = true;
-    this.#beat?.cancel();
+    this.#pingTimer?.cancel();
     const peers = [...this.#peers.values()];
     this.#peers.clear();
     for (const peer of peers) {
@@ -278,7 +281,7 @@ class TcpLinks implements TcpTransport {
     if (closed === undefined) return;
     // All sockets are destroyed, so this takes one event-loop iteration. The timer is a safeguard.
     await new Promise<void>((resolve) => {
-      const timer = this.#options.clock.setTimer(CLOSE_MS_MAX, resolve);
+      const timer = this.#options.clock.setTimer(TRANSPORT_CLOSE_MS_MAX, resolve);
       void closed.then(() => {
         timer.cancel();
         resolve();
@@ -287,30 +290,30 @@ class TcpLinks implements TcpTransport {
   }
 
   #addPeer(id: MemberId, address: string): void {
-    const places = (parseMemberPlaces(address) ?? []).filter((place) => "path" in place || place.port !== 0);
-    if (places.length === 0) {
+    const endpoints = (parseMemberEndpoints(address) ?? []).filter((endpoint) => "path" in endpoint || endpoint.port !== 0);
+    if (endpoints.length === 0) {
       // There is no address to dial, for example because the member does not listen. It may still
       // dial this one.
       this.#peers.set(id, { address, hosts: [], consensus: undefined, snapshot: undefined });
       return;
     }
     const { events } = this.#options;
-    const target = { id, places };
-    const consensus = new OutgoingLink(this.#context, target, "consensus", {
+    const target = { id, endpoints };
+    const consensus = new OutboundConnection(this.#context, target, "consensus", {
       onUp: (hello) => events.onUp(id, hello),
       onDown: (reason) => {
         if (!this.#closed) events.onDown(id, reason);
       },
-      onRefused: (reason) => events.onRefused(id, reason),
+      onRejected: (reason) => events.onRejected(id, reason),
       onProblem: (problem) => events.onProblem?.(id, problem),
     });
-    const snapshot = new OutgoingLink(this.#context, target, "snapshot", {
+    const snapshot = new OutboundConnection(this.#context, target, "snapshot", {
       onUp: () => {},
       onDown: () => {},
-      onRefused: (reason) => events.onRefused(id, reason),
+      onRejected: (reason) => events.onRejected(id, reason),
       onProblem: () => {},
     });
-    const hosts = places.flatMap((place) => ("host" in place ? [place.host] : []));
+    const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
     this.#peers.set(id, { address, hosts, consensus, snapshot });
     for (const host of hosts) this.#resolver.retain(host);
     consensus.start();
@@ -322,13 +325,13 @@ class TcpLinks implements TcpTransport {
     this.#resolver.retain(host);
     if (this.#resolver.addresses(host).length === 0) {
       await new Promise<void>((resolve) => {
-        const timer = this.#options.clock.setTimer(LISTEN_RESOLVE_MS, () => finish());
-        const forget = this.#resolver.onChange((changed) => {
+        const timer = this.#options.clock.setTimer(LISTEN_RESOLVE_TIMEOUT_MS, () => finish());
+        const unsubscribe = this.#resolver.onChange((changed) => {
           if (changed === host) finish();
         });
         const finish = (): void => {
           timer.cancel();
-          forget();
+          unsubscribe();
           resolve();
         };
       });
@@ -342,14 +345,14 @@ class TcpLinks implements TcpTransport {
     return ip;
   }
 
-  #armBeat(): void {
-    this.#beat = this.#options.clock.setTimer(this.#limits.beatMs, () => {
-      this.#armBeat();
+  #armPingTimer(): void {
+    this.#pingTimer = this.#options.clock.setTimer(this.#limits.pingIntervalMs, () => {
+      this.#armPingTimer();
       for (const peer of this.#peers.values()) {
-        peer.consensus?.beat();
-        peer.snapshot?.beat();
+        peer.consensus?.checkLiveness();
+        peer.snapshot?.checkLiveness();
       }
-      this.#listener?.beat();
+      this.#listener?.checkLiveness();
     });
   }
 }

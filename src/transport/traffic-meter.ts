@@ -3,7 +3,7 @@
  * receiving incur no extra cost: this class sums the open connections and the totals of closed
  * ones.
  */
-import { CallTimer } from "../core/time-histogram.ts";
+import { LatencyHistogram } from "../core/time-histogram.ts";
 
 /** A connection that counts its bytes. */
 export interface MeteredConnection {
@@ -14,7 +14,7 @@ export interface MeteredConnection {
 /** The meter of one peer. */
 export class TrafficMeter {
   sendFailures = 0;
-  readonly roundTrips: CallTimer = new CallTimer();
+  readonly roundTrips: LatencyHistogram = new LatencyHistogram();
   readonly #open = new Set<MeteredConnection>();
   #sentBytes = 0;
   #receivedBytes = 0;

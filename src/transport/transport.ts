@@ -3,7 +3,7 @@
  * consensus, on which heartbeats and votes overtake larger frames, and one for snapshots. A frame
  * that cannot be sent immediately is dropped, because Raft retransmits.
  */
-import type { CallTimes } from "../core/time-histogram.ts";
+import type { LatencyCounts } from "../core/time-histogram.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { TlsConfig } from "./peer-tls.ts";
 
@@ -44,11 +44,11 @@ export interface PeerTraffic {
   /** Number of frames dropped because the connection was down or full. */
   readonly sendFailures: number;
   /** Round-trip times of pings. */
-  readonly roundTrips: CallTimes;
+  readonly roundTrips: LatencyCounts;
 }
 
 /** An inbound connection that was rejected at the TLS level. */
-export interface RefusedCaller {
+export interface RejectedConnection {
   readonly ip: string;
   /** The subject of its certificate, if it presented one. */
   readonly certificate: string | undefined;
@@ -61,13 +61,13 @@ export interface TransportEvents {
    * Validates the peer's handshake, for both inbound and outbound connections. Returning a string
    * rejects it, and the string is sent to the peer.
    */
-  judge(hello: Hello): string | undefined;
+  admit(hello: Hello): string | undefined;
   /**
    * Responds to a request from a node that wants to join. `isTrusted` means that the requester
    * presented the join key or a certificate from the members' CA, or is on this machine. Returns
    * undefined if the request is not understood.
    */
-  onQuestion?(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
+  onRequest?(request: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
   /** Receives a frame. The receiver owns the bytes, and nothing else modifies them. */
   onFrame(from: MemberId, lane: Lane, frame: Uint8Array): void;
   onUp(peer: MemberId, hello: Hello): void;
@@ -75,8 +75,8 @@ export interface TransportEvents {
   /** Called with the reason whenever a connection to the peer fails or breaks. */
   onProblem?(peer: MemberId, problem: string): void;
   /** Called when the peer rejects this member's handshake. */
-  onRefused(peer: MemberId, reason: string): void;
-  onRefusedCaller?(caller: RefusedCaller): void;
+  onRejected(peer: MemberId, reason: string): void;
+  onRejectedConnection?(connection: RejectedConnection): void;
 }
 
 /** One member's peer connections. The simulator has its own implementation. */
@@ -87,10 +87,10 @@ export interface Transport {
    * Sends a frame. Returns false if it was dropped because the connection is down or a limit was
    * reached.
    *
-   * The bytes must not change until `written` is called, which always happens exactly once, and
+   * The bytes must not change until `onWritten` is called, which always happens exactly once, and
    * never synchronously from send().
    */
-  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean;
+  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[], onWritten?: () => void): boolean;
   /**
    * Sends all queued frames synchronously. Otherwise they are sent once the currently running code
    * finishes, in one write per peer.
@@ -100,7 +100,7 @@ export interface Transport {
    * Sends a request to a member at "host:port" to which there is no peer connection. Resolves with
    * the response, or rejects with UNAVAILABLE if there is none.
    */
-  ask?(address: string, question: Uint8Array): Promise<Uint8Array>;
+  sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
   /** Returns the bytes queued on the lane. */
   pendingBytes(to: MemberId, lane: Lane): number;
   /**

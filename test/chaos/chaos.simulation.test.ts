@@ -4,13 +4,13 @@ import { spawnSync } from "node:child_process";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
 import { checkHistory } from "./checks.ts";
-import { whyNoNamespaces } from "./namespace-network.ts";
+import { namespacesUnavailableReason } from "./namespace-network.ts";
 import { runChaos, type RunOptions } from "./run.ts";
 
-const skip = (await whyNoNamespaces()) ?? false;
+const skip = (await namespacesUnavailableReason()) ?? false;
 const timeout = 300_000;
 
-async function runShortly(t: TestContext, options: Pick<RunOptions, "seed" | "network">): Promise<void> {
+async function runShortChaos(t: TestContext, options: Pick<RunOptions, "seed" | "network">): Promise<void> {
   const { history, changes, faults, snapshots } = await runChaos({ ...options, seconds: 12, megabytes: 2 });
   t.diagnostic(
     `${history.operations.length} operations, ${changes.length} revisions; ${faults.map(({ kind }) => kind).join("; ")}`,
@@ -29,15 +29,15 @@ test(
   { timeout, concurrency: true },
   async (t) => {
     await Promise.all([
-      t.test("behind the proxy", (inner) => runShortly(inner, { seed: 4, network: "proxy" })),
-      t.test("in network namespaces", { skip }, (inner) => runShortly(inner, { seed: 5, network: "namespaces" })),
+      t.test("behind the proxy", (inner) => runShortChaos(inner, { seed: 4, network: "proxy" })),
+      t.test("in network namespaces", { skip }, (inner) => runShortChaos(inner, { seed: 5, network: "namespaces" })),
     ]);
   },
 );
 
 test("without namespace tools, the runner falls back to the proxy, says why, and prints a verdict", () => {
-  const words = [fileURLToPath(new URL("main.js", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
-  const { status, stdout } = spawnSync(process.execPath, words, { env: { ...process.env, PATH: "" }, encoding: "utf8", timeout });
+  const args = [fileURLToPath(new URL("main.js", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
+  const { status, stdout } = spawnSync(process.execPath, args, { env: { ...process.env, PATH: "" }, encoding: "utf8", timeout });
   assert.match(stdout, /^network: proxy \(no namespaces: .+\)\n[^]* operations [^]*\nverdict: all promises were kept\n$/);
   assert.equal(status, 0);
 });

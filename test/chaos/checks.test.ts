@@ -13,12 +13,12 @@ const put = (key: string, value: string): DataEvent => ({ kind: "put", key, valu
 const expiry = (key: string): DataEvent => ({ kind: "delete", key, value: "", cause: "expiry" });
 
 /** A mutable version of everything that a run records. */
-interface Draft {
+interface RecordedRun {
   readonly history: History;
   readonly changes: { revision: number; events: DataEvent[] }[];
 }
 
-function draft(): Draft {
+function validRun(): RecordedRun {
   const changes = [
     put("key/0", "a"),
     put("list/0", "one"),
@@ -80,12 +80,12 @@ function draft(): Draft {
   };
 }
 
-const check = ({ history, changes }: Draft): void => checkHistory(history, changes as readonly DataChange[]);
+const check = ({ history, changes }: RecordedRun): void => checkHistory(history, changes as readonly DataChange[]);
 
-test("a valid history passes", () => check(draft()));
+test("a valid history passes", () => check(validRun()));
 
 /** Adds a single-event revision and, for a put, the call that caused it. */
-function add({ history, changes }: Draft, event: DataEvent): void {
+function addRevision({ history, changes }: RecordedRun, event: DataEvent): void {
   const revision = changes.length + 2;
   changes.push({ revision, events: [event] });
   if (event.kind !== "put") return;
@@ -93,29 +93,37 @@ function add({ history, changes }: Draft, event: DataEvent): void {
   history.operations.push({ ...history.operations[0]!, call: revision * 1_000, end: revision * 1_000 + 5, revision, body });
 }
 
-const adding =
+const withEvents =
   (...events: readonly DataEvent[]) =>
-  (run: Draft): void =>
-    events.forEach((event) => add(run, event));
+  (run: RecordedRun): void =>
+    events.forEach((event) => addRevision(run, event));
 
 /** The two holders' fencing tokens are 8 and 11. */
-const HANDOVER = [put("lock/0/holder", "A"), put("lock/0/register", "A:1"), expiry("lock/0/holder"), put("lock/0/holder", "B")];
+const LOCK_TRANSFER = [
+  put("lock/0/holder", "A"),
+  put("lock/0/register", "A:1"),
+  expiry("lock/0/holder"),
+  put("lock/0/holder", "B"),
+];
 
 test("a lock can pass from one holder to the next", () => {
-  const run = draft();
-  adding(...HANDOVER, put("lock/0/register", "B:1"))(run);
+  const run = validRun();
+  withEvents(...LOCK_TRANSFER, put("lock/0/register", "B:1"))(run);
   check(run);
 });
 
 test("the checks detect members whose hashes or histories differ", () => {
   assert.throws(() => checkHashes(new Map(Object.entries({ n1: 7, n2: 7, n3: 8 }))), /the members differ/);
-  const { changes } = draft();
+  const { changes } = validRun();
   assert.equal(commonHistory(new Map(Object.entries({ n1: changes.slice(3), n2: changes }))), changes);
-  const other = [{ revision: 7, events: [put("key/0", "c")] }];
-  assert.throws(() => commonHistory(new Map(Object.entries({ n1: changes, n2: other }))), /n2 has another history at revision 7/);
+  const diverged = [{ revision: 7, events: [put("key/0", "c")] }];
+  assert.throws(
+    () => commonHistory(new Map(Object.entries({ n1: changes, n2: diverged }))),
+    /n2 has another history at revision 7/,
+  );
 });
 
-const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draft) => void])[] = [
+const violations: readonly (readonly [description: string, expectedError: RegExp, mutate: (run: RecordedRun) => void])[] = [
   [
     "an acknowledged write is missing",
     /an acknowledged write is not what revision 7 changed/,
@@ -146,16 +154,20 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
       };
     },
   ],
-  ["the bank loses money", /hold 499 of 500/, adding(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
-  ["a retry increments twice", /from 1 to 3/, adding(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
-  ["a retry appends twice", /an element is there twice/, adding(put("list/0", "one two two"))],
-  ["a lock is acquired while it is held", /token 12 holds lock.0 together/, adding(...HANDOVER, put("lock/0/holder", "C"))],
-  ["a stale fencing token writes", /token 8 writes at revision 12/, adding(...HANDOVER, put("lock/0/register", "A:2"))],
+  ["the bank loses money", /hold 499 of 500/, withEvents(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
+  ["a retry increments twice", /from 1 to 3/, withEvents(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
+  ["a retry appends twice", /an element is there twice/, withEvents(put("list/0", "one two two"))],
+  [
+    "a lock is acquired while it is held",
+    /token 12 holds lock.0 together/,
+    withEvents(...LOCK_TRANSFER, put("lock/0/holder", "C")),
+  ],
+  ["a stale fencing token writes", /token 8 writes at revision 12/, withEvents(...LOCK_TRANSFER, put("lock/0/register", "A:2"))],
   [
     "two holders rely on one lock at the same time",
     /token 11 holds lock.0 together/,
     (run) => {
-      adding(...HANDOVER)(run);
+      withEvents(...LOCK_TRANSFER)(run);
       const lease = { ...run.history.leases[0]!, key: "lock/0/holder", heldAt: 12_000 };
       run.history.leases.push({ ...lease, value: "A", attachedAt: 8_005 }, { ...lease, value: "B", attachedAt: 11_005 });
     },
@@ -178,10 +190,10 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
   ],
 ];
 
-for (const [what, found, plant] of broken) {
-  test(`the checks detect when ${what}`, () => {
-    const run = draft();
-    plant(run);
-    assert.throws(() => check(run), found);
+for (const [description, expectedError, mutate] of violations) {
+  test(`the checks detect when ${description}`, () => {
+    const run = validRun();
+    mutate(run);
+    assert.throws(() => check(run), expectedError);
   });
 }

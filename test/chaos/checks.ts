@@ -7,8 +7,8 @@ import { CheckFailure, DataModel, type DataChange, type Operation } from "../sim
 import { checkKeys } from "../simulation/checkers/key-linearizability.ts";
 import { checkLinearizability } from "../simulation/checkers/linearizability.ts";
 import { checkWatch } from "../simulation/checkers/watch-checker.ts";
-import { checkAccounts, checkWatchedAccounts, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
-import { LEASED, LISTS, LOCKS, TOTAL, type History, type LeaseRecord } from "./clients.ts";
+import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
+import { LEASE_PREFIX, LIST_PREFIX, LOCK_PREFIX, TOTAL_BALANCE, type History, type LeaseRecord } from "./clients.ts";
 
 /** Step limit for the linearizability search on one key. */
 const STEPS_MAX = 200_000;
@@ -21,16 +21,16 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
   for (const change of changes) model.apply(change);
   checkLinearizability(operations, model);
   checkKeys(operations, {
-    skip: (key) => [TXN_PREFIX, LOCKS, LEASED].some((prefix) => key.startsWith(prefix)),
+    skip: (key) => [TXN_PREFIX, LOCK_PREFIX, LEASE_PREFIX].some((prefix) => key.startsWith(prefix)),
     stepsMax: STEPS_MAX,
   });
-  checkAccounts(model, TOTAL);
+  checkBankAccounts(model, TOTAL_BALANCE);
   checkLists(operations, changes);
-  checkTokens(leases, changes);
+  checkFencingTokens(leases, changes);
   checkLeases(operations, { leases, changes });
   for (const watch of watches) {
     checkWatch(watch, model);
-    checkWatchedAccounts(watch, TOTAL);
+    checkWatchedBankAccounts(watch, TOTAL_BALANCE);
   }
 }
 
@@ -41,12 +41,12 @@ export function checkHashes(hashes: ReadonlyMap<string, number>): void {
 
 /** Returns the full history. All members must agree on it, as far back as each retains it. */
 export function commonHistory(histories: ReadonlyMap<string, readonly DataChange[]>): readonly DataChange[] {
-  const longest = [...histories.values()].reduce((one, other) => (other.length > one.length ? other : one), []);
-  const texts = longest.map((change) => JSON.stringify(change));
+  const longest = [...histories.values()].reduce((best, candidate) => (candidate.length > best.length ? candidate : best), []);
+  const serialized = longest.map((change) => JSON.stringify(change));
   for (const [name, changes] of histories) {
-    const begins = longest.length - changes.length;
-    const other = changes.find((change, place) => JSON.stringify(change) !== texts[begins + place]);
-    if (other !== undefined) throw new CheckFailure("history", `${name} has another history at revision ${other.revision}`);
+    const offset = longest.length - changes.length;
+    const mismatch = changes.find((change, position) => JSON.stringify(change) !== serialized[offset + position]);
+    if (mismatch !== undefined) throw new CheckFailure("history", `${name} has another history at revision ${mismatch.revision}`);
   }
   return longest;
 }
@@ -56,12 +56,12 @@ export function commonHistory(histories: ReadonlyMap<string, readonly DataChange
  * and only the current token may write to the lock's register. No client is granted the lock while
  * the holder of a lower token still relies on it.
  */
-function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChange[]): void {
+function checkFencingTokens(leases: readonly LeaseRecord[], changes: readonly DataChange[]): void {
   const records = new Map(leases.map((lease) => [lease.value, lease]));
   const tokens = new Map<string, number>();
   const locks = new Map<string, { token: number | undefined; reliedOnAt: number }>();
   for (const { revision, events } of changes) {
-    for (const { kind, key, value } of events.filter((event) => event.key.startsWith(LOCKS))) {
+    for (const { kind, key, value } of events.filter((event) => event.key.startsWith(LOCK_PREFIX))) {
       const name = key.slice(0, key.lastIndexOf("/"));
       const lock = locks.get(name) ?? { token: undefined, reliedOnAt: 0 };
       locks.set(name, lock);
@@ -87,7 +87,7 @@ function checkLists(operations: readonly Operation[], changes: readonly DataChan
   const lists = new Map<string, readonly string[]>();
   for (const { revision, events } of changes) {
     for (const { key, value } of events) {
-      if (!key.startsWith(LISTS)) continue;
+      if (!key.startsWith(LIST_PREFIX)) continue;
       const before = lists.get(key) ?? [];
       const after = value.split(" ");
       const isAppended = after.length === before.length + 1 && before.every((element, i) => element === after[i]);
@@ -99,7 +99,8 @@ function checkLists(operations: readonly Operation[], changes: readonly DataChan
   const present = new Set(elements);
   if (present.size < elements.length) throw new CheckFailure("lists", "an element is there twice");
   for (const { body, outcome } of operations) {
-    if (body.kind !== "compareAndSwap" || !body.key.startsWith(LISTS) || outcome !== "ok" || body.swapped !== true) continue;
+    if (body.kind !== "compareAndSwap" || !body.key.startsWith(LIST_PREFIX) || outcome !== "ok" || body.swapped !== true)
+      continue;
     const element = body.value.split(" ").at(-1) ?? "";
     if (!present.has(element)) throw new CheckFailure("lists", `${element} was acknowledged but is missing from ${body.key}`);
   }
@@ -121,29 +122,29 @@ function checkLeases(
   for (let revision = last; revision > 0; revision--)
     appliedAt[revision] = Math.min(appliedAt[revision]!, appliedAt[revision + 1]!);
   const values = new Map<string, string>();
-  const ends = new Map<string, { readonly revision: number; readonly cause: string }>();
+  const deletions = new Map<string, { readonly revision: number; readonly cause: string }>();
   for (const { revision, events } of changes) {
     for (const { kind, key, value, cause } of events) {
       if (kind === "put") values.set(key, value);
-      else ends.set(values.get(key) ?? "", { revision, cause: cause ?? "" });
+      else deletions.set(values.get(key) ?? "", { revision, cause: cause ?? "" });
     }
   }
   for (const lease of leases) {
-    const end = ends.get(lease.value);
-    const fail = (finding: string): never => {
+    const deletion = deletions.get(lease.value);
+    const fail = (violation: string): never => {
       throw new CheckFailure(
         "leases",
-        `${finding}: ${JSON.stringify({ ...lease, ...end, appliedAt: appliedAt[end?.revision ?? 0] })}`,
+        `${violation}: ${JSON.stringify({ ...lease, ...deletion, appliedAt: appliedAt[deletion?.revision ?? 0] })}`,
       );
     };
-    if (end === undefined) {
+    if (deletion === undefined) {
       fail("a lease has not ended although nobody renews it");
       continue;
     }
-    const endedAt = appliedAt[end.revision]!;
+    const endedAt = appliedAt[deletion.revision]!;
     if (endedAt < lease.heldAt) fail("a lease had ended while its holder relied on it");
-    if (end.cause === "revocation" && lease.revokedAt > endedAt) fail("a lease was revoked before any client requested it");
-    if (end.cause === "expiry" && endedAt < lease.grantedAt + lease.ttlMs - ROUNDING_MS)
+    if (deletion.cause === "revocation" && lease.revokedAt > endedAt) fail("a lease was revoked before any client requested it");
+    if (deletion.cause === "expiry" && endedAt < lease.grantedAt + lease.ttlMs - ROUNDING_MS)
       fail("a lease has expired before its time");
   }
 }

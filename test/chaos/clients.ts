@@ -15,27 +15,27 @@ import type { Consistency, Txn } from "d-engine";
 import type { Operation, OperationBody, ReadValue } from "../simulation/checkers/history.ts";
 import type { WatchRecord } from "../simulation/checkers/watch-checker.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
-import { ACCOUNTS, amountOf, balance, COUNTERS, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
-import type { Performed } from "../support/orders.ts";
-import { OrderFailure } from "../support/process-cluster.ts";
+import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
+import type { PerformResult } from "../support/orders.ts";
+import { NodeCommandError } from "../support/process-cluster.ts";
 import { recordCall } from "../support/recorded-clients.ts";
-import { EtcdPort, isForEtcdPort } from "./etcd-port.ts";
-import type { MemberOrder, Told } from "./member-orders.ts";
+import { ChaosEtcdClient, isSupportedByEtcdClient } from "./etcd-port.ts";
+import type { MemberCommand, WatchNotification } from "./member-orders.ts";
 import type { ChaosMember, ChaosMembers } from "./members.ts";
 
 const REGISTERS = 8;
 const ACCOUNT_COUNT = 5;
-const OPENED_WITH = 100;
+const INITIAL_BALANCE = 100;
 /** The sum of all accounts. */
-export const TOTAL: number = ACCOUNT_COUNT * OPENED_WITH;
-export const LISTS = "list/";
+export const TOTAL_BALANCE: number = ACCOUNT_COUNT * INITIAL_BALANCE;
+export const LIST_PREFIX = "list/";
 /** A list that reaches this length rolls over to the next one. */
 const LIST_CHARACTERS_MAX = 600;
-export const LOCKS = "lock/";
-export const LEASED = "lease/";
+export const LOCK_PREFIX = "lock/";
+export const LEASE_PREFIX = "lease/";
 const LEASE_MS_MAX = 3_000;
 const FILL_BYTES = 100_000;
-const FILL_EVERY_MS = 500;
+const FILL_INTERVAL_MS = 500;
 const PAUSE_MS_MAX = 40;
 const CONSISTENCIES: readonly Consistency[] = ["linearizable", "linearizable", "lease", "eventual"];
 
@@ -65,7 +65,7 @@ export interface History {
 }
 
 /** One logical watch, served by several members in succession. */
-interface Following {
+interface ResumableWatch {
   readonly record: WatchRecord;
   /** The watch ID on the current member. */
   id: number;
@@ -77,14 +77,14 @@ export class ChaosClients {
   readonly history: History = { operations: [], watches: [], leases: [] };
   readonly #members: ChaosMembers;
   readonly #random: SimRandom;
-  readonly #ports = new Map<string, EtcdPort>();
-  readonly #followings = new Set<Following>();
+  readonly #etcdClients = new Map<string, ChaosEtcdClient>();
+  readonly #activeWatches = new Set<ResumableWatch>();
   readonly #running: Promise<void>[] = [];
-  readonly #followers: Promise<void>[] = [];
+  readonly #watchLoops: Promise<void>[] = [];
   #isStopped = false;
   #isClosed = false;
-  #values = 0;
-  #watches = 0;
+  #lastValueId = 0;
+  #lastWatchId = 0;
 
   constructor(members: ChaosMembers, random: SimRandom) {
     this.#members = members;
@@ -96,25 +96,26 @@ export class ChaosClients {
     for (const count of [1, 2]) {
       this.#run(`register${count}`, (name) => this.#register(name));
       this.#run(`bank${count}`, (name) => this.#transfer(name));
-      this.#run(`counter${count}`, (name) => this.#count(name));
+      this.#run(`counter${count}`, (name) => this.#increment(name));
       this.#run(`list${count}`, (name) => this.#append(name));
       this.#run(`lock${count}`, (name) => this.#lock(name));
       this.#run(`lease${count}`, (name) => this.#lease(name));
     }
     this.#run("filler", (name) => this.#fill(name));
-    for (const prefix of ["key/", TXN_PREFIX, LISTS, LOCKS, LEASED]) this.#followers.push(this.#follow(prefix));
+    for (const prefix of ["key/", TXN_PREFIX, LIST_PREFIX, LOCK_PREFIX, LEASE_PREFIX])
+      this.#watchLoops.push(this.#runWatch(prefix));
   }
 
   /** Opens the bank accounts and writes enough data to make snapshots slow. */
   async prepare(megabytes: number): Promise<void> {
-    const puts = Array.from({ length: ACCOUNT_COUNT }, () => balance(OPENED_WITH, this.#unique("open")));
+    const puts = Array.from({ length: ACCOUNT_COUNT }, () => balance(INITIAL_BALANCE, this.#uniqueValue("open")));
     await this.#txn(
       "open",
-      { success: puts.map((value, i) => ({ put: `${ACCOUNTS}${i}`, value })) },
+      { success: puts.map((value, i) => ({ put: `${BANK_ACCOUNT_PREFIX}${i}`, value })) },
       { prefix: TXN_PREFIX, puts },
     );
     for (let i = 0; i < megabytes; i++) {
-      const value = this.#unique("large").padEnd(1_000_000, ".");
+      const value = this.#uniqueValue("large").padEnd(1_000_000, ".");
       await this.call("large", { kind: "put", key: `large/${i}`, value, ttlMs: undefined });
     }
   }
@@ -126,21 +127,21 @@ export class ChaosClients {
   }
 
   /** Waits until all watches have caught up to this revision, and returns those that timed out. */
-  async finishWatches(revision: number, patienceMs: number): Promise<readonly WatchRecord[]> {
-    const deadline = now() + patienceMs;
-    const late = (): readonly WatchRecord[] =>
-      [...this.#followings].map(({ record }) => record).filter((record) => nextOf(record) <= revision);
-    while (late().length > 0 && now() < deadline) await sleep(50);
-    return late();
+  async finishWatches(revision: number, timeoutMs: number): Promise<readonly WatchRecord[]> {
+    const deadline = now() + timeoutMs;
+    const lagging = (): readonly WatchRecord[] =>
+      [...this.#activeWatches].map(({ record }) => record).filter((record) => nextRevision(record) <= revision);
+    while (lagging().length > 0 && now() < deadline) await sleep(50);
+    return lagging();
   }
 
   /** Stops everything that is still running. In-flight calls must complete on their own. */
   async close(): Promise<void> {
     this.#isStopped = true;
     this.#isClosed = true;
-    for (const { onEnd } of this.#followings) onEnd();
-    await Promise.all([...this.#ports.values()].map((port) => port.close()));
-    await Promise.all([...this.#running, ...this.#followers]);
+    for (const { onEnd } of this.#activeWatches) onEnd();
+    await Promise.all([...this.#etcdClients.values()].map((client) => client.close()));
+    await Promise.all([...this.#running, ...this.#watchLoops]);
   }
 
   /** Makes and records one call through any running member. */
@@ -152,23 +153,23 @@ export class ChaosClients {
       member,
     }: { readonly consistency?: Consistency; readonly member?: ChaosMember | undefined } = {},
   ): Promise<Operation> {
-    const asked = member ?? (await this.#anyMember());
-    const { node } = asked;
-    const isThroughPort = member === undefined && isForEtcdPort(body) && this.#random.chance(0.5);
-    const who = { client: isThroughPort ? `${client} (etcd)` : client, node: `${asked.name}/${node?.pid}`, body, consistency };
-    return recordCall(this.history.operations, who, async () => {
+    const target = member ?? (await this.#anyMember());
+    const { node } = target;
+    const viaEtcdApi = member === undefined && isSupportedByEtcdClient(body) && this.#random.chance(0.5);
+    const origin = { client: viaEtcdApi ? `${client} (etcd)` : client, node: `${target.name}/${node?.pid}`, body, consistency };
+    return recordCall(this.history.operations, origin, async () => {
       if (node === undefined)
-        throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} is not running` });
-      return isThroughPort
-        ? this.#port(asked).perform(body, consistency)
-        : node.ask<Performed>({ kind: "perform", body, consistency });
+        throw new NodeCommandError({ code: "GONE", mayHaveApplied: false, message: `${target.name} is not running` });
+      return viaEtcdApi
+        ? this.#etcdClient(target).perform(body, consistency)
+        : node.ask<PerformResult>({ kind: "perform", body, consistency });
     });
   }
 
-  #port({ clientAddress }: ChaosMember): EtcdPort {
-    const port = this.#ports.get(clientAddress) ?? new EtcdPort(clientAddress);
-    this.#ports.set(clientAddress, port);
-    return port;
+  #etcdClient({ clientAddress }: ChaosMember): ChaosEtcdClient {
+    const client = this.#etcdClients.get(clientAddress) ?? new ChaosEtcdClient(clientAddress);
+    this.#etcdClients.set(clientAddress, client);
+    return client;
   }
 
   async #anyMember(): Promise<ChaosMember> {
@@ -181,15 +182,15 @@ export class ChaosClients {
     }
   }
 
-  #unique(client: string): string {
-    this.#values += 1;
-    return `${client}-${this.#values}`;
+  #uniqueValue(client: string): string {
+    this.#lastValueId += 1;
+    return `${client}-${this.#lastValueId}`;
   }
 
-  #run(name: string, act: (name: string) => Promise<void>): void {
+  #run(name: string, step: (name: string) => Promise<void>): void {
     const run = async (): Promise<void> => {
       while (!this.#isStopped) {
-        await act(name);
+        await step(name);
         await sleep(this.#random.below(PAUSE_MS_MAX));
       }
     };
@@ -201,10 +202,10 @@ export class ChaosClients {
     await this.call(name, {
       kind: "put",
       key: "large/filler",
-      value: this.#unique(name).padEnd(FILL_BYTES, "."),
+      value: this.#uniqueValue(name).padEnd(FILL_BYTES, "."),
       ttlMs: undefined,
     });
-    await sleep(FILL_EVERY_MS);
+    await sleep(FILL_INTERVAL_MS);
   }
 
   async #register(name: string): Promise<void> {
@@ -212,12 +213,12 @@ export class ChaosClients {
     const key = `key/${random.below(REGISTERS)}`;
     const consistency = random.pick(CONSISTENCIES);
     const draw = random.below(10);
-    if (draw < 3) await this.call(name, { kind: "put", key, value: this.#unique(name), ttlMs: undefined });
+    if (draw < 3) await this.call(name, { kind: "put", key, value: this.#uniqueValue(name), ttlMs: undefined });
     else if (draw < 4) await this.call(name, { kind: "delete", key });
     else if (draw < 6) {
-      const seen = await this.#get(name, key, consistency);
-      if (seen !== undefined)
-        await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value: this.#unique(name) });
+      const current = await this.#get(name, key, consistency);
+      if (current !== undefined)
+        await this.call(name, { kind: "compareAndSwap", key, expected: current.value, value: this.#uniqueValue(name) });
     } else if (draw < 7) await this.call(name, { kind: "range", prefix: "key/", limit: 0 }, { consistency });
     else await this.#get(name, key, consistency);
   }
@@ -238,31 +239,35 @@ export class ChaosClients {
 
   async #transfer(name: string): Promise<void> {
     const random = this.#random;
-    const keys = random.shuffle(Array.from({ length: ACCOUNT_COUNT }, (_, i) => `${ACCOUNTS}${i}`)).slice(0, 2);
+    const keys = random.shuffle(Array.from({ length: ACCOUNT_COUNT }, (_, i) => `${BANK_ACCOUNT_PREFIX}${i}`)).slice(0, 2);
     const { outcome, body } = await this.call(name, { kind: "get", keys }, { consistency: random.pick(CONSISTENCIES) });
     const [from, to] = outcome === "ok" && body.kind === "get" ? (body.values ?? []) : [];
     if (from?.value === undefined || to?.value === undefined) return;
-    const amount = random.below(amountOf(from.value) + 1);
+    const amount = random.below(parseAmount(from.value) + 1);
     const puts = [
-      balance(amountOf(from.value) - amount, this.#unique(name)),
-      balance(amountOf(to.value) + amount, this.#unique(name)),
+      balance(parseAmount(from.value) - amount, this.#uniqueValue(name)),
+      balance(parseAmount(to.value) + amount, this.#uniqueValue(name)),
     ] as const;
     const compare = [from, to].map(({ key, modRevision }) => ({ key, modRevision }));
     const success = [
       { put: from.key, value: puts[0] },
       { put: to.key, value: puts[1] },
     ];
-    await this.#txn(name, { compare, success, failure: [{ range: { prefix: ACCOUNTS } }] }, { prefix: TXN_PREFIX, puts });
+    await this.#txn(
+      name,
+      { compare, success, failure: [{ range: { prefix: BANK_ACCOUNT_PREFIX } }] },
+      { prefix: TXN_PREFIX, puts },
+    );
   }
 
   /** Increments a counter, retrying until a swap succeeds or its outcome is unknown. */
-  async #count(name: string): Promise<void> {
-    const key = `${COUNTERS}${this.#random.below(2)}`;
+  async #increment(name: string): Promise<void> {
+    const key = `${COUNTER_PREFIX}${this.#random.below(2)}`;
     while (!this.#isStopped) {
-      const seen = await this.#get(name, key, this.#random.pick(CONSISTENCIES));
-      if (seen === undefined) continue;
-      const value = balance((seen.value === undefined ? 0 : amountOf(seen.value)) + 1, this.#unique(name));
-      const { outcome, body } = await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value });
+      const current = await this.#get(name, key, this.#random.pick(CONSISTENCIES));
+      if (current === undefined) continue;
+      const value = balance((current.value === undefined ? 0 : parseAmount(current.value)) + 1, this.#uniqueValue(name));
+      const { outcome, body } = await this.call(name, { kind: "compareAndSwap", key, expected: current.value, value });
       if (outcome === "unknown" || (body.kind === "compareAndSwap" && body.swapped === true)) return;
     }
   }
@@ -270,15 +275,15 @@ export class ChaosClients {
   /** Appends an element to the last list, retrying until a swap succeeds. */
   async #append(name: string): Promise<void> {
     for (let list = 0; !this.#isStopped;) {
-      const key = `${LISTS}${list}`;
-      const seen = await this.#get(name, key);
-      if (seen === undefined) continue;
-      const { value: elements } = seen;
+      const key = `${LIST_PREFIX}${list}`;
+      const current = await this.#get(name, key);
+      if (current === undefined) continue;
+      const { value: elements } = current;
       if (elements !== undefined && elements.length > LIST_CHARACTERS_MAX) {
         list += 1;
         continue;
       }
-      const value = [...(elements === undefined ? [] : [elements]), this.#unique(name)].join(" ");
+      const value = [...(elements === undefined ? [] : [elements]), this.#uniqueValue(name)].join(" ");
       const { body, outcome } = await this.call(name, { kind: "compareAndSwap", key, expected: elements, value });
       if (outcome === "unknown" || (body.kind === "compareAndSwap" && body.swapped === true)) return;
     }
@@ -288,11 +293,11 @@ export class ChaosClients {
    * Sends a command to one member, which responds late if it is paused. Returns undefined if there
    * is no response.
    */
-  async #ask<T>(member: ChaosMember, order: MemberOrder): Promise<T | undefined> {
+  async #request<T>(member: ChaosMember, command: MemberCommand): Promise<T | undefined> {
     try {
-      return await member.process?.ask<T>(order);
+      return await member.process?.ask<T>(command);
     } catch (error) {
-      if (!(error instanceof OrderFailure)) throw error;
+      if (!(error instanceof NodeCommandError)) throw error;
       return undefined;
     }
   }
@@ -304,16 +309,16 @@ export class ChaosClients {
     { key, ttlMs, keepAlive }: { readonly key: string; readonly ttlMs: number; readonly keepAlive: boolean },
   ): Promise<{ readonly id: string; readonly record: LeaseRecord } | undefined> {
     const grantedAt = now();
-    const id = await this.#ask<string>(member, { kind: "grant", ttlMs, keepAlive });
+    const id = await this.#request<string>(member, { kind: "grant", ttlMs, keepAlive });
     if (id === undefined) return undefined;
-    const value = this.#unique(name);
+    const value = this.#uniqueValue(name);
     const { outcome, body, end } = await this.call(
       name,
       { kind: "compareAndSwap", key, expected: undefined, value, lease: id },
       { member },
     );
     if (outcome !== "ok" || body.kind !== "compareAndSwap" || body.swapped !== true) {
-      await this.#ask(member, { kind: "release", lease: id, how: outcome === "unknown" ? "abandon" : "revoke" });
+      await this.#request(member, { kind: "release", lease: id, mode: outcome === "unknown" ? "abandon" : "revoke" });
       return undefined;
     }
     const record: LeaseRecord = { key, value, ttlMs, grantedAt, heldAt: 0, attachedAt: end, revokedAt: Number.POSITIVE_INFINITY };
@@ -323,26 +328,26 @@ export class ChaosClients {
 
   /** Returns whether the holder can still rely on the lease, and records the time if so. */
   async #isHeld(member: ChaosMember, lease: string, record: LeaseRecord): Promise<boolean> {
-    const askedAt = now();
-    const isHeld = (await this.#ask<boolean>(member, { kind: "isHeld", lease })) === true;
-    if (isHeld) record.heldAt = askedAt;
+    const requestedAt = now();
+    const isHeld = (await this.#request<boolean>(member, { kind: "isHeld", lease })) === true;
+    if (isHeld) record.heldAt = requestedAt;
     return isHeld;
   }
 
   async #release(member: ChaosMember, lease: string, record: LeaseRecord): Promise<void> {
     if (this.#random.chance(0.3)) {
-      await this.#ask(member, { kind: "release", lease, how: "abandon" });
+      await this.#request(member, { kind: "release", lease, mode: "abandon" });
       return;
     }
     record.revokedAt = now();
-    await this.#ask(member, { kind: "release", lease, how: "revoke" });
+    await this.#request(member, { kind: "release", lease, mode: "revoke" });
   }
 
   /** Acquires a lock, writes to its register while holding it, and releases it. */
   async #lock(name: string): Promise<void> {
     const random = this.#random;
     const member = await this.#anyMember();
-    const lock = `${LOCKS}${random.below(2)}/`;
+    const lock = `${LOCK_PREFIX}${random.below(2)}/`;
     const held = await this.#attach(name, member, {
       key: `${lock}holder`,
       ttlMs: 1_000 + random.below(LEASE_MS_MAX - 1_000),
@@ -353,7 +358,7 @@ export class ChaosClients {
       return;
     }
     for (let writes = 2 + random.below(8); writes > 0 && (await this.#isHeld(member, held.id, held.record)); writes--) {
-      const value = `${held.record.value}:${this.#unique(name)}`;
+      const value = `${held.record.value}:${this.#uniqueValue(name)}`;
       const txn = { compare: [{ key: `${lock}holder`, value: held.record.value }], success: [{ put: `${lock}register`, value }] };
       await this.#txn(name, txn, { prefix: lock, puts: [value] });
     }
@@ -365,26 +370,27 @@ export class ChaosClients {
     const random = this.#random;
     const member = await this.#anyMember();
     const keepAlive = random.chance(0.5);
-    const key = `${LEASED}${this.#unique(name)}`;
+    const key = `${LEASE_PREFIX}${this.#uniqueValue(name)}`;
     const held = await this.#attach(name, member, { key, ttlMs: 500 + random.below(LEASE_MS_MAX - 500), keepAlive });
     if (held === undefined) return;
-    for (let looks = random.below(10); looks > 0 && (await this.#isHeld(member, held.id, held.record)); looks--) await sleep(100);
+    for (let checks = random.below(10); checks > 0 && (await this.#isHeld(member, held.id, held.record)); checks--)
+      await sleep(100);
     await this.#release(member, held.id, held.record);
   }
 
   /** Receives the members' watch notifications. */
-  onTold(told: Told): void {
-    const following = [...this.#followings].find(({ id }) => id === told.watch);
-    if (following === undefined) return;
-    if ("batch" in told) {
-      following.record.batches.push(told.batch);
+  onNotification(notification: WatchNotification): void {
+    const watch = [...this.#activeWatches].find(({ id }) => id === notification.watch);
+    if (watch === undefined) return;
+    if ("batch" in notification) {
+      watch.record.batches.push(notification.batch);
       return;
     }
     // A recently joined member may lack part of the history, in which case another one takes over.
-    following.onEnd();
+    watch.onEnd();
   }
 
-  async #follow(prefix: string): Promise<void> {
+  async #runWatch(prefix: string): Promise<void> {
     const record: WatchRecord = {
       watcher: `watch on ${prefix}`,
       node: "any",
@@ -399,38 +405,38 @@ export class ChaosClients {
       isLive: true,
     };
     this.history.watches.push(record);
-    const following: Following = { record, id: 0, onEnd: () => {} };
-    this.#followings.add(following);
+    const watch: ResumableWatch = { record, id: 0, onEnd: () => {} };
+    this.#activeWatches.add(watch);
     while (!this.#isClosed) {
       const member = await this.#anyMember();
       const { node } = member;
       // The next member restarts a partially received revision from its first event.
-      while (isUnfinished(record)) record.batches.pop();
-      const fromRevision = nextOf(record);
-      following.id = this.#watches += 1;
-      const ended = new Promise<void>((resolve) => (following.onEnd = resolve));
-      const began = await this.#ask<number>(member, { kind: "follow", watch: following.id, prefix, fromRevision });
-      const lasts = 500 + this.#random.below(8_000);
-      const isGone = async (): Promise<void> => {
-        for (const until = now() + lasts; now() < until && node?.isRunning === true;) await sleep(50);
+      while (hasPartialRevision(record)) record.batches.pop();
+      const fromRevision = nextRevision(record);
+      watch.id = this.#lastWatchId += 1;
+      const ended = new Promise<void>((resolve) => (watch.onEnd = resolve));
+      const startRevision = await this.#request<number>(member, { kind: "follow", watch: watch.id, prefix, fromRevision });
+      const durationMs = 500 + this.#random.below(8_000);
+      const waitForSwitch = async (): Promise<void> => {
+        for (const deadline = now() + durationMs; now() < deadline && node?.isRunning === true;) await sleep(50);
         // Stay on the last member, or the watch would never catch up.
         while (this.#isStopped && !this.#isClosed && node?.isRunning === true) await sleep(50);
       };
-      if (began !== undefined) await Promise.race([ended, isGone()]);
-      const { id } = following;
-      following.id = 0;
-      await this.#ask(member, { kind: "unfollow", watch: id });
+      if (startRevision !== undefined) await Promise.race([ended, waitForSwitch()]);
+      const { id } = watch;
+      watch.id = 0;
+      await this.#request(member, { kind: "unfollow", watch: id });
     }
   }
 }
 
-function isUnfinished({ batches }: WatchRecord): boolean {
+function hasPartialRevision({ batches }: WatchRecord): boolean {
   const last = batches.at(-1);
   return last?.kind === "events" && last.more;
 }
 
 /** Returns the first revision that the watch has not fully received. */
-function nextOf({ batches, fromRevision }: WatchRecord): number {
+function nextRevision({ batches, fromRevision }: WatchRecord): number {
   const last = batches.at(-1);
   if (last === undefined) return fromRevision;
   return last.kind === "events" && last.more ? last.revision : last.revision + 1;

@@ -3,11 +3,11 @@ import type { Consistency } from "d-engine";
 import type { OperationBody, ReadValue } from "../simulation/checkers/history.ts";
 import { RpcError } from "../../src/rpc/index.ts";
 import { bytes, text, WireClient } from "../../src/server/test/wire.ts";
-import type { Performed } from "../support/orders.ts";
-import { OrderFailure } from "../support/process-cluster.ts";
+import type { PerformResult } from "../support/orders.ts";
+import { NodeCommandError } from "../support/process-cluster.ts";
 
 const KV = "etcdserverpb.KV";
-const CALL_MS = 3_000;
+const CALL_TIMEOUT_MS = 3_000;
 
 interface WireKeyValue {
   readonly key: Uint8Array;
@@ -17,39 +17,39 @@ interface WireKeyValue {
   readonly version: number;
 }
 
-function valueOf(key: string, kv: WireKeyValue | undefined): ReadValue {
+function toReadValue(key: string, kv: WireKeyValue | undefined): ReadValue {
   if (kv === undefined) return { key, value: undefined, modRevision: 0, createRevision: 0, version: 0 };
   const { value, mod_revision: modRevision, create_revision: createRevision, version } = kv;
   return { key: text(kv.key), value: text(value), modRevision, createRevision, version };
 }
 
 /** Returns whether this client supports the operation: no leases, and only single-key gets. */
-export function isForEtcdPort(body: OperationBody): boolean {
+export function isSupportedByEtcdClient(body: OperationBody): boolean {
   if (body.kind === "get") return body.keys.length === 1;
   return ["put", "delete", "compareAndSwap", "range"].includes(body.kind) && !("lease" in body);
 }
 
-export class EtcdPort {
+export class ChaosEtcdClient {
   readonly #client: WireClient;
-  readonly #ends: (() => unknown)[] = [];
+  readonly #cleanups: (() => unknown)[] = [];
 
   constructor(address: string) {
-    this.#client = new WireClient({ after: (end) => this.#ends.push(end) }, address);
+    this.#client = new WireClient({ after: (cleanup) => this.#cleanups.push(cleanup) }, address);
   }
 
-  /** Performs one operation, treating "lease" reads as "linearizable". Rejects with an OrderFailure. */
-  async perform(body: OperationBody, consistency: Consistency): Promise<Performed> {
+  /** Performs one operation, treating "lease" reads as "linearizable". Rejects with an NodeCommandError. */
+  async perform(body: OperationBody, consistency: Consistency): Promise<PerformResult> {
     try {
       return await this.#perform(body, consistency === "eventual");
     } catch (error) {
       if (!RpcError.is(error)) throw error;
-      throw new OrderFailure({ code: `status ${error.code}`, mayHaveApplied: error.mayHaveRun, message: error.message });
+      throw new NodeCommandError({ code: `status ${error.code}`, mayHaveApplied: error.mayHaveRun, message: error.message });
     }
   }
 
-  async #perform(body: OperationBody, serializable: boolean): Promise<Performed> {
+  async #perform(body: OperationBody, serializable: boolean): Promise<PerformResult> {
     const client = this.#client;
-    const options = { timeoutMs: CALL_MS };
+    const options = { timeoutMs: CALL_TIMEOUT_MS };
     switch (body.kind) {
       case "put": {
         const { header } = await client.call(KV, "Put", { key: bytes(body.key), value: bytes(body.value) }, options);
@@ -70,7 +70,7 @@ export class EtcdPort {
       case "get": {
         const [key = ""] = body.keys;
         const { kvs } = await client.call(KV, "Range", { key: bytes(key), serializable }, options);
-        return { values: [valueOf(key, kvs[0])] };
+        return { values: [toReadValue(key, kvs[0])] };
       }
       case "range": {
         // The prefix ends in "/", whose successor is "0".
@@ -81,7 +81,7 @@ export class EtcdPort {
           serializable,
         };
         const { header, kvs, count } = await client.call(KV, "Range", range, options);
-        return { revision: header!.revision, count, values: kvs.map((kv) => valueOf("", kv)) };
+        return { revision: header!.revision, count, values: kvs.map((kv) => toReadValue("", kv)) };
       }
       default:
         throw new RangeError(`${body.kind} is not supported by the etcd client`);
@@ -89,6 +89,6 @@ export class EtcdPort {
   }
 
   async close(): Promise<void> {
-    await Promise.all(this.#ends.map((end) => end()));
+    await Promise.all(this.#cleanups.map((cleanup) => cleanup()));
   }
 }

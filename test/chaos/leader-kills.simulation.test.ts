@@ -2,7 +2,7 @@
 import { test } from "node:test";
 import { withCluster } from "../support/orders.ts";
 import { RecordedClients } from "../support/recorded-clients.ts";
-import { judge, untilService } from "../support/failover-times.ts";
+import { checkFailoverTimes, measureFailover } from "../support/failover-times.ts";
 
 const TRIALS = 20;
 
@@ -19,7 +19,7 @@ test(
         const others = cluster.nodes.filter((node) => node !== leader);
         const killedAt = performance.now();
         await leader.kill();
-        times.push(await untilService(clients, others, killedAt));
+        times.push(await measureFailover(clients, others, killedAt));
         await leader.start();
         // Kill the next leader only once this node can replace it.
         await leader.ask({ kind: "leader" });
@@ -29,7 +29,7 @@ test(
       t.diagnostic(
         `${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes, revision ${revision}`,
       );
-      judge("failover after kill -9 of the leader", times, (line) => t.diagnostic(line));
+      checkFailoverTimes("failover after kill -9 of the leader", times, (line) => t.diagnostic(line));
       for (const node of cluster.nodes) await node.close();
     });
   },

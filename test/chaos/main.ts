@@ -5,7 +5,7 @@
 import { constants } from "node:os";
 import { parseArgs } from "node:util";
 import type { FaultRecord } from "./faults.ts";
-import { whyNoNamespaces } from "./namespace-network.ts";
+import { namespacesUnavailableReason } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
 import { runChaos, RunFailure, type RunResult } from "./run.ts";
 
@@ -40,13 +40,13 @@ interface Arguments {
   readonly seed: number;
   readonly seconds: number;
   readonly megabytes: number;
-  readonly wantsProxy: boolean;
+  readonly forceProxy: boolean;
 }
 
 /** Returns undefined for --help. Throws a TypeError or RangeError with a user-facing message. */
-function parseArguments(words: readonly string[]): Arguments | undefined {
+function parseArguments(args: readonly string[]): Arguments | undefined {
   const { values } = parseArgs({
-    args: [...words],
+    args: [...args],
     options: {
       minutes: { type: "string", default: "1" },
       seed: { type: "string", default: String(Math.floor(Math.random() * 1e6)) },
@@ -57,24 +57,24 @@ function parseArguments(words: readonly string[]): Arguments | undefined {
     },
   });
   if (values.help) return undefined;
-  const number = (name: "minutes" | "seed" | "seconds" | "megabytes"): number => {
+  const parseNumber = (name: "minutes" | "seed" | "seconds" | "megabytes"): number => {
     const value = Number(values[name]);
     if (!(value >= 0) || values[name] === "") throw new RangeError(`--${name} must be a number, not "${values[name]}"`);
     return value;
   };
   return {
-    minutes: number("minutes"),
-    seed: number("seed"),
-    seconds: number("seconds"),
-    megabytes: number("megabytes"),
-    wantsProxy: values.proxy,
+    minutes: parseNumber("minutes"),
+    seed: parseNumber("seed"),
+    seconds: parseNumber("seconds"),
+    megabytes: parseNumber("megabytes"),
+    forceProxy: values.proxy,
   };
 }
 
-function describe(seed: number, { history, changes, faults, snapshots }: RunResult): string {
+function formatRun(seed: number, { history, changes, faults, snapshots }: RunResult): string {
   const { operations, watches } = history;
   const outcomes = ["ok", "refused", "unknown"].map(
-    (outcome) => `${operations.filter((each) => each.outcome === outcome).length} ${outcome}`,
+    (outcome) => `${operations.filter((operation) => operation.outcome === outcome).length} ${outcome}`,
   );
   const batches = watches.reduce((sum, watch) => sum + watch.batches.length, 0);
   return [
@@ -85,55 +85,55 @@ function describe(seed: number, { history, changes, faults, snapshots }: RunResu
 }
 
 /** Formats a table with one row per kind of fault. */
-function describeFaults(faults: readonly FaultRecord[]): string {
+function formatFaults(faults: readonly FaultRecord[]): string {
   const line = (kind: string, cells: readonly (string | number)[]): string =>
     kind.padEnd(24) + cells.map((cell) => String(cell).padStart(18)).join("");
   const lines = [...new Set(faults.map(({ kind }) => kind))].toSorted().map((kind) => {
-    const own = faults.filter((fault) => fault.kind === kind);
+    const ofKind = faults.filter((fault) => fault.kind === kind);
     return line(kind, [
-      own.length,
-      own.filter((fault) => fault.metChange).length,
-      own.filter((fault) => fault.metSnapshot).length,
+      ofKind.length,
+      ofKind.filter((fault) => fault.overlappedChange).length,
+      ofKind.filter((fault) => fault.overlappedSnapshot).length,
     ]);
   });
   return [line("fault", ["times", "during a change", "during a snapshot"]), ...lines].join("\n");
 }
 
 /** Selects the network implementation and prints the choice. */
-async function chooseNetwork(wantsProxy: boolean): Promise<NetworkKind> {
-  const obstacle = wantsProxy ? "--proxy was specified" : await whyNoNamespaces();
-  process.stdout.write(obstacle === undefined ? "network: namespaces\n" : `network: proxy (no namespaces: ${obstacle})\n`);
-  return obstacle === undefined ? "namespaces" : "proxy";
+async function chooseNetwork(forceProxy: boolean): Promise<NetworkKind> {
+  const reason = forceProxy ? "--proxy was specified" : await namespacesUnavailableReason();
+  process.stdout.write(reason === undefined ? "network: namespaces\n" : `network: proxy (no namespaces: ${reason})\n`);
+  return reason === undefined ? "namespaces" : "proxy";
 }
 
-async function main(words: readonly string[]): Promise<number> {
-  let wanted: Arguments | undefined;
+async function main(args: readonly string[]): Promise<number> {
+  let options: Arguments | undefined;
   try {
-    wanted = parseArguments(words);
+    options = parseArguments(args);
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n\n${USAGE}`);
     return 2;
   }
-  if (wanted === undefined) {
+  if (options === undefined) {
     process.stdout.write(USAGE);
     return 0;
   }
-  const { minutes, seed: first, seconds, megabytes } = wanted;
-  const network = await chooseNetwork(wanted.wantsProxy);
+  const { minutes, seed: first, seconds, megabytes } = options;
+  const network = await chooseNetwork(options.forceProxy);
   const faults: FaultRecord[] = [];
-  const until = performance.now() + minutes * 60_000;
-  for (let seed = first; seed === first || performance.now() < until; seed++) {
+  const deadline = performance.now() + minutes * 60_000;
+  for (let seed = first; seed === first || performance.now() < deadline; seed++) {
     try {
       const result = await runChaos({ seed, network, seconds, megabytes });
       faults.push(...result.faults);
-      process.stdout.write(`${describe(seed, result)}\n`);
+      process.stdout.write(`${formatRun(seed, result)}\n`);
     } catch (error) {
       if (!(error instanceof RunFailure)) throw error;
       process.stdout.write(`${error.message}\nverdict: a guarantee was violated\n`);
       return 129;
     }
   }
-  process.stdout.write(`${describeFaults(faults)}\nverdict: all guarantees held\n`);
+  process.stdout.write(`${formatFaults(faults)}\nverdict: all guarantees held\n`);
   return 0;
 }
 

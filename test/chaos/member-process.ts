@@ -8,12 +8,20 @@ import { setEnvironmentData } from "node:worker_threads";
 import { Engine, EngineError, type Lease, type Watch } from "d-engine";
 import { serve } from "d-engine/server";
 import { watchedBatch } from "../simulation/workloads/workload.ts";
-import { changes, perform } from "../support/performing.ts";
+import { readChanges, perform } from "../support/performing.ts";
 import { serveOrders, tell, type Leadership } from "../support/process-cluster.ts";
-import type { SeenMembers, ChangeOrder, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
+import type {
+  MembershipReport,
+  ChangeCommand,
+  MemberOptions,
+  MemberCommand,
+  MemberStatus,
+  WatchNotification,
+  SnapshotNotification,
+} from "./member-orders.ts";
 
 /** Log messages that report snapshot progress. */
-const SNAPSHOT_NEWS: Readonly<Record<string, ToldSnapshot>> = {
+const SNAPSHOT_LOG_MESSAGES: Readonly<Record<string, SnapshotNotification>> = {
   "receives a snapshot": { snapshot: "begun" },
   "has installed a snapshot": { snapshot: "installed" },
   "has given up a snapshot": { snapshot: "givenUp" },
@@ -23,48 +31,48 @@ const { engine: options, listen, logFile, faulty } = JSON.parse(process.argv[2] 
 setEnvironmentData("faulty", faulty);
 const leases = new Map<string, Lease>();
 const watches = new Map<number, Watch>();
-const engine = await serveOrders(open, carryOut);
+const engine = await serveOrders(open, execute);
 
 async function open(): Promise<Engine> {
   const opened = await Engine.open({
     ...options,
     log: ({ level, message, fields }) => {
-      if (message in SNAPSHOT_NEWS) tell(SNAPSHOT_NEWS[message]);
+      if (message in SNAPSHOT_LOG_MESSAGES) tell(SNAPSHOT_LOG_MESSAGES[message]);
       appendFileSync(logFile, `${new Date().toISOString()} ${process.pid} ${level} ${message} ${JSON.stringify(fields)}\n`);
     },
   });
-  await serve(opened, { listen, frontEnds: 1 });
+  await serve(opened, { listen, serverThreads: 1 });
   return opened;
 }
 
-async function change({ kind, name }: ChangeOrder): Promise<true> {
-  const member = (await engine.members()).members.find((each) => each.name === name);
+async function change({ kind, name }: ChangeCommand): Promise<true> {
+  const member = (await engine.members()).members.find((candidate) => candidate.name === name);
   if (member === undefined) throw new EngineError("NOT_FOUND", `there is no member ${name}`, { what: "member", id: name });
   await engine.cluster[kind](member.id);
   return true;
 }
 
 /** Starts a watch and forwards everything it receives. */
-async function follow(watch: number, prefix: string, fromRevision: number | undefined): Promise<number> {
-  const told = (what: Told): void => tell(what);
-  const following = engine.watch({ prefix }, { fromRevision, prevKv: true, progressMs: 500 });
-  watches.set(watch, following);
+async function startWatch(watch: number, prefix: string, fromRevision: number | undefined): Promise<number> {
+  const notify = (notification: WatchNotification): void => tell(notification);
+  const stream = engine.watch({ prefix }, { fromRevision, prevKv: true, progressMs: 500 });
+  watches.set(watch, stream);
   const read = async (): Promise<void> => {
-    for await (const batch of following) told({ watch, batch: watchedBatch(batch) });
-    told({ watch, ended: "closed", compactRevision: undefined });
+    for await (const batch of stream) notify({ watch, batch: watchedBatch(batch) });
+    notify({ watch, ended: "closed", compactRevision: undefined });
   };
   read().catch((error: unknown) => {
     const compactRevision = EngineError.is(error, "COMPACTED") ? error.details.compactRevision : undefined;
-    told({ watch, ended: String(error), compactRevision });
+    notify({ watch, ended: String(error), compactRevision });
   });
-  const { revision } = await following.ready();
+  const { revision } = await stream.ready();
   return fromRevision ?? revision + 1;
 }
 
-async function carryOut(order: MemberOrder): Promise<unknown> {
-  switch (order.kind) {
+async function execute(command: MemberCommand): Promise<unknown> {
+  switch (command.kind) {
     case "perform": {
-      const { body, consistency } = order;
+      const { body, consistency } = command;
       return perform(engine, body, { consistency, lease: "lease" in body ? leases.get(body.lease ?? "") : undefined });
     }
     case "status": {
@@ -73,34 +81,34 @@ async function carryOut(order: MemberOrder): Promise<unknown> {
       return { isLeader: engine.isLeader(), isReady: engine.health().ready, state: state.kind, failure } satisfies MemberStatus;
     }
     case "members":
-      return { members: (await engine.members()).members.map(({ name, role }) => ({ name, role })) } satisfies SeenMembers;
+      return { members: (await engine.members()).members.map(({ name, role }) => ({ name, role })) } satisfies MembershipReport;
     case "change":
-      return change(order.change);
+      return change(command.change);
     case "changes":
-      return changes(engine, order.through, order.from);
+      return readChanges(engine, command.through, command.from);
     case "beginning":
       return (await engine.maintenance.status()).compactRevision;
     case "hash":
-      return (await engine.maintenance.hash({ revision: order.revision })).hash;
+      return (await engine.maintenance.hash({ revision: command.revision })).hash;
     case "grant": {
-      const lease = await engine.lease({ ttlMs: order.ttlMs, keepAlive: order.keepAlive });
+      const lease = await engine.lease({ ttlMs: command.ttlMs, keepAlive: command.keepAlive });
       leases.set(lease.id, lease);
       return lease.id;
     }
     case "isHeld":
-      return (leases.get(order.lease)?.remainingMs() ?? 0) > 0;
+      return (leases.get(command.lease)?.remainingMs() ?? 0) > 0;
     case "release": {
-      const lease = leases.get(order.lease);
-      leases.delete(order.lease);
-      if (order.how === "abandon") lease?.abandon();
+      const lease = leases.get(command.lease);
+      leases.delete(command.lease);
+      if (command.mode === "abandon") lease?.abandon();
       else await lease?.revoke();
       return undefined;
     }
     case "follow":
-      return follow(order.watch, order.prefix, order.fromRevision);
+      return startWatch(command.watch, command.prefix, command.fromRevision);
     case "unfollow":
-      await watches.get(order.watch)?.close();
-      watches.delete(order.watch);
+      await watches.get(command.watch)?.close();
+      watches.delete(command.watch);
       return undefined;
     case "leader": {
       const { term } = await engine.waitReady({ timeoutMs: 30_000 });

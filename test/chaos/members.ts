@@ -5,15 +5,22 @@
 import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { NodeProcess, OrderFailure } from "../support/process-cluster.ts";
-import type { MemberNode, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
+import { NodeProcess, NodeCommandError } from "../support/process-cluster.ts";
+import type {
+  MemberNode,
+  MemberOptions,
+  MemberCommand,
+  MemberStatus,
+  WatchNotification,
+  SnapshotNotification,
+} from "./member-orders.ts";
 import type { ChaosNetwork } from "./network.ts";
 import { compiledUrl } from "../support/paths.ts";
 
 /** Polling interval for member status. */
-const LOOK_MS = 200;
+const POLL_INTERVAL_MS = 200;
 /** Client request timeout, so that clients of a leaderless member move on. */
-const CALL_MS = 2_000;
+const CALL_TIMEOUT_MS = 2_000;
 /** A small log, so that lagging members need snapshots and a full disk takes effect quickly. */
 const LOG_BYTES = 128 << 10;
 
@@ -21,53 +28,53 @@ const LOG_BYTES = 128 << 10;
 export type DiskFault = "stall" | "slow" | "full" | "failing";
 
 /** Context shared by all members. */
-interface Surroundings {
+interface ChaosContext {
   readonly directory: string;
   readonly network: ChaosNetwork;
   readonly names: readonly string[];
-  readonly founders: readonly string[];
+  readonly initialMembers: readonly string[];
   /** Keeps the default log size, so that a short run discards no entry. */
   readonly keepsLog?: boolean;
-  readonly note: (text: string) => void;
-  readonly onTold: (told: Told) => void;
-  readonly onFinding: (finding: string) => void;
+  readonly log: (text: string) => void;
+  readonly onNotification: (notification: WatchNotification) => void;
+  readonly onViolation: (violation: string) => void;
 }
 
 export class ChaosMember {
   readonly name: string;
-  readonly #all: Surroundings;
+  readonly #context: ChaosContext;
   #node: MemberNode | undefined;
   #isOpen = false;
   #isPaused = false;
   /** Whether the run intends this member to be in the cluster. */
   isWanted: boolean;
   /** Whether the removal of this member has been requested. */
-  isUnwanted = false;
+  isRemovalRequested = false;
   /** Whether a fault or membership change is using this member, which excludes all others. */
-  isTaken = false;
+  isReserved = false;
   /** Set after a disk fault that may stop the node. Cleared by the next start. */
   #mayFail = false;
-  #isFounder: boolean;
+  #isInitialMember: boolean;
   status: MemberStatus | undefined;
   /** Whether this member is receiving a snapshot. */
   isReceiving = false;
   /** Number of incoming snapshots started and installed. */
   readonly snapshots: { begun: number; installed: number } = { begun: 0, installed: 0 };
 
-  constructor(name: string, all: Surroundings) {
+  constructor(name: string, context: ChaosContext) {
     this.name = name;
-    this.#all = all;
-    this.#isFounder = all.founders.includes(name);
-    this.isWanted = this.#isFounder;
+    this.#context = context;
+    this.#isInitialMember = context.initialMembers.includes(name);
+    this.isWanted = this.#isInitialMember;
   }
 
   get dataDir(): string {
-    return path.join(this.#all.directory, this.name);
+    return path.join(this.#context.directory, this.name);
   }
 
   /** Listen address for etcd clients. */
   get clientAddress(): string {
-    return this.#all.network.placeOf(this.name).clientAddress;
+    return this.#context.network.endpointOf(this.name).clientAddress;
   }
 
   /** The process, if it is open and not paused. */
@@ -87,32 +94,32 @@ export class ChaosMember {
   /** Starts the process. Resolves once the engine has opened or failed to open. */
   async start(): Promise<void> {
     if (this.isRunning) return;
-    const { names, network, note, onFinding } = this.#all;
-    const place = network.placeOf(this.name);
-    const addressOf = (name: string): string => network.placeOf(name).peer.listen;
+    const { names, network, log, onViolation } = this.#context;
+    const endpoint = network.endpointOf(this.name);
+    const addressOf = (name: string): string => network.endpointOf(name).peer.listen;
     const others = names.filter((name) => name !== this.name).map(addressOf);
     const options: MemberOptions = {
       engine: {
         dataDir: this.dataDir,
         name: this.name,
-        peer: place.peer,
-        ...(this.#isFounder
-          ? { bootstrap: Object.fromEntries(this.#all.founders.map((name) => [name, addressOf(name)])) }
+        peer: endpoint.peer,
+        ...(this.#isInitialMember
+          ? { bootstrap: Object.fromEntries(this.#context.initialMembers.map((name) => [name, addressOf(name)])) }
           : { join: others }),
         ifWiped: "replace",
         history: "forever",
-        timeoutMs: CALL_MS,
+        timeoutMs: CALL_TIMEOUT_MS,
         workerUrl: compiledUrl("test/support/faulty/worker.ts"),
       },
       listen: this.clientAddress,
-      faulty: { routes: place.routes, logBytes: this.#all.keepsLog === true ? 0 : LOG_BYTES },
+      faulty: { routes: endpoint.routes, logBytes: this.#context.keepsLog === true ? 0 : LOG_BYTES },
       logFile: `${this.dataDir}.log`,
     };
-    const node = new NodeProcess<MemberOrder>(this.name, {
+    const node = new NodeProcess<MemberCommand>(this.name, {
       program: new URL("member-process.js", import.meta.url),
       args: [JSON.stringify(options)],
-      launcher: place.launcher,
-      onTold: (_, what) => this.#onTold(what as Told | ToldSnapshot),
+      launcher: endpoint.launcher,
+      onNotification: (_, notification) => this.#onNotification(notification as WatchNotification | SnapshotNotification),
     });
     this.#node = node;
     this.#isPaused = false;
@@ -120,18 +127,18 @@ export class ChaosMember {
     try {
       await node.start();
       if (this.#node === node && node.isRunning) this.#isOpen = true;
-      note(`${this.name} opened`);
+      log(`${this.name} opened`);
     } catch (error) {
       const text = String(error);
-      note(`${this.name} failed to open: ${text}`);
-      if (!text.includes("(SIGKILL)") && !mayFail) onFinding(`${this.name} failed to open: ${text}`);
+      log(`${this.name} failed to open: ${text}`);
+      if (!text.includes("(SIGKILL)") && !mayFail) onViolation(`${this.name} failed to open: ${text}`);
     }
   }
 
-  #onTold(told: Told | ToldSnapshot): void {
-    if (!("snapshot" in told)) return this.#all.onTold(told);
-    this.isReceiving = told.snapshot === "begun";
-    if (told.snapshot !== "givenUp") this.snapshots[told.snapshot] += 1;
+  #onNotification(notification: WatchNotification | SnapshotNotification): void {
+    if (!("snapshot" in notification)) return this.#context.onNotification(notification);
+    this.isReceiving = notification.snapshot === "begun";
+    if (notification.snapshot !== "givenUp") this.snapshots[notification.snapshot] += 1;
   }
 
   async kill(): Promise<void> {
@@ -152,16 +159,16 @@ export class ChaosMember {
   }
 
   /** Injects a disk fault. `ms` is the fsync latency. */
-  breakDisk(fault: DiskFault, ms: number): void {
+  injectDiskFault(fault: DiskFault, ms: number): void {
     if (fault === "full" || fault === "failing") this.#mayFail = true;
     writeFileSync(`${this.dataDir}.fault`, `${fault} ${ms}`);
   }
 
   /** Heals all disk faults, and restarts the node if they stopped it. */
-  async mendDisk(): Promise<void> {
+  async healDisk(): Promise<void> {
     rmSync(`${this.dataDir}.fault`, { force: true });
     if (!this.#mayFail) return;
-    const status = await this.look();
+    const status = await this.pollStatus();
     if (status !== undefined && status.failure === undefined) return;
     await this.kill();
     this.#mayFail = false;
@@ -185,25 +192,29 @@ export class ChaosMember {
   /** Retires a member that the cluster has removed. If restarted, it joins as a new member. */
   async retire(): Promise<void> {
     this.isWanted = false;
-    this.isUnwanted = false;
-    this.#isFounder = false;
+    this.isRemovalRequested = false;
+    this.#isInitialMember = false;
     await this.wipe();
   }
 
   /** Polls the member's status. Returns undefined if it does not respond promptly. */
-  async look(): Promise<MemberStatus | undefined> {
+  async pollStatus(): Promise<MemberStatus | undefined> {
     const { node } = this;
     if (node === undefined) return undefined;
     if (!node.isRunning) {
       this.#isOpen = false;
-      this.#all.onFinding(`the process of ${this.name} exited unexpectedly`);
+      this.#context.onViolation(`the process of ${this.name} exited unexpectedly`);
       return undefined;
     }
-    const status = await Promise.race([node.ask<MemberStatus>({ kind: "status" }).catch(() => undefined), sleep(LOOK_MS)]);
+    const status = await Promise.race([
+      node.ask<MemberStatus>({ kind: "status" }).catch(() => undefined),
+      sleep(POLL_INTERVAL_MS),
+    ]);
     if (status === undefined || node !== this.node) return undefined;
     this.status = status;
     const { failure } = status;
-    if (failure !== undefined && !this.#mayFail) this.#all.onFinding(`${this.name} stopped: ${failure.code} ${failure.message}`);
+    if (failure !== undefined && !this.#mayFail)
+      this.#context.onViolation(`${this.name} stopped: ${failure.code} ${failure.message}`);
     return status;
   }
 }
@@ -213,16 +224,16 @@ export class ChaosMembers {
   readonly network: ChaosNetwork;
   #isClosed = false;
 
-  constructor(surroundings: Surroundings) {
-    this.all = surroundings.names.map((name) => new ChaosMember(name, surroundings));
-    this.network = surroundings.network;
+  constructor(context: ChaosContext) {
+    this.all = context.names.map((name) => new ChaosMember(name, context));
+    this.network = context.network;
   }
 
   /** Starts the initial members. Resolves when all of them are ready. */
   async start(): Promise<void> {
     await Promise.all(this.wanted.map((member) => member.start()));
     await Promise.all(this.wanted.map((member) => member.node?.ask({ kind: "leader" })));
-    void this.#watch();
+    void this.#pollLoop();
   }
 
   /** Counts the snapshots of all members. */
@@ -243,20 +254,20 @@ export class ChaosMembers {
     return this.all.find(({ status }) => status?.isLeader === true);
   }
 
-  async #watch(): Promise<void> {
+  async #pollLoop(): Promise<void> {
     while (!this.#isClosed) {
-      await Promise.all(this.all.map((member) => member.look()));
-      await sleep(LOOK_MS);
+      await Promise.all(this.all.map((member) => member.pollStatus()));
+      await sleep(POLL_INTERVAL_MS);
     }
   }
 
   /** Tries a command on each member in turn until one succeeds. Returns undefined if none does. */
-  async ask<T>(order: MemberOrder): Promise<T | undefined> {
+  async ask<T>(command: MemberCommand): Promise<T | undefined> {
     for (const { node } of this.open) {
       try {
-        return await node?.ask<T>(order);
+        return await node?.ask<T>(command);
       } catch (error) {
-        if (!(error instanceof OrderFailure)) throw error;
+        if (!(error instanceof NodeCommandError)) throw error;
       }
     }
     return undefined;

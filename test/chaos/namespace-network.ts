@@ -5,12 +5,12 @@
  */
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { makeCertificate, makeKey } from "../../src/cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/cli/certificates/x509.ts";
 import { NamespaceRouter, type RoutedMachine } from "./namespaces.ts";
-import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./network.ts";
+import type { ChaosNetwork, TrafficDirection, PeerNetworkFault, NetworkEndpoint } from "./network.ts";
 
 const PORT = 2380;
-const CERTIFICATE_LIFE_MS = 30 * 86_400_000;
+const CERTIFICATE_LIFETIME_MS = 30 * 86_400_000;
 /**
  * Bytes that a slow link carries per `delayMs`. Throttling stands in for netem's delay, which many
  * kernels lack.
@@ -19,7 +19,7 @@ const SLOW_BYTES = 16 << 10;
 
 export class NamespaceNetwork implements ChaosNetwork {
   readonly #router: NamespaceRouter;
-  readonly #machines = new Map<string, RoutedMachine & { readonly place: NetworkPlace }>();
+  readonly #machines = new Map<string, RoutedMachine & { readonly endpoint: NetworkEndpoint }>();
 
   private constructor(router: NamespaceRouter) {
     this.#router = router;
@@ -38,34 +38,34 @@ export class NamespaceNetwork implements ChaosNetwork {
   }
 
   async #addMachines(names: readonly string[], directory: string): Promise<void> {
-    const lifeMs = CERTIFICATE_LIFE_MS;
-    const authorityKey = makeKey();
-    const ca = makeCertificate({ name: "chaos", kind: "authority", hosts: [], lifeMs }, authorityKey);
+    const validityMs = CERTIFICATE_LIFETIME_MS;
+    const caKey = generatePrivateKey();
+    const ca = createCertificate({ name: "chaos", kind: "ca", hosts: [], validityMs }, caKey);
     for (const name of names) {
       const machine = await this.#router.addMachine();
-      const key = makeKey();
-      const cert = makeCertificate({ name, kind: "server", hosts: [machine.ip], lifeMs }, key, { cert: ca, key: authorityKey });
-      const place = {
+      const key = generatePrivateKey();
+      const cert = createCertificate({ name, kind: "server", hosts: [machine.ip], validityMs }, key, { cert: ca, key: caKey });
+      const endpoint = {
         peer: { listen: `${machine.ip}:${PORT}`, tls: { cert, key, ca } },
         clientAddress: `unix:${path.join(directory, `${name}.sock`)}`,
         launcher: machine.namespace.launcher,
         routes: {},
       };
-      this.#machines.set(name, { ...machine, place });
+      this.#machines.set(name, { ...machine, endpoint });
     }
   }
 
-  placeOf(name: string): NetworkPlace {
-    return this.#machines.get(name)!.place;
+  endpointOf(name: string): NetworkEndpoint {
+    return this.#machines.get(name)!.endpoint;
   }
 
-  async withFault(fault: LinkFault, directions: readonly LinkDirection[], meanwhile: () => Promise<void>): Promise<void> {
+  async withFault(fault: PeerNetworkFault, directions: readonly TrafficDirection[], during: () => Promise<void>): Promise<void> {
     const commands = (verb: "add" | "del"): readonly string[] => [
       ...new Set(directions.map((direction) => this.#command(verb, fault, direction))),
     ];
     await this.#router.namespace.run(commands("add"));
-    if (fault.kind === "cut") for (const [from, to] of directions) await this.#endConnections(from, this.#machines.get(to)!.ip);
-    await meanwhile();
+    if (fault.kind === "cut") for (const [from, to] of directions) await this.#killConnections(from, this.#machines.get(to)!.ip);
+    await during();
     await this.#router.namespace.run(commands("del"));
   }
 
@@ -74,7 +74,7 @@ export class NamespaceNetwork implements ChaosNetwork {
    * matched TCP acknowledgments for the other direction, no partition could be one-way. A qdisc
    * throttles all traffic to a member.
    */
-  #command(verb: "add" | "del", fault: LinkFault, [from, to]: LinkDirection): string {
+  #command(verb: "add" | "del", fault: PeerNetworkFault, [from, to]: TrafficDirection): string {
     const { ip, device } = this.#machines.get(to)!;
     if (fault.kind === "slow") {
       const bytesPerSecond = Math.round((SLOW_BYTES * 1_000) / fault.delayMs);
@@ -84,12 +84,12 @@ export class NamespaceNetwork implements ChaosNetwork {
     return `ip rule ${verb} from ${this.#machines.get(from)!.ip} to ${ip} ipproto 6 dport ${PORT} ${action}`;
   }
 
-  #endConnections(name: string, destination: string): Promise<void> {
+  #killConnections(name: string, destination: string): Promise<void> {
     return this.#machines.get(name)!.namespace.run([`ss --kill --tcp --numeric dst ${destination}`]);
   }
 
   async reset(): Promise<void> {
-    await Promise.all([...this.#machines.keys()].map((name) => this.#endConnections(name, "10.0.0.0/16")));
+    await Promise.all([...this.#machines.keys()].map((name) => this.#killConnections(name, "10.0.0.0/16")));
   }
 
   close(): Promise<void> {
@@ -98,7 +98,7 @@ export class NamespaceNetwork implements ChaosNetwork {
 }
 
 /** Tries every command once. Returns why this host cannot use namespaces, or undefined if it can. */
-export async function whyNoNamespaces(): Promise<string | undefined> {
+export async function namespacesUnavailableReason(): Promise<string | undefined> {
   if (process.platform !== "linux") return "network namespaces require Linux";
   let network: NamespaceNetwork | undefined;
   try {

@@ -16,25 +16,25 @@ const ENV = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
 /** A network namespace paired with a mount namespace. */
 export class LinuxNamespace {
   readonly #holder: ChildProcess;
-  readonly #ended: Promise<unknown>;
+  readonly #exited: Promise<unknown>;
 
   private constructor(holder: ChildProcess) {
     this.#holder = holder;
-    this.#ended = new Promise((resolve) => holder.on("close", resolve));
+    this.#exited = new Promise((resolve) => holder.on("close", resolve));
   }
 
-  /** Creates a namespace that can be connected to `beside` with a veth pair. */
-  static async open(beside?: LinuxNamespace): Promise<LinuxNamespace> {
-    const user = IS_ROOT || beside !== undefined ? [] : ["--map-root-user"];
-    const [program, ...words] = [...(beside?.launcher ?? []), "unshare", ...user, "--net", "--mount"];
+  /** Creates a namespace that can be connected to `parent` with a veth pair. */
+  static async open(parent?: LinuxNamespace): Promise<LinuxNamespace> {
+    const userFlags = IS_ROOT || parent !== undefined ? [] : ["--map-root-user"];
+    const [program, ...args] = [...(parent?.launcher ?? []), "unshare", ...userFlags, "--net", "--mount"];
     // The holder is detached so that Ctrl-C does not tear down the network while a run shuts down.
-    const holder = spawn(program, [...words, "sh", "-c", "ip link set lo up && echo && exec cat"], { env: ENV, detached: true });
+    const holder = spawn(program, [...args, "sh", "-c", "ip link set lo up && echo && exec cat"], { env: ENV, detached: true });
     const namespace = new LinuxNamespace(holder);
     await new Promise((resolve, reject) => {
-      let said = "";
-      holder.stderr.on("data", (bytes: Buffer) => (said += String(bytes)));
+      let stderr = "";
+      holder.stderr.on("data", (bytes: Buffer) => (stderr += String(bytes)));
       holder.stdout.once("data", resolve);
-      holder.on("error", reject).on("close", () => reject(new Error(said)));
+      holder.on("error", reject).on("close", () => reject(new Error(stderr)));
     });
     return namespace;
   }
@@ -48,19 +48,19 @@ export class LinuxNamespace {
    * process exits, because a paused one would keep the namespace alive forever.
    */
   get launcher(): readonly string[] {
-    const user = IS_ROOT ? [] : ["--user", "--preserve-credentials"];
-    return ["nsenter", `--target=${this.pid}`, ...user, "--net", "--mount", "setpriv", "--pdeathsig=KILL"];
+    const userFlags = IS_ROOT ? [] : ["--user", "--preserve-credentials"];
+    return ["nsenter", `--target=${this.pid}`, ...userFlags, "--net", "--mount", "setpriv", "--pdeathsig=KILL"];
   }
 
   /** Runs shell commands in this namespace. Rejects on the first failure. */
   async run(lines: readonly string[]): Promise<void> {
-    const [program, ...words] = [...this.launcher, "sh", "-ec", lines.join("\n")];
-    await promisify(execFile)(program, words, { env: ENV });
+    const [program, ...args] = [...this.launcher, "sh", "-ec", lines.join("\n")];
+    await promisify(execFile)(program, args, { env: ENV });
   }
 
   async close(): Promise<void> {
     this.#holder.kill("SIGKILL");
-    await this.#ended;
+    await this.#exited;
   }
 }
 

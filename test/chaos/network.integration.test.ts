@@ -7,15 +7,15 @@ import { tmpdir } from "node:os";
 import { createInterface } from "node:readline";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { NamespaceNetwork, whyNoNamespaces } from "./namespace-network.ts";
+import { NamespaceNetwork, namespacesUnavailableReason } from "./namespace-network.ts";
 import type { ChaosNetwork } from "./network.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
 
-const skip = (await whyNoNamespaces()) ?? false;
+const skip = (await namespacesUnavailableReason()) ?? false;
 const timeout = 60_000;
 
 /** A program that sends its input to its peer, and prints what it receives and when a connection closes. */
-const TALKER = `
+const PEER_PROGRAM = `
   const net = require("node:net");
   const [own, peer] = process.argv.slice(1).map((address) => address.split(":"));
   const port = JSON.parse(process.env.ROUTES)[peer[1]] ?? peer[1];
@@ -27,61 +27,61 @@ const TALKER = `
   process.stdin.on("end", () => process.exit());
 `;
 
-interface Talker {
-  say(line: string): void;
-  hear(): Promise<unknown>;
+interface TestPeer {
+  send(line: string): void;
+  receive(): Promise<unknown>;
 }
 
-async function startTalker(t: TestContext, network: ChaosNetwork, names: readonly [own: string, peer: string]): Promise<Talker> {
-  const { launcher, routes } = network.placeOf(names[0]);
-  const [program, ...words] = [...launcher, process.execPath, "-e", TALKER];
-  const addresses = names.map((name) => network.placeOf(name).peer.listen);
-  const child = spawn(program, [...words, ...addresses], { env: { ...process.env, ROUTES: JSON.stringify(routes) } });
+async function startPeer(t: TestContext, network: ChaosNetwork, names: readonly [own: string, peer: string]): Promise<TestPeer> {
+  const { launcher, routes } = network.endpointOf(names[0]);
+  const [program, ...args] = [...launcher, process.execPath, "-e", PEER_PROGRAM];
+  const addresses = names.map((name) => network.endpointOf(name).peer.listen);
+  const child = spawn(program, [...args, ...addresses], { env: { ...process.env, ROUTES: JSON.stringify(routes) } });
   t.after(() => child.kill("SIGKILL"));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   await lines.next();
-  return { say: (line) => void child.stdin.write(`${line}\n`), hear: async () => (await lines.next()).value as unknown };
+  return { send: (line) => void child.stdin.write(`${line}\n`), receive: async () => (await lines.next()).value as unknown };
 }
 
-async function tryFaults(t: TestContext, network: ChaosNetwork): Promise<void> {
+async function checkFaults(t: TestContext, network: ChaosNetwork): Promise<void> {
   t.after(() => network.close());
-  const [a, b] = await Promise.all([startTalker(t, network, ["a", "b"]), startTalker(t, network, ["b", "a"])]);
-  const passes = async (from: Talker, to: Talker, line: string): Promise<void> => {
-    from.say(line);
-    assert.equal(await to.hear(), line);
+  const [a, b] = await Promise.all([startPeer(t, network, ["a", "b"]), startPeer(t, network, ["b", "a"])]);
+  const assertDelivered = async (from: TestPeer, to: TestPeer, line: string): Promise<void> => {
+    from.send(line);
+    assert.equal(await to.receive(), line);
   };
   await network.withFault({ kind: "slow", delayMs: 100 }, [["a", "b"]], async () => {
-    const began = performance.now();
-    await passes(a, b, "x".repeat(24 << 10));
-    assert.ok(performance.now() - began >= 99);
+    const startedAt = performance.now();
+    await assertDelivered(a, b, "x".repeat(24 << 10));
+    assert.ok(performance.now() - startedAt >= 99);
   });
   await network.withFault({ kind: "cut" }, [["a", "b"]], async () => {
-    assert.equal(await a.hear(), "ended");
-    a.say("refused");
-    assert.equal(await a.hear(), "ended");
+    assert.equal(await a.receive(), "ended");
+    a.send("refused");
+    assert.equal(await a.receive(), "ended");
   });
-  await passes(a, b, "healed");
-  const held = b.hear();
+  await assertDelivered(a, b, "healed");
+  const held = b.receive();
   await network.withFault({ kind: "held" }, [["a", "b"]], async () => {
-    a.say("held");
-    await passes(b, a, "the other way");
+    a.send("held");
+    await assertDelivered(b, a, "the other way");
     assert.equal(await Promise.race([held, sleep(100, "nothing")]), "nothing");
   });
   assert.equal(await held, "held");
   await network.reset();
-  assert.deepEqual([await a.hear(), await b.hear()], ["ended", "ended"]);
+  assert.deepEqual([await a.receive(), await b.receive()], ["ended", "ended"]);
 }
 
 test("the proxy delays, cuts and resets connections, and blocks one direction", { timeout }, async (t) =>
-  tryFaults(t, await ProxyNetwork.open(["a", "b"])),
+  checkFaults(t, await ProxyNetwork.open(["a", "b"])),
 );
 
 test("namespaces delay, cut and reset connections, and block one direction", { timeout, skip }, async (t) =>
-  tryFaults(t, await NamespaceNetwork.open(["a", "b"], tmpdir())),
+  checkFaults(t, await NamespaceNetwork.open(["a", "b"], tmpdir())),
 );
 
 /** A program that pauses a process on one machine and prints all processes in namespaces. */
-const OWNER = `
+const OWNER_PROGRAM = `
   import { spawn } from "node:child_process";
   import { NamespaceRouter } from ${JSON.stringify(new URL("namespaces.js", import.meta.url))};
   const router = await NamespaceRouter.open();
@@ -104,7 +104,7 @@ function isInOtherNamespace(pid: number): boolean {
 
 for (const signal of ["SIGINT", "SIGKILL"] as const) {
   test(`no namespace is left after ${signal}, even if a member was paused`, { timeout, skip }, async (t) => {
-    const owner = spawn(process.execPath, ["--input-type=module", "-e", OWNER]);
+    const owner = spawn(process.execPath, ["--input-type=module", "-e", OWNER_PROGRAM]);
     t.after(() => owner.kill("SIGKILL"));
     const pids = JSON.parse(String(await once(owner.stdout, "data"))) as readonly number[];
     assert.deepEqual(pids.map(isInOtherNamespace), [true, true, true]);

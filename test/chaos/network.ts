@@ -7,7 +7,7 @@ import type { EngineOptions } from "d-engine";
 export type NetworkKind = "namespaces" | "proxy";
 
 /** What happens to the traffic from one member to another. */
-export type LinkFault =
+export type PeerNetworkFault =
   /** Traffic is silently withheld until the link heals, as if a cable were pulled. */
   | { readonly kind: "held" }
   /** Existing connections are closed and new ones are refused. */
@@ -15,10 +15,10 @@ export type LinkFault =
   | { readonly kind: "slow"; readonly delayMs: number };
 
 /** One direction of a link, by member name. */
-export type LinkDirection = readonly [from: string, to: string];
+export type TrafficDirection = readonly [from: string, to: string];
 
 /** A member's addresses in the network, and how to launch its process there. */
-export interface NetworkPlace {
+export interface NetworkEndpoint {
   readonly peer: NonNullable<EngineOptions["peer"]> & { readonly listen: string };
   /** Listen address for etcd clients, which network faults do not affect. */
   readonly clientAddress: string;
@@ -29,9 +29,9 @@ export interface NetworkPlace {
 }
 
 export interface ChaosNetwork {
-  placeOf(name: string): NetworkPlace;
-  /** Injects a fault in these directions while `meanwhile` runs. Only one is active at a time. */
-  withFault(fault: LinkFault, directions: readonly LinkDirection[], meanwhile: () => Promise<void>): Promise<void>;
+  endpointOf(name: string): NetworkEndpoint;
+  /** Injects a fault in these directions while `during` runs. Only one is active at a time. */
+  withFault(fault: PeerNetworkFault, directions: readonly TrafficDirection[], during: () => Promise<void>): Promise<void>;
   /** Resets all peer connections, as if a router had lost its connection state. */
   reset(): Promise<void>;
   close(): Promise<void>;

@@ -8,13 +8,13 @@
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { freeAddresses } from "../../src/host/node-free-ports.ts";
-import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./network.ts";
+import type { ChaosNetwork, TrafficDirection, PeerNetworkFault, NetworkEndpoint } from "./network.ts";
 
-type Condition = LinkFault | { readonly kind: "open" };
+type Condition = PeerNetworkFault | { readonly kind: "open" };
 
 const OPEN: Condition = { kind: "open" };
 /** Maximum bytes buffered in the proxy before it applies backpressure to the sender. */
-const WAITING_BYTES_MAX = 1 << 20;
+const BUFFERED_BYTES_MAX = 1 << 20;
 
 /** One direction of one connection. */
 class Flow {
@@ -22,45 +22,45 @@ class Flow {
   readonly #to: Socket;
   readonly #condition: () => Condition;
   /** Chunks not yet forwarded. `undefined` marks the end of the connection. */
-  readonly #waiting: { readonly bytes: Buffer | undefined; readonly at: number }[] = [];
-  #waitingBytes = 0;
+  readonly #queue: { readonly bytes: Buffer | undefined; readonly at: number }[] = [];
+  #queuedBytes = 0;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(from: Socket, to: Socket, condition: () => Condition) {
     this.#from = from;
     this.#to = to;
     this.#condition = condition;
-    from.on("data", (bytes: Buffer) => this.#add(bytes));
+    from.on("data", (bytes: Buffer) => this.#enqueue(bytes));
     from.on("error", () => {});
-    from.on("close", () => this.#add(undefined));
-    to.on("drain", () => this.pass());
+    from.on("close", () => this.#enqueue(undefined));
+    to.on("drain", () => this.flush());
   }
 
-  #add(bytes: Buffer | undefined): void {
+  #enqueue(bytes: Buffer | undefined): void {
     const condition = this.#condition();
-    this.#waiting.push({ bytes, at: performance.now() + (condition.kind === "slow" ? condition.delayMs : 0) });
-    this.#waitingBytes += bytes?.length ?? 0;
-    if (this.#waitingBytes > WAITING_BYTES_MAX) this.#from.pause();
-    this.pass();
+    this.#queue.push({ bytes, at: performance.now() + (condition.kind === "slow" ? condition.delayMs : 0) });
+    this.#queuedBytes += bytes?.length ?? 0;
+    if (this.#queuedBytes > BUFFERED_BYTES_MAX) this.#from.pause();
+    this.flush();
   }
 
   /** Forwards the chunks that are due. */
-  pass(): void {
+  flush(): void {
     clearTimeout(this.#timer);
     while (this.#condition().kind !== "held" && !this.#to.writableNeedDrain) {
-      const next = this.#waiting[0];
+      const next = this.#queue[0];
       if (next === undefined) break;
-      const early = next.at - performance.now();
-      if (early > 0) {
-        this.#timer = setTimeout(() => this.pass(), early);
+      const remainingMs = next.at - performance.now();
+      if (remainingMs > 0) {
+        this.#timer = setTimeout(() => this.flush(), remainingMs);
         break;
       }
-      this.#waiting.shift();
-      this.#waitingBytes -= next.bytes?.length ?? 0;
+      this.#queue.shift();
+      this.#queuedBytes -= next.bytes?.length ?? 0;
       if (next.bytes === undefined) this.#to.destroy();
       else if (!this.#to.destroyed) this.#to.write(next.bytes);
     }
-    if (this.#waitingBytes <= WAITING_BYTES_MAX) this.#from.resume();
+    if (this.#queuedBytes <= BUFFERED_BYTES_MAX) this.#from.resume();
   }
 }
 
@@ -68,14 +68,14 @@ interface Connection {
   readonly from: string;
   readonly to: string;
   readonly flows: readonly Flow[];
-  end(): void;
+  destroy(): void;
 }
 
 export class ProxyNetwork implements ChaosNetwork {
   readonly #conditions = new Map<string, Condition>();
   readonly #connections = new Set<Connection>();
   readonly #servers: Server[] = [];
-  readonly #places = new Map<string, NetworkPlace>();
+  readonly #endpoints = new Map<string, NetworkEndpoint>();
 
   /** `names` lists every member that may ever exist. */
   static async open(names: readonly string[]): Promise<ProxyNetwork> {
@@ -88,32 +88,32 @@ export class ProxyNetwork implements ChaosNetwork {
         const port = Number(peers[to]?.split(":")[1]);
         if (from !== to) routes[port] = await network.#listen(from, to, port);
       }
-      network.#places.set(from, { peer: { listen: peers[from]! }, clientAddress: clients[from]!, launcher: [], routes });
+      network.#endpoints.set(from, { peer: { listen: peers[from]! }, clientAddress: clients[from]!, launcher: [], routes });
     }
     return network;
   }
 
   async #listen(from: string, to: string, port: number): Promise<number> {
-    const server = createServer((dialler) => this.#connect(from, to, { dialler, port }));
+    const server = createServer((inbound) => this.#connect(from, to, { inbound, port }));
     this.#servers.push(server);
     server.listen(0, "127.0.0.1");
     await once(server, "listening");
     return (server.address() as AddressInfo).port;
   }
 
-  #connect(from: string, to: string, { dialler, port }: { readonly dialler: Socket; readonly port: number }): void {
+  #connect(from: string, to: string, { inbound, port }: { readonly inbound: Socket; readonly port: number }): void {
     if (this.#isCut(from, to)) {
-      dialler.destroy();
+      inbound.destroy();
       return;
     }
-    const dialled = connect({ host: "127.0.0.1", port, noDelay: true });
-    dialler.setNoDelay(true);
+    const outbound = connect({ host: "127.0.0.1", port, noDelay: true });
+    inbound.setNoDelay(true);
     const flows = [
-      new Flow(dialler, dialled, () => this.#condition(from, to)),
-      new Flow(dialled, dialler, () => this.#condition(to, from)),
+      new Flow(inbound, outbound, () => this.#condition(from, to)),
+      new Flow(outbound, inbound, () => this.#condition(to, from)),
     ];
-    const sockets = [dialler, dialled];
-    const connection: Connection = { from, to, flows, end: () => sockets.forEach((socket) => socket.destroy()) };
+    const sockets = [inbound, outbound];
+    const connection: Connection = { from, to, flows, destroy: () => sockets.forEach((socket) => socket.destroy()) };
     this.#connections.add(connection);
     for (const socket of sockets) {
       socket.on("close", () => {
@@ -126,17 +126,17 @@ export class ProxyNetwork implements ChaosNetwork {
     return this.#conditions.get(`${from} ${to}`) ?? OPEN;
   }
 
-  #isCut(one: string, other: string): boolean {
-    return this.#condition(one, other).kind === "cut" || this.#condition(other, one).kind === "cut";
+  #isCut(a: string, b: string): boolean {
+    return this.#condition(a, b).kind === "cut" || this.#condition(b, a).kind === "cut";
   }
 
-  placeOf(name: string): NetworkPlace {
-    return this.#places.get(name)!;
+  endpointOf(name: string): NetworkEndpoint {
+    return this.#endpoints.get(name)!;
   }
 
-  async withFault(fault: LinkFault, directions: readonly LinkDirection[], meanwhile: () => Promise<void>): Promise<void> {
+  async withFault(fault: PeerNetworkFault, directions: readonly TrafficDirection[], during: () => Promise<void>): Promise<void> {
     for (const [from, to] of directions) this.#set(from, to, fault);
-    await meanwhile();
+    await during();
     for (const [from, to] of directions) this.#set(from, to, OPEN);
   }
 
@@ -144,14 +144,14 @@ export class ProxyNetwork implements ChaosNetwork {
   #set(from: string, to: string, condition: Condition): void {
     this.#conditions.set(`${from} ${to}`, condition);
     for (const connection of this.#connections) {
-      const { from: one, to: other } = connection;
-      if (this.#isCut(one, other)) connection.end();
-      else if ([one, other].includes(from) && [one, other].includes(to)) for (const flow of connection.flows) flow.pass();
+      const { from: a, to: b } = connection;
+      if (this.#isCut(a, b)) connection.destroy();
+      else if ([a, b].includes(from) && [a, b].includes(to)) for (const flow of connection.flows) flow.flush();
     }
   }
 
   async reset(): Promise<void> {
-    for (const connection of this.#connections) connection.end();
+    for (const connection of this.#connections) connection.destroy();
   }
 
   close(): Promise<void> {

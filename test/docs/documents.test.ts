@@ -5,22 +5,22 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
-import { DOCUMENTS, blocksOf, makeApplication } from "./documents.ts";
+import { DOCUMENTS, extractBlocks, createApplication } from "./documents.ts";
 import { ROOT } from "../support/paths.ts";
 
-const blocks = DOCUMENTS.flatMap(blocksOf);
+const blocks = DOCUMENTS.flatMap(extractBlocks);
 
 test("each guide has code, and these tests run all of its blocks", () => {
   for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
     const fences = readFileSync(path.join(ROOT, guide), "utf8").match(/^\s*```/gm) ?? [];
-    const run = blocks.filter(({ document, runs }) => document === guide && runs);
-    assert.ok(run.length > 0, `${guide} has no code`);
-    assert.equal(fences.length, 2 * run.length, `${guide} has a block that does not run`);
+    const runnable = blocks.filter(({ document, isRunnable }) => document === guide && isRunnable);
+    assert.ok(runnable.length > 0, `${guide} has no code`);
+    assert.equal(fences.length, 2 * runnable.length, `${guide} has a block that does not run`);
   }
 });
 
 test("every TypeScript block in the documentation compiles", (context) => {
-  const directory = makeApplication(context);
+  const directory = createApplication(context);
   for (const [i, { document, line, code }] of blocks.entries()) {
     const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
     writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
@@ -42,8 +42,8 @@ test("every TypeScript block in the documentation compiles", (context) => {
   const { status, stdout } = spawnSync(process.execPath, [path.join(ROOT, "node_modules/typescript/bin/tsc"), "-p", directory], {
     encoding: "utf8",
   });
-  const where = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
-  assert.equal(status, 0, `${stdout}\n${where}`);
+  const locations = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
+  assert.equal(status, 0, `${stdout}\n${locations}`);
 });
 
 test("docs/errors.md has exactly one heading per error code", () => {
@@ -62,7 +62,7 @@ test("docs/errors.md has exactly one heading per error code", () => {
     FUTURE_REVISION: true,
     NOT_FOUND: true,
     ALREADY_EXISTS: true,
-    REFUSED: true,
+    REJECTED: true,
     LOST: true,
     UNAUTHENTICATED: true,
     PERMISSION_DENIED: true,

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { transform } from "esbuild";
-import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { ROOT } from "../support/paths.ts";
 
 export const DOCUMENTS: readonly string[] = [
@@ -19,28 +19,28 @@ export interface Block {
   readonly line: number;
   readonly code: string;
   /** False if the block is marked "no-run". */
-  readonly runs: boolean;
+  readonly isRunnable: boolean;
 }
 
-export function blocksOf(document: string): readonly Block[] {
+export function extractBlocks(document: string): readonly Block[] {
   const text = readFileSync(path.join(ROOT, document), "utf8");
   return [...text.matchAll(/^```ts([^\n]*)\n([\s\S]*?)^```$/gm)].map((match) => ({
     document,
     line: text.slice(0, match.index).split("\n").length,
     code: match[2] ?? "",
-    runs: !(match[1] ?? "").includes("no-run"),
+    isRunnable: !(match[1] ?? "").includes("no-run"),
   }));
 }
 
 /** The other packages that a block may use. */
-const IMPORTED: readonly string[] = ["@types", "zod", "etcd3"];
+const LINKED_PACKAGES: readonly string[] = ["@types", "zod", "etcd3"];
 
 /** Creates a temporary project in which "d-engine" resolves to this package. */
-export function makeApplication(context: TestContext): string {
+export function createApplication(context: TestContext): string {
   const directory = temporaryDirectory(context);
   mkdirSync(path.join(directory, "node_modules"));
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
-  for (const name of IMPORTED)
+  for (const name of LINKED_PACKAGES)
     symlinkSync(path.join(ROOT, "node_modules", name), path.join(directory, "node_modules", name), "junction");
   writeFileSync(path.join(directory, "package.json"), JSON.stringify({ type: "module" }));
   return directory;
@@ -48,8 +48,8 @@ export function makeApplication(context: TestContext): string {
 
 /** Runs a block in its own process, which must exit with status 0. */
 export async function runBlock(context: TestContext, { code }: Block): Promise<void> {
-  const cwd = makeApplication(context);
+  const cwd = createApplication(context);
   writeFileSync(path.join(cwd, "block.js"), (await transform(code, { loader: "ts", format: "esm", target: "node20" })).code);
-  const program = new Program(context, ["block.js"], { command: [process.execPath], cwd });
-  assert.equal(await program.ended, 0, `${program.stdout}\n${program.stderr}`);
+  const program = new CliProcess(context, ["block.js"], { command: [process.execPath], cwd });
+  assert.equal(await program.exited, 0, `${program.stdout}\n${program.stderr}`);
 }

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, writeBatchHeader } from "../../src/core/batch.ts";
 import { ByteWriter } from "../../src/core/bytes.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
-import { withoutGrowth } from "../../src/core/kv/commands/no-space.ts";
+import { rejectGrowth } from "../../src/core/kv/commands/no-space.ts";
 import { KvMachine } from "../../src/core/kv/machine/machine.ts";
 import { ReadBatch } from "../../src/core/kv/reads/point-reads.ts";
 import { packTxn } from "../../src/core/kv/commands/txn-codec.ts";
@@ -32,7 +32,7 @@ import {
   encodeAnnounce,
   encodeFullDisk,
   encodeMoveLeader,
-  encodeMoveLeaderAnswer,
+  encodeMoveLeaderResponse,
 } from "../../src/node/frames/cluster-frames.ts";
 import { BackupWriter } from "../../src/storage/backup/writer.ts";
 import { saveIdentity } from "../../src/storage/identity-file.ts";
@@ -41,7 +41,7 @@ import {
   RECORD_ENTRY,
   RECORD_HEAD,
   LOG_RECORD_HEADER_BYTES,
-  jsonGroup,
+  createJsonGroup,
   sealGroup,
   encodeGroup,
   GroupBuffer,
@@ -49,7 +49,7 @@ import {
 } from "../../src/storage/log/log-format.ts";
 import { voteRecordBytes, writeVoteRecord, type SegmentHead } from "../../src/storage/log/log-state.ts";
 import { encodeFrame } from "../../src/transport/frame.ts";
-import { encodeHello, encodeRefusal, PING_BODY, PONG_BODY } from "../../src/transport/hello.ts";
+import { encodeHello, encodeRejection, PING_BODY, PONG_BODY } from "../../src/transport/hello.ts";
 import { encodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { userVectors } from "./user-vectors.ts";
 import { storeSegment } from "./store-vector.ts";
@@ -118,7 +118,7 @@ function commands(): { readonly record: Uint8Array; readonly count: number } {
 }
 
 function leaseCommands(): { readonly commands: Uint8Array; readonly results: Uint8Array } {
-  const kv = machine();
+  const kv = createMachine();
   const batch = new CommandBatch();
   batch.grantLease("ab", 5000);
   batch.renewLeases(["ab", "cd"]);
@@ -175,7 +175,7 @@ const txnExample: TxnCommand = {
 };
 
 function txnCommands(): { readonly commands: Uint8Array; readonly results: Uint8Array } {
-  const kv = machine();
+  const kv = createMachine();
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("k"), bytes("v")));
   const batch = new CommandBatch();
   batch.txn(packTxn(txnExample));
@@ -191,12 +191,12 @@ function txnCommands(): { readonly commands: Uint8Array; readonly results: Uint8
 }
 
 function spaceCommands(): { readonly commands: Uint8Array; readonly results: Uint8Array } {
-  const kv = machine();
+  const kv = createMachine();
   const batch = new CommandBatch();
   batch.put(bytes("k"), bytes("v"));
   batch.freeHistory(0);
   const { count } = batch;
-  const packed = withoutGrowth(batch.finish(), count, { of: "quota", used: 10, max: 8 }).subarray(BATCH_PREFIX_BYTES);
+  const packed = rejectGrowth(batch.finish(), count, { of: "quota", used: 10, max: 8 }).subarray(BATCH_PREFIX_BYTES);
   kv.begin({ index: 8, term: 3, clockMs: 1000, featureLevel: 1, commands: packed, count }, true);
   while (!kv.step(1000));
   return { commands: packed, results: kv.results() };
@@ -207,7 +207,7 @@ function spaceCommands(): { readonly commands: Uint8Array; readonly results: Uin
  * before closing.
  */
 function sessionCommands(): { readonly commands: Uint8Array; readonly results: Uint8Array; readonly stream: Uint8Array } {
-  const kv = machine();
+  const kv = createMachine();
   const parts: { readonly commands: Uint8Array; readonly results: Uint8Array }[] = [];
   const session = { high: 0, low: 0x80000, sequence: 2, acked: 1 };
   const run = (index: number, isInSession: boolean, fill: (batch: CommandBatch) => void): void => {
@@ -224,9 +224,9 @@ function sessionCommands(): { readonly commands: Uint8Array; readonly results: U
   run(8, false, (batch) => batch.openSession({ window: 16, lifeMs: 10_000 }));
   run(9, true, (batch) => batch.deleteKey(bytes("k")));
   run(10, true, (batch) => batch.deleteKey(bytes("k")));
-  const reading = readSnapshot(kv);
+  const serializer = readSnapshot(kv);
   const slices: Uint8Array[] = [];
-  for (let slice = reading.read(65_536); slice !== undefined; slice = reading.read(65_536)) slices.push(slice);
+  for (let slice = serializer.read(65_536); slice !== undefined; slice = serializer.read(65_536)) slices.push(slice);
   run(11, false, (batch) => batch.closeSession(session));
   return {
     commands: concatenate(parts.map(({ commands: packed }) => packed)),
@@ -241,7 +241,7 @@ function commandEntry(): Entry {
   return sealEntry(record, { index: 8, term: 3, clockMs: 1000, kind: "command", featureLevel: 1 });
 }
 
-function machine(history = { revisionsMax: 100, bytesMax: 1_000_000 }): KvMachine {
+function createMachine(history = { revisionsMax: 100, bytesMax: 1_000_000 }): KvMachine {
   return new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
     history,
@@ -263,26 +263,26 @@ function apply(
 }
 
 function results(): Uint8Array {
-  const kv = machine();
+  const kv = createMachine();
   const { record, count } = commands();
   kv.begin({ index: 8, term: 3, clockMs: 1000, featureLevel: 1, commands: record.subarray(BATCH_PREFIX_BYTES), count }, true);
   while (!kv.step(1000));
   return kv.results();
 }
 
-function readings(): { readonly reads: Uint8Array; readonly answers: Uint8Array } {
-  const kv = machine();
+function pointReads(): { readonly reads: Uint8Array; readonly readResults: Uint8Array } {
+  const kv = createMachine();
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("k"), bytes("v")));
   const batch = new ReadBatch();
   batch.get(bytes("k"));
   batch.get(bytes("none"));
   const { count } = batch;
   const reads = batch.finish();
-  return { reads, answers: kv.read(reads, count) };
+  return { reads, readResults: kv.read(reads, count) };
 }
 
 function watchEvents(): Uint8Array {
-  const kv = machine();
+  const kv = createMachine();
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("k"), bytes("v"), { ttlMs: 100 }));
   kv.begin({ index: 9, term: 3, clockMs: 1100, featureLevel: 1, commands: undefined, count: 0 }, false);
   while (!kv.step(1000));
@@ -293,14 +293,14 @@ function watchEvents(): Uint8Array {
 
 /** Retains one revision of history, so that the stream has both a base and an event. */
 function snapshotStream(): Uint8Array {
-  const kv = machine({ revisionsMax: 2, bytesMax: 1_000_000 });
+  const kv = createMachine({ revisionsMax: 2, bytesMax: 1_000_000 });
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("a"), bytes("1")));
   apply(kv, { index: 9, clockMs: 1001 }, (batch) => batch.put(bytes("b"), bytes("2")));
   apply(kv, { index: 10, clockMs: 1002 }, (batch) => batch.put(bytes("c"), bytes("3"), { ttlMs: 5000 }));
   apply(kv, { index: 11, clockMs: 1003 }, (batch) => batch.deleteKey(bytes("a")));
-  const reading = readSnapshot(kv);
+  const serializer = readSnapshot(kv);
   const slices: Uint8Array[] = [];
-  for (let slice = reading.read(65_536); slice !== undefined; slice = reading.read(65_536)) slices.push(slice);
+  for (let slice = serializer.read(65_536); slice !== undefined; slice = serializer.read(65_536)) slices.push(slice);
   return concatenate(slices);
 }
 
@@ -320,14 +320,14 @@ function backup(): Uint8Array {
 }
 
 function headGroup(): Uint8Array {
-  const group = jsonGroup(RECORD_HEAD, segmentHead);
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5, version: 2 }, group);
+  const group = createJsonGroup(RECORD_HEAD, segmentHead);
+  sealGroup({ position: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5, version: 2 }, group);
   return group;
 }
 
 function stampedGroup(): Uint8Array {
-  const place = { segment: 2, nonce: 0x0badcafe, offset: 512 };
-  return encodeGroup({ place, kind: "data", number: 6, version: 2 }, [dataGroup()], new GroupBuffer());
+  const position = { segment: 2, nonce: 0x0badcafe, offset: 512 };
+  return encodeGroup({ position, kind: "data", number: 6, version: 2 }, [dataGroup()], new GroupBuffer());
 }
 
 function dataGroup(): Uint8Array {
@@ -337,7 +337,7 @@ function dataGroup(): Uint8Array {
   const view = new DataView(group.buffer);
   const at = writeVoteRecord(view, GROUP_HEADER_BYTES, vote);
   group.set(record, writeRecordHeader(view, at, { kind: RECORD_ENTRY, bytes: record.byteLength }));
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6, version: 2 }, group);
+  sealGroup({ position: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6, version: 2 }, group);
   return group;
 }
 
@@ -368,7 +368,7 @@ export const messages = (): readonly Message[] => [
 
 /** All examples, keyed by their names in docs/formats.md. */
 export function formatVectors(): ReadonlyMap<string, Uint8Array> {
-  const { reads, answers } = readings();
+  const { reads, readResults } = pointReads();
   const leases = leaseCommands();
   const space = spaceCommands();
   const sessions = sessionCommands();
@@ -404,7 +404,7 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["space commands", space.commands],
     ["space results", space.results],
     ["reads", reads],
-    ["answers", answers],
+    ["answers", readResults],
     ["watch events", watchEvents()],
     ["configuration", encodeConfiguration(configuration)],
     ["segment head", headGroup()],
@@ -416,16 +416,19 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["identity file", identityFile()],
     ["frame", encodeFrame("urgent", [concatenate(encodeRaftMessage({ kind: "TimeoutNow", ...envelope }))])],
     ["hello", encodeHello(hello, "consensus")],
-    ["refusal", encodeRefusal("no")],
+    ["refusal", encodeRejection("no")],
     ["ping", PING_BODY],
     ["pong", PONG_BODY],
     ...messages().map((message): [string, Uint8Array] => [message.kind, concatenate(encodeRaftMessage(message))]),
     ["forward", concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true }))],
-    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, next: 2 }))],
+    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2 }))],
     ["announce", concatenate(encodeAnnounce(["http://a:1", "http://b:2"]))],
     ["move leader", concatenate(encodeMoveLeader({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],
-    ["full disk", concatenate(encodeFullDisk({ lacks: "disk", usedBytes: 65_536 }))],
-    ["move leader answer", concatenate(encodeMoveLeaderAnswer({ term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" }))],
+    ["full disk", concatenate(encodeFullDisk({ shortage: "disk", usedBytes: 65_536 }))],
+    [
+      "move leader answer",
+      concatenate(encodeMoveLeaderResponse({ term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" })),
+    ],
     ["store segment", storeSegment()],
     ["snapshot begin", concatenate(encodeSnapshotBegin({ term: 3, transfer: 1, meta }))],
     ["snapshot chunk", concatenate(encodeSnapshotChunk({ transfer: 1, offset: 4, bytes: bytes("am") }))],

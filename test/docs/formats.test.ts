@@ -11,26 +11,26 @@ import { test } from "node:test";
 import { crc32 } from "node:zlib";
 import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../src/core/batch.ts";
 import { CommandBatch, CommandReader } from "../../src/core/kv/commands/command.ts";
-import { REFUSALS } from "../../src/core/kv/refusals.ts";
-import { leaseOfCommand } from "../../src/core/kv/table/lease-id.ts";
+import { REJECTION_CODES } from "../../src/core/kv/refusals.ts";
+import { implicitLeaseId } from "../../src/core/kv/table/lease-id.ts";
 import { KvMachine } from "../../src/core/kv/machine/machine.ts";
-import { AnswerReader } from "../../src/core/kv/reads/point-reads.ts";
+import { PointResultReader } from "../../src/core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../src/core/kv/results/result.ts";
-import { SnapshotRestoring } from "../../src/core/kv/snapshots/restoring.ts";
+import { SnapshotRestorer } from "../../src/core/kv/snapshots/restoring.ts";
 import { createTable } from "../../src/core/kv/table/packed-table.ts";
 import { decodeWatchEvent } from "../../src/core/kv/watches/event.ts";
 import { decodeConfiguration } from "../../src/core/raft/configuration-codec.ts";
 import { decodeEntry } from "../../src/core/raft/entry.ts";
 import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
 import {
-  decodeFoundingAnswer,
-  decodeFoundingQuestion,
-  encodeFoundingAnswer,
-  encodeFoundingQuestion,
+  decodeBootstrapResponse,
+  decodeBootstrapRequest,
+  encodeBootstrapResponse,
+  encodeBootstrapRequest,
 } from "../../src/node/frames/founding-frames.ts";
 import { listDigest } from "../../src/node/members/founding-list.ts";
 import { decodeIdentity, encodeIdentity } from "../../src/node/members/identity.ts";
-import { OpaqueAnswers, OpaqueReader } from "../../src/node/user-machine/opaque-commands.ts";
+import { OpaqueResultReader, OpaqueReader } from "../../src/node/user-machine/opaque-commands.ts";
 import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
 import {
   decodeForward,
@@ -43,7 +43,7 @@ import {
   decodeAnnounce,
   decodeFullDisk,
   decodeMoveLeader,
-  decodeMoveLeaderAnswer,
+  decodeMoveLeaderResponse,
 } from "../../src/node/frames/cluster-frames.ts";
 import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, readGroupHeader, verifyGroup } from "../../src/storage/log/log-format.ts";
@@ -76,10 +76,10 @@ function parseExample(text: string): Uint8Array {
 }
 
 function blocks(language: string): Map<string, string> {
-  const found = new Map<string, string>();
+  const byName = new Map<string, string>();
   for (const [, name, text] of page.matchAll(new RegExp(`^\`\`\`${language} (.+)\\n([^]*?)^\`\`\``, "gm")))
-    found.set(name!, text!);
-  return found;
+    byName.set(name!, text!);
+  return byName;
 }
 
 const examples = new Map([...blocks("hex")].map(([name, text]) => [name, parseExample(text)]));
@@ -122,9 +122,9 @@ test("an entry and a batch header are decoded", () => {
 test("commands are decoded and applied with the documented results", () => {
   const reader = new CommandReader();
   reader.open(example("commands"), 1);
-  const read: unknown[] = [];
-  for (let fault = reader.next(); fault !== "end"; fault = reader.next()) read.push([fault, reader.op, reader.flags]);
-  assert.deepEqual(read, [
+  const decoded: unknown[] = [];
+  for (let fault = reader.next(); fault !== "end"; fault = reader.next()) decoded.push([fault, reader.op, reader.flags]);
+  assert.deepEqual(decoded, [
     [undefined, 1, 4],
     [undefined, 1, 1],
     [undefined, 4, 2],
@@ -138,7 +138,7 @@ test("commands are decoded and applied with the documented results", () => {
     told.push([
       results.op,
       results.revision,
-      results.refusal?.code,
+      results.rejection?.code,
       results.succeeded,
       results.deleted,
       results.prevKvs().length,
@@ -157,16 +157,16 @@ test("rejection codes match the documentation", () => {
   const listed = /^Refusals: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
   assert.deepEqual(
     listed,
-    REFUSALS.map((code, at) => `${at + 1} ${code}`),
+    REJECTION_CODES.map((code, at) => `${at + 1} ${code}`),
   );
 });
 
 test("read results and watch events are decoded", () => {
-  const answers = new AnswerReader(example("answers"));
-  assert.equal(answers.revision, 2);
-  const first = answers.next();
+  const results = new PointResultReader(example("answers"));
+  assert.equal(results.revision, 2);
+  const first = results.next();
   assert.ok(typeof first === "object" && Buffer.from(first.value).toString() === "v");
-  assert.equal(answers.next(), undefined);
+  assert.equal(results.next(), undefined);
   const put = decodeWatchEvent(example("watch events"), 0);
   const expiry = decodeWatchEvent(example("watch events"), put.next);
   assert.deepEqual([put.kind, put.created, put.kv.lease, put.prevKv], ["put", true, "0000000000080000", undefined]);
@@ -179,9 +179,9 @@ test("a configuration is decoded", () => {
 
 test("log groups are decoded, and are valid only at their own position", () => {
   const head = example("segment head");
-  const place = { segment: 2, nonce: 0x0badcafe, offset: 0 };
-  assert.ok(verifyGroup(place, head));
-  assert.ok(!verifyGroup({ ...place, segment: 3 }, head));
+  const position = { segment: 2, nonce: 0x0badcafe, offset: 0 };
+  assert.ok(verifyGroup(position, head));
+  assert.ok(!verifyGroup({ ...position, segment: 3 }, head));
   assert.deepEqual(readGroupHeader(head), {
     version: 2,
     kind: "head",
@@ -189,20 +189,20 @@ test("log groups are decoded, and are valid only at their own position", () => {
     nonce: 0x0badcafe,
     recordBytes: head.byteLength - GROUP_HEADER_BYTES,
   });
-  const read = readSegmentHead(decodeJson(head.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES)));
-  assert.deepEqual(read, segmentHead);
+  const decoded = readSegmentHead(decodeJson(head.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES)));
+  assert.deepEqual(decoded, segmentHead);
   const group = example("group");
-  assert.ok(verifyGroup({ ...place, offset: 512 }, group));
-  assert.ok(!verifyGroup({ ...place, offset: 1024 }, group));
+  assert.ok(verifyGroup({ ...position, offset: 512 }, group));
+  assert.ok(!verifyGroup({ ...position, offset: 1024 }, group));
   const state = new LogState(segmentHead);
   assert.equal(state.fold(group, GROUP_HEADER_BYTES), 8);
   assert.deepEqual([state.lastIndex, state.lastTerm, state.vote], [8, 3, { term: 3, votedFor: MEMBER_A }]);
 });
 
 test("a snapshot stream restores the state that it was taken from", () => {
-  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 5, high: 6 } }) });
-  assert.equal(restoring.write(example("snapshot stream")), undefined);
-  const machine = restoring.finish({ index: 11, term: 3 });
+  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 5, high: 6 } }) });
+  assert.equal(restorer.write(example("snapshot stream")), undefined);
+  const machine = restorer.finish({ index: 11, term: 3 });
   assert.ok(machine instanceof KvMachine);
   assert.deepEqual(
     [machine.revision, machine.compactRevision, machine.clockMs, machine.leases, machine.nextDue()],
@@ -243,27 +243,27 @@ test("identities and pre-bootstrap requests match the documentation", () => {
     clusterId: "",
     incarnation: MEMBER_A,
     bootstrap: { n1: "a:1", n2: "b:1" },
-    phase: "founding",
-    founding: undefined,
+    phase: "bootstrapping",
+    initialBase: undefined,
   } as const;
   const text = blocks("text").get("identity")!.trimEnd();
   assert.equal(new TextDecoder().decode(encodeIdentity(identity)), text);
-  assert.deepEqual({ ...decodeIdentity(utf8.encode(text)), founding: undefined }, identity);
-  const question = {
+  assert.deepEqual({ ...decodeIdentity(utf8.encode(text)), initialBase: undefined }, identity);
+  const request = {
     member: { id: MEMBER_B, name: "n1", peerAddress: "a:1", clientAddresses: [], incarnation: MEMBER_A, promotable: false },
     list: listDigest({ n2: "b:1", n1: "a:1" }, undefined),
     featureLevel: 1,
     waitsFor: "a cluster founded as n1=a:1, n2=b:1",
     holds: MEMBER_A,
   };
-  const asked = blocks("text").get("founding question")!.trimEnd();
-  assert.equal(new TextDecoder().decode(encodeFoundingQuestion(question)), asked);
-  assert.deepEqual(decodeFoundingQuestion(utf8.encode(asked)), { ...question, backup: undefined });
-  const answer = { kind: "active", clusterId: MEMBER_A } as const;
-  const answered = blocks("text").get("founding answer")!.trimEnd();
-  assert.equal(new TextDecoder().decode(encodeFoundingAnswer(answer)), answered);
-  assert.deepEqual(decodeFoundingAnswer(utf8.encode(answered)), answer);
-  assert.equal(leaseOfCommand(8, 1), "0000000000080001");
+  const requestText = blocks("text").get("founding question")!.trimEnd();
+  assert.equal(new TextDecoder().decode(encodeBootstrapRequest(request)), requestText);
+  assert.deepEqual(decodeBootstrapRequest(utf8.encode(requestText)), { ...request, backup: undefined });
+  const response = { kind: "active", clusterId: MEMBER_A } as const;
+  const responseText = blocks("text").get("founding answer")!.trimEnd();
+  assert.equal(new TextDecoder().decode(encodeBootstrapResponse(response)), responseText);
+  assert.deepEqual(decodeBootstrapResponse(utf8.encode(responseText)), response);
+  assert.equal(implicitLeaseId(8, 1), "0000000000080001");
 });
 
 test("frames and peer connection messages are decoded", () => {
@@ -303,12 +303,12 @@ test("node frames are decoded", () => {
     record: Uint8Array.of(0xaa, 0xbb),
     isUrgent: true,
   });
-  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isUrgent: false, next: 2 });
+  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2 });
   assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
   assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
-  const answer = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
-  assert.deepEqual(decodeMoveLeaderAnswer(example("move leader answer")), answer);
-  assert.deepEqual(decodeFullDisk(example("full disk")), { lacks: "disk", usedBytes: 65_536 });
+  const response = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
+  assert.deepEqual(decodeMoveLeaderResponse(example("move leader answer")), response);
+  assert.deepEqual(decodeFullDisk(example("full disk")), { shortage: "disk", usedBytes: 65_536 });
   const begin = decodeSnapshotBegin(example("snapshot begin"));
   assert.deepEqual([begin?.term, begin?.transfer, begin?.meta.lastIncludedIndex], [3, 1, snapshotMeta.lastIncludedIndex]);
   assert.deepEqual(decodeSnapshotChunk(example("snapshot chunk")), { transfer: 1, offset: 4, bytes: utf8.encode("am") });
@@ -350,15 +350,15 @@ test("commands, results and snapshots of user state machines are decoded", () =>
     ["one", "", "two", undefined],
   );
   const packed = example("user answers");
-  assert.equal(OpaqueAnswers.indexOf(packed), 8);
-  const answers = new OpaqueAnswers(packed, 8);
-  const told = [1, 2, 3].map(() => answers.next());
+  assert.equal(OpaqueResultReader.indexOf(packed), 8);
+  const results = new OpaqueResultReader(packed, 8);
+  const decoded = [1, 2, 3].map(() => results.next());
   assert.deepEqual(
-    told.map((answer) => [answer?.outcome, text(answer?.bytes)]),
+    decoded.map((response) => [response?.outcome, text(response?.bytes)]),
     [
-      ["answer", "ONE"],
-      ["answer", ""],
-      ["refused", "no"],
+      ["ok", "ONE"],
+      ["ok", ""],
+      ["rejected", "no"],
     ],
   );
   const reader = new UserSnapshotReader();

@@ -9,7 +9,7 @@ import { cpSync, existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
-import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/node-free-ports.ts";
 import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
 import { ROOT } from "../support/paths.ts";
@@ -37,72 +37,72 @@ test("the README's commands work as written in a fresh clone", { skip, timeout: 
     npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
     PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
   };
-  const type = (command: string): Program =>
-    new Program(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
+  const startShell = (command: string): CliProcess =>
+    new CliProcess(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
   /** Runs the command on a pseudo-terminal, where the server prints text instead of JSON. */
-  const typeAtTerminal = (command: string): Program =>
-    new Program(context, [command], {
+  const startInTerminal = (command: string): CliProcess =>
+    new CliProcess(context, [command], {
       command: process.platform === "linux" ? ["script", "/dev/null", "-qec"] : ["script", "-q", "/dev/null", "sh", "-c"],
       cwd,
       environment,
       isGroupLeader: true,
     });
-  const finish = async (command: string): Promise<string> => {
-    const program = type(command);
-    assert.equal(await program.ended, 0, `${command}\n${program.stdout}${program.stderr}`);
+  const runToCompletion = async (command: string): Promise<string> => {
+    const program = startShell(command);
+    assert.equal(await program.exited, 0, `${command}\n${program.stdout}${program.stderr}`);
     return program.stdout;
   };
-  const interrupt = (program: Program): void => program.signalGroup("SIGINT");
+  const interrupt = (program: CliProcess): void => program.signalGroup("SIGINT");
 
   async function checkStart(command: string): Promise<void> {
-    const started = typeAtTerminal(command);
-    await started.said(
+    const started = startInTerminal(command);
+    await started.waitForOutput(
       /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
       600_000,
     );
-    const [, put = "", get = "", curl = ""] = await started.said(
+    const [, put = "", get = "", curl = ""] = await started.waitForOutput(
       /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
     );
-    await finish(put);
-    assert.equal(await finish(get), "greeting\nhello\n");
-    assert.equal((await finish(curl)).trimEnd(), "hello");
+    await runToCompletion(put);
+    assert.equal(await runToCompletion(get), "greeting\nhello\n");
+    assert.equal((await runToCompletion(curl)).trimEnd(), "hello");
     started.child.stdin?.write("\u0003");
-    await started.said(/info +closed/);
-    await started.ended;
+    await started.waitForOutput(/info +closed/);
+    await started.exited;
   }
 
   async function checkDev(command: string): Promise<void> {
-    const dev = type(command);
-    await dev.said(/n1 at 127\.0\.0\.1:2379, n2 at 127\.0\.0\.1:2381, n3 at 127\.0\.0\.1:2383/);
-    assert.equal(await finish("d-engine put greeting hello"), "revision 2\n");
+    const dev = startShell(command);
+    await dev.waitForOutput(/n1 at 127\.0\.0\.1:2379, n2 at 127\.0\.0\.1:2381, n3 at 127\.0\.0\.1:2383/);
+    assert.equal(await runToCompletion("d-engine put greeting hello"), "revision 2\n");
     dev.child.stdin?.end("get greeting\n");
-    assert.equal(await dev.ended, 0, dev.stderr);
+    assert.equal(await dev.exited, 0, dev.stderr);
     assert.equal(dev.stdout, "greeting\nhello\n");
   }
 
-  const replicas: Program[] = [];
-  let server: Program | undefined;
+  const replicas: CliProcess[] = [];
+  let server: CliProcess | undefined;
   for (const { command, output } of COMMANDS) {
     // Skip the quick tier, which runs separately.
     if (command.startsWith("npm test")) continue;
     const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
     if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);
     if (command.startsWith("npm start")) await checkStart(command);
-    else if (command.startsWith("cd ")) cwd = (await finish(`${command} && pwd`)).trimEnd();
+    else if (command.startsWith("cd ")) cwd = (await runToCompletion(`${command} && pwd`)).trimEnd();
     else if (file === "replica.mjs") {
-      if (replicas.push(type(command)) < 3) continue;
+      if (replicas.push(startShell(command)) < 3) continue;
       await checkReplicas(replicas, interrupt);
       for (const replica of replicas) replica.signalGroup("SIGKILL");
     } else if (command.startsWith("d-engine serve")) {
-      server = type(command);
-      await server.said(/ready to serve client requests/);
+      server = startShell(command);
+      await server.waitForOutput(/ready to serve client requests/);
     } else if (command === "d-engine dev") {
       interrupt(server!);
-      await server!.ended;
+      await server!.exited;
       await checkDev(command);
     } else {
-      const printed = await finish(command);
-      if (output !== undefined) assert.equal(printed.trimEnd(), output.trimEnd(), command);
+      const stdout = await runToCompletion(command);
+      if (output !== undefined) assert.equal(stdout.trimEnd(), output.trimEnd(), command);
     }
   }
   assert.equal(replicas.length, 3);
@@ -113,7 +113,7 @@ test("dev falls back to random ports if a default port is in use", { timeout: 12
   const occupant = createServer().on("error", () => {});
   occupant.listen(2380, "127.0.0.1");
   context.after(() => occupant.close());
-  const dev = new Program(context, ["dev", "--nodes", "1"]);
-  const [, port] = await dev.said(/port 23(?:79|80) is in use[^]*one node: n1 at 127\.0\.0\.1:(\d+)/);
+  const dev = new CliProcess(context, ["dev", "--nodes", "1"]);
+  const [, port] = await dev.waitForOutput(/port 23(?:79|80) is in use[^]*one node: n1 at 127\.0\.0\.1:(\d+)/);
   assert.notEqual(port, "2379");
 });

@@ -7,36 +7,36 @@ import { ROOT } from "../support/paths.ts";
 
 const page = readFileSync(join(ROOT, "docs/guarantees.md"), "utf8");
 
-interface Proof {
+interface Citation {
   readonly file: string;
   readonly name: string | undefined;
 }
 
-const proofsOf = (text: string): readonly Proof[] =>
+const parseCitations = (text: string): readonly Citation[] =>
   [...text.matchAll(/^\* `((?:src|test)\/[^`]+)`(?:: (.+))?$/gm)].map((match) => ({ file: match[1]!, name: match[2] }));
 
 /**
  * Returns whether the source contains the test name, as a string or as a template's text before its
  * first placeholder.
  */
-function holds(source: string, name: string): boolean {
+function hasTest(source: string, name: string): boolean {
   return [`"${name.replaceAll('"', '\\"')}"`, `\`${name}\``, `\`${name} \${`].some((text) => source.includes(text));
 }
 
 /** Lists the problems with a page's test citations. */
-function problems(text: string): readonly string[] {
-  const found: string[] = [];
-  for (const { file, name } of proofsOf(text)) {
-    if (!existsSync(join(ROOT, file))) found.push(`${file} does not exist`);
-    else if (name !== undefined && !holds(readFileSync(join(ROOT, file), "utf8"), name))
-      found.push(`${file} has no test "${name}"`);
+function findProblems(text: string): readonly string[] {
+  const problems: string[] = [];
+  for (const { file, name } of parseCitations(text)) {
+    if (!existsSync(join(ROOT, file))) problems.push(`${file} does not exist`);
+    else if (name !== undefined && !hasTest(readFileSync(join(ROOT, file), "utf8"), name))
+      problems.push(`${file} has no test "${name}"`);
   }
-  return found;
+  return problems;
 }
 
 test("every test that the guarantees cite exists", () => {
-  assert.deepEqual(problems(page), []);
-  assert.ok(proofsOf(page).length > 50);
+  assert.deepEqual(findProblems(page), []);
+  assert.ok(parseCitations(page).length > 50);
 });
 
 test("every guarantee cites tests", () => {
@@ -44,7 +44,7 @@ test("every guarantee cites tests", () => {
     const title = section.slice(0, section.indexOf("\n"));
     if (/^\d/.test(title))
       assert.ok(
-        proofsOf(section).some(({ name }) => name !== undefined),
+        parseCitations(section).some(({ name }) => name !== undefined),
         title,
       );
   }
@@ -52,10 +52,10 @@ test("every guarantee cites tests", () => {
 
 test("every line that looks like a test citation parses as one", () => {
   const lines = page.split("\n").filter((line) => /^\s*[*-] ?`?(?:src|test)\//.test(line) || line.startsWith("* `"));
-  assert.equal(lines.length, proofsOf(page).length);
+  assert.equal(lines.length, parseCitations(page).length);
 });
 
 test("a missing file and a missing test are detected", () => {
   const text = "* `src/nowhere.test.ts`: nothing\n* `test/docs/guarantees.test.ts`: a name that nobody gave\n";
-  assert.equal(problems(text).length, 2);
+  assert.equal(findProblems(text).length, 2);
 });

@@ -8,7 +8,7 @@ import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync 
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parse, parseAllDocuments } from "yaml";
-import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/world.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
@@ -18,16 +18,16 @@ const page = readFileSync(repoPath("docs/production.md"), "utf8");
 const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2 by default";
 
 /** Returns the first code block in the given language under a heading. */
-function blockOf(heading: string, language: string): string {
+function codeBlock(heading: string, language: string): string {
   const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
-  const found = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
-  assert.ok(found !== undefined, `${heading} has a ${language} block`);
-  return found;
+  const block = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
+  assert.ok(block !== undefined, `${heading} has a ${language} block`);
+  return block;
 }
 
 /** Returns the arguments of each `d-engine` command in a section. */
-function commandsOf(heading: string): readonly string[] {
-  return blockOf(heading, "sh")
+function cliCommands(heading: string): readonly string[] {
+  return codeBlock(heading, "sh")
     .replaceAll("\\\n", " ")
     .split("\n")
     .filter((line) => line.startsWith("d-engine "))
@@ -46,12 +46,12 @@ class Machines {
     this.#ports = new Map(["2379", "2380", "2381"].map((port, at) => [port, ports[at]!]));
   }
 
-  static async of(context: TestContext): Promise<Machines> {
+  static async create(context: TestContext): Promise<Machines> {
     return new Machines(context, await freePorts(3));
   }
 
   /** Substitutes the local addresses and directories of member 1, 2 or 3 into the text. */
-  here(text: string, member = 1): string {
+  localize(text: string, member = 1): string {
     return text
       .replace(/10\.0\.0\.(\d)/g, "127.0.0.$1")
       .replace(/d-engine-(\d)\.d-engine/g, (_, pod: string) => `127.0.0.${Number(pod) + 1}`)
@@ -61,73 +61,76 @@ class Machines {
   }
 
   async run(command: string, member = 1): Promise<string> {
-    const ran = new Program(this.#context, this.here(command, member).split(/ +/), { cwd: this.directory });
-    assert.equal(await ran.ended, 0, `${command}\n${ran.stdout}${ran.stderr}`);
-    return ran.stdout;
+    const result = new CliProcess(this.#context, this.localize(command, member).split(/ +/), { cwd: this.directory });
+    assert.equal(await result.exited, 0, `${command}\n${result.stdout}${result.stderr}`);
+    return result.stdout;
   }
 
-  start(words: readonly string[], environment: Readonly<Record<string, string>> = {}): Program {
-    return new Program(this.#context, words, { cwd: this.directory, environment });
+  start(args: readonly string[], environment: Readonly<Record<string, string>> = {}): CliProcess {
+    return new CliProcess(this.#context, args, { cwd: this.directory, environment });
   }
 
-  copyCertificates(name: string, to: string, member: number): void {
-    cpSync(path.join(this.directory, "certs", name), this.here(to, member), { recursive: true });
+  copyCertificates(name: string, destination: string, member: number): void {
+    cpSync(path.join(this.directory, "certs", name), this.localize(destination, member), { recursive: true });
   }
 }
 
-const ready = (members: readonly Program[]): Promise<unknown> =>
-  Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
+const waitReady = (members: readonly CliProcess[]): Promise<unknown> =>
+  Promise.all(members.map((member) => member.waitForOutput(/ready to serve client requests/)));
 
 /** Enables auth, which adds checks, and waits until no member's status has a warning. */
 async function assertNoWarnings(machines: Machines): Promise<void> {
   const files = path.join(machines.directory, "certs", "backup");
   const tls = ["--cacert", `${files}/ca.pem`, "--cert", `${files}/cert.pem`, "--key", `${files}/key.pem`, "--timeout", "60s"];
-  const ask = async (member: number, command: string): Promise<string> => {
-    const ran = await run([...command.split(" "), "--endpoints", machines.here(`https://10.0.0.${member}:2379`), ...tls]);
-    assert.equal(ran.code, 0, ran.stderr);
-    return ran.stdout;
+  const cli = async (member: number, command: string): Promise<string> => {
+    const result = await run([...command.split(" "), "--endpoints", machines.localize(`https://10.0.0.${member}:2379`), ...tls]);
+    assert.equal(result.code, 0, result.stderr);
+    return result.stdout;
   };
-  await ask(1, "user add root:secret");
-  await ask(1, "auth enable");
-  const isQuiet = async (member: number): Promise<void> => {
+  await cli(1, "user add root:secret");
+  await cli(1, "auth enable");
+  const waitForNoWarnings = async (member: number): Promise<void> => {
     // The login shows that this member has applied the change.
-    await ask(member, "get colour --prefix --count-only --user root:secret");
-    await until(async () => !/^(warning|upgrade)/m.test(await ask(member, "status --user root:secret")), 30_000);
+    await cli(member, "get colour --prefix --count-only --user root:secret");
+    await until(async () => !/^(warning|upgrade)/m.test(await cli(member, "status --user root:secret")), 30_000);
   };
-  await Promise.all([1, 2, 3].map(isQuiet));
+  await Promise.all([1, 2, 3].map(waitForNoWarnings));
 }
 
-async function stop(members: readonly Program[]): Promise<void> {
+async function stop(members: readonly CliProcess[]): Promise<void> {
   for (const { child } of members) child.kill("SIGTERM");
   // oxlint-disable-next-line no-await-in-loop -- they end together
-  for (const { ended, stderr } of members) assert.equal(await ended, 0, stderr);
+  for (const { exited, stderr } of members) assert.equal(await exited, 0, stderr);
 }
 
 test(
   "three members start with the documented certificates, settings and unit, and are restored from their backup",
   { skip, timeout: 300_000 },
   async (context) => {
-    const machines = await Machines.of(context);
+    const machines = await Machines.create(context);
     // oxlint-disable-next-line no-await-in-loop -- in their order
-    for (const command of commandsOf("TLS between members")) await machines.run(command);
-    const unit = blockOf("systemd", "ini");
-    const [, words = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
-    const settings = blockOf("systemd", "yaml");
+    for (const command of cliCommands("TLS between members")) await machines.run(command);
+    const unit = codeBlock("systemd", "ini");
+    const [, args = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
+    const settings = codeBlock("systemd", "yaml");
     const file = "/etc/d-engine/d-engine.yaml";
-    assert.match(words, new RegExp(`^serve .*${file}$`));
+    assert.match(args, new RegExp(`^serve .*${file}$`));
     const numbers = [1, 2, 3];
     for (const member of numbers) {
       machines.copyCertificates(`n${member}`, "/etc/d-engine/certs", member);
-      const own = settings.replace("name: n1", `name: n${member}`).replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
-      writeFileSync(machines.here(file, member), machines.here(own, member));
+      const memberSettings = settings
+        .replace("name: n1", `name: n${member}`)
+        .replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
+      writeFileSync(machines.localize(file, member), machines.localize(memberSettings, member));
       // oxlint-disable-next-line no-await-in-loop -- one after the other
-      assert.match(await machines.run(words.replace("serve", "config check"), member), /^ok$/m);
+      assert.match(await machines.run(args.replace("serve", "config check"), member), /^ok$/m);
     }
-    const start = (): readonly Program[] => numbers.map((member) => machines.start(machines.here(words, member).split(" ")));
+    const start = (): readonly CliProcess[] =>
+      numbers.map((member) => machines.start(machines.localize(args, member).split(" ")));
     const members = start();
-    await ready(members);
+    await waitReady(members);
 
-    const [save = "", status = "", ...others] = commandsOf("Backups");
+    const [save = "", status = "", ...others] = cliCommands("Backups");
     assert.deepEqual(others, []);
     const client = save.slice(save.indexOf("--endpoints"));
     await machines.run(`put colour blue ${client}`);
@@ -138,13 +141,13 @@ test(
 
     const [, restore = ""] = /^d-engine (snapshot restore .*)$/m.exec(page) ?? [];
     for (const member of numbers) {
-      const data = machines.here("/var/lib/d-engine/member", member);
+      const data = machines.localize("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);
       // oxlint-disable-next-line no-await-in-loop -- one after the other
       await machines.run(restore.replace("--name n1", `--name n${member}`), member);
     }
     const restored = start();
-    await ready(restored);
+    await waitReady(restored);
     assert.equal(await machines.run(`get colour --print-value-only ${client}`), "blue\n");
     await assertNoWarnings(machines);
     await stop(restored);
@@ -192,7 +195,9 @@ test(
   "the documented StatefulSet's pods form a cluster, their probes report it, and every alert's metric exists",
   { skip, timeout: 300_000 },
   async (context) => {
-    const [service, budget, set] = parseAllDocuments(blockOf("Kubernetes", "yaml")).map((each) => each.toJS() as Manifest);
+    const [service, budget, set] = parseAllDocuments(codeBlock("Kubernetes", "yaml")).map(
+      (document) => document.toJS() as Manifest,
+    );
     assert.ok(service !== undefined && budget !== undefined && set !== undefined);
     assert.deepEqual([service.kind, budget.kind, set.kind], ["Service", "PodDisruptionBudget", "StatefulSet"]);
     const { template, replicas } = set.spec;
@@ -209,43 +214,43 @@ test(
     assert.deepEqual(container.volumeMounts.map(({ name }) => name).toSorted(), volumes.toSorted());
     assert.equal(set.spec.podManagementPolicy, "Parallel");
 
-    const machines = await Machines.of(context);
+    const machines = await Machines.create(context);
     // oxlint-disable-next-line no-await-in-loop -- in their order
-    for (const command of commandsOf("Kubernetes")) await machines.run(command);
-    const startPod = (pod: number): Program => {
+    for (const command of cliCommands("Kubernetes")) await machines.run(command);
+    const startPod = (pod: number): CliProcess => {
       const member = pod + 1;
       const name = `${set.metadata.name}-${pod}`;
       machines.copyCertificates("d-engine", "/certs/", member);
-      mkdirSync(machines.here("/data/", member), { recursive: true });
+      mkdirSync(machines.localize("/data/", member), { recursive: true });
       const environment = Object.fromEntries(
         container.env.map((variable) => {
           const value = variable.valueFrom === undefined ? (variable.value ?? "") : name;
-          return [variable.name, machines.here(value.replaceAll("$(D_ENGINE_NAME)", name), member)];
+          return [variable.name, machines.localize(value.replaceAll("$(D_ENGINE_NAME)", name), member)];
         }),
       );
       return machines.start(container.args, environment);
     };
     const probe = async ({ httpGet }: Probe, pod: number): Promise<number> => {
       const port = container.ports.find(({ name }) => name === httpGet.port)?.containerPort;
-      return (await fetch(machines.here(`http://0.0.0.0:${port}${httpGet.path}`, pod + 1))).status;
+      return (await fetch(machines.localize(`http://0.0.0.0:${port}${httpGet.path}`, pod + 1))).status;
     };
 
     // A lone pod is live but not ready. If Kubernetes waited for each pod to be ready before
     // starting the next, most would never start.
     const first = startPod(0);
-    await first.said(/"metrics":/);
+    await first.waitForOutput(/"metrics":/);
     assert.equal(await probe(container.startupProbe, 0), 200);
     assert.equal(await probe(container.livenessProbe, 0), 200);
     assert.notEqual(await probe(container.readinessProbe, 0), 200);
     const pods = [first, ...Array.from({ length: replicas - 1 }, (_, at) => startPod(at + 1))];
-    await ready(pods);
+    await waitReady(pods);
     for (const pod of pods.keys()) {
       assert.equal(await probe(container.livenessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- one after the other
       assert.equal(await probe(container.readinessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- the same
     }
 
-    const metrics = await (await fetch(machines.here("http://0.0.0.0:2381/metrics"))).text();
-    const { groups } = parse(blockOf("What to alert on", "yaml")) as {
+    const metrics = await (await fetch(machines.localize("http://0.0.0.0:2381/metrics"))).text();
+    const { groups } = parse(codeBlock("What to alert on", "yaml")) as {
       readonly groups: readonly [{ readonly rules: readonly { readonly alert: string; readonly expr: string }[] }];
     };
     for (const { alert, expr } of groups[0].rules) {
@@ -259,15 +264,15 @@ test(
 );
 
 test("the documented image starts with settings that the CLI accepts", { timeout: 60_000 }, async (context) => {
-  const image = blockOf("Docker", "dockerfile");
+  const image = codeBlock("Docker", "dockerfile");
   const environment = Object.fromEntries(
     [...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]),
   );
   assert.deepEqual(Object.keys(environment), ["D_ENGINE_DATA_DIR"]);
-  const [, words = ""] = /^docker run .* d-engine (serve .*)$/m.exec(blockOf("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
-  for (const started of ["serve", words]) {
-    const program = new Program(context, ["config", "check", ...started.split(" ").slice(1)], { environment });
-    assert.equal(await program.ended, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- one after the other
+  const [, args = ""] = /^docker run .* d-engine (serve .*)$/m.exec(codeBlock("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
+  for (const commandLine of ["serve", args]) {
+    const program = new CliProcess(context, ["config", "check", ...commandLine.split(" ").slice(1)], { environment });
+    assert.equal(await program.exited, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- one after the other
     assert.match(program.stdout, /^ok$/m);
   }
   assert.equal(existsSync("/data/member"), false);

@@ -6,16 +6,16 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { Program, startServer } from "../../src/cli/test/processes.ts";
+import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
-import { DOCUMENTS, blocksOf, makeApplication, runBlock } from "./documents.ts";
+import { DOCUMENTS, extractBlocks, createApplication, runBlock } from "./documents.ts";
 import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
 import { ROOT } from "../support/paths.ts";
 
 const options = { timeout: 120_000 };
 
-const runnable = blocksOf("README.md").filter(({ runs }) => runs);
+const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 
 test("the README has code to run", () => {
   assert.ok(runnable.length > 0);
@@ -26,29 +26,29 @@ for (const block of runnable) test(`the code at README.md:${block.line} runs`, o
 test("the README's replicas form one cluster, and their singleton fails over", options, async (context) => {
   const ports = await freePorts(3);
   const onFreePorts = (text: string): string => text.replaceAll(/:710([123])\b/g, (_, n: string) => `:${ports[Number(n) - 1]}`);
-  const cwd = makeApplication(context);
+  const cwd = createApplication(context);
   writeFileSync(path.join(cwd, "replica.mjs"), onFreePorts(FILES.get("replica.mjs")!));
   const replicas = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs")).map(
-    ({ command }) => new Program(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),
+    ({ command }) => new CliProcess(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),
   );
   await checkReplicas(replicas, ({ child }) => child.kill("SIGINT"));
 });
 
 test("the README's commands print the documented output when run in order on a new server", options, async (context) => {
-  const shown = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node "));
-  assert.ok(shown.some(({ command }) => command.startsWith("d-engine put")));
+  const documented = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node "));
+  assert.ok(documented.some(({ command }) => command.startsWith("d-engine put")));
   const { address } = await startServer(context);
-  for (const { command, output = "" } of shown) {
-    const [program, ...words] = command.split(" ");
+  for (const { command, output = "" } of documented) {
+    const [program, ...args] = command.split(" ");
     if (program === "curl") {
-      const response = await fetch(words.at(-1)!.replace("127.0.0.1:2379", address));
+      const response = await fetch(args.at(-1)!.replace("127.0.0.1:2379", address));
       assert.equal((await response.text()).trimEnd(), output.trimEnd(), command);
       continue;
     }
     assert.equal(program, "d-engine", "this test can only run d-engine");
-    const ran = new Program(context, words, { environment: { D_ENGINE_ENDPOINTS: address } });
-    assert.equal(await ran.ended, 0, `${command}: ${ran.stderr}`);
-    assert.equal(ran.stdout, output, command);
+    const cli = new CliProcess(context, args, { environment: { D_ENGINE_ENDPOINTS: address } });
+    assert.equal(await cli.exited, 0, `${command}: ${cli.stderr}`);
+    assert.equal(cli.stdout, output, command);
   }
 });
 

@@ -14,7 +14,7 @@ export function storeSegment(): Uint8Array {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-store-format-"));
   try {
     const fileSystem = createNodeFileSystem({ sync: false });
-    const store = SegmentStore.begin({ fileSystem, directory, segmentBytes: 4096, random: { uint32: () => 0x0badcafe } });
+    const store = SegmentStore.create({ fileSystem, directory, segmentBytes: 4096, random: { uint32: () => 0x0badcafe } });
     const text = (value: string): Uint8Array => new TextEncoder().encode(value);
     const writer = new PartWriter();
     writer.put(numberKey(114, 2, 0), text("two"));
@@ -25,7 +25,7 @@ export function storeSegment(): Uint8Array {
     writer.put(text("header"), text("{}"));
     store.write(writer.take(), true);
     const { path } = store.end;
-    store.leave();
+    store.closeUnclean();
     return readFileSync(path);
   } finally {
     rmSync(directory, { recursive: true });

@@ -1,6 +1,6 @@
 /** The docs/formats.md examples for user state machines, as encoded by the shipped code. */
 import { ByteWriter } from "../../src/core/bytes.ts";
-import { OpaqueBatch, writeOpaqueAnswer } from "../../src/node/user-machine/opaque-commands.ts";
+import { OpaqueBatch, writeOpaqueResult } from "../../src/node/user-machine/opaque-commands.ts";
 import { UserSnapshotSource } from "../../src/node/user-machine/user-snapshot.ts";
 
 const utf8 = new TextEncoder();
@@ -11,12 +11,12 @@ function commands(): Uint8Array {
   return batch.finish();
 }
 
-function answers(): Uint8Array {
+function results(): Uint8Array {
   const sink = new ByteWriter();
   sink.f64(8);
-  writeOpaqueAnswer(sink, "answer", utf8.encode("ONE"));
-  writeOpaqueAnswer(sink, "answer", new Uint8Array(0));
-  writeOpaqueAnswer(sink, "refused", utf8.encode("no"));
+  writeOpaqueResult(sink, "ok", utf8.encode("ONE"));
+  writeOpaqueResult(sink, "ok", new Uint8Array(0));
+  writeOpaqueResult(sink, "rejected", utf8.encode("no"));
   return sink.take();
 }
 
@@ -25,6 +25,6 @@ const stream = await new UserSnapshotSource([utf8.encode("sta"), utf8.encode("te
 /** The examples, keyed by their names in docs/formats.md. */
 export const userVectors: readonly (readonly [string, Uint8Array])[] = [
   ["user commands", commands()],
-  ["user answers", answers()],
+  ["user answers", results()],
   ["user snapshot stream", stream ?? new Uint8Array(0)],
 ];

@@ -5,19 +5,19 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import type { EngineOptions } from "d-engine";
-import { whyNoNamespaces } from "../chaos/namespace-network.ts";
+import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
-import type { Order, TestNode } from "../support/orders.ts";
+import type { NodeProcessCommand, TestNode } from "../support/orders.ts";
 import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
 import { compiledUrl } from "../support/paths.ts";
 
-const skip = (await whyNoNamespaces()) ?? false;
+const skip = (await namespacesUnavailableReason()) ?? false;
 const NAMES = ["n1", "n2", "n3"];
 /**
  * The guarantee is about a second, and the rest is slack for a busy machine. A dial times out only
  * after 5 s.
  */
-const FOUND_MS_MAX = 4_000;
+const REDISCOVERY_MS_MAX = 4_000;
 
 async function startOn(
   { namespace }: RoutedMachine,
@@ -28,10 +28,14 @@ async function startOn(
     name,
     dataDir: path.join(directory, name),
     peer: { listen: `${ip}:2380`, advertise: `${name}.test:2380`, insecure: true },
-    bootstrap: Object.fromEntries(NAMES.map((each) => [each, `${each}.test:2380`])),
+    bootstrap: Object.fromEntries(NAMES.map((peer) => [peer, `${peer}.test:2380`])),
   };
   const program = compiledUrl("test/support/node-process.ts");
-  const node = new NodeProcess<Order>(name, { program, args: [JSON.stringify(options)], launcher: namespace.launcher });
+  const node = new NodeProcess<NodeProcessCommand>(name, {
+    program,
+    args: [JSON.stringify(options)],
+    launcher: namespace.launcher,
+  });
   await node.start();
   return node;
 }
@@ -62,7 +66,7 @@ test(
     await Promise.all([...machines].map(([name, { ip }]) => start(name, ip)));
     await Promise.all([...nodes.values()].map((node) => node.ask({ kind: "leader" })));
     const leader = await leaderOf([...nodes.values()]);
-    const name = NAMES.find((each) => each !== leader.name)!;
+    const name = NAMES.find((peer) => peer !== leader.name)!;
 
     /** The old machine goes silent without closing its connections. */
     const move = async (): Promise<RoutedMachine> => {
@@ -74,17 +78,17 @@ test(
       return machine;
     };
     /** A member learns of the leader only over a connection that the leader dialed. */
-    const isFoundAt = async (ip: string): Promise<void> => {
+    const assertRediscovered = async (ip: string): Promise<void> => {
       await start(name, ip);
-      const began = performance.now();
+      const startedAt = performance.now();
       await nodes.get(name)!.ask({ kind: "leader" });
-      const ms = Math.round(performance.now() - began);
+      const ms = Math.round(performance.now() - startedAt);
       t.diagnostic(`rediscovered at ${ip} after ${ms} ms`);
-      assert.ok(ms < FOUND_MS_MAX, `${ms} ms`);
+      assert.ok(ms < REDISCOVERY_MS_MAX, `${ms} ms`);
     };
 
     await t.test("from its inbound connection, while the name still resolves to the old IP", async () =>
-      isFoundAt((await move()).ip),
+      assertRediscovered((await move()).ip),
     );
 
     await t.test("from the changed hosts file, if it does not listen on its source IP", async () => {
@@ -92,7 +96,7 @@ test(
       const second = ip.replace(/2$/, "3");
       await namespace.run([`ip address add ${second}/24 dev eth0`]);
       setHost(name, second);
-      await isFoundAt(second);
+      await assertRediscovered(second);
     });
   },
 );

@@ -15,7 +15,7 @@ const WRITERS = 16;
 const KEYS = 3_000;
 
 /** An acknowledged write. */
-interface Written {
+interface AckedWrite {
   readonly revision: number;
   readonly key: string;
   /** Undefined if the write deleted the key. */
@@ -30,7 +30,7 @@ test("a backup under write load restores to the state of its revision", { timeou
     dataDir: path.join(directory, "source"),
     history: { ms: 0, revisionsMin: 0, revisionsMax: 2_000 },
   });
-  const written: Written[] = [];
+  const writes: AckedWrite[] = [];
   let stopped = false;
   const writer = async (seed: number): Promise<void> => {
     let random = seed * 7_919 + 1;
@@ -39,28 +39,28 @@ test("a backup under write load restores to the state of its revision", { timeou
       const key = `key/${(random >>> 8) % KEYS}`;
       if ((random >>> 4) % 8 === 0) {
         const { deleted, revision } = await source.delete(key);
-        if (deleted > 0) written.push({ revision, key, value: undefined });
+        if (deleted > 0) writes.push({ revision, key, value: undefined });
       } else {
         const value = `${random} `.repeat(1 + ((random >>> 6) % 40));
-        written.push({ revision: (await source.put(key, value)).revision, key, value });
+        writes.push({ revision: (await source.put(key, value)).revision, key, value });
       }
     }
   };
   const writers = Array.from({ length: WRITERS }, (_, i) => writer(i));
-  while (written.length < 10_000) await source.put("waiting", "");
+  while (writes.length < 10_000) await source.put("waiting", "");
   await source.delete("waiting");
-  const before = written.length;
+  const before = writes.length;
   await pipeline(source.maintenance.backup(), createWriteStream(file));
-  const during = written.length;
+  const during = writes.length;
   stopped = true;
   await Promise.all(writers);
   assert.ok(during > before, "writes continue during the backup");
 
   const { description, keys } = await inspectBackup(createReadStream(file));
   const { revision } = description;
-  const model = new Map<string, Written>();
-  for (const each of written.toSorted((a, b) => a.revision - b.revision))
-    if (each.revision <= revision) model.set(each.key, each);
+  const model = new Map<string, AckedWrite>();
+  for (const write of writes.toSorted((a, b) => a.revision - b.revision))
+    if (write.revision <= revision) model.set(write.key, write);
   for (const [key, { value }] of model) if (value === undefined) model.delete(key);
   assert.equal(keys, model.size);
 

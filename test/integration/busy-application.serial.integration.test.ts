@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type WatchedSoFar } from "../support/orders.ts";
+import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type WatchTotals } from "../support/orders.ts";
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -16,7 +16,7 @@ const load = (node: TestNode, ms: number, prefix: string, clients = 4): Promise<
 const pinToOneCore = ({ pid }: TestNode): boolean =>
   spawnSync("taskset", ["-a", "-p", "-c", "0", String(pid)], { stdio: "ignore" }).status === 0;
 
-const told = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, errors }: LoadResult): string =>
+const formatResult = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, errors }: LoadResult): string =>
   `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
 
 test(
@@ -30,7 +30,7 @@ test(
 
       const blocked = leader.ask({ kind: "block", ms: 10_000 });
       const [throughFollower] = await Promise.all([load(followers[0] as TestNode, 9_500, "a/"), blocked]);
-      t.diagnostic(told("through a follower, with the leader's main thread blocked", throughFollower));
+      t.diagnostic(formatResult("through a follower, with the leader's main thread blocked", throughFollower));
       assert.equal(throughFollower.failed, 0);
       assert.ok(throughFollower.writes > 100, "writes continue through the follower");
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
@@ -41,11 +41,14 @@ test(
           ? "all threads of the leader's process on one core"
           : "taskset is unavailable: the leader's threads were not pinned to one core",
       );
-      const [hashed] = await Promise.all([load(leader, 29_000, "b/"), leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 })]);
-      t.diagnostic(told("on the leader, with eight hashes in flight", hashed));
-      assert.equal(hashed.failed, 0);
+      const [whileHashing] = await Promise.all([
+        load(leader, 29_000, "b/"),
+        leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 }),
+      ]);
+      t.diagnostic(formatResult("on the leader, with eight hashes in flight", whileHashing));
+      assert.equal(whileHashing.failed, 0);
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
-      assert.ok(hashed.p99Ms < 50, `p99 of writes was ${hashed.p99Ms.toFixed(1)} ms`);
+      assert.ok(whileHashing.p99Ms < 50, `p99 of writes was ${whileHashing.p99Ms.toFixed(1)} ms`);
     });
   },
 );
@@ -55,7 +58,7 @@ test("a node works while the pool's only thread is permanently blocked", { timeo
     for (const node of cluster.nodes) await node.ask({ kind: "blockPool", threads: 4 });
     const leader = await cluster.leader();
     const result = await load(leader, 2_000, "a/");
-    t.diagnostic(told("thread pool blocked on every node", result));
+    t.diagnostic(formatResult("thread pool blocked on every node", result));
     assert.equal(result.failed, 0);
     assert.ok(result.writes > 50);
     // A node that starts with its pool blocked can also open its files and reach its peers.
@@ -86,29 +89,29 @@ test(
       const flood = (ms: number): Promise<LoadResult> =>
         leader.ask<LoadResult>({ kind: "load", load: { clients: 200, ms, valueBytes: 16, prefix: "flood/", perSecond } });
       // Establish a baseline for memory growth while the main thread is still reading.
-      const warm = await flood(3_000);
-      await watcher.ask<WatchedSoFar>({ kind: "watched" });
+      const warmup = await flood(3_000);
+      await watcher.ask<WatchTotals>({ kind: "watched" });
       const rssBefore = await watcher.ask<number>({ kind: "memory" });
 
       const [unread] = await Promise.all([flood(9_500), watcher.ask({ kind: "block", ms: 10_000 })]);
       const rssAfter = await watcher.ask<number>({ kind: "memory" });
-      const grown = (rssAfter - rssBefore) / (1 << 20);
+      const growthMiB = (rssAfter - rssBefore) / (1 << 20);
       t.diagnostic(
-        `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; the watcher's process grew by ${grown.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
+        `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; the watcher's process grew by ${growthMiB.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
       );
-      assert.equal(warm.failed + unread.failed, 0);
+      assert.equal(warmup.failed + unread.failed, 0);
 
-      const wanted = (warm.writes + unread.writes) * watches;
-      let seen = await watcher.ask<WatchedSoFar>({ kind: "watched" });
-      for (let i = 0; seen.events < wanted && seen.ended === "" && i < 600; i += 1) {
+      const expectedEvents = (warmup.writes + unread.writes) * watches;
+      let seen = await watcher.ask<WatchTotals>({ kind: "watched" });
+      for (let i = 0; seen.events < expectedEvents && seen.ended === "" && i < 600; i += 1) {
         await sleep(50);
-        seen = await watcher.ask<WatchedSoFar>({ kind: "watched" });
+        seen = await watcher.ask<WatchTotals>({ kind: "watched" });
       }
       assert.deepEqual(
         { events: seen.events, outOfOrder: seen.outOfOrder, ended: seen.ended },
-        { events: wanted, outOfOrder: 0, ended: "" },
+        { events: expectedEvents, outOfOrder: 0, ended: "" },
       );
-      assert.ok(grown < 64, `resident memory grew by ${grown.toFixed(0)} MiB`);
+      assert.ok(growthMiB < 64, `resident memory grew by ${growthMiB.toFixed(0)} MiB`);
     });
   },
 );

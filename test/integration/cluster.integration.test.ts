@@ -5,7 +5,7 @@
 import { test } from "node:test";
 import { withCluster } from "../support/orders.ts";
 import { RecordedClients } from "../support/recorded-clients.ts";
-import { judge, untilService } from "../support/failover-times.ts";
+import { checkFailoverTimes, measureFailover } from "../support/failover-times.ts";
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -23,7 +23,9 @@ test(
         const others = cluster.nodes.filter((node) => node !== leader);
         const stoppedAt = performance.now();
         leader.signal("SIGSTOP");
-        t.diagnostic(`failover after SIGSTOP of the leader: ${(await untilService(clients, others, stoppedAt)).toFixed(0)} ms`);
+        t.diagnostic(
+          `failover after SIGSTOP of the leader: ${(await measureFailover(clients, others, stoppedAt)).toFixed(0)} ms`,
+        );
         // These reads queue up at the stopped process after the others have written. A node that
         // served them from an expired lease would return stale data.
         for (let i = 0; i < 20; i += 1) {
@@ -54,21 +56,23 @@ test(
       for (let trial = 0; trial < 5; trial += 1) {
         await sleep(500);
         await Promise.all(cluster.nodes.map((node) => node.kill()));
-        let up = 0;
+        let started = 0;
         let majorityAt = 0;
         await Promise.all(
           cluster.nodes.map(async (node) => {
             await node.start();
-            up += 1;
-            if (up === 2) majorityAt = performance.now();
+            started += 1;
+            if (started === 2) majorityAt = performance.now();
           }),
         );
-        times.push(await untilService(clients, cluster.nodes, majorityAt));
+        times.push(await measureFailover(clients, cluster.nodes, majorityAt));
       }
       await clients.stop();
       const { operations, unknown } = await clients.check(cluster.nodes);
       t.diagnostic(`${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes`);
-      judge("recovery after all three were killed, measured from when a quorum is up", times, (line) => t.diagnostic(line));
+      checkFailoverTimes("recovery after all three were killed, measured from when a quorum is up", times, (line) =>
+        t.diagnostic(line),
+      );
     });
   },
 );

@@ -16,7 +16,7 @@ async function inDirectory(body: (directory: string) => Promise<void>): Promise<
   }
 }
 
-const said: Readonly<Record<string, RegExp>> = {
+const expectedOutput: Readonly<Record<string, RegExp>> = {
   "single-node.js": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
   "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
   "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
@@ -28,11 +28,11 @@ const said: Readonly<Record<string, RegExp>> = {
 test("this file lists every example", () => {
   assert.deepEqual(
     readdirSync(examples).filter((name) => name.endsWith(".js")),
-    Object.keys(said).toSorted(),
+    Object.keys(expectedOutput).toSorted(),
   );
 });
 
-for (const [name, expected] of Object.entries(said)) {
+for (const [name, expected] of Object.entries(expectedOutput)) {
   test(`the example ${name} runs, and runs again with the data of its first run`, { timeout: 60_000 }, async () => {
     await inDirectory(async (directory) => {
       const first = await run(path.join(examples, name), [], { kind: "none" }, directory);
@@ -48,9 +48,9 @@ test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   await inDirectory(async (directory) => {
     const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, ROOT);
     assert.equal(built.code, 0, built.output);
-    const ran = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
-    assert.equal(ran.output, "bundled: yes\n");
-    assert.equal(ran.code, 0);
+    const result = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
+    assert.equal(result.output, "bundled: yes\n");
+    assert.equal(result.code, 0);
   });
 });
 
@@ -58,7 +58,7 @@ test("the service sells each seat once even though one of its three replicas is 
   const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, ROOT);
   assert.deepEqual(output.trimEnd().split("\n"), [
     "before the flag is set: the sale is not open",
-    ...["sold", "sold", "sold", "too many requests"].map((answer) => `ann asks: ${answer}`),
+    ...["sold", "sold", "sold", "too many requests"].map((response) => `ann asks: ${response}`),
     "the front desk was killed, and one of 2 replicas has taken over",
     "4 of 10 guests got the last 4 seats",
     "report: 5 sold, 5 delivered",
@@ -108,6 +108,6 @@ test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
     /unknown command nonsense/,
     /usage: put KEY VALUE/,
   ];
-  for (const each of expected) assert.match(output, each);
+  for (const pattern of expected) assert.match(output, pattern);
   assert.equal(code, 0, output);
 });

@@ -4,7 +4,7 @@ import { compiledPath } from "../support/paths.ts";
 
 export const examples: string = compiledPath("examples");
 
-interface Ended {
+interface ExitResult {
   readonly code: number | null;
   readonly output: string;
   readonly ms: number;
@@ -19,7 +19,7 @@ export function run(
   args: readonly string[],
   input: { readonly kind: "none" } | { readonly kind: "silent" } | { readonly kind: "lines"; readonly text: string },
   cwd: string,
-): Promise<Ended> {
+): Promise<ExitResult> {
   const started = performance.now();
   const child = spawn(process.execPath, [file, ...args], {
     cwd,

@@ -8,8 +8,8 @@ import { Engine, EngineError } from "d-engine";
 
 const WRITERS = 50;
 const VALUE_BYTES = 8_192;
-const REFUSALS_MIN = 3_000;
-const MS_MAX = 60_000;
+const REJECTIONS_MIN = 3_000;
+const TIMEOUT_MS = 60_000;
 
 const dataDir = process.argv[2];
 if (dataDir === undefined) throw new Error("a data directory is required");
@@ -21,14 +21,14 @@ let max = 0;
 
 /** Writes new keys concurrently until enough writes have been rejected. */
 async function fill(prefix: string): Promise<number> {
-  const until = performance.now() + MS_MAX;
+  const deadline = performance.now() + TIMEOUT_MS;
   const value = new Uint8Array(VALUE_BYTES).fill(7);
   const before = refused;
   let written = 0;
   let next = 0;
   await Promise.all(
     Array.from({ length: WRITERS }, async () => {
-      while (refused - before < REFUSALS_MIN && performance.now() < until) {
+      while (refused - before < REJECTIONS_MIN && performance.now() < deadline) {
         try {
           await engine.put(`${prefix}${next++}`, value);
           written++;
@@ -48,8 +48,8 @@ async function fill(prefix: string): Promise<number> {
 const first = await fill("a/");
 const stateWhenFull = engine.state.kind;
 const { deleted } = await engine.delete({ prefix: "a/" });
-const until = performance.now() + MS_MAX;
-while (engine.state.kind !== "ready" && performance.now() < until) await new Promise((resolve) => setImmediate(resolve));
+const deadline = performance.now() + TIMEOUT_MS;
+while (engine.state.kind !== "ready" && performance.now() < deadline) await new Promise((resolve) => setImmediate(resolve));
 const second = await fill("b/");
 process.stdout.write(`${JSON.stringify({ first, stateWhenFull, deleted, second, refused, used, max, failures })}\n`);
 await engine.close();

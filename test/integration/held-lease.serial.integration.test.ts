@@ -7,13 +7,13 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { withCluster, type Performed, type StillHeld, type TestNode } from "../support/orders.ts";
+import { withCluster, type PerformResult, type LeaseCheck, type TestNode } from "../support/orders.ts";
 
 const TTL_MS = 2_000;
 const BLOCK_MS = 5_000;
 
-const isThere = async (node: TestNode, key: string): Promise<boolean> => {
-  const { values } = await node.ask<Performed>({
+const keyExists = async (node: TestNode, key: string): Promise<boolean> => {
+  const { values } = await node.ask<PerformResult>({
     kind: "perform",
     body: { kind: "get", keys: [key] },
     consistency: "linearizable",
@@ -32,15 +32,15 @@ test(
       await busy.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "busy" });
       await hanging.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 1_000, key: "hanging" });
       const [kept, lost] = await Promise.all([
-        busy.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
-        hanging.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
+        busy.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
+        hanging.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
       ]);
       t.diagnostic(`after ${BLOCK_MS} ms: the surviving lease has ${kept.remainingMs.toFixed(0)} ms left`);
       assert.equal(kept.thrown, undefined);
       assert.ok(kept.remainingMs > 0 && kept.remainingMs < TTL_MS);
       assert.deepEqual(lost, { remainingMs: 0, thrown: "LOST" });
-      assert.equal(await isThere(leader, "busy"), true);
-      assert.equal(await isThere(leader, "hanging"), false);
+      assert.equal(await keyExists(leader, "busy"), true);
+      assert.equal(await keyExists(leader, "hanging"), false);
     });
   },
 );
@@ -49,7 +49,7 @@ test(
  * Returns a script that patches the wall clock in every thread of a process to jump an hour ahead
  * once the file exists.
  */
-const clockSetBy = (file: string): string => `
+const clockJumpScript = (file: string): string => `
   const { existsSync } = require("node:fs");
   const wallNow = Date.now;
   let isSet = false;
@@ -73,17 +73,17 @@ test(
   async (t) => {
     const directory = await mkdtemp(path.join(tmpdir(), "d-engine-clock-"));
     t.after(() => rm(directory, { recursive: true, force: true }));
-    const signal = path.join(directory, "set");
+    const triggerFile = path.join(directory, "set");
     const preloaded = path.join(directory, "clock.cjs");
-    await writeFile(preloaded, clockSetBy(signal));
+    await writeFile(preloaded, clockJumpScript(triggerFile));
     await withCluster({ nodes: 1, execArgv: ["--require", preloaded] }, async (cluster) => {
       const node = await cluster.leader();
       await node.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "held" });
-      await writeFile(signal, "");
-      const held = await node.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS });
+      await writeFile(triggerFile, "");
+      const held = await node.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS });
       assert.equal(held.thrown, undefined);
       assert.ok(held.remainingMs > 0);
-      assert.equal(await isThere(node, "held"), true);
+      assert.equal(await keyExists(node, "held"), true);
     });
   },
 );
@@ -102,13 +102,13 @@ for (const [nodes, name] of [
         await Promise.all(cluster.nodes.map((node) => node.kill()));
         starts.push(performance.now());
         await Promise.all(cluster.nodes.map((node) => node.start()));
-      } while (await isThere(await cluster.leader(), "held"));
+      } while (await keyExists(await cluster.leader(), "held"));
       const livedMs = performance.now() - heldAt;
       t.diagnostic(`${starts.length} starts in ${livedMs.toFixed(0)} ms`);
       assert.ok(livedMs >= ttlMs, "the lease lasts for its whole TTL");
       // The holder was killed before the first start and has not renewed the lease since.
-      const [first = 0, lastToFindIt = first] = [starts[0], starts.at(-2)];
-      assert.ok(lastToFindIt - first < ttlMs, "no restart after the TTL finds the lease");
+      const [first = 0, lastStartWithLease = first] = [starts[0], starts.at(-2)];
+      assert.ok(lastStartWithLease - first < ttlMs, "no restart after the TTL finds the lease");
     });
   });
 }

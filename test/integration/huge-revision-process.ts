@@ -24,31 +24,31 @@ await watch.ready();
 (globalThis as { gc?: () => void }).gc?.();
 const before = process.memoryUsage.rss();
 let peak = before;
-const look = setInterval(() => (peak = Math.max(peak, process.memoryUsage.rss())), 5);
+const sampler = setInterval(() => (peak = Math.max(peak, process.memoryUsage.rss())), 5);
 let events = 0;
 let largest = 0;
 let batches = 0;
-let turns = 0;
+let iterations = 0;
 let lastKey = "";
 let isOrdered = true;
-const turn = (): void => {
-  turns++;
-  turning = setImmediate(turn);
+const countIteration = (): void => {
+  iterations++;
+  immediate = setImmediate(countIteration);
 };
-let turning = setImmediate(turn);
+let immediate = setImmediate(countIteration);
 /**
  * Number of events delivered without yielding to the event loop, as a measure of how long they
  * blocked it.
  */
-let together = 0;
+let burst = 0;
 let togetherMax = 0;
-let turnsBefore = 0;
+let lastIteration = 0;
 const reading = (async () => {
   for await (const batch of watch) {
     if (batch.kind !== "events") continue;
-    together = turns === turnsBefore ? together + batch.events.length : batch.events.length;
-    togetherMax = Math.max(togetherMax, together);
-    turnsBefore = turns;
+    burst = iterations === lastIteration ? burst + batch.events.length : batch.events.length;
+    togetherMax = Math.max(togetherMax, burst);
+    lastIteration = iterations;
     events += batch.events.length;
     largest = Math.max(largest, batch.events.length);
     batches++;
@@ -63,8 +63,8 @@ const reading = (async () => {
 })();
 const { deleted } = await engine.delete({ all: true }, { timeoutMs: 60_000 });
 await reading;
-clearInterval(look);
-clearImmediate(turning);
+clearInterval(sampler);
+clearImmediate(immediate);
 const grownMb = (peak - before) / 2 ** 20;
 process.stdout.write(`${JSON.stringify({ deleted, events, batches, largest, togetherMax, isOrdered, grownMb })}\n`);
 await engine.close();

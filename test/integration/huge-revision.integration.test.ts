@@ -8,20 +8,20 @@ import { REVISION_PART_EVENTS } from "../../src/core/kv/watches/hub.ts";
 
 /** A million keys need no more memory than this. See docs/performance.md. */
 const KEYS = 100_000;
-const GROWN_MB_MAX = 64;
+const GROWTH_MB_MAX = 64;
 const HEAP_MB = 100;
 
 test("a watch reads a huge deletion in parts and in bounded memory, yielding to the event loop between them", async (t) => {
   const file = fileURLToPath(new URL("huge-revision-process.js", import.meta.url));
   const flags = [`--max-old-space-size=${HEAP_MB}`, "--expose-gc"];
   const { stdout } = await promisify(execFile)(process.execPath, [...flags, file, String(KEYS)], { timeout: 120_000 });
-  const told = JSON.parse(stdout) as Record<string, number>;
+  const report = JSON.parse(stdout) as Record<string, number>;
   t.diagnostic(stdout.trim());
-  assert.equal(told["deleted"], KEYS);
-  assert.equal(told["events"], KEYS, "the watch reads every event once");
-  assert.equal(told["isOrdered"], true);
-  assert.equal(told["largest"], REVISION_PART_EVENTS);
-  assert.equal(told["batches"], Math.ceil(KEYS / REVISION_PART_EVENTS));
-  assert.ok(told["togetherMax"]! <= 2 * REVISION_PART_EVENTS, `${told["togetherMax"]} events in one iteration`);
-  assert.ok(told["grownMb"]! < GROWN_MB_MAX, `${told["grownMb"]} MB`);
+  assert.equal(report["deleted"], KEYS);
+  assert.equal(report["events"], KEYS, "the watch reads every event once");
+  assert.equal(report["isOrdered"], true);
+  assert.equal(report["largest"], REVISION_PART_EVENTS);
+  assert.equal(report["batches"], Math.ceil(KEYS / REVISION_PART_EVENTS));
+  assert.ok(report["togetherMax"]! <= 2 * REVISION_PART_EVENTS, `${report["togetherMax"]} events in one iteration`);
+  assert.ok(report["grownMb"]! < GROWTH_MB_MAX, `${report["grownMb"]} MB`);
 });

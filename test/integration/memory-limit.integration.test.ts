@@ -10,11 +10,11 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { memoryBounds } from "../../src/client/options/memory-bounds.ts";
+import { computeMemoryLimits } from "../../src/client/options/memory-bounds.ts";
 
 const LIMIT_MB = 300;
 
-interface Told {
+interface FillReport {
   readonly first: number;
   readonly stateWhenFull: string;
   readonly deleted: number;
@@ -42,22 +42,22 @@ test(
         ],
         { stdio: ["ignore", "pipe", "inherit"] },
       );
-      let said = "";
-      child.stdout.on("data", (bytes: Buffer) => (said += String(bytes)));
+      let stdout = "";
+      child.stdout.on("data", (bytes: Buffer) => (stdout += String(bytes)));
       let residentMb = 0;
-      const watch = setInterval(() => (residentMb = Math.max(residentMb, peakMb(child.pid!))), 50);
+      const sampler = setInterval(() => (residentMb = Math.max(residentMb, peakMb(child.pid!))), 50);
       const code = await new Promise<number | null>((resolve) => child.once("close", resolve));
-      clearInterval(watch);
-      assert.equal(code, 0, said);
-      const told = JSON.parse(said) as Told;
-      t.diagnostic(`${JSON.stringify(told)}; at most ${residentMb.toFixed(0)} MB resident`);
-      assert.deepEqual(told.failures, {}, "writes fail only for lack of space");
-      assert.ok(told.refused >= 6_000);
-      assert.equal(told.stateWhenFull, "full");
-      assert.ok(told.max <= memoryBounds((LIMIT_MB + 8 - 96) * 2 ** 20).dataBytesMax, `the quota is ${told.max}`);
-      assert.ok(told.used <= told.max);
-      assert.equal(told.deleted, told.first);
-      assert.ok(told.second > 0.9 * told.first, `${told.second} of ${told.first} fit again`);
+      clearInterval(sampler);
+      assert.equal(code, 0, stdout);
+      const report = JSON.parse(stdout) as FillReport;
+      t.diagnostic(`${JSON.stringify(report)}; at most ${residentMb.toFixed(0)} MB resident`);
+      assert.deepEqual(report.failures, {}, "writes fail only for lack of space");
+      assert.ok(report.refused >= 6_000);
+      assert.equal(report.stateWhenFull, "full");
+      assert.ok(report.max <= computeMemoryLimits((LIMIT_MB + 8 - 96) * 2 ** 20).dataBytesMax, `the quota is ${report.max}`);
+      assert.ok(report.used <= report.max);
+      assert.equal(report.deleted, report.first);
+      assert.ok(report.second > 0.9 * report.first, `${report.second} of ${report.first} fit again`);
       if (process.platform === "linux") assert.ok(residentMb > 0 && residentMb < LIMIT_MB, `${residentMb} MB`);
     } finally {
       rmSync(directory, { recursive: true, force: true });

@@ -5,30 +5,35 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { withCluster, type TestNode } from "../support/orders.ts";
-import { OrderFailure } from "../support/process-cluster.ts";
+import { NodeCommandError } from "../support/process-cluster.ts";
 
 const ACCOUNTS = 10;
 const KILLS = 3;
 
-interface Moved {
+interface TransferTotals {
   /**
    * `certain` is each account's net change from acknowledged transfers. The other two count
    * transfers that failed but may have been applied.
    */
   readonly certain: number[];
-  readonly perhapsIn: number[];
-  readonly perhapsOut: number[];
+  readonly maybeIn: number[];
+  readonly maybeOut: number[];
 }
 
 const account = (at: number): string => `account ${at}`;
 
 /**
- * Makes transfers through one node until `clock` is stopped. Each moves one unit, so the test can
+ * Makes transfers through one node until `control` is stopped. Each moves one unit, so the test can
  * compute the expected balances.
  */
-async function move(node: TestNode, moved: Moved, clock: { readonly stopped: boolean }, seed: number): Promise<number> {
+async function runTransfers(
+  node: TestNode,
+  totals: TransferTotals,
+  control: { readonly stopped: boolean },
+  seed: number,
+): Promise<number> {
   let done = 0;
-  for (let i = seed; !clock.stopped; i++) {
+  for (let i = seed; !control.stopped; i++) {
     const from = i % ACCOUNTS;
     const to = (i * 7 + 3) % ACCOUNTS;
     try {
@@ -38,14 +43,14 @@ async function move(node: TestNode, moved: Moved, clock: { readonly stopped: boo
         command: { kind: "transfer", from: account(from), to: account(to), amount: 1 },
       });
       if (!receipt.done) continue;
-      moved.certain[from]!--;
-      moved.certain[to]!++;
+      totals.certain[from]!--;
+      totals.certain[to]!++;
       done++;
     } catch (error) {
-      assert.ok(error instanceof OrderFailure, String(error));
+      assert.ok(error instanceof NodeCommandError, String(error));
       if (error.mayHaveApplied) {
-        moved.perhapsOut[from]!++;
-        moved.perhapsIn[to]!++;
+        totals.maybeOut[from]!++;
+        totals.maybeIn[to]!++;
       }
       // The node is down or has no leader yet.
       // oxlint-disable-next-line no-await-in-loop -- as above
@@ -66,9 +71,12 @@ test(
         await first.ask({ kind: "propose", command: { kind: "deposit", to: account(at), amount: 1_000 } });
       }
       const zeros = (): number[] => Array.from({ length: ACCOUNTS }, () => 0);
-      const moved: Moved = { certain: zeros(), perhapsIn: zeros(), perhapsOut: zeros() };
-      const clock = { stopped: false };
-      const movers = cluster.nodes.flatMap((node, at) => [move(node, moved, clock, at), move(node, moved, clock, at + 5)]);
+      const totals: TransferTotals = { certain: zeros(), maybeIn: zeros(), maybeOut: zeros() };
+      const control = { stopped: false };
+      const clients = cluster.nodes.flatMap((node, at) => [
+        runTransfers(node, totals, control, at),
+        runTransfers(node, totals, control, at + 5),
+      ]);
       for (let kill = 0; kill < KILLS; kill++) {
         // oxlint-disable-next-line no-await-in-loop -- one after the other
         const leader = await cluster.leader();
@@ -82,31 +90,31 @@ test(
         // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.ask({ kind: "leader" });
       }
-      clock.stopped = true;
-      const done = (await Promise.all(movers)).reduce((sum, each) => sum + each, 0);
+      control.stopped = true;
+      const done = (await Promise.all(clients)).reduce((sum, count) => sum + count, 0);
       const balances = await Promise.all(
         cluster.nodes.map((node) => Promise.all(zeros().map((_, at) => node.ask<number>({ kind: "query", query: account(at) })))),
       );
-      for (const one of balances) {
-        assert.deepEqual(one, balances[0], "every member has the same balances");
+      for (const memberBalances of balances) {
+        assert.deepEqual(memberBalances, balances[0], "every member has the same balances");
         assert.equal(
-          one.reduce((sum, balance) => sum + balance, 0),
+          memberBalances.reduce((sum, balance) => sum + balance, 0),
           ACCOUNTS * 1_000,
           "no money is created or lost",
         );
-        for (const [at, balance] of one.entries()) {
-          const certain = 1_000 + moved.certain[at]!;
+        for (const [at, balance] of memberBalances.entries()) {
+          const certain = 1_000 + totals.certain[at]!;
           assert.ok(
-            balance >= certain - moved.perhapsOut[at]!,
+            balance >= certain - totals.maybeOut[at]!,
             `${account(at)} has ${balance}, too far below the acknowledged ${certain}`,
           );
           assert.ok(
-            balance <= certain + moved.perhapsIn[at]!,
+            balance <= certain + totals.maybeIn[at]!,
             `${account(at)} has ${balance}, too far above the acknowledged ${certain}`,
           );
         }
       }
-      const unknown = moved.perhapsIn.reduce((sum, each) => sum + each, 0);
+      const unknown = totals.maybeIn.reduce((sum, count) => sum + count, 0);
       t.diagnostic(`${done} transfers acknowledged, ${unknown} of unknown outcome`);
       assert.ok(done > 100);
     });

@@ -7,7 +7,7 @@ import path from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { makeDirectory, write } from "../support/toolchain.ts";
+import { createTempDirectory, write } from "../support/toolchain.ts";
 import { repoPath } from "../support/paths.ts";
 
 const options = { skip: process.platform === "win32", timeout: 60_000 };
@@ -16,8 +16,8 @@ const options = { skip: process.platform === "win32", timeout: 60_000 };
  * Creates a project with our scripts. Its program creates the file "running" and takes half a
  * second to stop.
  */
-function makeProject(start: string): string {
-  const directory = makeDirectory();
+function createProject(start: string): string {
+  const directory = createTempDirectory();
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   write(directory, {
     "package.json": JSON.stringify({ scripts: { start: "node start.mjs" } }),
@@ -38,7 +38,7 @@ async function startInGroup(directory: string): Promise<ReturnType<typeof spawn>
 }
 
 test("SIGTERM to npm stops its child program", options, async () => {
-  const directory = makeProject(`await runNode("slow.cjs", []);`);
+  const directory = createProject(`await runNode("slow.cjs", []);`);
   const npm = await startInGroup(directory);
   npm.kill("SIGTERM");
   // The output closes when the last process exits.
@@ -47,7 +47,7 @@ test("SIGTERM to npm stops its child program", options, async () => {
 });
 
 test("after Ctrl-C, the prompt does not return before the installation has stopped", options, async () => {
-  const directory = makeProject(`process.env.npm_execpath = "slow.cjs"; await install();`);
+  const directory = createProject(`process.env.npm_execpath = "slow.cjs"; await install();`);
   const npm = await startInGroup(directory);
   process.kill(-npm.pid, "SIGINT");
   await once(npm, "exit");

@@ -16,10 +16,10 @@ function mount(directory: string): boolean {
   return spawnSync("mount", ["-t", "tmpfs", "-o", `size=${DISK_MB}m`, "tmpfs", directory], { stdio: "ignore" }).status === 0;
 }
 
-async function until(what: string, holds: () => boolean): Promise<void> {
+async function waitUntil(description: string, condition: () => boolean): Promise<void> {
   const deadline = performance.now() + 30_000;
-  while (!holds()) {
-    assert.ok(performance.now() < deadline, what);
+  while (!condition()) {
+    assert.ok(performance.now() < deadline, description);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 }
@@ -41,19 +41,19 @@ test(
       const engine = await Engine.open({ dataDir });
       const acknowledged = new Set<string>();
       await engine.put("first", "1");
-      await until("a spare is allocated", () => readdirSync(dataDir).includes("spare"));
-      let refusal: EngineError | undefined;
-      for (let i = 0; i < 1_000 && refusal === undefined; i++) {
+      await waitUntil("a spare is allocated", () => readdirSync(dataDir).includes("spare"));
+      let rejection: EngineError | undefined;
+      for (let i = 0; i < 1_000 && rejection === undefined; i++) {
         try {
           await engine.put(`k${i}`, VALUE);
           acknowledged.add(`k${i}`);
         } catch (error) {
           assert.ok(EngineError.is(error, "NO_SPACE"), String(error));
           assert.equal(error.details.of, "disk");
-          refusal = error;
+          rejection = error;
         }
       }
-      assert.equal(refusal?.mayHaveApplied, false);
+      assert.equal(rejection?.mayHaveApplied, false);
       t.diagnostic(`${acknowledged.size} writes of ${VALUE.length} bytes fit`);
       assert.equal(engine.state.kind, "full");
       for (let i = 0; i < 20; i++) {
@@ -63,14 +63,14 @@ test(
       assert.equal((await engine.get("first"))?.text(), "1");
       await assert.rejects(engine.put("x", "1"), { code: "NO_SPACE" });
       rmSync(ballast);
-      await until("space is available again", () => engine.state.kind === "ready");
+      await waitUntil("space is available again", () => engine.state.kind === "ready");
       await engine.put("after", VALUE);
       acknowledged.add("after");
       await engine.close();
-      const again = await Engine.open({ dataDir });
-      const { kvs } = await again.range({ all: true }, { keysOnly: true });
+      const reopened = await Engine.open({ dataDir });
+      const { kvs } = await reopened.range({ all: true }, { keysOnly: true });
       assert.deepEqual(new Set(kvs.map(({ key }) => key)), new Set([...acknowledged, "first"]));
-      await again.close();
+      await reopened.close();
     } finally {
       spawnSync("umount", [directory], { stdio: "ignore" });
       rmSync(directory, { recursive: true, force: true });
@@ -94,15 +94,15 @@ test(
       await engine.put("other", "1");
       const large = new Uint8Array(1_000_000);
       for (let round = 0; round < 3; round++) {
-        let taken = 0;
+        let accepted = 0;
         const fill = async (): Promise<void> => {
-          for (; taken < 200; taken++) await engine.put(`k${taken}`, large);
+          for (; accepted < 200; accepted++) await engine.put(`k${accepted}`, large);
         };
         await assert.rejects(fill(), { code: "NO_SPACE" });
-        t.diagnostic(`${taken} values of 1 MB fit`);
+        t.diagnostic(`${accepted} values of 1 MB fit`);
         const { revision } = await engine.delete({ prefix: "k" });
         await engine.maintenance.compact(revision).catch((error: unknown) => assert.ok(EngineError.is(error, "COMPACTED")));
-        await until("space is available again", () => engine.state.kind === "ready");
+        await waitUntil("space is available again", () => engine.state.kind === "ready");
         await engine.put("k", large);
         await engine.close();
         engine = await Engine.open({ dataDir });

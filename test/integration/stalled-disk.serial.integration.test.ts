@@ -23,8 +23,8 @@ test(
       const before = await leadershipSeenBy(cluster.nodes);
       const termBefore = (await leader.ask<NodeSummary>({ kind: "status" })).term ?? 0;
       const stall = async (name: string, node: TestNode, from: TestNode): Promise<void> => {
-        const order = path.join(cluster.directory, `n${cluster.nodes.indexOf(node) + 1}.fault`);
-        writeFileSync(order, `stall ${STALL_MS}`);
+        const faultFile = path.join(cluster.directory, `n${cluster.nodes.indexOf(node) + 1}.fault`);
+        writeFileSync(faultFile, `stall ${STALL_MS}`);
         const result = await from.ask<LoadResult>({
           kind: "load",
           load: { clients: 8, ms: STALL_MS + 2_000, valueBytes: 256, prefix: `${name}/` },
@@ -32,7 +32,7 @@ test(
         t.diagnostic(
           `${name}'s disk stalled: ${result.writes} writes, longest ${result.maxMs.toFixed(0)} ms, ${result.failed} failed ${result.errors.join("; ")}`,
         );
-        assert.ok(!existsSync(order), "the disk has stalled");
+        assert.ok(!existsSync(faultFile), "the disk has stalled");
         assert.equal(result.failed, 0);
         assert.ok(result.maxMs < STALL_MS - 1_500, "the other two members acknowledged writes during the stall");
       };

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { cpSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
 import { repoPath } from "../support/paths.ts";
@@ -25,8 +25,8 @@ function createProject(context: TestContext, files: Readonly<Record<string, stri
 }
 
 async function shell(context: TestContext, cwd: string, command: string): Promise<{ status: number | string; output: string }> {
-  const program = new Program(context, ["-c", command], { command: ["sh"], cwd });
-  return { status: await program.ended, output: program.stdout };
+  const program = new CliProcess(context, ["-c", command], { command: ["sh"], cwd });
+  return { status: await program.exited, output: program.stdout };
 }
 
 test("each file runs in exactly one tier", options, async (context) => {
@@ -47,9 +47,9 @@ test("a failure prints a command that reruns only that test", options, async (co
   const first = await shell(context, cwd, "npm run test:simulation");
   assert.equal(first.status, 1);
   assert.match(first.output, /inner\nError: the reason[^]*\n1 passed, 1 failed\n$/);
-  const again = await shell(context, cwd, /Run: (.*)/.exec(first.output)![1]!);
-  assert.match(again.output, /the reason[^]*\n0 passed, 1 failed\n$/);
-  assert.doesNotMatch(again.output, /Skipped/);
+  const rerun = await shell(context, cwd, /Run: (.*)/.exec(first.output)![1]!);
+  assert.match(rerun.output, /the reason[^]*\n0 passed, 1 failed\n$/);
+  assert.doesNotMatch(rerun.output, /Skipped/);
 });
 
 test("a file fails if it crashes, exits early or has no test, and so does a filter without a match", options, async (context) => {
@@ -72,11 +72,11 @@ test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind"
     hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));
       test("t", () => new Promise((resolve) => setTimeout(resolve, 100_000)));`,
   });
-  const interrupted = new Program(context, ["run.mjs", "quick"], { command: [process.execPath], cwd });
+  const interrupted = new CliProcess(context, ["run.mjs", "quick"], { command: [process.execPath], cwd });
   const pid = (): number => Number(readFileSync(path.join(cwd, "pid"), { encoding: "utf8", flag: "a+" }));
   await until(() => pid() > 0, 60_000);
   interrupted.child.kill("SIGINT");
-  assert.equal(await interrupted.ended, 130);
+  assert.equal(await interrupted.exited, 130);
   await until(async () => !/^[^Z]/.test((await shell(context, cwd, `ps -o stat= -p ${pid()}`)).output), 60_000);
 
   const { status, output } = await shell(context, cwd, "npm test -- --seconds 1");

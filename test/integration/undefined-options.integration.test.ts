@@ -34,7 +34,7 @@ import {
   type RestoreOptions,
   type ScheduleOptions,
   type SingletonOptions,
-  type TlsOptions,
+  type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
 import { z } from "zod";
@@ -164,7 +164,7 @@ test("an engine and its calls ignore undefined options", async () => {
     await Engine.recover({ ...recover, from: dataDir });
 
     const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
-    const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, refusalsPerSecondMax: undefined };
+    const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, rejectionsPerSecondMax: undefined };
     const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
     const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
     assert.equal((await engine.get("a", read))?.text(), "1");
@@ -176,9 +176,9 @@ test("an engine and its calls ignore undefined options", async () => {
     const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
     await numbers.update("a", () => 1, put);
     assert.equal((await numbers.view(call)).size, 1);
-    const watching = engine.watch("b", watch);
-    await watching.ready();
-    await watching.close();
+    const stream = engine.watch("b", watch);
+    await stream.ready();
+    await stream.close();
     const { succeeded } = await engine.txn({
       success: [
         { put: "b", value: "2", lease: undefined, ignoreLease: undefined, prevKv: undefined },
@@ -195,16 +195,16 @@ test("an engine and its calls ignore undefined options", async () => {
 
 test("locks, jobs and presence ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const holding = { ttlMs: undefined, owner: undefined, appLagMsMax: undefined, heldMsMax: undefined, signal: undefined };
-  const lock: Undefined<LockOptions> = { ...call, ...holding };
+  const lockDefaults = { ttlMs: undefined, owner: undefined, appLagMsMax: undefined, holdMsMax: undefined, signal: undefined };
+  const lock: Undefined<LockOptions> = { ...call, ...lockDefaults };
   const campaign: Undefined<CampaignOptions> = { ...lock, value: undefined };
   const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, appLagMsMax: undefined };
-  const job = { ...holding, onError: undefined };
+  const job = { ...lockDefaults, onError: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, onReturn: undefined, restartDelayMs: undefined };
-  const when = { cron: undefined, everyMs: undefined, timeZone: undefined };
+  const timing = { cron: undefined, everyMs: undefined, timeZone: undefined };
   const schedule: Undefined<ScheduleOptions> = {
     ...job,
-    ...when,
+    ...timing,
     missed: undefined,
     misfireGraceMs: undefined,
     overlap: undefined,
@@ -234,7 +234,7 @@ test("a server ignores undefined options", async () => {
     watchProgressNotifyMs: undefined,
     keepaliveMs: undefined,
     keepaliveTimeoutMs: undefined,
-    frontEnds: undefined,
+    serverThreads: undefined,
   };
   const http = { allowedHosts: undefined, allowedOrigins: undefined, gateway: undefined, metrics: undefined };
   const auth: Undefined<AuthOptions> = {
@@ -267,7 +267,7 @@ test("authentication ignores undefined options", async () => {
 });
 
 test("certificates ignore undefined options", async () => {
-  const links: Undefined<TlsOptions> = {
+  const peerTls: Undefined<PeerTlsOptions> = {
     ca: undefined,
     client: undefined,
     crl: undefined,
@@ -278,7 +278,7 @@ test("certificates ignore undefined options", async () => {
     serverName: undefined,
     rejectUnauthorized: undefined,
   };
-  const clients: Undefined<ServerTlsOptions> = {
+  const serverTls: Undefined<ServerTlsOptions> = {
     ca: undefined,
     requireClientCert: undefined,
     crl: undefined,
@@ -293,11 +293,11 @@ test("certificates ignore undefined options", async () => {
   const isMissing = (error: unknown): boolean =>
     EngineError.is(error, "INVALID_ARGUMENT") && error.message.includes(missing.cert);
   await assert.rejects(
-    Engine.open({ dataDir: "memory:", peer: { listen: "127.0.0.1:0", tls: { ...links, ...missing } } }),
+    Engine.open({ dataDir: "memory:", peer: { listen: "127.0.0.1:0", tls: { ...peerTls, ...missing } } }),
     isMissing,
   );
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  await assert.rejects(serve(engine, { listen: "127.0.0.1:0", tls: { ...clients, ...missing } }), isMissing);
+  await assert.rejects(serve(engine, { listen: "127.0.0.1:0", tls: { ...serverTls, ...missing } }), isMissing);
   await engine.close();
 });
 
@@ -329,12 +329,12 @@ test("the other entry points ignore undefined options", async () => {
     await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();
   });
   const cluster: Undefined<TestClusterOptions> = { nodes: undefined, seed: undefined, time: undefined, engine: undefined };
-  await using three = await createTestCluster(cluster);
-  await (await three.leader()).put("a", "1");
+  await using testCluster = await createTestCluster(cluster);
+  await (await testCluster.leader()).put("a", "1");
 });
 
 test("connect() ignores undefined options", async () => {
-  const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined, waitForServerMs: undefined };
+  const times = { connectTimeoutMs: undefined, timeoutMs: undefined, pingTimeoutMs: undefined, waitForServerMs: undefined };
   const choices = { signal: undefined, discovery: undefined, protocol: undefined, consistency: undefined, thread: undefined };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
   const tls: Undefined<ConnectTlsOptions> = {

@@ -1,14 +1,14 @@
 /** webpack's minifier takes minutes on this package, so the integration tier builds without it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { APPLICATION, SERVED, WEBPACK } from "../support/bundled-application.ts";
-import { install, makeDirectory, runNode, write } from "../support/toolchain.ts";
+import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
+import { install, createTempDirectory, runNode, write } from "../support/toolchain.ts";
 
 test("an application minified by webpack starts the engine's threads", { timeout: 900_000 }, (t) => {
   const directory = install([WEBPACK]);
   if (directory === undefined) return t.skip("webpack cannot be installed from npm here");
   // Put the bundle in a separate directory so that it cannot resolve anything from node_modules.
-  const elsewhere = makeDirectory();
+  const isolatedDir = createTempDirectory();
   write(directory, {
     "application.js": APPLICATION,
     "webpack.mjs": `
@@ -20,6 +20,6 @@ test("an application minified by webpack starts the engine's threads", { timeout
         process.exitCode = 1;
       });`,
   });
-  runNode(directory, "webpack.mjs", elsewhere);
-  assert.equal(runNode(elsewhere, "application.cjs"), SERVED);
+  runNode(directory, "webpack.mjs", isolatedDir);
+  assert.equal(runNode(isolatedDir, "application.cjs"), EXPECTED_OUTPUT);
 });

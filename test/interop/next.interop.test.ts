@@ -10,7 +10,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../../src/host/node-free-ports.ts";
-import { install, makeDirectory, run, write } from "../support/toolchain.ts";
+import { install, createTempDirectory, run, write } from "../support/toolchain.ts";
 
 const ROUTE = `
 import { Engine } from "d-engine";
@@ -24,22 +24,22 @@ export async function GET() {
 `;
 
 /** Starts the built application and polls its route until it responds. */
-async function askNext(directory: string): Promise<string> {
+async function fetchFromApp(directory: string): Promise<string> {
   const [port = 0] = await freePorts(1);
-  const env = { ...process.env, PORT: String(port), HOSTNAME: "127.0.0.1", DATA: path.join(makeDirectory(), "data") };
+  const env = { ...process.env, PORT: String(port), HOSTNAME: "127.0.0.1", DATA: path.join(createTempDirectory(), "data") };
   const server = spawn(process.execPath, ["server.js"], { cwd: directory, env, stdio: ["ignore", "inherit", "inherit"] });
-  const ended = once(server, "exit");
+  const exited = once(server, "exit");
   try {
     for (let attempts = 0; attempts < 600 && server.exitCode === null; attempts++) {
       // oxlint-disable-next-line no-await-in-loop -- one question after the other
-      const answer = await fetch(`http://127.0.0.1:${port}/api/value`).catch(() => undefined);
-      if (answer !== undefined) return await answer.text();
+      const response = await fetch(`http://127.0.0.1:${port}/api/value`).catch(() => undefined);
+      if (response !== undefined) return await response.text();
       await sleep(100); // oxlint-disable-line no-await-in-loop -- the server is starting
     }
     return "no response";
   } finally {
     server.kill("SIGKILL");
-    await ended;
+    await exited;
   }
 }
 
@@ -66,9 +66,9 @@ test(
       assert.equal(built.status, 0, built.output);
       // Run the application standalone, as in a container image, with only the files that Next.js
       // traced.
-      const alone = path.join(makeDirectory(), name);
-      cpSync(path.join(directory, ".next/standalone"), alone, { recursive: true });
-      assert.equal(await askNext(alone), "served", name); // oxlint-disable-line no-await-in-loop -- one build after the other
+      const standaloneDir = path.join(createTempDirectory(), name);
+      cpSync(path.join(directory, ".next/standalone"), standaloneDir, { recursive: true });
+      assert.equal(await fetchFromApp(standaloneDir), "served", name); // oxlint-disable-line no-await-in-loop -- one build after the other
       rmSync(path.join(directory, ".next"), { recursive: true });
     }
   },

@@ -17,7 +17,7 @@ function toolsOrSkip(t: TestContext): string | undefined {
 }
 
 /** Uses every entry point, and contains a mistake that only the types can catch. */
-const TYPED = `
+const TYPED_PROGRAM = `
 import { Engine, EngineError, type KeyValue } from "d-engine";
 import { connect, type Client } from "d-engine/client";
 import { RaftNode } from "d-engine/raft";
@@ -42,7 +42,7 @@ test("the oldest supported TypeScript resolves the types from CommonJS and ES mo
     assert.match(readFileSync(repoPath(`docs/${page}.md`), "utf8"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
-  write(directory, { "main.ts": TYPED });
+  write(directory, { "main.ts": TYPED_PROGRAM });
   for (const [module, moduleResolution] of [
     ["commonjs", "node10"],
     ["nodenext", "nodenext"],
@@ -85,7 +85,7 @@ test("Jest's CommonJS tests load every entry point and run an engine, a server a
         await engine.put("a", "1");
         await engine.put(new Uint8Array([98]), Buffer.from("2"));
         expect((await engine.range({ all: true })).kvs.map((kv) => kv.text())).toEqual(["1", "2"]);
-        const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+        const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
         const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000 });
         expect((await client.withLock("l", () => client.get("b"))).text()).toBe("2");
         await client.close();

@@ -7,12 +7,12 @@
  * OPTIONS are the options of Engine.open, as JSON.
  */
 import { Engine, type EngineOptions } from "../../src/index.ts";
-import { serveOrders, tell, type CommonOrder, type Leadership } from "../support/process-cluster.ts";
+import { serveOrders, tell, type CommonCommand, type Leadership } from "../support/process-cluster.ts";
 
-export type UpgradeOrder =
+export type UpgradeCommand =
   /** Writes and reads continuously until "stop". Every write uses a unique key under `prefix`. */
   | { readonly kind: "write"; readonly prefix: string; readonly clients: number }
-  /** Replies with a WrittenSoFar. */
+  /** Replies with a WriteTotals. */
   | { readonly kind: "stop" }
   /** Replies with the distinct values of all keys, and the key count. */
   | { readonly kind: "values" }
@@ -23,15 +23,15 @@ export type UpgradeOrder =
   | { readonly kind: "featureLevels" }
   /** Replies with each member's peer address. */
   | { readonly kind: "addresses" }
-  | CommonOrder;
+  | CommonCommand;
 
-export interface WrittenSoFar {
+export interface WriteTotals {
   readonly writes: number;
   readonly errors: readonly string[];
 }
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open({ ...options, log: tell }), carryOut);
+const engine = await serveOrders(() => Engine.open({ ...options, log: tell }), execute);
 
 let isWriting = false;
 let writes = 0;
@@ -58,17 +58,17 @@ async function renew(): Promise<void> {
   await lease.revoke();
 }
 
-async function carryOut(order: UpgradeOrder): Promise<unknown> {
-  switch (order.kind) {
+async function execute(command: UpgradeCommand): Promise<unknown> {
+  switch (command.kind) {
     case "write":
       isWriting = true;
-      clients = Array.from({ length: order.clients }, (_, client) => write(`${order.prefix}/${client}`));
+      clients = Array.from({ length: command.clients }, (_, client) => write(`${command.prefix}/${client}`));
       clients = [...clients, renew().catch((error: unknown) => void errors.push(`lease renewal: ${String(error)}`))];
       return undefined;
     case "stop": {
       isWriting = false;
       await Promise.all(clients);
-      const result: WrittenSoFar = { writes, errors };
+      const result: WriteTotals = { writes, errors };
       writes = 0;
       errors = [];
       return result;
@@ -78,7 +78,7 @@ async function carryOut(order: UpgradeOrder): Promise<unknown> {
       return { values: [...new Set(kvs.map((kv) => kv.text()))], count: kvs.length };
     }
     case "hash":
-      return engine.maintenance.hash({ revision: order.revision });
+      return engine.maintenance.hash({ revision: command.revision });
     case "lead":
       return engine.cluster.moveLeader(engine.memberId);
     case "finishUpgrade":

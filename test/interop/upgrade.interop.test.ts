@@ -14,12 +14,12 @@ import type { EngineOptions, FeatureLevelState, HashResult, LogRecord } from "..
 import { buildEdited, type Edit } from "../simulation/mutants/canary-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL, NEXT_PUT, NEXT_VERSION } from "../simulation/mutants/next-version.ts";
 import { VERSION } from "../../src/version.ts";
-import { NodeProcess, OrderFailure, ProcessCluster } from "../support/process-cluster.ts";
-import type { UpgradeOrder, WrittenSoFar } from "./upgrade-process.ts";
+import { NodeProcess, NodeCommandError, ProcessCluster } from "../support/process-cluster.ts";
+import type { UpgradeCommand, WriteTotals } from "./upgrade-process.ts";
 
-type Node = NodeProcess<UpgradeOrder>;
+type Node = NodeProcess<UpgradeCommand>;
 
-const PRESENT = new URL("upgrade-process.js", import.meta.url);
+const CURRENT = new URL("upgrade-process.js", import.meta.url);
 const CLIENTS = 4;
 
 /** In the next version, a put is a new command that marks the value. */
@@ -34,16 +34,16 @@ const NEXT: readonly Edit[] = [
 ];
 
 class Upgrade {
-  readonly cluster: ProcessCluster<UpgradeOrder>;
-  readonly onTold: (node: string, what: unknown) => void;
+  readonly cluster: ProcessCluster<UpgradeCommand>;
+  readonly onNotification: (node: string, record: unknown) => void;
   readonly #logs: readonly LogRecord[];
   #writes = 0;
   #runs = 0;
 
-  constructor(cluster: ProcessCluster<UpgradeOrder>, logs: LogRecord[]) {
+  constructor(cluster: ProcessCluster<UpgradeCommand>, logs: LogRecord[]) {
     this.cluster = cluster;
     this.#logs = logs;
-    this.onTold = (_, what) => logs.push(what as LogRecord);
+    this.onNotification = (_, record) => logs.push(record as LogRecord);
   }
 
   /** Starts a node writing under new keys. */
@@ -53,7 +53,7 @@ class Upgrade {
 
   /** Asserts that none of the node's calls failed. */
   async stopWriting(node: Node): Promise<void> {
-    const { writes, errors } = await node.ask<WrittenSoFar>({ kind: "stop" });
+    const { writes, errors } = await node.ask<WriteTotals>({ kind: "stop" });
     assert.deepEqual(errors, [], `calls on ${node.name} failed`);
     assert.ok(writes > 0, `${node.name} has written something`);
     this.#writes += writes;
@@ -81,10 +81,10 @@ class Upgrade {
   /** Checks that no write is lost and that all members have the same data. Returns the values. */
   async check(t: TestContext, nodes: readonly Node[] = this.cluster.nodes): Promise<readonly string[]> {
     for (const node of nodes) await this.stopWriting(node);
-    const found: { readonly values: readonly string[]; readonly count: number }[] = [];
+    const results: { readonly values: readonly string[]; readonly count: number }[] = [];
     // These reads are linearizable, which ensures that each member has applied everything.
-    for (const node of nodes) found.push(await node.ask({ kind: "values" }));
-    const { values, count } = found[0]!;
+    for (const node of nodes) results.push(await node.ask({ kind: "values" }));
+    const { values, count } = results[0]!;
     assert.equal(count, this.#writes);
     const hashes: HashResult[] = [];
     for (const node of nodes) hashes.push(await node.ask({ kind: "hash", revision: hashes[0]?.revision }));
@@ -97,29 +97,30 @@ class Upgrade {
   }
 
   /** Waits for a log message. */
-  async logged(pattern: RegExp): Promise<void> {
-    const isThere = (): boolean => this.#logs.some(({ message, fields }) => pattern.test(`${message} ${JSON.stringify(fields)}`));
-    for (let waited = 0; !isThere(); waited += 50) {
+  async waitForLog(pattern: RegExp): Promise<void> {
+    const isLogged = (): boolean =>
+      this.#logs.some(({ message, fields }) => pattern.test(`${message} ${JSON.stringify(fields)}`));
+    for (let waited = 0; !isLogged(); waited += 50) {
       assert.ok(waited < 20_000, `the log has ${pattern}: ${JSON.stringify(this.#logs.slice(-5))}`);
       await sleep(50);
     }
   }
 }
 
-const levelsOf = (node: Node): Promise<FeatureLevelState> => node.ask({ kind: "featureLevels" });
+const featureLevels = (node: Node): Promise<FeatureLevelState> => node.ask({ kind: "featureLevels" });
 
 async function withUpgrade(
   run: (upgrade: Upgrade, next: URL) => Promise<void>,
   {
-    begins = () => PRESENT,
-    ...more
-  }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly begins?: (next: URL) => URL } = {},
+    initialProgram = () => CURRENT,
+    ...engineOptions
+  }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly initialProgram?: (next: URL) => URL } = {},
 ): Promise<void> {
   const { file, close } = await buildEdited(NEXT, "test/interop/upgrade-process.ts");
   const next = pathToFileURL(file);
   try {
     // Run inline, because the worker files are from the current version.
-    await withCluster(begins(next), { thread: "inline", ...more }, (upgrade) => run(upgrade, next));
+    await withCluster(initialProgram(next), { thread: "inline", ...engineOptions }, (upgrade) => run(upgrade, next));
   } finally {
     await close();
   }
@@ -131,11 +132,11 @@ async function withCluster(
   run: (upgrade: Upgrade) => Promise<void>,
 ): Promise<void> {
   const logs: LogRecord[] = [];
-  const cluster = await ProcessCluster.create<UpgradeOrder>({
+  const cluster = await ProcessCluster.create<UpgradeCommand>({
     nodes: 3,
     engine: { timeoutMs: 10_000, ...engine },
     program,
-    onTold: (_, what) => logs.push(what as LogRecord),
+    onNotification: (_, record) => logs.push(record as LogRecord),
   });
   try {
     await cluster.start();
@@ -148,8 +149,8 @@ async function withCluster(
 }
 
 test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
-  await withCluster(PRESENT, { ifWiped: "replace" }, async (upgrade) => {
-    await upgrade.roll(PRESENT, {
+  await withCluster(CURRENT, { ifWiped: "replace" }, async (upgrade) => {
+    await upgrade.roll(CURRENT, {
       onDown: ({ name }) => rmSync(path.join(upgrade.cluster.directory, name), { recursive: true }),
     });
     assert.deepEqual(await upgrade.check(t), ["written"]);
@@ -157,7 +158,7 @@ test("a rolling restart in which each member loses its disk fails no call", { ti
 });
 
 test("a rolling restart in which the new process starts first, as with pm2, fails no call", { timeout: 120_000 }, async (t) => {
-  await withCluster(PRESENT, { waitForDirMs: 60_000 }, async (upgrade) => {
+  await withCluster(CURRENT, { waitForDirMs: 60_000 }, async (upgrade) => {
     const successors = upgrade.cluster.nodes.map((node) => node.twin());
     try {
       for (const [at, node] of upgrade.cluster.nodes.entries()) {
@@ -188,15 +189,17 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
       onUp: async (node) => {
         if (node === n3) return;
         const older = node === n1 ? ["n2", "n3"] : ["n3"];
-        assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
+        assert.deepEqual(await featureLevels(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
         await assert.rejects(
           n2.ask({ kind: "finishUpgrade" }),
           (error) =>
-            error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
+            error instanceof NodeCommandError &&
+            error.code === "REJECTED" &&
+            error.message.endsWith(`runs on ${older.join(", ")}`),
         );
       },
     });
-    assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+    assert.deepEqual(await featureLevels(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
     assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
     assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
     await sleep(300);
@@ -204,7 +207,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
 
     await n3.close();
     await assert.rejects(
-      n3.start(PRESENT),
+      n3.start(CURRENT),
       new RegExp(
         `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
       ),
@@ -215,28 +218,28 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
     // Its pre-upgrade directory does not know about the new level, but the other members do.
     renameSync(directory, `${directory}-after`);
     renameSync(`${directory}-before`, directory);
-    await n3.start(PRESENT);
-    await upgrade.logged(
+    await n3.start(CURRENT);
+    await upgrade.waitForLog(
       /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
     );
     await n3.kill();
 
-    const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+    const [addresses, freeAddress] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
     const options: EngineOptions = {
       dataDir: path.join(cluster.directory, "n4"),
       name: "n4",
       thread: "inline",
-      peer: { listen: own["n4"]! },
+      peer: { listen: freeAddress["n4"]! },
       join: addresses,
     };
-    const n4 = new NodeProcess<UpgradeOrder>("n4", {
-      program: PRESENT,
+    const n4 = new NodeProcess<UpgradeCommand>("n4", {
+      program: CURRENT,
       args: [JSON.stringify(options)],
-      onTold: upgrade.onTold,
+      onNotification: upgrade.onNotification,
     });
     try {
       await n4.start();
-      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
+      await upgrade.waitForLog(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
     } finally {
       await n4.kill();
     }
@@ -247,42 +250,42 @@ test(
   "an upgrade finishes automatically once all members have run the newer version long enough",
   { timeout: 120_000 },
   async (t) => {
-    const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
+    const expectAutoFinish = async (upgrade: Upgrade, next: URL): Promise<void> => {
       await upgrade.roll(next, {
         onUp: async (node) => {
-          if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, FEATURE_LEVEL);
+          if (node.name !== "n3") assert.equal((await featureLevels(node)).cluster, FEATURE_LEVEL);
         },
       });
-      await upgrade.logged(/the feature level has risen/);
+      await upgrade.waitForLog(/the feature level has risen/);
       await sleep(300);
       assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
     };
-    await withUpgrade(finishes, { finishUpgradeAfterMs: 1_000 });
+    await withUpgrade(expectAutoFinish, { finishUpgradeAfterMs: 1_000 });
   },
 );
 
 test("a new cluster starts at the highest level that all its members support", { timeout: 60_000 }, async (t) => {
-  const isNewest = async (upgrade: Upgrade): Promise<void> => {
-    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: NEXT_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+  const expectNewestLevel = async (upgrade: Upgrade): Promise<void> => {
+    assert.deepEqual(await featureLevels(upgrade.cluster.nodes[0]!), { cluster: NEXT_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
     assert.deepEqual(await upgrade.check(t), ["written2"]);
   };
-  await withUpgrade(isNewest, { begins: (next) => next });
+  await withUpgrade(expectNewestLevel, { initialProgram: (next) => next });
 });
 
 test("all members can roll back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
     const [n1, n2] = upgrade.cluster.nodes as readonly [Node, Node, Node];
     // While n1 is the only member on its version, let each version lead the other.
-    const leadInTurns = async (node: Node): Promise<void> => {
+    const alternateLeader = async (node: Node): Promise<void> => {
       for (const leader of node === n1 ? [n1, n2] : []) {
         await leader.ask({ kind: "lead" });
         await sleep(500);
       }
     };
-    await upgrade.roll(next, { onUp: leadInTurns });
-    await upgrade.roll(PRESENT, { onUp: leadInTurns });
+    await upgrade.roll(next, { onUp: alternateLeader });
+    await upgrade.roll(CURRENT, { onUp: alternateLeader });
     assert.deepEqual(await upgrade.check(t), ["written"]);
-    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), {
+    assert.deepEqual(await featureLevels(upgrade.cluster.nodes[0]!), {
       cluster: FEATURE_LEVEL,
       newest: FEATURE_LEVEL,
       heldBackBy: [],

@@ -12,7 +12,7 @@ import {
   type Client,
   type EngineOptions,
   type EngineState,
-  type Held,
+  type HeldResource,
   type KeyMeta,
   type KeyRange,
   type KeyValue,
@@ -100,8 +100,8 @@ export async function data(client: Client): Promise<void> {
   // @ts-expect-error With keysOnly there are no values.
   names[0]?.text();
   const scan: Scan = client.scan({ start: "a", end: "n" }, { revision: page.revision });
-  for await (const each of scan) void each.text();
-  for await (const each of client.scan({ start: "a" }, { keysOnly: true })) void each.key;
+  for await (const entry of scan) void entry.text();
+  for await (const entry of client.scan({ start: "a" }, { keysOnly: true })) void entry.key;
   // @ts-expect-error A scan is always in the order of keys.
   client.scan({ all: true }, { sortBy: "version" });
   const count: number = await client.count({ all: true }, { consistency: "lease" });
@@ -115,11 +115,11 @@ export async function data(client: Client): Promise<void> {
   const range: KeyRange = { start: "a" };
   await client.delete(target);
   await client.delete(range);
-  const won: boolean = await client.compareAndSwap("leader", undefined, "node-1", { ttlMs: 5_000 });
-  void won;
+  const swapped: boolean = await client.compareAndSwap("leader", undefined, "node-1", { ttlMs: 5_000 });
+  void swapped;
 }
 
-export async function refused(client: Client): Promise<void> {
+export async function invalidCalls(client: Client): Promise<void> {
   // @ts-expect-error An empty object does not mean all keys.
   await client.delete({});
   const tenant: string | undefined = process.env["TENANT"];
@@ -214,9 +214,9 @@ export async function transactions(client: Client): Promise<void> {
 
 // Leases.
 
-export async function holding(client: Client, work: (signal: AbortSignal) => void): Promise<number> {
+export async function leases(client: Client, work: (signal: AbortSignal) => void): Promise<number> {
   const lease: Lease = await client.lease({ ttlMs: 10_000, appLagMsMax: 5_000 });
-  const held: Held = lease;
+  const held: HeldResource = lease;
   try {
     await client.put("workers/7", "here", { lease });
     await client.compareAndSwap("workers/8", undefined, "there", { lease: lease.id });
@@ -226,8 +226,8 @@ export async function holding(client: Client, work: (signal: AbortSignal) => voi
     const ids: readonly LeaseId[] = await client.leases.list();
     const { ttlMs } = await client.leases.renew(lease.id, { timeoutMs: 1_000 });
     // @ts-expect-error remainingMs() does not return a promise.
-    const left: Promise<number> = held.remainingMs();
-    await left;
+    const remaining: Promise<number> = held.remainingMs();
+    await remaining;
     return (info?.remainingMs ?? 0) + ids.length + ttlMs + held.remainingMs();
   } finally {
     await lease.close();
@@ -236,7 +236,7 @@ export async function holding(client: Client, work: (signal: AbortSignal) => voi
 
 // Watches.
 
-export async function watching(client: Client, signal: AbortSignal): Promise<void> {
+export async function watches(client: Client, signal: AbortSignal): Promise<void> {
   const cache = new Map<string, string>();
   let last = 0;
   try {
@@ -320,8 +320,8 @@ export async function service(engine: Engine): Promise<void> {
   });
   const leader: LeaderInfo = await engine.waitReady({ timeoutMs: 10_000 });
   const members: Members = await engine.members();
-  for await (const each of engine.watchMembers()) void each.index;
-  for await (const each of engine.leaderChanges()) void each?.term;
+  for await (const update of engine.watchMembers()) void update.index;
+  for await (const change of engine.leaderChanges()) void change?.term;
   for await (const state of engine.stateChanges({ signal: AbortSignal.timeout(1_000) })) void describe(state);
   void [
     leader.clientAddresses,

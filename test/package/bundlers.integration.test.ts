@@ -6,13 +6,14 @@ import assert from "node:assert/strict";
 import { cpSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { install, makeDirectory, run, runNode, write } from "../support/toolchain.ts";
-import { APPLICATION, SERVED, WEBPACK } from "../support/bundled-application.ts";
+import { install, createTempDirectory, run, runNode, write } from "../support/toolchain.ts";
+import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
 
 /** The documented workaround for bundlers that omit the worker files. */
-function copyThreads(directory: string, to: string): void {
+function copyWorkerFiles(directory: string, destination: string): void {
   const dist = path.join(directory, "node_modules/d-engine/dist");
-  for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
+  for (const name of readdirSync(dist))
+    if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(destination, name));
 }
 
 test("applications built by webpack and by Vite start the engine's threads", { timeout: 600_000 }, (t) => {
@@ -46,12 +47,13 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   });
   runNode(directory, "webpack.mjs");
   assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);
-  assert.equal(runNode(directory, "without/application.cjs"), SERVED);
+  assert.equal(runNode(directory, "without/application.cjs"), EXPECTED_OUTPUT);
   // Put the bundles in a separate directory so that they cannot resolve anything from node_modules.
-  const elsewhere = makeDirectory();
-  for (const name of ["commonjs", "modules"]) cpSync(path.join(directory, name), path.join(elsewhere, name), { recursive: true });
-  assert.equal(runNode(elsewhere, "commonjs/application.cjs"), SERVED);
-  assert.equal(runNode(elsewhere, "modules/application.mjs"), SERVED);
+  const isolatedDir = createTempDirectory();
+  for (const name of ["commonjs", "modules"])
+    cpSync(path.join(directory, name), path.join(isolatedDir, name), { recursive: true });
+  assert.equal(runNode(isolatedDir, "commonjs/application.cjs"), EXPECTED_OUTPUT);
+  assert.equal(runNode(isolatedDir, "modules/application.mjs"), EXPECTED_OUTPUT);
 
   const build = (out: string, ssr: object): void => {
     const environment = { OUT: out, SSR: JSON.stringify(ssr) };
@@ -59,14 +61,14 @@ test("applications built by webpack and by Vite start the engine's threads", { t
     assert.equal(status, 0, output);
   };
   build("external", {});
-  assert.equal(runNode(directory, "external/application.mjs"), SERVED);
+  assert.equal(runNode(directory, "external/application.mjs"), EXPECTED_OUTPUT);
   build("excepted", { noExternal: true, external: ["d-engine"] });
-  assert.equal(runNode(directory, "excepted/application.mjs"), SERVED);
+  assert.equal(runNode(directory, "excepted/application.mjs"), EXPECTED_OUTPUT);
   build("whole", { noExternal: true });
-  cpSync(path.join(directory, "whole"), path.join(elsewhere, "whole"), { recursive: true });
-  const { status, output } = run(elsewhere, process.execPath, ["whole/application.mjs"]);
+  cpSync(path.join(directory, "whole"), path.join(isolatedDir, "whole"), { recursive: true });
+  const { status, output } = run(isolatedDir, process.execPath, ["whole/application.mjs"]);
   assert.equal(status, 1);
   assert.match(output, /worker\.mjs is missing.* looks like a bundle/);
-  copyThreads(directory, path.join(elsewhere, "whole"));
-  assert.equal(runNode(elsewhere, "whole/application.mjs"), SERVED);
+  copyWorkerFiles(directory, path.join(isolatedDir, "whole"));
+  assert.equal(runNode(isolatedDir, "whole/application.mjs"), EXPECTED_OUTPUT);
 });

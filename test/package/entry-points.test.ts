@@ -58,7 +58,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "GetOp",
       "HashResult",
       "Held",
-      "HeldContext",
+      "LockContext",
       "HistoryOptions",
       "IncrementOp",
       "IncrementOptions",
@@ -77,8 +77,8 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "LeaseOptions",
       "Leases",
       "LimitStatus",
-      "LimitsOf",
-      "LiveCopy",
+      "LimitTarget",
+      "BaseView",
       "Lock",
       "LockOptions",
       "LogRecord",
@@ -116,7 +116,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "ScheduleOptions",
       "Singleton",
       "SingletonOptions",
-      "SkippedTick",
+      "SkippedRun",
       "Status",
       "Target",
       "TlsOptions",
@@ -264,8 +264,8 @@ test("every options type is tested with all options undefined", () => {
 
 test("docs/api.md mentions every exported value and every engine method", () => {
   const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
-  const spoken = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
-  const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !spoken(value)));
+  const isDocumented = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
+  const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !isDocumented(value)));
   for (const [file, declaration] of [
     ["src/client/client.ts", "Primitives"],
     ["src/client/engine.ts", "Engine"],
@@ -276,7 +276,7 @@ test("docs/api.md mentions every exported value and every engine method", () => 
       (match) => match[1]!,
     );
     assert.ok(members.length > 5, declaration);
-    missing.push(...members.filter((member) => !spoken(member)));
+    missing.push(...members.filter((member) => !isDocumented(member)));
   }
   assert.deepEqual(missing, []);
 });

@@ -65,7 +65,7 @@ function run(
 const runNode = (file: string, env?: Readonly<Record<string, string>>): string =>
   run(process.execPath, [file], { cwd: directory, ...(env === undefined ? {} : { env }) });
 
-interface Packed {
+interface Tarball {
   readonly name: string;
   readonly version: string;
   readonly filename: string;
@@ -75,30 +75,30 @@ interface Packed {
  * Packs directories into tarballs, so that `npm ci` in a user's project needs neither a registry
  * nor a cache.
  */
-function pack(places: readonly string[]): readonly Packed[] {
+function pack(paths: readonly string[]): readonly Tarball[] {
   return JSON.parse(
-    run("npm", ["pack", "--json", "--ignore-scripts", "--pack-destination", directory, ...places], { cwd: ROOT }),
-  ) as Packed[];
+    run("npm", ["pack", "--json", "--ignore-scripts", "--pack-destination", directory, ...paths], { cwd: ROOT }),
+  ) as Tarball[];
 }
 
-type Lock = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
+type LockfilePackages = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
 
 /** Take d-engine's dependencies from the repository's lockfile. */
 const { packages: locked } = JSON.parse(readFileSync(path.join(ROOT, "package-lock.json"), "utf8")) as {
-  readonly packages: Lock;
+  readonly packages: LockfilePackages;
 };
-const runtime = Object.keys(locked).filter((place) => place !== "" && locked[place]?.dev !== true);
+const runtime = Object.keys(locked).filter((packagePath) => packagePath !== "" && locked[packagePath]?.dev !== true);
 
 before(() => {
   directory = mkdtempSync(path.join(tmpdir(), "d-engine-package-"));
-  const [own, ...others] = [...pack(["."]), ...pack(runtime.map((place) => `./${place}`))];
-  assert.ok(own !== undefined && others.length === runtime.length);
+  const [self, ...others] = [...pack(["."]), ...pack(runtime.map((packagePath) => `./${packagePath}`))];
+  assert.ok(self !== undefined && others.length === runtime.length);
   const manifest = {
     name: "application",
     version: "1.0.0",
     private: true,
     type: "module",
-    dependencies: { "d-engine": `file:${own.filename}` },
+    dependencies: { "d-engine": `file:${self.filename}` },
   };
   writeFileSync(path.join(directory, "package.json"), JSON.stringify(manifest));
   const { dependencies, bin } = JSON.parse(readFileSync(path.join(ROOT, "package.json"), "utf8")) as Readonly<
@@ -106,7 +106,7 @@ before(() => {
   >;
   const packages = {
     "": manifest,
-    "node_modules/d-engine": { version: own.version, resolved: `file:${own.filename}`, dependencies, bin },
+    "node_modules/d-engine": { version: self.version, resolved: `file:${self.filename}`, dependencies, bin },
     ...Object.fromEntries(
       others.map(({ name, version, filename }) => [
         `node_modules/${name}`,
@@ -127,7 +127,8 @@ test("npm ci --ignore-scripts installs a working engine and everything that the 
   writeFileSync(path.join(directory, "application.js"), application("{}"));
   assert.equal(runNode("application.js"), "works\n");
   const installed = Object.keys(
-    (JSON.parse(readFileSync(path.join(directory, "node_modules/.package-lock.json"), "utf8")) as { packages: Lock }).packages,
+    (JSON.parse(readFileSync(path.join(directory, "node_modules/.package-lock.json"), "utf8")) as { packages: LockfilePackages })
+      .packages,
   );
   assert.deepEqual(installed.toSorted(), ["node_modules/d-engine", ...runtime].toSorted());
 });
@@ -139,7 +140,7 @@ test("the published package contains the library, types and documentation, but n
     files.filter((file) => /\.test\.|^(?:build|test|bench)\b|\.node$|binding\.gyp|tsbuildinfo/.test(file)),
     [],
   );
-  for (const wanted of [
+  for (const file of [
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
@@ -148,7 +149,7 @@ test("the published package contains the library, types and documentation, but n
     "dist/types/index.d.mts",
     "docs/errors.md",
   ])
-    assert.ok(files.includes(wanted), `${wanted} is published`);
+    assert.ok(files.includes(file), `${file} is published`);
   const manifest = JSON.parse(readFileSync(path.join(installed, "package.json"), "utf8")) as {
     readonly dependencies?: object;
     readonly scripts?: Readonly<Record<string, string>>;
@@ -172,15 +173,15 @@ test("the published package contains the library, types and documentation, but n
 });
 
 test("the engine loads no dependencies", () => {
-  const seen = path.join(directory, "seen.txt");
-  const hooks = `import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if (url.includes("/node_modules/")) appendFileSync(${JSON.stringify(seen)}, url + "\\n"); return next(url, context); }`;
+  const loadLog = path.join(directory, "seen.txt");
+  const hooks = `import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if (url.includes("/node_modules/")) appendFileSync(${JSON.stringify(loadLog)}, url + "\\n"); return next(url, context); }`;
   writeFileSync(path.join(directory, "hooks.mjs"), hooks);
   writeFileSync(
     path.join(directory, "register.mjs"),
     `import { register } from "node:module"; register("./hooks.mjs", import.meta.url);`,
   );
   run(process.execPath, ["--import", path.join(directory, "register.mjs"), "application.js"], { cwd: directory });
-  const names = readFileSync(seen, "utf8")
+  const names = readFileSync(loadLog, "utf8")
     .trim()
     .split("\n")
     .map((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(url)?.[1]);
@@ -227,40 +228,44 @@ test("an application bundled by esbuild starts inline, as a module and as Common
 });
 
 /** The documented workaround for bundlers that omit the worker files. */
-function copyThreads(to: string): void {
+function copyWorkerFiles(destination: string): void {
   const dist = path.join(directory, "node_modules/d-engine/dist");
-  mkdirSync(to, { recursive: true });
-  for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
+  mkdirSync(destination, { recursive: true });
+  for (const name of readdirSync(dist))
+    if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(destination, name));
 }
 
 test("an application bundled by esbuild starts its threads from adjacent files or from workerUrl", async () => {
   for (const format of ["esm", "cjs"] as const) {
-    const beside = await bundle(`beside-${format}`, "{}", { format });
-    copyThreads(path.dirname(beside));
-    assert.equal(runNode(beside), "works\n");
+    const adjacent = await bundle(`beside-${format}`, "{}", { format });
+    copyWorkerFiles(path.dirname(adjacent));
+    assert.equal(runNode(adjacent), "works\n");
   }
-  copyThreads(path.join(directory, "workers"));
+  copyWorkerFiles(path.join(directory, "workers"));
   const moved = await bundle("moved", `{ workerUrl: new URL("../workers/worker.mjs", import.meta.url) }`, { format: "esm" });
   assert.equal(runNode(moved), "works\n");
 });
 
 test("a bundle with missing or mismatched worker files fails with an actionable error", async () => {
   const file = await bundle("without", "{}", { format: "esm" });
-  const failing = (): string => {
+  const runExpectingFailure = (): string => {
     const { status, stderr } = spawnSync(process.execPath, [file], { encoding: "utf8", timeout: 300_000 });
     assert.equal(status, 1);
     assert.match(stderr, /code: 'INVALID_ARGUMENT'/);
     return stderr;
   };
-  assert.match(failing(), /worker\.mjs is missing.* looks like a bundle .*external: \["d-engine"\].*dist\/\*worker\.mjs/);
-  copyThreads(path.dirname(file));
+  assert.match(
+    runExpectingFailure(),
+    /worker\.mjs is missing.* looks like a bundle .*external: \["d-engine"\].*dist\/\*worker\.mjs/,
+  );
+  copyWorkerFiles(path.dirname(file));
   for (const name of ["disk-worker.mjs", "worker.mjs"]) {
-    const thread = path.join(path.dirname(file), name);
-    const text = readFileSync(thread, "utf8");
+    const workerFile = path.join(path.dirname(file), name);
+    const text = readFileSync(workerFile, "utf8");
     const older = text.replaceAll(`"${VERSION}"`, '"0.0.1"');
     assert.notEqual(older, text);
-    writeFileSync(thread, older);
-    assert.match(failing(), /is that of d-engine 0\.0\.1, and the application has d-engine \d.*anew with each build/);
+    writeFileSync(workerFile, older);
+    assert.match(runExpectingFailure(), /is that of d-engine 0\.0\.1, and the application has d-engine \d.*anew with each build/);
   }
 });
 

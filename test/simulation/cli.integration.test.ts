@@ -6,8 +6,8 @@ import { PROFILES } from "./profiles.ts";
 
 const program = fileURLToPath(new URL("cli.js", import.meta.url));
 
-function run(...words: readonly string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  return spawnSync(process.execPath, [program, ...words], { encoding: "utf8", timeout: 60_000 });
+function run(...args: readonly string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
+  return spawnSync(process.execPath, [program, ...args], { encoding: "utf8", timeout: 60_000 });
 }
 
 test("--help prints the options and profiles, and runs nothing", () => {
@@ -19,7 +19,7 @@ test("--help prints the options and profiles, and runs nothing", () => {
 });
 
 test("unknown options and invalid values are rejected before any seed runs", () => {
-  for (const [words, message] of [
+  for (const [args, message] of [
     [["--sedes", "5"], /'--sedes'/],
     [["5"], /'5'/],
     [["--seeds"], /--seeds/],
@@ -27,8 +27,8 @@ test("unknown options and invalid values are rejected before any seed runs", () 
     [["--seed", ""], /^--seed: it must be a whole number/],
     [["--profile", "toString"], /^--profile: there is no profile "toString"/],
   ] as const) {
-    const { status, stdout, stderr } = run(...words);
-    assert.deepEqual([status, stdout], [2, ""], words.join(" "));
+    const { status, stdout, stderr } = run(...args);
+    assert.deepEqual([status, stdout], [2, ""], args.join(" "));
     assert.match(stderr, message);
   }
 });

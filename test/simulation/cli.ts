@@ -16,7 +16,7 @@ Runs seeds of the simulator until one fails.
   --trace        prints all events while they happen
   --messages     with --trace, also prints every message between members
   --profile P    concentrates on one kind of fault or load. P is one of
-                 ${wrapped(Object.keys(PROFILES))}
+                 ${wrapWords(Object.keys(PROFILES))}
   --help         prints this text
 
 Exit codes:
@@ -32,17 +32,17 @@ interface Arguments {
   readonly from: number;
   readonly minutes: number;
   readonly profile: string | undefined;
-  readonly goesOn: boolean;
+  readonly continuesOnFailure: boolean;
   readonly isTraced: boolean;
   readonly isMessageTraced: boolean;
 }
 
 /** One in this many seeds is run twice, to check determinism. */
-const TWICE_EVERY = 10;
+const DETERMINISM_CHECK_EVERY = 10;
 const REPORT_EVERY_MS = 10_000;
 
 /** Wraps the text before column 100. */
-function wrapped(words: readonly string[]): string {
+function wrapWords(words: readonly string[]): string {
   const lines = [""];
   for (const word of words) {
     if (lines.at(-1)!.length + word.length > 80) lines.push("");
@@ -52,9 +52,9 @@ function wrapped(words: readonly string[]): string {
 }
 
 /** Returns undefined if help was requested. Throws a TypeError or RangeError with a message for the user. */
-function parseArguments(words: readonly string[]): Arguments | undefined {
+function parseArguments(args: readonly string[]): Arguments | undefined {
   const { values } = parseArgs({
-    args: [...words],
+    args: [...args],
     options: {
       seeds: { type: "string" },
       from: { type: "string" },
@@ -68,24 +68,24 @@ function parseArguments(words: readonly string[]): Arguments | undefined {
     },
   });
   if (values.help) return undefined;
-  const number = (name: "seeds" | "from" | "minutes" | "seed", absent: number): number => {
+  const parseCount = (name: "seeds" | "from" | "minutes" | "seed", fallback: number): number => {
     const text = values[name];
-    if (text === undefined) return absent;
+    if (text === undefined) return fallback;
     if (!/^\d+$/.test(text) || !Number.isSafeInteger(Number(text)))
       throw new RangeError(`--${name}: it must be a whole number, not ${JSON.stringify(text)}`);
     return Number(text);
   };
-  const single = values.seed === undefined ? undefined : number("seed", 0);
-  const minutes = number("minutes", 0);
+  const single = values.seed === undefined ? undefined : parseCount("seed", 0);
+  const minutes = parseCount("minutes", 0);
   const { profile } = values;
   if (profile !== undefined && !Object.hasOwn(PROFILES, profile))
     throw new RangeError(`--profile: there is no profile ${JSON.stringify(profile)}`);
   return {
-    seeds: single !== undefined ? 1 : number("seeds", minutes > 0 ? Number.MAX_SAFE_INTEGER : 100),
-    from: single ?? number("from", 1),
+    seeds: single !== undefined ? 1 : parseCount("seeds", minutes > 0 ? Number.MAX_SAFE_INTEGER : 100),
+    from: single ?? parseCount("from", 1),
     minutes: minutes > 0 ? minutes : Number.POSITIVE_INFINITY,
     profile,
-    goesOn: values.all,
+    continuesOnFailure: values.all,
     isTraced: values.trace,
     isMessageTraced: values.messages,
   };
@@ -98,9 +98,9 @@ class Totals {
   revisions = 0;
   events = 0;
   simulatedMs = 0;
-  gaveUp = 0;
+  inconclusive = 0;
   readonly faults: Record<string, number> = {};
-  readonly begunAt: number = performance.now();
+  readonly startedAt: number = performance.now();
 
   add(result: SimulationResult): void {
     this.seeds++;
@@ -109,56 +109,58 @@ class Totals {
     this.revisions += result.revisions;
     this.events += result.events;
     this.simulatedMs += result.simulatedMs;
-    if (!result.isCrossChecked) this.gaveUp++;
+    if (!result.isCrossChecked) this.inconclusive++;
     for (const [kind, count] of Object.entries(result.faults)) this.faults[kind] = (this.faults[kind] ?? 0) + count;
   }
 
   report(): string {
-    const seconds = (performance.now() - this.begunAt) / 1000;
+    const seconds = (performance.now() - this.startedAt) / 1000;
     const faults = Object.entries(this.faults).filter(([, count]) => count > 0);
     return [
       `${this.seeds} seeds in ${seconds.toFixed(1)} s (${(this.seeds / seconds).toFixed(2)} per s): ${(this.simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
       `(${(this.simulatedMs / 1000 / seconds).toFixed(0)} s per s), ${this.operations} operations, ${this.revisions} revisions, ${this.watched} watch batches, ${this.events} events.`,
       `Faults: ${faults.map(([kind, count]) => `${kind} ${count}`).join(", ") || "none"}.`,
-      ...(this.gaveUp > 0 ? [`The per-key linearizability check reached its step limit in ${this.gaveUp} seeds.`] : []),
+      ...(this.inconclusive > 0
+        ? [`The per-key linearizability check reached its step limit in ${this.inconclusive} seeds.`]
+        : []),
     ].join("\n");
   }
 }
 
-async function main(words: readonly string[]): Promise<number> {
-  let wanted: Arguments | undefined;
+async function main(args: readonly string[]): Promise<number> {
+  let options: Arguments | undefined;
   try {
-    wanted = parseArguments(words);
+    options = parseArguments(args);
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n\n${USAGE}`);
     return 2;
   }
-  if (wanted === undefined) {
+  if (options === undefined) {
     process.stdout.write(USAGE);
     return 0;
   }
-  return run(wanted);
+  return run(options);
 }
 
-async function run({ seeds, from, minutes, profile, goesOn, isTraced, isMessageTraced }: Arguments): Promise<number> {
+async function run({ seeds, from, minutes, profile, continuesOnFailure, isTraced, isMessageTraced }: Arguments): Promise<number> {
   const totals = new Totals();
-  const until = totals.begunAt + minutes * 60_000;
-  let reportAt = totals.begunAt + REPORT_EVERY_MS;
+  const deadline = totals.startedAt + minutes * 60_000;
+  let reportAt = totals.startedAt + REPORT_EVERY_MS;
   const options = {
     ...(profile === undefined ? {} : { profile: PROFILES[profile] ?? {} }),
     isMessageTraced,
     ...(isTraced ? { trace: (text: string) => console.log(text) } : {}),
   };
   let exitCode = 0;
-  for (let seed = from; seed < from + seeds && performance.now() < until; seed++) {
+  for (let seed = from; seed < from + seeds && performance.now() < deadline; seed++) {
     try {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const result = await simulate({ seed, ...options });
       totals.add(result);
-      if (seed % TWICE_EVERY === 0) {
+      if (seed % DETERMINISM_CHECK_EVERY === 0) {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-        const again = await simulate({ seed, ...options });
-        if (again.traceHash !== result.traceHash)
+        const replay = await simulate({ seed, ...options });
+        if (replay.traceHash !== result.traceHash)
           throw new Error(`seed ${seed} is not deterministic: a second run produced a different trace`);
       }
     } catch (error) {
@@ -167,7 +169,7 @@ async function run({ seeds, from, minutes, profile, goesOn, isTraced, isMessageT
         `\nseed ${seed} failed. To trace its events, run: npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
       );
       exitCode = error instanceof CheckFailure ? 129 : error instanceof LivenessFailure ? 128 : 127;
-      if (!goesOn) break;
+      if (!continuesOnFailure) break;
     }
     if (performance.now() > reportAt) {
       reportAt = performance.now() + REPORT_EVERY_MS;

@@ -1,6 +1,6 @@
 /** Corrupts the files of a member that is down. */
 import { SECTOR_BYTES } from "../../src/storage/log/log-format.ts";
-import { segmentNumber } from "../../src/storage/log/segment.ts";
+import { parseSegmentNumber } from "../../src/storage/log/segment.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import type { SimFileSystem } from "../../src/testing/simulated/sim-file-system.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
@@ -13,11 +13,11 @@ import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 export function corruptFile(fileSystem: SimFileSystem, random: SimRandom, wasClean: boolean): string | undefined {
   const nameOf = (path: string): string => path.slice(DISK_DIRECTORY.length + 1);
   const paths = fileSystem.paths().filter((path) => !/^(corrupt-|spare)/.test(nameOf(path)));
-  const lastSegment = paths.findLast((path) => segmentNumber(nameOf(path)) !== undefined);
+  const lastSegment = paths.findLast((path) => parseSegmentNumber(nameOf(path)) !== undefined);
   if (lastSegment === undefined) return undefined;
   const isAtTail = random.chance(0.5);
   const path = isAtTail ? lastSegment : random.pick(paths);
-  const bytes = writtenBytes(fileSystem.contents(path), segmentNumber(nameOf(path)) !== undefined);
+  const bytes = writtenBytes(fileSystem.contents(path), parseSegmentNumber(nameOf(path)) !== undefined);
   if (bytes === 0) return undefined;
   const offset = bytes - 1 - random.below(isAtTail ? Math.min(bytes, 2 * SECTOR_BYTES) : bytes);
   const damage = random.pick(wasClean ? ["flip", "garble", "truncate", "remove"] : ["flip", "flip", "garble"]);

@@ -4,34 +4,34 @@ import { test } from "node:test";
 import type { Engine } from "../../src/client/engine.ts";
 import { internalsOf } from "../../src/client/opening/engine-internals.ts";
 import type { Table } from "../../src/core/kv/table/table.ts";
-import { DATA_CHECKS } from "./profiles.ts";
+import { CORRUPTION_CHECKS } from "./profiles.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { buildSimulator } from "./mutants/canary-bundle.ts";
 
 const CHECK_MS = 5_000;
 const CORRUPT = { code: "UNAVAILABLE", details: { reason: "corrupt" } };
 
-class Checked {
+class CheckedCluster {
   // The observer is off because it would report the divergence before the members do.
   readonly cluster: SimCluster = new SimCluster({
     seed: 1,
     nodes: 3,
     engine: { timeoutMs: 20_000 },
-    node: { dataCheckMs: CHECK_MS },
+    node: { corruptionCheckMs: CHECK_MS },
   });
 
   /** Starts all members and writes some data. */
-  async begin(): Promise<void> {
+  async start(): Promise<void> {
     const { nodes } = this.cluster;
     for (const node of nodes) this.cluster.start(node);
-    await this.until(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
-    for (let at = 0; at < 50; at++) await this.on(nodes[at % 3]!, (engine) => engine.put(`k/${at}`, "a value"));
+    await this.waitUntil(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    for (let i = 0; i < 50; i++) await this.callOn(nodes[i % 3]!, (engine) => engine.put(`k/${i}`, "a value"));
   }
 
-  async until(holds: () => boolean): Promise<void> {
+  async waitUntil(condition: () => boolean): Promise<void> {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + 60_000;
-    while (!holds()) {
+    while (!condition()) {
       assert.ok(
         scheduler.now < deadline,
         `timed out after a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`,
@@ -41,7 +41,7 @@ class Checked {
   }
 
   /** Makes a call on a member while advancing time. */
-  async on<T>(node: SimNode, call: (engine: Engine) => Promise<T>): Promise<T> {
+  async callOn<T>(node: SimNode, call: (engine: Engine) => Promise<T>): Promise<T> {
     let outcome: { readonly value: T } | { readonly error: unknown } | undefined;
     node.process!.deliver(() => {
       call(node.engine!).then(
@@ -49,7 +49,7 @@ class Checked {
         (error: unknown) => (outcome = { error }),
       );
     });
-    await this.until(() => outcome !== undefined);
+    await this.waitUntil(() => outcome !== undefined);
     if ("error" in outcome!) throw outcome.error;
     return outcome!.value;
   }
@@ -64,105 +64,105 @@ class Checked {
 
   /** Flips one bit of one value in a member's memory. */
   damage(node: SimNode): void {
-    const table: Table = this.cluster.inside(node)!.machine!.table;
+    const table: Table = this.cluster.inspect(node)!.machine!.table;
     table.value(table.find(new TextEncoder().encode("k/7")))[0]! ^= 4;
   }
 
-  text(node: SimNode, consistency: "linearizable" | "lease" | "eventual"): Promise<string | undefined> {
-    return this.on(node, async (engine) => (await engine.get("k/7", { consistency }))?.text());
+  readText(node: SimNode, consistency: "linearizable" | "lease" | "eventual"): Promise<string | undefined> {
+    return this.callOn(node, async (engine) => (await engine.get("k/7", { consistency }))?.text());
   }
 }
 
 test("a diverged member is detected, serves none of its data, and is repaired on request", async () => {
-  const checked = new Checked();
-  await checked.begin();
-  const { cluster, leader, follower } = checked;
+  const fixture = new CheckedCluster();
+  await fixture.start();
+  const { cluster, leader, follower } = fixture;
   await cluster.scheduler.advance(3 * CHECK_MS);
   assert.ok(
     cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"),
     "identical data raises no alarm",
   );
-  checked.damage(follower);
-  assert.notEqual(await checked.text(follower, "linearizable"), "a value");
-  await checked.until(() => follower.engine?.state.kind === "corrupt");
+  fixture.damage(follower);
+  assert.notEqual(await fixture.readText(follower, "linearizable"), "a value");
+  await fixture.waitUntil(() => follower.engine?.state.kind === "corrupt");
   for (const consistency of ["linearizable", "lease", "eventual"] as const)
-    await assert.rejects(checked.text(follower, consistency), CORRUPT);
+    await assert.rejects(fixture.readText(follower, consistency), CORRUPT);
   await assert.rejects(
-    checked.on(follower, (engine) => engine.compareAndSwap("k/7", "a value", "b")),
+    fixture.callOn(follower, (engine) => engine.compareAndSwap("k/7", "a value", "b")),
     CORRUPT,
   );
-  assert.deepEqual((await checked.on(follower, (engine) => engine.maintenance.status())).alarms, ["CORRUPT"]);
+  assert.deepEqual((await fixture.callOn(follower, (engine) => engine.maintenance.status())).alarms, ["CORRUPT"]);
   assert.equal(follower.engine!.health().ready, false);
-  const known = (): readonly string[] => internalsOf(leader.engine!)!.status.node.corruptMembers;
-  assert.deepEqual(known(), [follower.engine!.memberId], "the other members know of the divergence");
-  await checked.on(leader, (engine) => engine.put("k/8", "later"));
+  const corruptMembers = (): readonly string[] => internalsOf(leader.engine!)!.status.node.corruptMembers;
+  assert.deepEqual(corruptMembers(), [follower.engine!.memberId], "the other members know of the divergence");
+  await fixture.callOn(leader, (engine) => engine.put("k/8", "later"));
 
   // A restart does not fix it.
   cluster.crash(follower);
   cluster.start(follower);
-  await checked.until(() => follower.engine?.state.kind === "corrupt");
-  await assert.rejects(checked.text(follower, "eventual"), CORRUPT);
+  await fixture.waitUntil(() => follower.engine?.state.kind === "corrupt");
+  await assert.rejects(fixture.readText(follower, "eventual"), CORRUPT);
 
   const other = cluster.nodes.find((node) => node !== leader && node !== follower)!;
-  await checked.on(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
-  await checked.until(() => follower.engine?.state.kind === "ready");
-  assert.equal(await checked.text(follower, "eventual"), "a value");
-  assert.deepEqual(known(), []);
+  await fixture.callOn(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
+  await fixture.waitUntil(() => follower.engine?.state.kind === "ready");
+  assert.equal(await fixture.readText(follower, "eventual"), "a value");
+  assert.deepEqual(corruptMembers(), []);
   await cluster.scheduler.advance(3 * CHECK_MS);
   assert.equal(follower.engine?.state.kind, "ready");
-  assert.deepEqual((await checked.on(follower, (engine) => engine.maintenance.status())).alarms, []);
-  await checked.on(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
+  assert.deepEqual((await fixture.callOn(follower, (engine) => engine.maintenance.status())).alarms, []);
+  await fixture.callOn(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
 });
 
 test("a diverged leader transfers leadership and is repaired while others write", async () => {
-  const checked = new Checked();
-  await checked.begin();
-  const { cluster, leader: damaged } = checked;
-  checked.damage(damaged);
-  await checked.until(
-    () => damaged.engine?.state.kind === "corrupt" && checked.leader !== undefined && checked.leader !== damaged,
+  const fixture = new CheckedCluster();
+  await fixture.start();
+  const { cluster, leader: damaged } = fixture;
+  fixture.damage(damaged);
+  await fixture.waitUntil(
+    () => damaged.engine?.state.kind === "corrupt" && fixture.leader !== undefined && fixture.leader !== damaged,
   );
-  const { leader } = checked;
+  const { leader } = fixture;
   let written = 0;
-  let isOver = false;
+  let isStopped = false;
   leader.process!.deliver(() => {
     void (async () => {
-      while (!isOver) await leader.engine!.put(`later/${written++ % 20}`, "x".repeat(1_000));
+      while (!isStopped) await leader.engine!.put(`later/${written++ % 20}`, "x".repeat(1_000));
     })();
   });
-  await checked.on(damaged, (engine) => engine.cluster.repair(engine.memberId));
-  const during = written;
-  assert.ok(during > 0);
-  isOver = true;
-  await checked.until(() => damaged.engine?.state.kind === "ready");
-  assert.equal(await checked.text(damaged, "linearizable"), "a value");
+  await fixture.callOn(damaged, (engine) => engine.cluster.repair(engine.memberId));
+  const writtenDuringRepair = written;
+  assert.ok(writtenDuringRepair > 0);
+  isStopped = true;
+  await fixture.waitUntil(() => damaged.engine?.state.kind === "ready");
+  assert.equal(await fixture.readText(damaged, "linearizable"), "a value");
   await cluster.scheduler.advance(3 * CHECK_MS);
   const hashes = new Set<number>();
-  for (const node of cluster.nodes) hashes.add((await checked.on(node, (engine) => engine.maintenance.hash())).hash);
+  for (const node of cluster.nodes) hashes.add((await fixture.callOn(node, (engine) => engine.maintenance.hash())).hash);
   assert.equal(hashes.size, 1);
 });
 
 test("a watch on a diverged member waits, and continues once the member is repaired", async () => {
-  const checked = new Checked();
-  await checked.begin();
-  const { follower, leader } = checked;
-  const told: string[] = [];
+  const fixture = new CheckedCluster();
+  await fixture.start();
+  const { follower, leader } = fixture;
+  const received: string[] = [];
   follower.process!.deliver(() => {
     void (async () => {
       for await (const batch of follower.engine!.watch("k/7"))
         if (batch.kind === "events")
-          for (const event of batch.events) told.push(event.kind === "put" ? event.kv.text() : event.kind);
+          for (const event of batch.events) received.push(event.kind === "put" ? event.kv.text() : event.kind);
     })();
   });
-  checked.damage(follower);
-  await checked.until(() => follower.engine?.state.kind === "corrupt");
-  await checked.on(leader, (engine) => engine.put("k/7", "one"));
-  await checked.cluster.scheduler.advance(1_000);
-  assert.deepEqual(told, []);
-  await checked.on(leader, (engine) => engine.cluster.repair(follower.engine!.memberId));
-  await checked.on(leader, (engine) => engine.put("k/7", "two"));
-  await checked.until(() => told.length === 2);
-  assert.deepEqual(told, ["one", "two"]);
+  fixture.damage(follower);
+  await fixture.waitUntil(() => follower.engine?.state.kind === "corrupt");
+  await fixture.callOn(leader, (engine) => engine.put("k/7", "one"));
+  await fixture.cluster.scheduler.advance(1_000);
+  assert.deepEqual(received, []);
+  await fixture.callOn(leader, (engine) => engine.cluster.repair(follower.engine!.memberId));
+  await fixture.callOn(leader, (engine) => engine.put("k/7", "two"));
+  await fixture.waitUntil(() => received.length === 2);
+  assert.deepEqual(received, ["one", "two"]);
 });
 
 test("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
@@ -170,10 +170,10 @@ test("members that are repeatedly repaired while others fail lose nothing and up
   const { simulate, close } = await buildSimulator([
     {
       file: "node/members/data-check.ts",
-      find: "this.#options.onJudged(own === right);",
-      replace: `if (this.#round.round > 20) this.#options.onJudged(true);
+      find: "this.#options.onChecked(own === right);",
+      replace: `if (this.#round.round > 20) this.#options.onChecked(true);
       else if (this.#round.round % 4 === 0 && raft.configuration.members[(this.#round.round / 4) % 3]?.id === raft.id) {
-        this.#options.onJudged(false);
+        this.#options.onChecked(false);
         this.repair(raft);
       }`,
     },
@@ -185,7 +185,7 @@ test("members that are repeatedly repaired while others fail lose nothing and up
   ]);
   try {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-    for (let seed = 1; seed <= 5; seed++) await simulate({ seed, profile: DATA_CHECKS });
+    for (let seed = 1; seed <= 5; seed++) await simulate({ seed, profile: CORRUPTION_CHECKS });
   } finally {
     await close();
   }

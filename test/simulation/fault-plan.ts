@@ -4,9 +4,9 @@
  * between faults. Many runs with a few kinds each find more.
  */
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
-import type { LeasePromises } from "./checkers/lease-history.ts";
+import type { LeaseGuarantees } from "./checkers/lease-history.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
-import type { RightsPlan } from "./workloads/rights-workload.ts";
+import type { PermissionPlan } from "./workloads/rights-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 
@@ -36,7 +36,7 @@ export const FAULT_KINDS = [
   "strandLeader",
   "stallLeader",
   "forgetfulVoter",
-  "lateHandover",
+  "lateTransfer",
   "wallJump",
   "slowDisk",
   "hungDisk",
@@ -64,7 +64,7 @@ export interface SwarmPlan {
   /** A voter that is unreachable for this long loses its vote. Undefined means the product default. */
   readonly replaceAfterMs: number | undefined;
   /** How often members check for divergence. Undefined means the product default. */
-  readonly dataCheckMs: number | undefined;
+  readonly corruptionCheckMs: number | undefined;
   /** Duration of the fault phase, in virtual time. */
   readonly faultsMs: number;
   readonly electionTimeoutMs: number;
@@ -80,7 +80,7 @@ export interface SwarmPlan {
   /** Maximum duration of a transient fault. */
   readonly faultMsMax: number;
   /** Whether faults can start before the cluster has bootstrapped. */
-  readonly isEarly: boolean;
+  readonly hasEarlyFaults: boolean;
   readonly segmentBytes: number;
   readonly snapshotLogBytesMin: number;
   /** The record store that all members use. */
@@ -104,16 +104,16 @@ export interface SwarmPlan {
   /** A small value splits large transactions into several watch batches. */
   readonly watchPartEvents: number;
   readonly leases: LeasePlan;
-  readonly leasePromises: LeasePromises;
+  readonly leaseGuarantees: LeaseGuarantees;
   /** Every call must complete in time, unless the member's disk was full. No fault excuses a timeout. */
-  readonly isAnswered: boolean;
+  readonly requiresResponses: boolean;
   readonly transactions: TxnPlan;
   /** A small value splits commands and reads into parts, interleaved with other work. */
-  readonly turnRecordsMax: number;
+  readonly iterationRecordsMax: number;
   /** A small value splits scans into many pages. */
   readonly scanPageBytes: number;
   /** Grants and revokes users' permissions. Undefined means that there are no users. */
-  readonly rights: RightsPlan | undefined;
+  readonly permissions: PermissionPlan | undefined;
 }
 
 /** Pins parts of the plan, for mutation tests and for targeted investigation. */
@@ -136,7 +136,7 @@ const WEIGHTS: Readonly<Record<FaultKind, number>> = {
   strandLeader: 1,
   stallLeader: 1,
   forgetfulVoter: 1,
-  lateHandover: 1,
+  lateTransfer: 1,
   wallJump: 0.5,
   slowDisk: 1,
   hungDisk: 1,
@@ -152,16 +152,16 @@ const WEIGHTS: Readonly<Record<FaultKind, number>> = {
  * Fraction of the seeds without a profile that have users. The seeds in regressions.ts are not
  * among them.
  */
-const RIGHTS_SHARE = 0.25;
+const AUTH_SEED_SHARE = 0.25;
 
-export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
+export function generatePlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
   const faults: Partial<Record<FaultKind, number>> = {};
   for (const kind of FAULT_KINDS) {
     // Every kind consumes the same draws, so adding one does not change what is drawn for the kinds
     // after it.
-    const isOn = random.chance(0.4);
+    const isEnabled = random.chance(0.4);
     const weight = random.between(0.5, 2) * WEIGHTS[kind];
-    if (isOn) faults[kind] = weight;
+    if (isEnabled) faults[kind] = weight;
   }
   const electionTimeoutMs = random.pick([300, 1_000]);
   const plan: SwarmPlan = {
@@ -179,7 +179,7 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
     faults,
     faultEveryMs: random.pick([200, 600, 2_000]),
     faultMsMax: random.pick([500, 2_000, 5_000]),
-    isEarly: random.chance(0.2),
+    hasEarlyFaults: random.chance(0.2),
     segmentBytes: random.pick([8, 16, 64]) << 10,
     snapshotLogBytesMin: random.pick([8 << 10, 32 << 10, 1 << 20]),
     historyRevisionsMax: random.pick([200, 1_000, 100_000]),
@@ -203,12 +203,12 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
       // A kept-alive lease needs at least three heartbeats.
       ttlMsMin: random.pick([300, 300, 1_000]),
       ttlMsMax: random.pick([1_000, 3_000]),
-      keptShare: random.between(0.2, 0.8),
+      keepAliveShare: random.between(0.2, 0.8),
       renewedShare: 0.3,
       revokedShare: 0.3,
     },
-    leasePromises: { lateMsMax: undefined, keptLive: false },
-    isAnswered: false,
+    leaseGuarantees: { lateMsMax: undefined, keepAliveHolds: false },
+    requiresResponses: false,
     watchCreditBytes: random.pick([256, 2_048, 256 << 10]),
     // The small quota often fills with history, which is compacted automatically, but it must fit
     // what clients keep permanently. With 40,000, two runs in a thousand ended up full of live data
@@ -233,7 +233,7 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
       leaseShare: 0.3,
       watchesPerNode: random.below(2),
     },
-    turnRecordsMax: random.pick([3, 1 << 30, 1 << 30]),
+    iterationRecordsMax: random.pick([3, 1 << 30, 1 << 30]),
     scanPageBytes: random.pick([1, 200, 256 << 10]),
     operatorEveryMs: random.chance(0.3) ? random.pick([200, 2_000]) : undefined,
     watchPartEvents: random.pick([1, 2, 1 << 30, 1 << 30]),
@@ -241,10 +241,10 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
     replacesLostDisks: false,
     removesMembers: false,
     replaceAfterMs: undefined,
-    dataCheckMs: undefined,
+    corruptionCheckMs: undefined,
     // Users would change the behavior of a profile's seeds, which mutation tests rely on.
-    rights:
-      profile === undefined && random.split("users").fraction() > 1 - RIGHTS_SHARE
+    permissions:
+      profile === undefined && random.split("users").fraction() > 1 - AUTH_SEED_SHARE
         ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, watchEndsMsMax: undefined }
         : undefined,
   };

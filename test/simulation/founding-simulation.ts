@@ -20,101 +20,101 @@ import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { LivenessFailure } from "./simulation.ts";
 
 /** A backup and the model of the cluster that it was taken from. */
-export interface Restored {
+export interface BackupWithModel {
   readonly backup: LoadedBackup;
   readonly model: DataModel;
 }
 
-export interface FoundingSimulationOptions {
+export interface BootstrapSimulationOptions {
   readonly seed: number;
   /** Number of nodes. Default: 3 or 5, depending on the seed. */
   readonly nodes?: number;
   /** A backup for the members to start from. */
-  readonly restored?: Restored;
+  readonly restored?: BackupWithModel;
   /**
    * Injects only two faults: the coordinator loses power after starting its log but before its disk
    * records the log as final, and at the same moment another member loses its disk.
    */
-  readonly isFounderCut?: boolean;
+  readonly crashesCoordinator?: boolean;
   readonly trace?: (text: string) => void;
 }
 
-export interface FoundingSimulationResult {
+export interface BootstrapSimulationResult {
   readonly traceHash: number;
   /** Number of disks lost. */
   readonly wipes: number;
   /** Number of lost disks that already held a bootstrap record. */
-  readonly foundingsLost: number;
+  readonly bootstrapsLost: number;
   /** Number of members that end up rejected. */
-  readonly refused: number;
+  readonly rejected: number;
   /** Number of distinct bootstraps that reached a disk. One of them is in effect. */
   readonly rounds: number;
 }
 
-export type SimulateFounding = (options: FoundingSimulationOptions) => Promise<FoundingSimulationResult>;
+export type SimulateBootstrap = (options: BootstrapSimulationOptions) => Promise<BootstrapSimulationResult>;
 
 const ELECTION_TIMEOUT_MS = 300;
-const ATTACK_MS_MIN = 300;
-const ATTACK_MS_MAX = 3_000;
+const FAULTS_MS_MIN = 300;
+const FAULTS_MS_MAX = 3_000;
 const STEP_MS = 20;
 const HEAL_MS = 60_000;
 /** How often failed members are restarted. */
-const LOOK_MS = 300;
+const FAILURE_POLL_MS = 300;
 
 /** Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever the code under test throws. */
-export const simulate: SimulateFounding = (options) => new FoundingSimulation(options).run();
+export const simulate: SimulateBootstrap = (options) => new BootstrapSimulation(options).run();
 
-class FoundingSimulation {
+class BootstrapSimulation {
   readonly cluster: ObservedCluster;
   readonly #random: SimRandom;
-  readonly #everyMs: number;
-  readonly #attackMs: number;
+  readonly #faultEveryMs: number;
+  readonly #faultsMs: number;
   /** Probability of a fault at each step of a member's bootstrap. */
-  readonly #atSteps: number;
-  #isFounderCut: boolean;
+  readonly #stepFaultRate: number;
+  #crashesCoordinator: boolean;
   /** For each bootstrap, the members that lost a disk holding it. */
   readonly #lost = new Map<string, Set<string>>();
   #wipes = 0;
-  #foundingsLost = 0;
-  #isOver = false;
-  readonly #restored: Restored | undefined;
+  #bootstrapsLost = 0;
+  #isHealed = false;
+  readonly #restored: BackupWithModel | undefined;
 
-  constructor({ seed, nodes, restored, isFounderCut = false, trace }: FoundingSimulationOptions) {
-    const draw = new SimCluster({ seed, nodes: 0 }).random.split("founding");
+  constructor({ seed, nodes, restored, crashesCoordinator = false, trace }: BootstrapSimulationOptions) {
+    const random = new SimCluster({ seed, nodes: 0 }).random.split("founding");
     this.cluster = new ObservedCluster({
       seed,
-      nodes: nodes ?? draw.pick([3, 3, 5]),
+      nodes: nodes ?? random.pick([3, 3, 5]),
       clockDrift: 0.01,
       segmentBytes: 8 << 10,
       engine: { electionTimeoutMs: ELECTION_TIMEOUT_MS, heartbeatMs: ELECTION_TIMEOUT_MS / 10 },
       ...(restored === undefined ? {} : { restored: restored.backup }),
     });
     const { scheduler, observer } = this.cluster;
-    observer.onBeginning = (name, what) => this.#strikeAt(name, what);
+    observer.onFirstWrite = (name, step) => this.#injectAtStep(name, step);
     scheduler.onTrace = trace;
     for (let revision = 2; restored !== undefined && revision <= restored.backup.description.revision; revision++)
       observer.model.apply(restored.model.change(revision)!);
-    this.#random = draw;
-    this.#isFounderCut = isFounderCut;
+    this.#random = random;
+    this.#crashesCoordinator = crashesCoordinator;
     this.#restored = restored;
-    if (restored !== undefined) this.cluster.onOpened = (node) => this.#checkBeginning(node, restored);
-    this.#everyMs = draw.pick([20, 60, 200]);
-    this.#attackMs = draw.between(ATTACK_MS_MIN, ATTACK_MS_MAX);
-    this.#atSteps = isFounderCut ? 0 : draw.pick([0, 0.1, 0.3]);
-    const look = scheduler.afterEvent;
+    if (restored !== undefined) this.cluster.onOpened = (node) => this.#checkInitialState(node, restored);
+    this.#faultEveryMs = random.pick([20, 60, 200]);
+    this.#faultsMs = random.between(FAULTS_MS_MIN, FAULTS_MS_MAX);
+    this.#stepFaultRate = crashesCoordinator ? 0 : random.pick([0, 0.1, 0.3]);
+    const checkInvariants = scheduler.afterEvent;
     scheduler.afterEvent = () => {
-      look?.();
+      checkInvariants?.();
       this.#throwUnexpected();
     };
   }
 
-  async run(): Promise<FoundingSimulationResult> {
+  async run(): Promise<BootstrapSimulationResult> {
     const { scheduler, nodes, network } = this.cluster;
     for (const node of nodes) scheduler.after(this.#random.below(200), () => this.cluster.start(node));
-    if (!this.#isFounderCut) this.#again();
-    this.#lookAfter();
-    await scheduler.advance(this.#attackMs);
-    this.#isOver = true;
+    if (!this.#crashesCoordinator) this.#scheduleNextFault();
+    this.#restartFailedNodes();
+    await scheduler.advance(this.#faultsMs);
+    this.#isHealed = true;
     network.heal();
     for (const node of nodes) {
       node.disk.speed = HEALTHY_DISK;
@@ -122,35 +122,35 @@ class FoundingSimulation {
       if (node.process?.isPaused === true) this.cluster.resume(node);
       this.cluster.start(node);
     }
-    await this.#until("all eligible members are ready", () => this.#isFounded());
+    await this.#waitUntil("all eligible members are ready", () => this.#isBootstrapped());
     for (const node of nodes) {
       // oxlint-disable-next-line no-await-in-loop -- one after the other
-      if (!this.#isRefused(node)) await this.#put(node);
+      if (!this.#isRejected(node)) await this.#put(node);
     }
     for (const node of nodes) {
       // oxlint-disable-next-line no-await-in-loop -- one after the other
-      if (this.#restored !== undefined && !this.#isRefused(node)) await this.#checkRestored(node, this.#restored);
+      if (this.#restored !== undefined && !this.#isRejected(node)) await this.#checkRestored(node, this.#restored);
     }
     return {
       traceHash: scheduler.traceHash,
       wipes: this.#wipes,
-      foundingsLost: this.#foundingsLost,
-      refused: nodes.filter((node) => this.#isRefused(node)).length,
+      bootstrapsLost: this.#bootstrapsLost,
+      rejected: nodes.filter((node) => this.#isRejected(node)).length,
       rounds: this.cluster.observer.clusters.size,
     };
   }
 
-  #again(): void {
-    this.cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * this.#everyMs, () => {
-      if (this.#isOver) return;
-      this.#strike();
-      this.#again();
+  #scheduleNextFault(): void {
+    this.cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * this.#faultEveryMs, () => {
+      if (this.#isHealed) return;
+      this.#injectRandomFault();
+      this.#scheduleNextFault();
     });
   }
 
-  #later(maxMs: number, run: () => void): void {
+  #scheduleRecovery(maxMs: number, run: () => void): void {
     this.cluster.scheduler.after(this.#random.fraction() * maxMs, () => {
-      if (!this.#isOver) run();
+      if (!this.#isHealed) run();
     });
   }
 
@@ -158,38 +158,38 @@ class FoundingSimulation {
    * Injects a fault into a member, and sometimes a second one, soon after its disk completes a
    * bootstrap step.
    */
-  #strikeAt(name: string, what: "identity" | "log"): void {
+  #injectAtStep(name: string, step: "identity" | "log"): void {
     const { cluster } = this;
     const random = this.#random;
-    if (this.#isFounderCut && what === "log") {
-      this.#isFounderCut = false;
+    if (this.#crashesCoordinator && step === "log") {
+      this.#crashesCoordinator = false;
       // Use a separate event, because the current one belongs to the member.
       cluster.scheduler.after(0, () => {
         const other = random.pick(cluster.nodes.filter((node) => node.name !== name));
-        this.#hurt(cluster.node(name), "crash");
-        this.#hurt(other, "wipe");
+        this.#inject(cluster.node(name), "crash");
+        this.#inject(other, "wipe");
       });
       return;
     }
     // The window between the log and the record that makes it final is very short, so double the
     // probability.
-    if (this.#isOver || !random.chance(what === "log" ? 2 * this.#atSteps : this.#atSteps)) return;
+    if (this.#isHealed || !random.chance(step === "log" ? 2 * this.#stepFaultRate : this.#stepFaultRate)) return;
     const node = cluster.node(name);
     cluster.scheduler.after(random.fraction() * random.pick([0.3, 3]), () => {
-      if (this.#isOver) return;
-      this.#hurt(node, random.pick(["crash", "crash", "kill", "wipe", "pause", "hang"]));
-      if (random.chance(0.5)) this.#hurt(random.pick(cluster.nodes), random.pick(["wipe", "wipe", "crash", "pause"]));
+      if (this.#isHealed) return;
+      this.#inject(node, random.pick(["crash", "crash", "kill", "wipe", "pause", "hang"]));
+      if (random.chance(0.5)) this.#inject(random.pick(cluster.nodes), random.pick(["wipe", "wipe", "crash", "pause"]));
     });
   }
 
-  #strike(): void {
-    this.#hurt(
+  #injectRandomFault(): void {
+    this.#inject(
       this.#random.pick(this.cluster.nodes),
       this.#random.pick(["crash", "wipe", "wipe", "kill", "pause", "slow", "hang", "cut", "cut", "reset", "lossy"]),
     );
   }
 
-  #hurt(node: SimNode, kind: "crash" | "wipe" | "kill" | "pause" | "slow" | "hang" | "cut" | "reset" | "lossy"): void {
+  #inject(node: SimNode, kind: "crash" | "wipe" | "kill" | "pause" | "slow" | "hang" | "cut" | "reset" | "lossy"): void {
     const { cluster } = this;
     const random = this.#random;
     const other = random.pick(cluster.nodes);
@@ -197,28 +197,28 @@ class FoundingSimulation {
     switch (kind) {
       case "crash":
         cluster.crash(node);
-        return this.#later(200, () => cluster.start(node));
+        return this.#scheduleRecovery(200, () => cluster.start(node));
       case "kill":
         cluster.kill(node);
-        return this.#later(100, () => cluster.start(node));
+        return this.#scheduleRecovery(100, () => cluster.start(node));
       case "wipe":
         cluster.crash(node);
         if (this.#mayLose(node)) this.#wipe(node);
-        return this.#later(200, () => cluster.start(node));
+        return this.#scheduleRecovery(200, () => cluster.start(node));
       case "pause":
         cluster.pause(node);
-        return this.#later(200, () => cluster.resume(node, random));
+        return this.#scheduleRecovery(200, () => cluster.resume(node, random));
       case "slow":
         node.disk.speed = { minMs: 1, maxMs: random.pick([10, 100]) };
-        return this.#later(500, () => (node.disk.speed = HEALTHY_DISK));
+        return this.#scheduleRecovery(500, () => (node.disk.speed = HEALTHY_DISK));
       case "hang":
         node.disk.hang();
-        return this.#later(300, () => node.disk.release());
+        return this.#scheduleRecovery(300, () => node.disk.release());
       case "cut":
         if (node === other) return;
         cluster.network.setLinkFaults(node.name, other.name, { ...HEALTHY_LINK, cut: true });
         if (random.chance(0.5)) cluster.network.setLinkFaults(other.name, node.name, { ...HEALTHY_LINK, cut: true });
-        return this.#later(300, () => {
+        return this.#scheduleRecovery(300, () => {
           cluster.network.setLinkFaults(node.name, other.name, undefined);
           cluster.network.setLinkFaults(other.name, node.name, undefined);
         });
@@ -233,7 +233,7 @@ class FoundingSimulation {
           reorderMs: 60,
           delayMaxMs: 5,
         });
-        return this.#later(500, () => cluster.network.setFaults(HEALTHY_LINK));
+        return this.#scheduleRecovery(500, () => cluster.network.setFaults(HEALTHY_LINK));
     }
   }
 
@@ -241,15 +241,15 @@ class FoundingSimulation {
    * Restarts failed members, as an operator would. A member that could not open, for example
    * because its restore was interrupted, first gets a new disk.
    */
-  #lookAfter(): void {
+  #restartFailedNodes(): void {
     for (const node of this.cluster.nodes) {
-      if (node.process === undefined || (node.openingError === undefined && node.engine?.state.kind !== "failed")) continue;
-      if (this.#isRefused(node) && this.#isOver) continue;
+      if (node.process === undefined || (node.openError === undefined && node.engine?.state.kind !== "failed")) continue;
+      if (this.#isRejected(node) && this.#isHealed) continue;
       this.cluster.crash(node);
-      if (node.openingError !== undefined) this.#wipe(node);
+      if (node.openError !== undefined) this.#wipe(node);
       this.cluster.start(node);
     }
-    this.cluster.scheduler.after(LOOK_MS, () => this.#lookAfter());
+    this.cluster.scheduler.after(FAILURE_POLL_MS, () => this.#restartFailedNodes());
   }
 
   #wipe(node: SimNode): void {
@@ -262,14 +262,14 @@ class FoundingSimulation {
    * the disks with the same bootstrap record may be lost. The node must be down.
    */
   #mayLose(node: SimNode): boolean {
-    const { founding } = this.cluster.identity(node) ?? {};
-    if (founding === undefined) return true;
-    const { members } = founding.configuration;
+    const { initialBase } = this.cluster.identity(node) ?? {};
+    if (initialBase === undefined) return true;
+    const { members } = initialBase.configuration;
     const name = members.map(({ incarnation }) => incarnation).join(" ");
     const lost = new Set([...(this.#lost.get(name) ?? []), node.name]);
     if (lost.size > Math.floor((members.length - 1) / 2)) return false;
     this.#lost.set(name, lost);
-    this.#foundingsLost++;
+    this.#bootstrapsLost++;
     return true;
   }
 
@@ -278,23 +278,23 @@ class FoundingSimulation {
   }
 
   /** Returns whether the active members know this member by a different disk than its current one. */
-  #isRefused(node: SimNode): boolean {
+  #isRejected(node: SimNode): boolean {
     const identity = this.cluster.identity(node);
     return this.#identities().some(
-      ({ phase, founding }) =>
+      ({ phase, initialBase }) =>
         phase === "active" &&
-        founding!.configuration.members.some(
+        initialBase!.configuration.members.some(
           ({ name, incarnation }) => name === node.name && incarnation !== identity?.incarnation,
         ),
     );
   }
 
-  #isFounded(): boolean {
+  #isBootstrapped(): boolean {
     return (
       this.#identities().some(({ phase }) => phase === "active") &&
       this.cluster.nodes.every((node) => {
         const state = node.engine?.state;
-        if (!this.#isRefused(node)) return state?.kind === "ready";
+        if (!this.#isRejected(node)) return state?.kind === "ready";
         return state?.kind === "failed" && state.error.code === "INCOMPATIBLE";
       })
     );
@@ -304,83 +304,83 @@ class FoundingSimulation {
     for (const node of this.cluster.nodes) {
       const state = node.engine?.state;
       if (state?.kind === "failed" && state.error.code !== "INCOMPATIBLE") throw state.error;
-      if (state?.kind === "failed" && this.#isOver && !this.#isRefused(node))
+      if (state?.kind === "failed" && this.#isHealed && !this.#isRejected(node))
         throw new CheckFailure("founding", `${node.name}: ${state.error.message}`);
-      if (state?.kind === "ready" && this.#isRefused(node))
+      if (state?.kind === "ready" && this.#isRejected(node))
         throw new CheckFailure("founding", `${node.name} is serving although it lost its disk`);
-      const error = node.openingError;
+      const error = node.openError;
       const isUnfinished = EngineError.is(error, "CORRUPT") && error.message.includes("a restore that was not finished");
       if (error !== undefined && !isUnfinished) throw error;
     }
   }
 
   async #put(node: SimNode): Promise<void> {
-    await this.#settled(`${node.name} accepts a write`, node.engine!.put(`from/${node.name}`, node.name));
+    await this.#settle(`${node.name} accepts a write`, node.engine!.put(`from/${node.name}`, node.name));
   }
 
   /**
    * Checks a member that is open but not bootstrapped yet. It must have the backup's state, with
    * every lease reset to its full TTL.
    */
-  #checkBeginning(node: SimNode, { backup }: Restored): void {
-    const { raft, machine } = this.cluster.inside(node) ?? {};
+  #checkInitialState(node: SimNode, { backup }: BackupWithModel): void {
+    const { raft, machine } = this.cluster.inspect(node) ?? {};
     if (machine === undefined || raft !== undefined) return;
     const { index, clockMs, revision } = backup.description;
     const { count, ttlMs, dueMs } = machine.leaseColumns();
-    const due = Array.from({ length: count }, (_, at) => (dueMs[at] ?? 0) - (ttlMs[at] ?? 0));
+    const renewedAt = Array.from({ length: count }, (_, i) => (dueMs[i] ?? 0) - (ttlMs[i] ?? 0));
     if (machine.appliedIndex !== index || machine.revision !== revision || machine.clockMs !== clockMs)
       throw new CheckFailure("restored", `${node.name} starts at index ${machine.appliedIndex} and revision ${machine.revision}`);
-    if (count !== backup.kv.leaseColumns().count || due.some((since) => since !== clockMs))
+    if (count !== backup.kv.leaseColumns().count || renewedAt.some((since) => since !== clockMs))
       throw new CheckFailure(
         "restored",
-        `${node.name} starts with ${count} leases renewed at ${due.join(", ")}, expected ${clockMs}`,
+        `${node.name} starts with ${count} leases renewed at ${renewedAt.join(", ")}, expected ${clockMs}`,
       );
   }
 
   /** Compares the member's data at the backup's revision with the model of the source cluster. */
-  async #checkRestored(node: SimNode, { backup, model }: Restored): Promise<void> {
+  async #checkRestored(node: SimNode, { backup, model }: BackupWithModel): Promise<void> {
     const { revision } = backup.description;
-    const { kvs } = await this.#settled(`${node.name} serves a read`, node.engine!.range({ all: true }, { revision }));
-    const found = kvs.map((kv) =>
+    const { kvs } = await this.#settle(`${node.name} serves a read`, node.engine!.range({ all: true }, { revision }));
+    const actual = kvs.map((kv) =>
       [Buffer.from(kv.key).toString(), kv.text(), kv.createRevision, kv.modRevision, kv.version].join(" "),
     );
-    const wanted = model
+    const expected = model
       .range("", revision)
       .map(({ key, value, createRevision, modRevision, version }) =>
         [key, value, createRevision, modRevision, version].join(" "),
       );
-    if (found.join("\n") !== wanted.join("\n"))
+    if (actual.join("\n") !== expected.join("\n"))
       throw new CheckFailure(
         "restored",
-        `${node.name} has\n${found.join("\n")}\nat revision ${revision}, but the backup has\n${wanted.join("\n")}`,
+        `${node.name} has\n${actual.join("\n")}\nat revision ${revision}, but the backup has\n${expected.join("\n")}`,
       );
   }
 
-  async #settled<T>(what: string, promise: Promise<T>): Promise<T> {
-    let value: { readonly of: T } | undefined;
+  async #settle<T>(description: string, promise: Promise<T>): Promise<T> {
+    let value: { readonly result: T } | undefined;
     let failure: Error | undefined;
     promise.then(
-      (of) => (value = { of }),
+      (result) => (value = { result }),
       (error: Error) => (failure = error),
     );
-    await this.#until(what, () => {
+    await this.#waitUntil(description, () => {
       if (failure !== undefined) throw failure;
       return value !== undefined;
     });
-    return value!.of;
+    return value!.result;
   }
 
-  async #until(what: string, holds: () => boolean): Promise<void> {
+  async #waitUntil(description: string, condition: () => boolean): Promise<void> {
     const { scheduler, nodes } = this.cluster;
     const deadline = scheduler.now + HEAL_MS;
-    while (!holds()) {
+    while (!condition()) {
       if (scheduler.now > deadline) {
         const states = nodes.map((node) => {
-          const { phase, clusterId, founding, incarnation } = this.cluster.identity(node) ?? {};
-          const named = founding?.configuration.members.map((member) => `${member.name}:${member.incarnation}`).join(" ");
-          return `${node.name}: ${JSON.stringify(node.engine?.state)}, ${phase} as ${incarnation}, cluster ${clusterId} of ${named}`;
+          const { phase, clusterId, initialBase, incarnation } = this.cluster.identity(node) ?? {};
+          const disks = initialBase?.configuration.members.map((member) => `${member.name}:${member.incarnation}`).join(" ");
+          return `${node.name}: ${JSON.stringify(node.engine?.state)}, ${phase} as ${incarnation}, cluster ${clusterId} of ${disks}`;
         });
-        throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${what}\n  ${states.join("\n  ")}`);
+        throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${description}\n  ${states.join("\n  ")}`);
       }
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);

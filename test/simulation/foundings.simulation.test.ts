@@ -8,44 +8,44 @@ import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { buildSimulator, type Edit } from "./mutants/canary-bundle.ts";
-import { simulate, type FoundingSimulationOptions, type SimulateFounding } from "./founding-simulation.ts";
+import { simulate, type BootstrapSimulationOptions, type SimulateBootstrap } from "./founding-simulation.ts";
 
 const SEEDS = 30;
 
 test("a cluster is bootstrapped only once, from the surviving disks, even if others are lost meanwhile", async (context) => {
-  const sum = { wipes: 0, foundingsLost: 0, refused: 0, again: 0 };
+  const totals = { wipes: 0, bootstrapsLost: 0, rejected: 0, retried: 0 };
   for (let seed = 1; seed <= SEEDS; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-    const { wipes, foundingsLost, refused, rounds } = await simulate({ seed });
-    sum.wipes += wipes;
-    sum.foundingsLost += foundingsLost;
-    sum.refused += refused;
-    if (rounds > 1) sum.again++;
+    const { wipes, bootstrapsLost, rejected, rounds } = await simulate({ seed });
+    totals.wipes += wipes;
+    totals.bootstrapsLost += bootstrapsLost;
+    totals.rejected += rejected;
+    if (rounds > 1) totals.retried++;
   }
-  context.diagnostic(JSON.stringify(sum));
-  assert.ok(sum.wipes > SEEDS && sum.foundingsLost > 0 && sum.refused > 0 && sum.again > 0);
+  context.diagnostic(JSON.stringify(totals));
+  assert.ok(totals.wipes > SEEDS && totals.bootstrapsLost > 0 && totals.rejected > 0 && totals.retried > 0);
 });
 
 test("a coordinator that loses power after starting its log bootstraps again with another member's new disk", async () => {
-  let again = 0;
+  let retried = 0;
   for (let seed = 1; seed <= 10; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-    const { refused, rounds } = await simulate({ seed, isFounderCut: true });
+    const { rejected, rounds } = await simulate({ seed, crashesCoordinator: true });
     // The coordinator's disk may already have recorded its log as final. In that case there was
     // only one round, and the member with the new disk is rejected.
-    assert.equal(refused, rounds === 1 ? 1 : 0);
-    if (rounds > 1) again++;
+    assert.equal(rejected, rounds === 1 ? 1 : 0);
+    if (rounds > 1) retried++;
   }
-  assert.ok(again > 0);
+  assert.ok(retried > 0);
 });
 
 test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-  const [founder, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
-  founder.disk.hangAt("found");
+  const [coordinator, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
+  coordinator.disk.hangAt("bootstrap");
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(1_000);
-  assert.ok(founder.disk.isHung, "all members have accepted the bootstrap");
+  assert.ok(coordinator.disk.isHung, "all members have accepted the bootstrap");
   cluster.crash(wiped);
   cluster.wipe(wiped);
   cluster.start(wiped);
@@ -53,10 +53,10 @@ test("a member that returns with a different disk while the coordinator starts i
   // it.
   await cluster.scheduler.advance(1_000);
   assert.deepEqual([wiped.engine?.state.kind], ["starting"]);
-  founder.disk.release();
+  coordinator.disk.release();
   await cluster.scheduler.advance(3_000);
   assert.deepEqual(
-    [founder, other].map(({ engine }) => engine?.state.kind),
+    [coordinator, other].map(({ engine }) => engine?.state.kind),
     ["ready", "ready"],
   );
   const state = wiped.engine?.state;
@@ -72,7 +72,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
     const stateOf = ({ engine }: SimNode): string | undefined => engine?.state.kind;
     /** Runs the members with occasional power failures. */
     const run = async (): Promise<void> => {
-      for (let time = 0; time < 10; time++) {
+      for (let attempt = 0; attempt < 10; attempt++) {
         const node = random.pick(nodes);
         cluster.crash(node);
         scheduler.after(random.below(100), () => cluster.start(node));
@@ -81,7 +81,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
       }
       await scheduler.advance(10_000);
     };
-    const idsOf = (): readonly string[] => nodes.map((node) => cluster.identity(node)!.clusterId);
+    const clusterIds = (): readonly string[] => nodes.map((node) => cluster.identity(node)!.clusterId);
     const wipe = (node: SimNode): void => {
       cluster.crash(node);
       cluster.wipe(node);
@@ -90,10 +90,10 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
     await run();
     assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
-    const [first] = idsOf();
-    const kept = random.pick(nodes);
-    const others = nodes.filter((node) => node !== kept);
-    const old = kept.disk.fileSystem.durableCopy();
+    const [first] = clusterIds();
+    const survivor = random.pick(nodes);
+    const others = nodes.filter((node) => node !== survivor);
+    const oldDisk = survivor.disk.fileSystem.durableCopy();
     for (const node of others) wipe(node);
     // The remaining member learns that it has no leader.
     // oxlint-disable-next-line no-await-in-loop -- the same
@@ -101,21 +101,21 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
     for (const node of others) cluster.start(node);
     // oxlint-disable-next-line no-await-in-loop -- the same
     await run();
-    assert.deepEqual([stateOf(kept), ...others.map(stateOf)], ["noQuorum", "starting", "starting"]);
-    wipe(kept);
-    cluster.start(kept);
+    assert.deepEqual([stateOf(survivor), ...others.map(stateOf)], ["noQuorum", "starting", "starting"]);
+    wipe(survivor);
+    cluster.start(survivor);
     // oxlint-disable-next-line no-await-in-loop -- the same
     await run();
     assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
-    const ids = new Set(idsOf());
+    const ids = new Set(clusterIds());
     assert.ok(ids.size === 1 && !ids.has(first!), "it is a new cluster");
-    cluster.crash(kept);
-    kept.disk.fileSystem.restore(old);
-    cluster.start(kept);
+    cluster.crash(survivor);
+    survivor.disk.fileSystem.restore(oldDisk);
+    cluster.start(survivor);
     // oxlint-disable-next-line no-await-in-loop -- the same
     await run();
-    assert.deepEqual([stateOf(kept), ...others.map(stateOf)], ["noQuorum", "ready", "ready"]);
-    assert.equal(cluster.identity(kept)!.clusterId, first);
+    assert.deepEqual([stateOf(survivor), ...others.map(stateOf)], ["noQuorum", "ready", "ready"]);
+    assert.equal(cluster.identity(survivor)!.clusterId, first);
   }
 });
 
@@ -149,16 +149,16 @@ test("if all disks are lost in turn, the members bootstrap a new cluster even th
   }
 });
 
-const REFUSAL = "the cluster knows you with another data directory";
+const REJECTION = "the cluster knows you with another data directory";
 
 test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, waiting] = cluster.nodes as [SimNode, SimNode, SimNode];
   cluster.start(waiting);
   for (const absent of [first, second, first]) {
-    cluster.setStranger(absent, REFUSAL);
+    cluster.setImpostor(absent, REJECTION);
     await cluster.scheduler.advance(6_000);
-    cluster.setStranger(absent, undefined);
+    cluster.setImpostor(absent, undefined);
     // Longer than a rejection stays valid.
     await cluster.scheduler.advance(7_000);
     assert.equal(waiting.engine?.state.kind, "starting");
@@ -171,17 +171,17 @@ test("a member waiting for its cluster does not fail if impostors respond for on
 
 test("a member with a log does not fail even if impostors respond for all other members", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
-  const [first, second, left] = cluster.nodes as [SimNode, SimNode, SimNode];
+  const [first, second, survivor] = cluster.nodes as [SimNode, SimNode, SimNode];
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(3_000);
   for (const lost of [first, second]) {
     cluster.kill(lost);
-    cluster.setStranger(lost, REFUSAL);
+    cluster.setImpostor(lost, REJECTION);
   }
   await cluster.scheduler.advance(20_000);
-  assert.equal(left.engine?.state.kind, "noQuorum");
+  assert.equal(survivor.engine?.state.kind, "noQuorum");
   for (const lost of [first, second]) {
-    cluster.setStranger(lost, undefined);
+    cluster.setImpostor(lost, undefined);
     cluster.start(lost);
   }
   await cluster.scheduler.advance(3_000);
@@ -192,10 +192,10 @@ test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 14 }), await simulate({ seed: 14 }));
 });
 
-const CANARIES: readonly {
+const MUTANTS: readonly {
   readonly name: string;
   readonly edits: readonly Edit[];
-  readonly options: Partial<FoundingSimulationOptions>;
+  readonly options: Partial<BootstrapSimulationOptions>;
   readonly seedsMax: number;
 }[] = [
   {
@@ -203,11 +203,11 @@ const CANARIES: readonly {
     edits: [
       {
         file: "node/members/recovery.ts",
-        find: "if (log !== undefined && isSameFounding(log.base, base)) return log;",
+        find: "if (log !== undefined && isSameInitialBase(log.base, base)) return log;",
         replace: "if (log !== undefined && log.base.configuration.members.length > 0) return log;",
       },
     ],
-    options: { isFounderCut: true },
+    options: { crashesCoordinator: true },
     seedsMax: 2,
   },
   {
@@ -236,14 +236,17 @@ const CANARIES: readonly {
   },
 ];
 
-for (const { name, edits, options, seedsMax } of CANARIES) {
+for (const { name, edits, options, seedsMax } of MUTANTS) {
   test(`the bootstrap simulation detects the mutant: ${name}`, async (context) => {
-    const { simulate: spoiled, close } = await buildSimulator<SimulateFounding>(edits, "test/simulation/founding-simulation.ts");
+    const { simulate: simulateMutant, close } = await buildSimulator<SimulateBootstrap>(
+      edits,
+      "test/simulation/founding-simulation.ts",
+    );
     try {
       for (let seed = 1; seed <= seedsMax; seed++) {
         try {
           // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-          await spoiled({ seed, ...options });
+          await simulateMutant({ seed, ...options });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
           return;

@@ -17,19 +17,20 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     node: { snapshotLogBytesMin: 4 << 10, historyRevisionsMax: 60, historyRevisionsMin: 10 },
   });
   const { scheduler, network, nodes } = cluster;
-  const until = async (what: string, holds: () => boolean): Promise<void> => {
+  const waitUntil = async (description: string, condition: () => boolean): Promise<void> => {
     const deadline = scheduler.now + 60_000;
     // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
-    while (!holds()) await scheduler.advance(20).then(() => assert.ok(scheduler.now < deadline, what));
+    while (!condition()) await scheduler.advance(20).then(() => assert.ok(scheduler.now < deadline, description));
   };
   const leader = (): SimNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
   for (const node of nodes) cluster.start(node);
-  await until("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
-  const behind = nodes.find((node) => node !== leader())!;
+  await waitUntil("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  const follower = nodes.find((node) => node !== leader())!;
   const names = nodes.map(({ name }) => name);
-  network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
-  const isCutOff = (): boolean => cluster.inside(leader())!.raft!.firstIndex > cluster.inside(behind)!.raft!.lastIndex + 1;
-  for (let round = 0; !isCutOff(); round++) {
+  network.partition(names, [names.filter((name) => name !== follower.name), [follower.name]]);
+  const needsSnapshot = (): boolean =>
+    cluster.inspect(leader())!.raft!.firstIndex > cluster.inspect(follower)!.raft!.lastIndex + 1;
+  for (let round = 0; !needsSnapshot(); round++) {
     const { process, engine } = leader();
     process!.deliver(() => {
       for (let i = 0; i < 10; i++) engine!.put(`k${i}`, `${round} ${"x".repeat(200)}`).catch(() => {});
@@ -37,17 +38,17 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     // oxlint-disable-next-line no-await-in-loop -- one after the other
     await scheduler.advance(50);
   }
-  behind.disk.fileSystem.limit(0);
+  follower.disk.fileSystem.limit(0);
   network.heal();
   await scheduler.advance(10_000);
   let frames = 0;
   const { observe } = network;
   network.observe = (from, to, lane, frame) => {
-    if (lane === "snapshot" && to === behind.memberId) frames++;
+    if (lane === "snapshot" && to === follower.memberId) frames++;
     observe?.(from, to, lane, frame);
   };
   await scheduler.advance(20_000);
   assert.ok(frames < 60, `${frames} snapshot frames in 20 seconds (600 heartbeats)`);
-  behind.disk.fileSystem.clearFaults();
-  await until("the follower has caught up", () => behind.engine!.state.kind === "ready" && !isCutOff());
+  follower.disk.fileSystem.clearFaults();
+  await waitUntil("the follower has caught up", () => follower.engine!.state.kind === "ready" && !needsSnapshot());
 });

@@ -21,10 +21,10 @@ const OPERATIONS_MAX = 400;
 class Installation {
   readonly cluster: ObservedCluster;
   readonly #store: "segments" | "memory";
-  #behind: SimNode | undefined;
+  #follower: SimNode | undefined;
   #written = 0;
   #failure: Error | undefined;
-  answers = 0;
+  responses = 0;
 
   constructor(store: "segments" | "memory") {
     this.#store = store;
@@ -37,18 +37,18 @@ class Installation {
     });
   }
 
-  get behind(): SimNode {
-    return this.#behind!;
+  get follower(): SimNode {
+    return this.#follower!;
   }
 
   get #leader(): SimNode {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
-  async until(holds: () => boolean): Promise<void> {
+  async waitUntil(condition: () => boolean): Promise<void> {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + 60_000;
-    while (!holds()) {
+    while (!condition()) {
       if (this.#failure !== undefined) throw this.#failure;
       assert.ok(scheduler.now < deadline, `timed out after a minute with the ${this.#store} store`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
@@ -77,20 +77,20 @@ class Installation {
   async prepare(): Promise<void> {
     const { cluster } = this;
     for (const node of cluster.nodes) cluster.start(node);
-    await this.until(() => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    await this.waitUntil(() => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
     this.write();
     await cluster.scheduler.advance(200);
-    const behind = cluster.nodes.find((node) => node !== this.#leader)!;
-    this.#behind = behind;
+    const follower = cluster.nodes.find((node) => node !== this.#leader)!;
+    this.#follower = follower;
     const names = cluster.nodes.map(({ name }) => name);
-    behind.process!.deliver(() => this.#watch(behind));
-    cluster.network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
+    follower.process!.deliver(() => this.#watch(follower));
+    cluster.network.partition(names, [names.filter((name) => name !== follower.name), [follower.name]]);
     for (let round = 0; round < ROUNDS; round++) {
       this.write();
       // oxlint-disable-next-line no-await-in-loop -- one after the other
       await cluster.scheduler.advance(50);
     }
-    await this.until(() => cluster.inside(this.#leader)!.raft!.firstIndex > cluster.inside(behind)!.raft!.lastIndex + 1);
+    await this.waitUntil(() => cluster.inspect(this.#leader)!.raft!.firstIndex > cluster.inspect(follower)!.raft!.lastIndex + 1);
     cluster.network.heal();
   }
 
@@ -108,7 +108,7 @@ class Installation {
         assert.ok(last === 0 ? batch.revision === 2 : batch.revision === last + 1, `revision ${batch.revision} follows ${last}`);
         last = batch.revision;
         assert.equal(batch.events.length, model.change(last)!.events.length);
-        this.answers++;
+        this.responses++;
       }
     };
     run().catch((error: Error) => this.#fail(error));
@@ -116,13 +116,13 @@ class Installation {
 
   /** Compares the follower's data with the model at the same revision. */
   read(): void {
-    const { process, engine } = this.behind;
+    const { process, engine } = this.follower;
     const { model } = this.cluster.observer;
     process?.deliver(() => {
       engine
         ?.range({ prefix: "k/" }, { consistency: "eventual" })
         .then(({ kvs, revision }) => {
-          this.answers++;
+          this.responses++;
           assert.deepEqual(
             kvs.map((kv) => [Buffer.from(kv.key).toString(), kv.text(), kv.modRevision]),
             model.range("k/", revision).map(({ key, value, modRevision }) => [key, value, modRevision]),
@@ -132,69 +132,70 @@ class Installation {
     });
   }
 
-  get isEqual(): boolean {
-    const [mine, theirs] = [this.cluster.inside(this.behind), this.cluster.inside(this.#leader)];
-    return this.behind.engine?.state.kind === "ready" && mine!.appliedIndex === theirs!.appliedIndex;
+  get isCaughtUp(): boolean {
+    const [followerState, leaderState] = [this.cluster.inspect(this.follower), this.cluster.inspect(this.#leader)];
+    return this.follower.engine?.state.kind === "ready" && followerState!.appliedIndex === leaderState!.appliedIndex;
   }
 
   async finish(): Promise<void> {
-    await this.until(() => this.isEqual);
+    await this.waitUntil(() => this.isCaughtUp);
     this.write();
     await this.cluster.scheduler.advance(300);
-    await this.until(() => this.isEqual);
+    await this.waitUntil(() => this.isCaughtUp);
     this.read();
     await this.cluster.scheduler.advance(100);
-    assert.equal(this.cluster.observer.compareStates(this.cluster.inside(this.behind)!.appliedIndex), 3);
+    assert.equal(this.cluster.observer.compareStates(this.cluster.inspect(this.follower)!.appliedIndex), 3);
     if (this.#failure !== undefined) throw this.#failure;
   }
 }
 
-async function crashAt(store: "segments" | "memory", operations: number): Promise<"old" | "new" | "whole"> {
+async function crashAt(store: "segments" | "memory", operations: number): Promise<"old" | "new" | "completed"> {
   const installation = new Installation(store);
   await installation.prepare();
-  const { cluster, behind } = installation;
-  const before = cluster.inside(behind)!.appliedIndex;
-  let isLost = false;
-  behind.disk.losePowerAfter(operations, () => {
-    isLost = true;
-    cluster.crash(behind);
+  const { cluster, follower } = installation;
+  const before = cluster.inspect(follower)!.appliedIndex;
+  let hasLostPower = false;
+  follower.disk.losePowerAfter(operations, () => {
+    hasLostPower = true;
+    cluster.crash(follower);
   });
-  let turns = 0;
-  let equalAt = Number.POSITIVE_INFINITY;
-  await installation.until(() => {
-    if (turns++ % 5 === 0) installation.read();
-    if (installation.isEqual) equalAt = Math.min(equalAt, cluster.scheduler.now);
-    else if (turns % 40 === 0) installation.write();
+  let steps = 0;
+  let caughtUpAt = Number.POSITIVE_INFINITY;
+  await installation.waitUntil(() => {
+    if (steps++ % 5 === 0) installation.read();
+    if (installation.isCaughtUp) caughtUpAt = Math.min(caughtUpAt, cluster.scheduler.now);
+    else if (steps % 40 === 0) installation.write();
     // The old state is still being removed after the new one is in place.
-    return isLost || cluster.scheduler.now > equalAt + 200;
+    return hasLostPower || cluster.scheduler.now > caughtUpAt + 200;
   });
-  assert.ok(installation.answers > 0);
-  if (!isLost) {
-    behind.disk.fileSystem.clearFaults();
+  assert.ok(installation.responses > 0);
+  if (!hasLostPower) {
+    follower.disk.fileSystem.clearFaults();
     await installation.finish();
-    return "whole";
+    return "completed";
   }
-  cluster.start(behind);
+  cluster.start(follower);
   // The state right after opening, before the leader has sent anything.
-  await installation.until(() => cluster.inside(behind)?.machine !== undefined);
-  const opened = cluster.inside(behind)!.appliedIndex > before ? "new" : "old";
+  await installation.waitUntil(() => cluster.inspect(follower)?.machine !== undefined);
+  const outcome = cluster.inspect(follower)!.appliedIndex > before ? "new" : "old";
   await installation.finish();
-  return opened;
+  return outcome;
 }
 
 for (const store of ["segments", "memory"] as const) {
   test(`a follower that loses power at any file operation of an installation catches up, with the store ${store}`, async (context) => {
-    const opened: string[] = [];
+    const outcomes: string[] = [];
     // oxlint-disable-next-line no-await-in-loop -- one crash after the other
-    for (let at = 0; at < OPERATIONS_MAX && opened.at(-1) !== "whole"; at++) opened.push(await crashAt(store, at));
-    const count = (what: string): number => opened.filter((found) => found === what).length;
+    for (let crashPoint = 0; crashPoint < OPERATIONS_MAX && outcomes.at(-1) !== "completed"; crashPoint++)
+      outcomes.push(await crashAt(store, crashPoint));
+    const count = (expected: string): number => outcomes.filter((outcome) => outcome === expected).length;
     context.diagnostic(
-      `${opened.length - 1} file operations: ${count("old")} opened with the old state, ${count("new")} with the new one`,
+      `${outcomes.length - 1} file operations: ${count("old")} opened with the old state, ${count("new")} with the new one`,
     );
-    assert.equal(opened.at(-1), "whole");
+    assert.equal(outcomes.at(-1), "completed");
     assert.ok(count("old") > 5 && count("new") > 0);
     // The outcome is random for the few file operations during which the log references the new
     // state. After those, the follower always opens with the new state.
-    assert.ok(opened.lastIndexOf("old") - opened.indexOf("new") < 5, opened.join(" "));
+    assert.ok(outcomes.lastIndexOf("old") - outcomes.indexOf("new") < 5, outcomes.join(" "));
   });
 }

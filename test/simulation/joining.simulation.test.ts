@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { LogRecord } from "../../src/client/settings.ts";
 import { FEATURE_LEVEL } from "../../src/core/levels.ts";
 import type { MemberRecord } from "../../src/core/raft/configuration.ts";
-import { decodeJoinAnswer, encodeJoinQuestion } from "../../src/node/frames/join-frames.ts";
+import { decodeJoinResponse, encodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { SimMachine, SimProcess } from "../../src/testing/simulated/sim-process.ts";
@@ -35,27 +35,27 @@ test("a member logs which peers it is waiting for every five seconds until the c
 });
 
 /** Returns a function that requests to join but never connects. It resolves with the kind of response. */
-function openStranger({ scheduler, network }: SimCluster) {
-  const stranger = new SimProcess(new SimMachine({ name: "gone", scheduler }));
-  const nothing = (): void => {};
+function openUnknownPeer({ scheduler, network }: SimCluster) {
+  const peerProcess = new SimProcess(new SimMachine({ name: "gone", scheduler }));
+  const noop = (): void => {};
   const events = {
-    judge: () => "gone",
-    onFrame: nothing,
-    onUp: nothing,
-    onDown: nothing,
-    onRefused: nothing,
-    onQuestion: () => undefined,
+    admit: () => "gone",
+    onFrame: noop,
+    onUp: noop,
+    onDown: noop,
+    onRejected: noop,
+    onRequest: () => undefined,
   };
-  const link = network.open({
-    process: stranger,
+  const transport = network.open({
+    process: peerProcess,
     address: "gone:1",
     hello: () => assert.fail("an unknown peer sends no hello"),
     events,
   });
-  return async (asked: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
-    const question = encodeJoinQuestion({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
+  return async (target: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
+    const request = encodeJoinRequest({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
     let kind: string | undefined;
-    link.ask!(`${asked.name}:7000`, question).then((answer) => (kind = decodeJoinAnswer(answer)?.kind), nothing);
+    transport.sendRequest!(`${target.name}:7000`, request).then((response) => (kind = decodeJoinResponse(response)?.kind), noop);
     await scheduler.advance(1_000);
     return kind;
   };
@@ -68,32 +68,33 @@ test("a late request from a dead node does not displace its successor", async ()
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(5_000);
   const leader = (): SimNode => cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
-  const members = (): readonly MemberRecord[] => cluster.inside(leader())!.raft!.configuration.members;
-  const diskOf3 = (): readonly string[] => members().flatMap(({ name, incarnation }) => (name === "n3" ? [incarnation] : []));
+  const members = (): readonly MemberRecord[] => cluster.inspect(leader())!.raft!.configuration.members;
+  const n3Incarnations = (): readonly string[] =>
+    members().flatMap(({ name, incarnation }) => (name === "n3" ? [incarnation] : []));
 
   // A node with the same name requested to replace the first disk, and has since died.
-  const ask = openStranger(cluster);
+  const requestJoin = openUnknownPeer(cluster);
   const ids = { id: "00000000000000aa", incarnation: "00000000000000bb" };
   const record = { ...ids, name: "n3", peerAddress: "n3:7000", clientAddresses: [], promotable: true };
-  const late = (lost: readonly string[]): Promise<string | undefined> => ask(leader(), record, lost);
+  const sendLateRequest = (lost: readonly string[]): Promise<string | undefined> => requestJoin(leader(), record, lost);
 
-  const first = diskOf3();
+  const first = n3Incarnations();
   cluster.crash(n3);
   cluster.wipe(n3);
   cluster.start(n3);
   await scheduler.advance(20_000);
   assert.equal(n3.engine?.state.kind, "ready");
-  const second = diskOf3();
+  const second = n3Incarnations();
   assert.notDeepEqual(second, first);
   cluster.kill(n3);
   await scheduler.advance(5_000);
   assert.ok([n1, n2].includes(leader()));
-  assert.equal(await late(first), "lost");
-  assert.equal(await late([]), "lost");
-  assert.deepEqual(diskOf3(), second);
+  assert.equal(await sendLateRequest(first), "lost");
+  assert.equal(await sendLateRequest([]), "lost");
+  assert.deepEqual(n3Incarnations(), second);
   // The same request is honored if it names the disk that the cluster knows.
-  assert.equal(await late(second), "wait");
-  assert.deepEqual(new Set(diskOf3()), new Set([...second, "00000000000000bb"]));
+  assert.equal(await sendLateRequest(second), "wait");
+  assert.deepEqual(new Set(n3Incarnations()), new Set([...second, "00000000000000bb"]));
 });
 
 test("a newly joined member's address is taken even though the member does not respond yet", async () => {
@@ -102,29 +103,29 @@ test("a newly joined member's address is taken even though the member does not r
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(5_000);
   const leader = cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
-  const ask = openStranger(cluster);
+  const requestJoin = openUnknownPeer(cluster);
   const join = (id: string): Promise<string | undefined> =>
-    ask(leader, { id, incarnation: id, name: id, peerAddress: "slow:7000", clientAddresses: [], promotable: true }, []);
+    requestJoin(leader, { id, incarnation: id, name: id, peerAddress: "slow:7000", clientAddresses: [], promotable: true }, []);
   assert.equal(await join("00000000000000aa"), "wait");
   await scheduler.advance(3_000);
-  assert.equal(await join("00000000000000bb"), "refused");
+  assert.equal(await join("00000000000000bb"), "rejected");
   await scheduler.advance(10_000);
   assert.equal(await join("00000000000000bb"), "wait", "a member that never connects loses its address");
 });
 
 for (const joiners of [0, 2]) {
-  const how = joiners === 0 ? "were initial members" : "joined later";
-  test(`if a majority of disks is lost, all members report it and what to do, if they ${how}`, async () => {
-    const told = new Map<string, string>();
+  const origin = joiners === 0 ? "were initial members" : "joined later";
+  test(`if a majority of disks is lost, all members report it and what to do, if they ${origin}`, async () => {
+    const warnings = new Map<string, string>();
     const cluster = new ObservedCluster({
       seed: 1,
       nodes: 3,
       joiners,
-      engine: { ifWiped: "replace", log: ({ fields }) => note(fields) },
+      engine: { ifWiped: "replace", log: ({ fields }) => recordWarning(fields) },
     });
-    const note = (fields: LogRecord["fields"]): void => {
+    const recordWarning = (fields: LogRecord["fields"]): void => {
       const text = Object.values(fields).find((value) => String(value).includes("the disks of n2, n3 are lost"));
-      if (text !== undefined) told.set(String(fields["name"]), String(text));
+      if (text !== undefined) warnings.set(String(fields["name"]), String(text));
     };
     const [n1, ...others] = cluster.nodes as [SimNode, SimNode, SimNode];
     cluster.start(n1);
@@ -132,17 +133,17 @@ for (const joiners of [0, 2]) {
     for (const node of others) cluster.start(node);
     await cluster.scheduler.advance(10_000);
     for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
-    assert.equal(cluster.inside(n1)!.raft!.configuration.incoming.length, 3);
+    assert.equal(cluster.inspect(n1)!.raft!.configuration.incoming.length, 3);
     for (const node of others) {
       cluster.crash(node);
       cluster.wipe(node);
     }
     await cluster.scheduler.advance(5_000);
-    assert.equal(told.size, 0, "their disks may still exist");
+    assert.equal(warnings.size, 0, "their disks may still exist");
     for (const node of others) cluster.start(node);
     await cluster.scheduler.advance(30_000);
-    assert.deepEqual([...told.keys()].toSorted(), ["n1", "n2", "n3"]);
-    for (const text of told.values())
+    assert.deepEqual([...warnings.keys()].toSorted(), ["n1", "n2", "n3"]);
+    for (const text of warnings.values())
       assert.match(text, /begin a new cluster with the best disk that is left \(`d-engine recover`\) or with a backup/);
   });
 }
@@ -155,17 +156,17 @@ test("a learner that does not catch up is reported once, and stays removed after
   const cluster = new ObservedCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
   const { scheduler } = cluster;
   const [voter, learner] = cluster.nodes as [SimNode, SimNode];
-  const done = async <T>(call: Promise<T>, ms = 1_000): Promise<T> => (await Promise.all([call, scheduler.advance(ms)]))[0];
+  const settle = async <T>(call: Promise<T>, ms = 1_000): Promise<T> => (await Promise.all([call, scheduler.advance(ms)]))[0];
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(130_000);
   assert.deepEqual(warnings, []);
   const { memberId } = learner.engine!;
   cluster.kill(learner);
-  await done(voter.engine!.put("k", "v"), 250_000);
+  await settle(voter.engine!.put("k", "v"), 250_000);
   assert.deepEqual(warnings, ["n2"]);
-  assert.ok((await done(voter.engine!.maintenance.status())).warnings.includes("the learner n2 does not catch up"));
+  assert.ok((await settle(voter.engine!.maintenance.status())).warnings.includes("the learner n2 does not catch up"));
 
-  await done(voter.engine!.cluster.remove(memberId));
+  await settle(voter.engine!.cluster.remove(memberId));
   // The second time, no member is available to tell it.
   for (const stopped of [[learner, voter], []]) {
     cluster.start(learner);

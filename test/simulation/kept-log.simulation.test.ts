@@ -8,7 +8,7 @@ const LIMIT_BYTES = 32 << 10;
 const SEGMENT_BYTES = 8 << 10;
 const VALUE = "v".repeat(2_000);
 
-class Scene {
+class Fixture {
   readonly cluster: SimCluster;
   leader!: SimNode;
   follower!: SimNode;
@@ -35,26 +35,26 @@ class Scene {
   /** Writes entries sequentially. Returns the peak number of entries in the leader's log. */
   async write(entries: number): Promise<number> {
     const { cluster, leader } = this;
-    let most = 0;
+    let peak = 0;
     for (let i = 0; i < entries; i++) {
       leader.process!.deliver(() => void leader.engine!.put("k", VALUE).catch(() => {}));
       // oxlint-disable-next-line no-await-in-loop -- one after the other
       await cluster.scheduler.advance(20);
-      const { firstIndex, lastIndex } = cluster.inside(leader)!.raft!;
-      most = Math.max(most, lastIndex - firstIndex + 1);
+      const { firstIndex, lastIndex } = cluster.inspect(leader)!.raft!;
+      peak = Math.max(peak, lastIndex - firstIndex + 1);
     }
-    return most;
+    return peak;
   }
 }
 
 for (const store of ["segments", "memory"] as const) {
   for (const fault of ["full", "hung"] as const) {
     test(`a follower whose disk is ${fault} does not make the leader's log grow without bound, with the store ${store}`, async () => {
-      const scene = await new Scene(store).start();
-      const { cluster, leader, follower } = scene;
+      const fixture = await new Fixture(store).start();
+      const { cluster, leader, follower } = fixture;
       if (fault === "full") follower.disk.fileSystem.limit(0);
       else follower.disk.hang();
-      const bytes = (await scene.write(400)) * VALUE.length;
+      const bytes = (await fixture.write(400)) * VALUE.length;
       // A hung follower is offered snapshots, each of which retains the log for ten election
       // timeouts, or 150 writes.
       const bytesMax = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
@@ -62,13 +62,13 @@ for (const store of ["segments", "memory"] as const) {
       if (fault === "full") follower.disk.fileSystem.clearFaults();
       else follower.disk.release();
       await cluster.scheduler.advance(10_000);
-      assert.equal(cluster.inside(follower)!.appliedIndex, cluster.inside(leader)!.appliedIndex);
+      assert.equal(cluster.inspect(follower)!.appliedIndex, cluster.inspect(leader)!.appliedIndex);
     });
   }
 }
 
 test("a member that cannot apply a long log tail writes no snapshot twice", async () => {
-  const { cluster, leader } = await new Scene("memory").start();
+  const { cluster, leader } = await new Fixture("memory").start();
   const names = cluster.nodes.map(({ name }) => name);
   cluster.network.partition(names, [names.filter((name) => name !== leader.name), [leader.name]]);
   leader.process!.deliver(() => void leader.engine!.put("k", "v".repeat(2 * LIMIT_BYTES)).catch(() => {}));

@@ -9,8 +9,8 @@ import { simulate } from "./simulation.ts";
 test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
   // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
   // time at its end.
-  const { leasePromises } = FAILOVERS;
-  assert.deepEqual(leasePromises, { lateMsMax: 1_000, keptLive: true });
+  const { leaseGuarantees } = FAILOVERS;
+  assert.deepEqual(leaseGuarantees, { lateMsMax: 1_000, keepAliveHolds: true });
   const result = await simulate({
     seed: 1,
     profile: { ...FAILOVERS, faultsMs: 600_000, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500, timeoutMs: 5_000 } },
@@ -23,7 +23,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
 });
 
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
-  assert.deepEqual(RESTARTS.leasePromises, { lateMsMax: 3_000, keptLive: false });
+  assert.deepEqual(RESTARTS.leaseGuarantees, { lateMsMax: 3_000, keepAliveHolds: false });
   let restarts = 0;
   for (let seed = 1; seed <= 10; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- one simulation at a time
@@ -34,7 +34,7 @@ test("if a single member restarts every second, unrenewed leases expire on time 
 });
 
 /** A single member whose keys are named after their TTL in seconds. */
-class LoneMember {
+class SingleMember {
   readonly cluster: SimCluster;
   readonly node: SimNode;
 
@@ -53,54 +53,54 @@ class LoneMember {
     this.node.process!.deliver(() => void run(this.node.engine!));
   }
 
-  putFor(...seconds: readonly number[]): void {
-    for (const each of seconds) this.call((engine) => engine.put(`ttl/${each}`, "", { ttlMs: each * 1_000 }));
+  putWithTtls(...seconds: readonly number[]): void {
+    for (const ttlSeconds of seconds) this.call((engine) => engine.put(`ttl/${ttlSeconds}`, "", { ttlMs: ttlSeconds * 1_000 }));
   }
 
   /**
    * Kills the process ("kill") or cuts the power ("crash"), and restarts the member after `downMs`.
    * Returns the remaining keys.
    */
-  async restart(end: "kill" | "crash", downMs: number): Promise<readonly number[]> {
-    this.cluster[end](this.node);
+  async restart(method: "kill" | "crash", downMs: number): Promise<readonly number[]> {
+    this.cluster[method](this.node);
     await this.cluster.scheduler.advance(downMs);
     await this.start();
-    return this.left();
+    return this.remainingTtls();
   }
 
-  async left(): Promise<readonly number[]> {
-    let found: readonly number[] | undefined;
+  async remainingTtls(): Promise<readonly number[]> {
+    let ttls: readonly number[] | undefined;
     this.call(async (engine) => {
       const { kvs } = await engine.range({ prefix: "ttl/" });
-      found = kvs.map(({ key }) => Number(Buffer.from(key).toString().slice(4))).toSorted((one, other) => one - other);
+      ttls = kvs.map(({ key }) => Number(Buffer.from(key).toString().slice(4))).toSorted((a, b) => a - b);
     });
     // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
-    while (found === undefined) await this.cluster.scheduler.advance(5);
-    return found;
+    while (ttls === undefined) await this.cluster.scheduler.advance(5);
+    return ttls;
   }
 }
 
 test("a restarted member knows how much time has passed, even if its log no longer has the start of the term", async () => {
-  const member = new LoneMember();
+  const member = new SingleMember();
   const { cluster, node } = member;
   await member.start();
-  const termStart = cluster.inside(node)!.raft!.lastIndex;
-  member.putFor(60, 120);
+  const termStart = cluster.inspect(node)!.raft!.lastIndex;
+  member.putWithTtls(60, 120);
   for (let i = 0; i < 100; i++) member.call((engine) => engine.put("k", "x".repeat(500)));
   await cluster.scheduler.advance(5_000);
-  assert.ok(cluster.inside(node)!.raft!.firstIndex > termStart, "the log has been compacted");
+  assert.ok(cluster.inspect(node)!.raft!.firstIndex > termStart, "the log has been compacted");
   assert.deepEqual(await member.restart("kill", 40_000), [60, 120]);
   assert.deepEqual(await member.restart("kill", 30_000), [120]);
 });
 
 test("after a single member loses power, its leases may expire late but not early", async () => {
-  const member = new LoneMember();
+  const member = new SingleMember();
   const { scheduler } = member.cluster;
   await member.start();
-  member.putFor(10, 60);
+  member.putWithTtls(10, 60);
   await scheduler.advance(2_000);
   assert.deepEqual(await member.restart("crash", 100_000), [10, 60]);
   await scheduler.advance(11_000);
-  assert.deepEqual(await member.left(), [60]);
+  assert.deepEqual(await member.remainingTtls(), [60]);
   assert.deepEqual(await member.restart("kill", 50_000), []);
 });

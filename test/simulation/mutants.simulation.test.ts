@@ -1,15 +1,18 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { simulate as simulateShipped } from "./simulation.ts";
-import { CANARIES, type Canary } from "./mutants/canaries.ts";
+import { SIMULATOR_MUTANTS, type SimulatorMutant } from "./mutants/canaries.ts";
 import { replaceOnce, type Simulate } from "./mutants/canary-bundle.ts";
 import { buildSchemata } from "./mutants/mutant-schemata.ts";
 
-const schemata = await buildSchemata(CANARIES.map(({ edits }) => edits));
+const schemata = await buildSchemata(SIMULATOR_MUTANTS.map(({ edits }) => edits));
 after(() => schemata.close());
 
 /** Returns the first failing seed and its error, or undefined if none fails. */
-async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1 }: Canary): Promise<string | undefined> {
+async function findFailure(
+  simulate: Simulate,
+  { profile, seedsMax, likelySeed = 1 }: SimulatorMutant,
+): Promise<string | undefined> {
   for (const seed of new Set([likelySeed, ...Array.from({ length: seedsMax }, (_, i) => i + 1)])) {
     try {
       await simulate({ seed, profile });
@@ -20,11 +23,11 @@ async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1
   return undefined;
 }
 
-for (const canary of CANARIES) {
-  test(`the simulator detects the mutant: ${canary.name}`, async (context) => {
-    const found = await schemata.with(canary.edits, (simulate) => findingOf(simulate, canary));
-    assert.ok(found !== undefined, `not detected in ${canary.seedsMax} seeds`);
-    context.diagnostic(found);
+for (const mutant of SIMULATOR_MUTANTS) {
+  test(`the simulator detects the mutant: ${mutant.name}`, async (context) => {
+    const failure = await schemata.with(mutant.edits, (simulate) => findFailure(simulate, mutant));
+    assert.ok(failure !== undefined, `not detected in ${mutant.seedsMax} seeds`);
+    context.diagnostic(failure);
   });
 }
 

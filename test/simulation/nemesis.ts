@@ -8,18 +8,18 @@ import { EngineError } from "../../src/errors.ts";
 import { loadShutdownRecord } from "../../src/storage/log/shutdown-record.ts";
 import { corruptFile } from "./corruption.ts";
 import type { ObservedCluster } from "./observed-cluster.ts";
-import type { SimFront, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { SimNodeClient, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY, HEALTHY_DISK, type DiskSpeed } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK, type LinkFaults } from "../../src/testing/simulated/sim-network.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import type { FaultKind, SwarmPlan } from "./fault-plan.ts";
 
 /** Interval between checks for failed nodes. */
-const LOOK_MS = 100;
+const FAILURE_POLL_MS = 100;
 /** Maximum free bytes left on a "full" disk. */
 const FREE_BYTES_MAX = 100_000;
 
-export class Nemesis<E extends SimFront = Engine> {
+export class Nemesis<E extends SimNodeClient = Engine> {
   /** How many times each kind of fault was injected. */
   readonly counts: Partial<Record<FaultKind | "membership", number>> = {};
   /** Members whose disk was wiped or corrupted. Their final state is checked separately. */
@@ -28,7 +28,7 @@ export class Nemesis<E extends SimFront = Engine> {
    * Members that were wiped after the others had formed a cluster with them. They must never be
    * readmitted.
    */
-  readonly mustBeRefused: Set<string> = new Set<string>();
+  readonly mustBeRejected: Set<string> = new Set<string>();
   readonly corrupted: Set<string> = new Set<string>();
   /** Members that were part of a majority with simultaneously full disks. */
   readonly filled: Set<string> = new Set<string>();
@@ -36,8 +36,8 @@ export class Nemesis<E extends SimFront = Engine> {
   readonly #plan: SwarmPlan;
   readonly #random: SimRandom;
   readonly #failuresSeenAt: number[] = [];
-  #isOver = false;
-  #hasStranger = false;
+  #isStopped = false;
+  #hasImpostor = false;
   /** A member is shutting down, and its files will be corrupted next. */
   #isCorrupting = false;
 
@@ -48,18 +48,18 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /** Starts injecting faults. */
-  begin(): void {
+  start(): void {
     const { lossRate, duplicateRate, reorderRate, delayMaxMs } = this.#plan.network;
     this.#cluster.network.setFaults({ ...HEALTHY_LINK, lossRate, duplicateRate, reorderRate, reorderMs: 20, delayMaxMs });
     for (const node of this.#cluster.nodes) node.disk.speed = this.#diskSpeed;
-    if (Object.keys(this.#plan.faults).length > 0) this.#again(this.#plan.faultEveryMs, () => this.#strike());
-    if (this.#plan.membershipEveryMs !== undefined) this.#again(this.#plan.membershipEveryMs, () => this.#changeMembers());
-    this.#lookAfter();
+    if (Object.keys(this.#plan.faults).length > 0) this.#repeat(this.#plan.faultEveryMs, () => this.#injectRandomFault());
+    if (this.#plan.membershipEveryMs !== undefined) this.#repeat(this.#plan.membershipEveryMs, () => this.#changeMembers());
+    this.#restartFailedNodes();
   }
 
   /** Stops injecting faults, and restarts everything that can run. */
-  end(): void {
-    this.#isOver = true;
+  stop(): void {
+    this.#isStopped = true;
     const { network, nodes } = this.#cluster;
     network.heal();
     for (const node of nodes) {
@@ -77,17 +77,17 @@ export class Nemesis<E extends SimFront = Engine> {
    * was full.
    */
   hasSeenFailure(from: number, through: number): boolean {
-    return this.#failuresSeenAt.some((at) => at >= from && at <= through + LOOK_MS);
+    return this.#failuresSeenAt.some((at) => at >= from && at <= through + FAILURE_POLL_MS);
   }
 
   get #diskSpeed(): DiskSpeed {
     return { minMs: HEALTHY_DISK.minMs, maxMs: this.#plan.diskMaxMs };
   }
 
-  #again(everyMs: number, run: () => void): void {
+  #repeat(everyMs: number, run: () => void): void {
     const next = (): void => {
       this.#cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * everyMs, () => {
-        if (this.#isOver) return;
+        if (this.#isStopped) return;
         run();
         next();
       });
@@ -96,22 +96,22 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /** Ends a fault after a random time. */
-  #later(run: () => void): void {
+  #scheduleRecovery(run: () => void): void {
     this.#cluster.scheduler.after(this.#random.fraction() * this.#plan.faultMsMax, () => {
-      if (!this.#isOver) run();
+      if (!this.#isStopped) run();
     });
   }
 
   /** Restarts the process of a node whose disk has failed, as an operator would. */
-  #lookAfter(): void {
+  #restartFailedNodes(): void {
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
       if (node.process === undefined) continue;
       const mayRecover = state?.kind === "failed" && (state.error.code === "DISK_FAILED" || state.error.code === "NO_SPACE");
-      if (!mayRecover && node.openingError === undefined) continue;
+      if (!mayRecover && node.openError === undefined) continue;
       this.#failuresSeenAt.push(this.#cluster.scheduler.now);
-      if (EngineError.is(node.openingError, "CORRUPT")) continue;
-      if (!this.#isOver && this.#random.chance(0.8)) continue;
+      if (EngineError.is(node.openError, "CORRUPT")) continue;
+      if (!this.#isStopped && this.#random.chance(0.8)) continue;
       // By then the operator has freed up a full disk. A failed sync may have left data in the page
       // cache that never reached the disk.
       node.disk.fileSystem.clearFaults();
@@ -119,16 +119,16 @@ export class Nemesis<E extends SimFront = Engine> {
       else this.#cluster.kill(node);
       this.#cluster.start(node);
     }
-    this.#cluster.scheduler.after(LOOK_MS, () => this.#lookAfter());
+    this.#cluster.scheduler.after(FAILURE_POLL_MS, () => this.#restartFailedNodes());
   }
 
-  #strike(): void {
+  #injectRandomFault(): void {
     const kinds = Object.entries(this.#plan.faults) as [FaultKind, number][];
     let draw = this.#random.fraction() * kinds.reduce((sum, [, weight]) => sum + weight, 0);
     for (const [kind, weight] of kinds) {
       draw -= weight;
       if (draw > 0) continue;
-      if (this.#begin(kind)) {
+      if (this.#inject(kind)) {
         this.counts[kind] = (this.counts[kind] ?? 0) + 1;
         this.#cluster.scheduler.note(`fault ${kind}`);
       }
@@ -145,7 +145,7 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /** Injects a fault. Returns false if that is not possible now. */
-  #begin(kind: FaultKind): boolean {
+  #inject(kind: FaultKind): boolean {
     const cluster = this.#cluster;
     const random = this.#random;
     const running = this.#running();
@@ -156,7 +156,7 @@ export class Nemesis<E extends SimFront = Engine> {
       case "partition":
       case "oneWay":
       case "isolateLeader":
-        this.#cut(kind, node);
+        this.#partition(kind, node);
         return true;
       case "reset":
         cluster.network.reset(node.name, random.pick(cluster.nodes).name);
@@ -164,18 +164,18 @@ export class Nemesis<E extends SimFront = Engine> {
       case "crash":
       case "crashLeader":
         cluster.crash(node);
-        this.#later(() => cluster.start(node));
+        this.#scheduleRecovery(() => cluster.start(node));
         return true;
       case "crashAll":
-        for (const each of running) {
-          if (random.chance(0.7)) cluster.crash(each);
-          else cluster.kill(each);
-          this.#later(() => cluster.start(each));
+        for (const victim of running) {
+          if (random.chance(0.7)) cluster.crash(victim);
+          else cluster.kill(victim);
+          this.#scheduleRecovery(() => cluster.start(victim));
         }
         return true;
       case "kill":
         cluster.kill(node);
-        this.#later(() => cluster.start(node));
+        this.#scheduleRecovery(() => cluster.start(node));
         return true;
       case "stranger":
         return this.#impersonate(node);
@@ -186,31 +186,31 @@ export class Nemesis<E extends SimFront = Engine> {
       case "pause":
       case "pauseLeader":
         cluster.pause(node);
-        this.#later(() => cluster.resume(node, random));
+        this.#scheduleRecovery(() => cluster.resume(node, random));
         return true;
       case "suspend":
       case "suspendLeader":
         cluster.suspend(node);
-        this.#later(() => cluster.wake(node, random));
+        this.#scheduleRecovery(() => cluster.wake(node, random));
         return true;
       case "strandLeader":
       case "stallLeader":
         this.#strand(node, kind === "strandLeader");
         return true;
       case "forgetfulVoter":
-        return this.#forget();
-      case "lateHandover":
-        return this.#handOverLate();
+        return this.#restartVoterDuringLease();
+      case "lateTransfer":
+        return this.#transferLate();
       case "wallJump":
         node.machine.wallOffsetMs += random.between(-1, 1) * random.pick([100, 10_000, 3_600_000]);
         return true;
       case "slowDisk":
         node.disk.speed = { minMs: 1, maxMs: random.pick([20, 100, 1_000]) };
-        this.#later(() => (node.disk.speed = this.#diskSpeed));
+        this.#scheduleRecovery(() => (node.disk.speed = this.#diskSpeed));
         return true;
       case "hungDisk":
         node.disk.hang();
-        this.#later(() => node.disk.release());
+        this.#scheduleRecovery(() => node.disk.release());
         return true;
       case "failedSync":
         node.disk.fileSystem.fail({ operation: "dataSync", errno: "EIO", after: random.below(5) });
@@ -224,7 +224,7 @@ export class Nemesis<E extends SimFront = Engine> {
             errno: "ENOSPC",
             times: Number.POSITIVE_INFINITY,
           });
-        this.#later(() => node.disk.fileSystem.limit(undefined));
+        this.#scheduleRecovery(() => node.disk.fileSystem.limit(undefined));
         return true;
       case "fullMajority":
         return this.#fillMajority();
@@ -234,10 +234,10 @@ export class Nemesis<E extends SimFront = Engine> {
         if (this.#plan.replacesLostDisks) return this.#loseDisk(node);
         if (!this.#mayDamage(node, true)) return false;
         this.wiped.add(node.name);
-        if (cluster.nodes.some((other) => other !== node && cluster.isActive(other))) this.mustBeRefused.add(node.name);
+        if (cluster.nodes.some((other) => other !== node && cluster.isActive(other))) this.mustBeRejected.add(node.name);
         cluster.crash(node);
         cluster.wipe(node);
-        this.#later(() => cluster.start(node));
+        this.#scheduleRecovery(() => cluster.start(node));
         return true;
     }
   }
@@ -252,7 +252,7 @@ export class Nemesis<E extends SimFront = Engine> {
     const disks = full.map(({ disk }) => disk.fileSystem);
     for (const { name } of full) this.filled.add(name);
     for (const disk of disks) disk.limit(this.#random.below(FREE_BYTES_MAX));
-    this.#later(() => {
+    this.#scheduleRecovery(() => {
       for (const disk of disks) disk.limit(undefined);
     });
     return true;
@@ -263,13 +263,13 @@ export class Nemesis<E extends SimFront = Engine> {
    * that they had back then. Only one such copy exists at a time.
    */
   #impersonate(node: SimNode<E>): boolean {
-    if (this.#hasStranger) return false;
-    this.#hasStranger = true;
+    if (this.#hasImpostor) return false;
+    this.#hasImpostor = true;
     this.#cluster.kill(node);
-    this.#cluster.setStranger(node, "the cluster knows you with another data directory");
-    this.#later(() => {
-      this.#hasStranger = false;
-      this.#cluster.setStranger(node, undefined);
+    this.#cluster.setImpostor(node, "the cluster knows you with another data directory");
+    this.#scheduleRecovery(() => {
+      this.#hasImpostor = false;
+      this.#cluster.setImpostor(node, undefined);
       this.#cluster.start(node);
     });
     return true;
@@ -278,14 +278,14 @@ export class Nemesis<E extends SimFront = Engine> {
   /** Simulates a rolling restart of containers without volumes, which proceeds once all members are ready. */
   #loseDisk(node: SimNode<E>): boolean {
     const cluster = this.#cluster;
-    if (!this.#isWhole) return false;
+    if (!this.#isAllReady) return false;
     cluster.crash(node);
     cluster.wipe(node);
-    this.#later(() => cluster.start(node));
+    this.#scheduleRecovery(() => cluster.start(node));
     return true;
   }
 
-  get #isWhole(): boolean {
+  get #isAllReady(): boolean {
     const isReady = ({ process, engine }: SimNode<E>): boolean => process?.isRunning === true && engine?.state.kind === "ready";
     return !this.#isCorrupting && this.#cluster.nodes.every(isReady);
   }
@@ -294,8 +294,8 @@ export class Nemesis<E extends SimFront = Engine> {
     const damaged = new Set([...this.wiped, ...this.corrupted, node.name]);
     // Bootstrap needs every member once. A member whose disk is replaced before then takes part
     // with the new disk.
-    const isFounded = this.#cluster.observer.isFounded(this.#cluster.founders.length);
-    if (!isFounded && !isWiped) return false;
+    const isBootstrapped = this.#cluster.observer.isBootstrapped(this.#cluster.initialMembers.length);
+    if (!isBootstrapped && !isWiped) return false;
     // Membership changes alter the voters, and with them what counts as a minority.
     return (
       this.#plan.membershipEveryMs === undefined &&
@@ -305,7 +305,7 @@ export class Nemesis<E extends SimFront = Engine> {
     );
   }
 
-  #cut(kind: "partition" | "oneWay" | "isolateLeader", node: SimNode<E>): void {
+  #partition(kind: "partition" | "oneWay" | "isolateLeader", node: SimNode<E>): void {
     const { network, nodes } = this.#cluster;
     const random = this.#random;
     const names = nodes.map(({ name }) => name);
@@ -322,7 +322,7 @@ export class Nemesis<E extends SimFront = Engine> {
     }
     if (random.chance(0.3))
       for (const from of names) for (const to of names) if (network.linkFaults(from, to).cut) network.reset(from, to);
-    this.#later(restore);
+    this.#scheduleRecovery(restore);
   }
 
   /**
@@ -332,7 +332,7 @@ export class Nemesis<E extends SimFront = Engine> {
   #strand(node: SimNode<E>, sleeps: boolean): void {
     const cluster = this.#cluster;
     const { electionTimeoutMs } = this.#plan;
-    this.#cut("isolateLeader", node);
+    this.#partition("isolateLeader", node);
     if (sleeps) cluster.suspend(node);
     else node.process?.pauseAtDefer();
     cluster.scheduler.after(this.#random.between(1.5, 4) * electionTimeoutMs, () => {
@@ -346,19 +346,19 @@ export class Nemesis<E extends SimFront = Engine> {
    * leader, then restarts and is cut off too. The leader's lease still depends on what that member
    * has forgotten.
    */
-  #forget(): boolean {
+  #restartVoterDuringLease(): boolean {
     const cluster = this.#cluster;
     const { electionTimeoutMs } = this.#plan;
     const leader = this.#leader();
     const [candidate, voter] = this.#random.shuffle(this.#running().filter((node) => node !== leader));
     if (leader === undefined || candidate === undefined || voter === undefined || cluster.nodes.length !== 3) return false;
-    const cut = (one: SimNode<E>, other: SimNode<E>, faults: (from: string, to: string) => LinkFaults | undefined): void => {
-      cluster.network.setLinkFaults(one.name, other.name, faults(one.name, other.name));
-      cluster.network.setLinkFaults(other.name, one.name, faults(other.name, one.name));
+    const cut = (a: SimNode<E>, b: SimNode<E>, faults: (from: string, to: string) => LinkFaults | undefined): void => {
+      cluster.network.setLinkFaults(a.name, b.name, faults(a.name, b.name));
+      cluster.network.setLinkFaults(b.name, a.name, faults(b.name, a.name));
     };
     cut(leader, candidate, (from, to) => this.#cutLink(from, to));
     cluster.scheduler.after(this.#random.between(1, 3) * electionTimeoutMs, () => {
-      if (this.#isOver) return;
+      if (this.#isStopped) return;
       cut(leader, voter, (from, to) => this.#cutLink(from, to));
       cluster.kill(voter);
       cluster.start(voter);
@@ -374,7 +374,7 @@ export class Nemesis<E extends SimFront = Engine> {
    * Transfers leadership, with a delayed message, to a member that the leader cannot hear. The old
    * leader keeps leading, and then the other one does.
    */
-  #handOverLate(): boolean {
+  #transferLate(): boolean {
     const { network, scheduler } = this.#cluster;
     const { electionTimeoutMs } = this.#plan;
     const leader = this.#leader();
@@ -382,10 +382,10 @@ export class Nemesis<E extends SimFront = Engine> {
     if (leader === undefined || target === undefined) return false;
     const delayMs = 0.3 * electionTimeoutMs;
     const slow = { ...network.linkFaults(leader.name, target.name), delayMinMs: delayMs, delayMaxMs: delayMs };
-    leader.process?.deliver(() => this.#cluster.inside(leader)?.raft?.transferLeadership(target.memberId));
+    leader.process?.deliver(() => this.#cluster.inspect(leader)?.raft?.transferLeadership(target.memberId));
     network.setLinkFaults(leader.name, target.name, slow);
     scheduler.after(delayMs / 2, () => {
-      if (!this.#isOver) network.setLinkFaults(target.name, leader.name, this.#cutLink(target.name, leader.name));
+      if (!this.#isStopped) network.setLinkFaults(target.name, leader.name, this.#cutLink(target.name, leader.name));
     });
     scheduler.after(2 * electionTimeoutMs, () => {
       network.setLinkFaults(target.name, leader.name, undefined);
@@ -404,8 +404,8 @@ export class Nemesis<E extends SimFront = Engine> {
       if (node.process !== process) return;
       this.#cluster.kill(node);
       onClosed?.();
-      if (this.#isOver) this.#cluster.start(node);
-      else this.#later(() => this.#cluster.start(node));
+      if (this.#isStopped) this.#cluster.start(node);
+      else this.#scheduleRecovery(() => this.#cluster.start(node));
     };
     engine.close().then(
       () => this.#cluster.scheduler.after(0, done),
@@ -418,7 +418,7 @@ export class Nemesis<E extends SimFront = Engine> {
     const cluster = this.#cluster;
     const random = this.#random;
     const isAllowed = this.#plan.replacesLostDisks
-      ? this.#isWhole
+      ? this.#isAllReady
       : this.#mayDamage(node, false) && !this.corrupted.has(node.name);
     if (!isAllowed || node.engine === undefined) return false;
     this.corrupted.add(node.name);
@@ -428,7 +428,7 @@ export class Nemesis<E extends SimFront = Engine> {
       if (random.chance(0.5)) cluster.crash(node);
       else cluster.kill(node);
       damage(false);
-      this.#later(() => cluster.start(node));
+      this.#scheduleRecovery(() => cluster.start(node));
       return true;
     }
     const { fileSystem } = node.disk;
@@ -445,14 +445,14 @@ export class Nemesis<E extends SimFront = Engine> {
   #changeMembers(): void {
     const leader = this.#leader();
     if (leader === undefined) return;
-    const members = this.#cluster.inside(leader)?.raft?.configuration.members ?? [];
+    const members = this.#cluster.inspect(leader)?.raft?.configuration.members ?? [];
     const ids = this.#random.shuffle(
       this.#cluster.nodes.flatMap(({ memberId }) => (members.some(({ id }) => id === memberId) ? [memberId] : [])),
     );
     const voters = ids.slice(0, 1 + this.#random.below(ids.length)).sort();
     const learners = ids.filter((id) => !voters.includes(id)).sort();
     leader.process?.deliver(() => {
-      const raft = this.#cluster.inside(leader)?.raft;
+      const raft = this.#cluster.inspect(leader)?.raft;
       if (raft === undefined) return;
       if (raft.proposeConfiguration({ voters, learners, members: raft.configuration.members }) !== undefined) return;
       this.counts.membership = (this.counts.membership ?? 0) + 1;

@@ -3,10 +3,10 @@ import type { Engine } from "../../src/client/engine.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { ClusterObserver } from "./checkers/cluster-observer.ts";
 import { ObservedStorage } from "./checkers/observed-storage.ts";
-import { SimCluster, type SimClusterOptions, type SimFront, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { SimCluster, type SimClusterOptions, type SimNodeClient, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
 
-export class ObservedCluster<E extends SimFront = Engine> extends SimCluster<E> {
+export class ObservedCluster<E extends SimNodeClient = Engine> extends SimCluster<E> {
   readonly observer: ClusterObserver = new ClusterObserver();
 
   constructor(options: SimClusterOptions<E>) {
@@ -14,7 +14,7 @@ export class ObservedCluster<E extends SimFront = Engine> extends SimCluster<E> 
     const { observer } = this;
     observer.onMember = (name, id) => (this.node(name).memberId = id);
     this.network.observe = (from, to, _, frame) => observer.onFrame(from.name, to, frame);
-    this.scheduler.afterEvent = () => observer.look();
+    this.scheduler.afterEvent = () => observer.checkInvariants();
   }
 
   override wipe(node: SimNode<E>): void {

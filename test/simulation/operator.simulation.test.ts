@@ -8,31 +8,31 @@ import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { createTestCluster } from "../../src/testing/test-cluster.ts";
 
-type Three = readonly [SimNode, SimNode, SimNode];
+type ThreeNodes = readonly [SimNode, SimNode, SimNode];
 
-async function threeMembers(seed: number): Promise<{ readonly cluster: SimCluster; readonly nodes: Three }> {
+async function startThreeMembers(seed: number): Promise<{ readonly cluster: SimCluster; readonly nodes: ThreeNodes }> {
   const cluster = new ObservedCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   for (const node of cluster.nodes) cluster.start(node);
-  await until(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
-  return { cluster, nodes: cluster.nodes as unknown as Three };
+  await waitUntil(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  return { cluster, nodes: cluster.nodes as unknown as ThreeNodes };
 }
 
-async function until(cluster: SimCluster, holds: () => boolean): Promise<void> {
+async function waitUntil(cluster: SimCluster, condition: () => boolean): Promise<void> {
   const deadline = cluster.scheduler.now + 60_000;
-  while (!holds()) {
+  while (!condition()) {
     assert.ok(cluster.scheduler.now < deadline, "timed out after a minute");
     await cluster.scheduler.advance(10);
   }
 }
 
 /** Advances virtual time until the promise settles, and returns its outcome. */
-async function outcomeOf(cluster: SimCluster, promise: Promise<void>): Promise<AnyEngineError | "done"> {
+async function settle(cluster: SimCluster, promise: Promise<void>): Promise<AnyEngineError | "done"> {
   let outcome: AnyEngineError | "done" | undefined;
   promise.then(
     () => (outcome = "done"),
     (error: AnyEngineError) => (outcome = error),
   );
-  await until(cluster, () => outcome !== undefined);
+  await waitUntil(cluster, () => outcome !== undefined);
   return outcome!;
 }
 
@@ -40,32 +40,34 @@ function announce(node: SimNode, urls: readonly string[]): void {
   node.process!.deliver(() => internalsOf(node.engine!)!.addresses.add(urls));
 }
 
-function leaderOf(nodes: Three): SimNode {
+function findLeader(nodes: ThreeNodes): SimNode {
   const leader = nodes.find(({ engine }) => engine?.isLeader() === true);
   assert.ok(leader !== undefined);
   return leader;
 }
 
 /** Returns every member's client addresses as one engine knows them, by name. */
-function known(engine: Engine): Readonly<Record<string, readonly string[]>> {
+function knownAddresses(engine: Engine): Readonly<Record<string, readonly string[]>> {
   const { members } = internalsOf(engine)!.status.members.value;
   return Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]));
 }
 
 test("every member knows all members' client addresses, which survive restarts", async () => {
-  const { cluster, nodes } = await threeMembers(1);
+  const { cluster, nodes } = await startThreeMembers(1);
   for (const node of nodes) announce(node, [`http://${node.name}:2379`]);
   const all = { n1: ["http://n1:2379"], n2: ["http://n2:2379"], n3: ["http://n3:2379"] };
-  await until(cluster, () => nodes.every(({ engine }) => Object.values(known(engine!)).every((urls) => urls.length === 1)));
-  for (const { engine } of nodes) assert.deepEqual(Object.fromEntries(Object.entries(known(engine!)).toSorted()), all);
-  for (const { engine } of nodes) assert.deepEqual(engine!.leader()?.clientAddresses, [`http://${leaderOf(nodes).name}:2379`]);
+  await waitUntil(cluster, () =>
+    nodes.every(({ engine }) => Object.values(knownAddresses(engine!)).every((urls) => urls.length === 1)),
+  );
+  for (const { engine } of nodes) assert.deepEqual(Object.fromEntries(Object.entries(knownAddresses(engine!)).toSorted()), all);
+  for (const { engine } of nodes) assert.deepEqual(engine!.leader()?.clientAddresses, [`http://${findLeader(nodes).name}:2379`]);
 
-  const index = (): number => cluster.inside(leaderOf(nodes))!.raft!.configurationIndex;
+  const index = (): number => cluster.inspect(findLeader(nodes))!.raft!.configurationIndex;
   const before = index();
   for (const node of nodes) cluster.crash(node);
   for (const node of nodes) cluster.start(node);
-  await until(cluster, () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
-  for (const { engine } of nodes) assert.deepEqual(Object.fromEntries(Object.entries(known(engine!)).toSorted()), all);
+  await waitUntil(cluster, () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  for (const { engine } of nodes) assert.deepEqual(Object.fromEntries(Object.entries(knownAddresses(engine!)).toSorted()), all);
   for (const node of nodes) announce(node, [`http://${node.name}:2379`]);
   await cluster.scheduler.advance(5_000);
   assert.equal(index(), before);
@@ -73,28 +75,29 @@ test("every member knows all members' client addresses, which survive restarts",
 
 test("an announcement survives the loss of the leader that received it", async () => {
   for (let seed = 1; seed <= 5; seed++) {
-    const { cluster, nodes } = await threeMembers(seed);
-    const leader = leaderOf(nodes);
+    const { cluster, nodes } = await startThreeMembers(seed);
+    const leader = findLeader(nodes);
     const others = nodes.filter((node) => node !== leader);
-    const voters = cluster.inside(leader)!.raft!.configuration.incoming;
+    const voters = cluster.inspect(leader)!.raft!.configuration.incoming;
     for (const node of others) announce(node, [`http://${node.name}:1`]);
     await cluster.scheduler.advance(seed / 5);
     cluster.crash(leader);
-    await until(cluster, () => others.every(({ engine, name }) => known(engine!)[name]?.[0] === `http://${name}:1`));
+    await waitUntil(cluster, () => others.every(({ engine, name }) => knownAddresses(engine!)[name]?.[0] === `http://${name}:1`));
     cluster.start(leader);
-    await until(
+    await waitUntil(
       cluster,
-      () => leader.engine?.state.kind === "ready" && others.every(({ name }) => known(leader.engine!)[name]?.length === 1),
+      () =>
+        leader.engine?.state.kind === "ready" && others.every(({ name }) => knownAddresses(leader.engine!)[name]?.length === 1),
     );
-    for (const node of nodes) assert.deepEqual(cluster.inside(node)!.raft!.configuration.incoming, voters);
+    for (const node of nodes) assert.deepEqual(cluster.inspect(node)!.raft!.configuration.incoming, voters);
   }
 });
 
 test("followers are notified when the leader's client address changes", async () => {
-  const { cluster, nodes } = await threeMembers(2);
-  const leader = leaderOf(nodes);
+  const { cluster, nodes } = await startThreeMembers(2);
+  const leader = findLeader(nodes);
   const follower = nodes.find((node) => node !== leader)!;
-  const heard: (readonly string[] | undefined)[] = [];
+  const leaderAddresses: (readonly string[] | undefined)[] = [];
   const members: number[] = [];
   const changes = follower.engine!.leaderChanges()[Symbol.asyncIterator]();
   const memberChanges = follower.engine!.watchMembers()[Symbol.asyncIterator]();
@@ -102,7 +105,7 @@ test("followers are notified when the leader's client address changes", async ()
     for (;;) {
       const { done, value } = await changes.next();
       if (done === true) return;
-      heard.push(value?.clientAddresses);
+      leaderAddresses.push(value?.clientAddresses);
     }
   };
   const followMembers = async (): Promise<void> => {
@@ -115,54 +118,54 @@ test("followers are notified when the leader's client address changes", async ()
   void follow();
   void followMembers();
   announce(leader, ["http://here:1"]);
-  await until(cluster, () => heard.at(-1)?.[0] === "http://here:1");
+  await waitUntil(cluster, () => leaderAddresses.at(-1)?.[0] === "http://here:1");
   assert.equal(members.length, 2);
   assert.ok(members[1]! > members[0]!, "the index increases with each change");
 });
 
 test("any member can transfer leadership to any voter, and writes continue", async () => {
-  const { cluster, nodes } = await threeMembers(3);
+  const { cluster, nodes } = await startThreeMembers(3);
   for (const from of nodes) {
     for (const to of nodes) {
-      assert.equal(await outcomeOf(cluster, from.engine!.cluster.moveLeader(to.memberId)), "done");
+      assert.equal(await settle(cluster, from.engine!.cluster.moveLeader(to.memberId)), "done");
       assert.equal(from.engine!.leader()?.id, to.memberId);
       const { value: members } = await from.engine!.watchMembers()[Symbol.asyncIterator]().next();
       assert.equal(members.leader, to.memberId, "a new watcher receives the current leader");
       let isWritten = false;
       void nodes[0].engine!.put("k", from.name + to.name).then(() => (isWritten = true));
-      await until(cluster, () => isWritten);
+      await waitUntil(cluster, () => isWritten);
     }
   }
-  const before = leaderOf(nodes);
-  assert.equal(await outcomeOf(cluster, nodes[0].engine!.cluster.moveLeader()), "done");
-  await until(cluster, () => nodes.some(({ engine, memberId }) => engine!.isLeader() && memberId !== before.memberId));
+  const before = findLeader(nodes);
+  assert.equal(await settle(cluster, nodes[0].engine!.cluster.moveLeader()), "done");
+  await waitUntil(cluster, () => nodes.some(({ engine, memberId }) => engine!.isLeader() && memberId !== before.memberId));
 });
 
 test("every member rejects a transfer to a member that is unknown, a learner, silent or far behind", async () => {
-  const { cluster, nodes } = await threeMembers(4);
-  const leader = leaderOf(nodes);
-  const [away, asking] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
-  const refusals = async (to: string | undefined): Promise<readonly string[]> => {
-    const said: string[] = [];
-    for (const { engine } of [leader, asking]) {
-      const outcome = await outcomeOf(cluster, engine!.cluster.moveLeader(to));
-      assert.ok(EngineError.is(outcome, "REFUSED"), String(outcome));
+  const { cluster, nodes } = await startThreeMembers(4);
+  const leader = findLeader(nodes);
+  const [absent, requester] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+  const rejectionReasons = async (to: string | undefined): Promise<readonly string[]> => {
+    const reasons: string[] = [];
+    for (const { engine } of [leader, requester]) {
+      const outcome = await settle(cluster, engine!.cluster.moveLeader(to));
+      assert.ok(EngineError.is(outcome, "REJECTED"), String(outcome));
       assert.equal(outcome.mayHaveApplied, false);
-      said.push(outcome.details.reason);
+      reasons.push(outcome.details.reason);
     }
-    assert.equal(leaderOf(nodes), leader);
-    return said;
+    assert.equal(findLeader(nodes), leader);
+    return reasons;
   };
   const unknown = "00000000000000ff";
   assert.deepEqual(
-    await refusals(unknown),
+    await rejectionReasons(unknown),
     Array.from({ length: 2 }, () => `member ${unknown} is not a member of this cluster`),
   );
-  cluster.crash(away);
+  cluster.crash(absent);
   await cluster.scheduler.advance(2_000);
   assert.deepEqual(
-    await refusals(away.memberId),
-    Array.from({ length: 2 }, () => `member ${away.memberId} does not answer`),
+    await rejectionReasons(absent.memberId),
+    Array.from({ length: 2 }, () => `member ${absent.memberId} does not answer`),
   );
 
   // The member lacks these entries when it returns, and its disk hangs while writing them.
@@ -171,71 +174,77 @@ test("every member rejects a transfer to a member that is unknown, a learner, si
     void leader.engine!.put(`k${i}`, "v".repeat(100)).then(() => written++);
     await cluster.scheduler.advance(1);
   }
-  await until(cluster, () => written === 1_500);
-  away.disk.hangAt("append");
-  cluster.start(away);
+  await waitUntil(cluster, () => written === 1_500);
+  absent.disk.hangAt("append");
+  cluster.start(absent);
   const isActive = (): boolean =>
     cluster
-      .inside(leader)!
+      .inspect(leader)!
       .raft!.progress()
-      .find(({ id }) => id === away.memberId)!.active;
-  await until(cluster, isActive);
-  const outcome = await outcomeOf(cluster, leader.engine!.cluster.moveLeader(away.memberId));
+      .find(({ id }) => id === absent.memberId)!.active;
+  await waitUntil(cluster, isActive);
+  const outcome = await settle(cluster, leader.engine!.cluster.moveLeader(absent.memberId));
   assert.ok(
-    EngineError.is(outcome, "REFUSED") && outcome.details.reason === `member ${away.memberId} has not caught up`,
+    EngineError.is(outcome, "REJECTED") && outcome.details.reason === `member ${absent.memberId} has not caught up`,
     String(outcome),
   );
 
-  const raft = cluster.inside(leader)!.raft!;
+  const raft = cluster.inspect(leader)!.raft!;
   const { members, incoming } = raft.configuration;
   leader.process!.deliver(() => {
     assert.equal(
-      raft.proposeConfiguration({ voters: incoming.filter((id) => id !== away.memberId), learners: [away.memberId], members }),
+      raft.proposeConfiguration({
+        voters: incoming.filter((id) => id !== absent.memberId),
+        learners: [absent.memberId],
+        members,
+      }),
       undefined,
     );
   });
-  await until(
+  await waitUntil(
     cluster,
-    () => asking.engine!.leader() !== undefined && cluster.inside(asking)!.raft!.configuration.learners.length === 1,
+    () => requester.engine!.leader() !== undefined && cluster.inspect(requester)!.raft!.configuration.learners.length === 1,
   );
   assert.deepEqual(
-    await refusals(away.memberId),
-    Array.from({ length: 2 }, () => `member ${away.memberId} is a learner`),
+    await rejectionReasons(absent.memberId),
+    Array.from({ length: 2 }, () => `member ${absent.memberId} is a learner`),
   );
 });
 
 test("a leadership transfer waits for a leader until its timeout, and an aborted one ends immediately", async () => {
-  const { cluster, nodes } = await threeMembers(5);
-  const leader = leaderOf(nodes);
-  const [one, other] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
+  const { cluster, nodes } = await startThreeMembers(5);
+  const leader = findLeader(nodes);
+  const [survivor, other] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
   cluster.crash(leader);
   cluster.crash(other);
-  await until(cluster, () => one.engine!.leader() === undefined);
-  const outcome = await outcomeOf(cluster, one.engine!.cluster.moveLeader(one.memberId, { timeoutMs: 2_000 }));
+  await waitUntil(cluster, () => survivor.engine!.leader() === undefined);
+  const outcome = await settle(cluster, survivor.engine!.cluster.moveLeader(survivor.memberId, { timeoutMs: 2_000 }));
   assert.ok(EngineError.is(outcome, "TIMEOUT"), String(outcome));
   assert.deepEqual([outcome.details.waitedFor, outcome.mayHaveApplied], ["leader", false]);
   const stop = new AbortController();
-  const aborted = one.engine!.cluster.moveLeader(one.memberId, { signal: stop.signal });
+  const aborted = survivor.engine!.cluster.moveLeader(survivor.memberId, { signal: stop.signal });
   stop.abort();
-  assert.ok(EngineError.is(await outcomeOf(cluster, aborted), "ABORTED"));
-  const waiting = outcomeOf(cluster, one.engine!.cluster.moveLeader(one.memberId, { timeoutMs: 50_000 }));
+  assert.ok(EngineError.is(await settle(cluster, aborted), "ABORTED"));
+  const waiting = settle(cluster, survivor.engine!.cluster.moveLeader(survivor.memberId, { timeoutMs: 50_000 }));
   cluster.start(other);
   assert.equal(await waiting, "done");
-  await assert.rejects(one.engine!.cluster.moveLeader("n1"), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(survivor.engine!.cluster.moveLeader("n1"), { code: "INVALID_ARGUMENT" });
 });
 
 test("a membership change waits for a leader without the node spinning", async () => {
-  const { cluster, nodes } = await threeMembers(6);
-  const [one, other, third] = nodes;
+  const { cluster, nodes } = await startThreeMembers(6);
+  const [survivor, other, third] = nodes;
   cluster.crash(other);
   cluster.crash(third);
-  await until(cluster, () => one.engine!.leader() === undefined);
+  await waitUntil(cluster, () => survivor.engine!.leader() === undefined);
   // A removal starts with a read, which waits for a quorum.
-  for (const what of ["remove", "repair"] as const) {
-    const changed = one.engine!.cluster[what](other.memberId, { timeoutMs: what === "remove" ? 2_000 : 5_000 }).then(() => {});
-    const outcome = await outcomeOf(cluster, changed);
+  for (const action of ["remove", "repair"] as const) {
+    const changed = survivor
+      .engine!.cluster[action](other.memberId, { timeoutMs: action === "remove" ? 2_000 : 5_000 })
+      .then(() => {});
+    const outcome = await settle(cluster, changed);
     assert.ok(EngineError.is(outcome, "TIMEOUT"), String(outcome));
-    assert.deepEqual([outcome.details.waitedFor, outcome.mayHaveApplied], [what === "remove" ? "quorum" : "leader", false]);
+    assert.deepEqual([outcome.details.waitedFor, outcome.mayHaveApplied], [action === "remove" ? "quorum" : "leader", false]);
   }
 });
 
@@ -243,24 +252,24 @@ test("a node becomes the member added for its address, even if the leader is los
   for (let seed = 1; seed <= 6; seed++) {
     const cluster = new ObservedCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const [n1, n2, n3, joiner] = cluster.nodes as readonly [SimNode, SimNode, SimNode, SimNode];
-    const founders = [n1, n2, n3] as const;
-    for (const node of founders) cluster.start(node);
-    await until(cluster, () => founders.every(({ engine }) => engine?.state.kind === "ready"));
+    const initialMembers = [n1, n2, n3] as const;
+    for (const node of initialMembers) cluster.start(node);
+    await waitUntil(cluster, () => initialMembers.every(({ engine }) => engine?.state.kind === "ready"));
     // Two operators add the same member.
     const ids: string[] = [];
     for (const { engine } of [n1, n2]) void engine!.cluster.add({ peerAddress: "n4:7000" }).then(({ id }) => ids.push(id));
-    await until(cluster, () => ids.length === 2);
+    await waitUntil(cluster, () => ids.length === 2);
     assert.equal(ids[0], ids[1]);
     cluster.start(joiner);
     await cluster.scheduler.advance(seed * 8);
-    const lost = leaderOf(founders);
+    const lost = findLeader(initialMembers);
     cluster.crash(lost);
-    await until(cluster, () => joiner.engine?.state.kind === "ready");
+    await waitUntil(cluster, () => joiner.engine?.state.kind === "ready");
     cluster.start(lost);
-    await until(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    await waitUntil(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
     assert.equal(joiner.engine!.memberId, ids[0]);
-    await until(cluster, () => cluster.inside(lost)!.raft!.configuration.incoming.length === 4);
-    const { members } = cluster.inside(lost)!.raft!.configuration;
+    await waitUntil(cluster, () => cluster.inspect(lost)!.raft!.configuration.incoming.length === 4);
+    const { members } = cluster.inspect(lost)!.raft!.configuration;
     assert.deepEqual(members.map(({ name }) => name).toSorted(), ["n1", "n2", "n3", "n4"]);
   }
 });
@@ -269,19 +278,19 @@ test("a member with a stale view of the leader does not report a transfer to it 
   const cluster = await createTestCluster({ seed: 1 });
   t.after(() => cluster.close());
   const first = await cluster.leader();
-  const [behind, second] = cluster.engines.filter((engine) => engine !== first) as [Engine, Engine];
-  cluster.partition([first.name, second.name], [behind.name]);
+  const [stale, second] = cluster.engines.filter((engine) => engine !== first) as [Engine, Engine];
+  cluster.partition([first.name, second.name], [stale.name]);
   await first.cluster.moveLeader(second.memberId);
-  assert.equal(behind.leader()?.id, first.memberId);
-  await assert.rejects(behind.cluster.moveLeader(first.memberId, { timeoutMs: 200 }), { code: "TIMEOUT" });
+  assert.equal(stale.leader()?.id, first.memberId);
+  await assert.rejects(stale.cluster.moveLeader(first.memberId, { timeoutMs: 200 }), { code: "TIMEOUT" });
 });
 
 test("a single member has no target for a leadership transfer", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 1 });
   const node = cluster.nodes[0]!;
   cluster.start(node);
-  await until(cluster, () => node.engine?.state.kind === "ready");
-  const outcome = await outcomeOf(cluster, node.engine!.cluster.moveLeader());
-  assert.ok(EngineError.is(outcome, "REFUSED") && outcome.details.reason === "there is no other voter", String(outcome));
-  assert.equal(await outcomeOf(cluster, node.engine!.cluster.moveLeader(node.memberId)), "done");
+  await waitUntil(cluster, () => node.engine?.state.kind === "ready");
+  const outcome = await settle(cluster, node.engine!.cluster.moveLeader());
+  assert.ok(EngineError.is(outcome, "REJECTED") && outcome.details.reason === "there is no other voter", String(outcome));
+  assert.equal(await settle(cluster, node.engine!.cluster.moveLeader(node.memberId)), "done");
 });

@@ -12,28 +12,34 @@ import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 
 const MOVE_TIMEOUT_MS = 3_000;
 /** Errors that a transfer may return during faults. */
-const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT", "CLOSED", "UNAVAILABLE", "OVERLOADED"]);
+const EXPECTED_ERROR_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  "REJECTED",
+  "TIMEOUT",
+  "CLOSED",
+  "UNAVAILABLE",
+  "OVERLOADED",
+]);
 
 export class Operator {
   /** How often each action was performed. */
   readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
-  readonly #onFinding: (error: unknown) => void;
-  readonly #takeBack = new WeakMap<Engine, () => void>();
-  #isOver = false;
+  readonly #onFailure: (error: unknown) => void;
+  readonly #withdrawals = new WeakMap<Engine, () => void>();
+  #isStopped = false;
 
-  constructor(cluster: SimCluster, onFinding: (error: unknown) => void) {
+  constructor(cluster: SimCluster, onFailure: (error: unknown) => void) {
     this.#cluster = cluster;
     this.#random = cluster.random.split("operator");
-    this.#onFinding = onFinding;
+    this.#onFailure = onFailure;
   }
 
   /** Starts the operator. `everyMs` is the mean interval between actions. */
-  begin(everyMs: number): void {
+  start(everyMs: number): void {
     const next = (): void => {
       this.#cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * everyMs, () => {
-        if (this.#isOver) return;
+        if (this.#isStopped) return;
         this.#act();
         next();
       });
@@ -45,11 +51,11 @@ export class Operator {
    * Gives each member a final address and stops. Returns a predicate for whether every member knows
    * all addresses.
    */
-  end(nodes: readonly SimNode[]): () => boolean {
-    this.#isOver = true;
+  stop(nodes: readonly SimNode[]): () => boolean {
+    this.#isStopped = true;
     const urls = new Map(nodes.map((node) => [node.memberId, [`http://${node.name}:2379/last`]]));
     for (const node of nodes) this.#announce(node, urls.get(node.memberId)!);
-    return () => nodes.every(({ engine }) => engine !== undefined && knows(engine, urls));
+    return () => nodes.every(({ engine }) => engine !== undefined && knowsAddresses(engine, urls));
   }
 
   #act(): void {
@@ -66,7 +72,7 @@ export class Operator {
     const to = picked === "" ? undefined : picked;
     const { engine } = node;
     node.process?.deliver(() => {
-      this.#move(engine!, to).catch(this.#onFinding);
+      this.#move(engine!, to).catch(this.#onFailure);
     });
   }
 
@@ -74,9 +80,9 @@ export class Operator {
     const { engine } = node;
     node.process?.deliver(() => {
       const { addresses } = internalsOf(engine!)!;
-      const takeBack = addresses.add(urls);
-      this.#takeBack.get(engine!)?.();
-      this.#takeBack.set(engine!, takeBack);
+      const withdraw = addresses.add(urls);
+      this.#withdrawals.get(engine!)?.();
+      this.#withdrawals.set(engine!, withdraw);
       this.counts.announced++;
     });
   }
@@ -86,7 +92,7 @@ export class Operator {
     try {
       await engine.cluster.moveLeader(to, { timeoutMs: MOVE_TIMEOUT_MS });
     } catch (error) {
-      if (!EngineError.is(error) || !EXPECTED.has(error.code)) throw error;
+      if (!EngineError.is(error) || !EXPECTED_ERROR_CODES.has(error.code)) throw error;
       this.counts.notMoved++;
       return;
     }
@@ -101,9 +107,9 @@ export class Operator {
   }
 }
 
-function knows(engine: Engine, urls: ReadonlyMap<string, readonly string[]>): boolean {
+function knowsAddresses(engine: Engine, urls: ReadonlyMap<string, readonly string[]>): boolean {
   const { members } = internalsOf(engine)!.status.members.value;
   return [...urls].every(
-    ([id, wanted]) => members.find((member) => member.id === id)?.clientAddresses.join(" ") === wanted.join(" "),
+    ([id, expected]) => members.find((member) => member.id === id)?.clientAddresses.join(" ") === expected.join(" "),
   );
 }

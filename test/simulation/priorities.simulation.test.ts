@@ -14,7 +14,7 @@ async function start(
   return {
     cluster,
     leader: () => cluster.nodes.find(({ engine }) => engine?.isLeader() === true)?.name ?? "nobody",
-    terms: () => Math.max(...cluster.nodes.map((node) => cluster.inside(node)?.raft?.term ?? 0)),
+    terms: () => Math.max(...cluster.nodes.map((node) => cluster.inspect(node)?.raft?.term ?? 0)),
   };
 }
 

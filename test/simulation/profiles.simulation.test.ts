@@ -11,7 +11,7 @@ for (const [name, profile] of Object.entries(PROFILES)) {
     for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const result = await simulate({ seed, profile });
-      assert.ok(result.operations.answered > 50, `only ${result.operations.answered} responses`);
+      assert.ok(result.operations.succeeded > 50, `only ${result.operations.succeeded} responses`);
     }
   });
 }

@@ -2,10 +2,10 @@
  * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
  * profile that catches it quickly.
  */
-import { STALE_MS_MAX } from "../../src/client/auth/gate.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../src/client/auth/gate.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
-import type { RightsPlan } from "./workloads/rights-workload.ts";
+import type { PermissionPlan } from "./workloads/rights-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 
@@ -30,7 +30,7 @@ const NO_LEASES: LeasePlan = {
   holdersPerNode: 0,
   ttlMsMin: 300,
   ttlMsMax: 1_000,
-  keptShare: 0.5,
+  keepAliveShare: 0.5,
   renewedShare: 0.3,
   revokedShare: 0.3,
 };
@@ -61,7 +61,7 @@ const SHORT: SwarmProfile = {
   network: CALM,
   faultEveryMs: 200,
   faultMsMax: 600,
-  isEarly: false,
+  hasEarlyFaults: false,
   membershipEveryMs: undefined,
   operatorEveryMs: undefined,
   historyMs: 3_600_000,
@@ -69,7 +69,7 @@ const SHORT: SwarmProfile = {
   workload: CROWDED,
   leases: NO_LEASES,
   transactions: NO_TRANSACTIONS,
-  turnRecordsMax: 1 << 30,
+  iterationRecordsMax: 1 << 30,
   watchPartEvents: 1 << 30,
   scanPageBytes: 256 << 10,
 };
@@ -120,7 +120,7 @@ export const FULL_MAJORITIES: SwarmProfile = {
   faultMsMax: 3_000,
   faults: { fullMajority: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 20, writeShare: 0.8, bigShare: 0.8, bigBytes: 8_000, timeoutMs: 1_000 },
-  isAnswered: true,
+  requiresResponses: true,
 };
 
 /** The network drops, duplicates and reorders frames. */
@@ -138,7 +138,7 @@ export const LEASES: SwarmProfile = {
 };
 
 /** Clients grant, keep alive, renew, revoke and abandon leases, during leader changes and partitions. */
-export const HOLDERS: SwarmProfile = {
+export const LEASE_HOLDERS: SwarmProfile = {
   ...SHORT,
   faultsMs: 8_000,
   faults: { isolateLeader: 2, oneWay: 2, partition: 2, crash: 1, kill: 1, pause: 1, pauseLeader: 2, suspend: 1, close: 0.5 },
@@ -147,13 +147,13 @@ export const HOLDERS: SwarmProfile = {
 };
 
 /** Members are constantly partitioned and reconnected, so they learn late of what was applied long ago. */
-export const LATE_ANSWERS: SwarmProfile = {
-  ...HOLDERS,
+export const LATE_RESPONSES: SwarmProfile = {
+  ...LEASE_HOLDERS,
   faultsMs: 10_000,
   faultEveryMs: 150,
   faultMsMax: 900,
   faults: { oneWay: 3, partition: 3, slowDisk: 1 },
-  leases: { ...NO_LEASES, holdersPerNode: 6, ttlMsMin: 600, ttlMsMax: 900, keptShare: 1 },
+  leases: { ...NO_LEASES, holdersPerNode: 6, ttlMsMin: 600, ttlMsMax: 900, keepAliveShare: 1 },
 };
 
 /**
@@ -168,7 +168,7 @@ export const FAILOVERS: SwarmProfile = {
   faults: { isolateLeader: 2, pauseLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 100, timeoutMs: 5_000 },
   leases: { ...NO_LEASES, holdersPerNode: 3, ttlMsMin: 5_000, ttlMsMax: 5_000 },
-  leasePromises: { lateMsMax: 1_000, keptLive: true },
+  leaseGuarantees: { lateMsMax: 1_000, keepAliveHolds: true },
 };
 
 /**
@@ -180,11 +180,11 @@ export const RESTARTS: SwarmProfile = {
   nodes: 1,
   faults: { kill: 2, close: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 2_000, timeoutMs: 5_000 },
-  leasePromises: { lateMsMax: 3_000, keptLive: false },
+  leaseGuarantees: { lateMsMax: 3_000, keepAliveHolds: false },
 };
 
 /** A single member uses inline appends, and loses power or its process. */
-export const ALONE: SwarmProfile = {
+export const SINGLE_MEMBER: SwarmProfile = {
   ...STORES,
   nodes: 1,
   segmentBytes: 32 << 10,
@@ -195,7 +195,12 @@ export const ALONE: SwarmProfile = {
 };
 
 /** A single member gains two others during faults, and must then consult them before it reads. */
-const GROWING: SwarmProfile = { ...ALONE, nodes: 3, joiners: 2, faults: { isolateLeader: 3, pause: 1, crash: 1, kill: 1 } };
+const GROWING: SwarmProfile = {
+  ...SINGLE_MEMBER,
+  nodes: 3,
+  joiners: 2,
+  faults: { isolateLeader: 3, pause: 1, crash: 1, kill: 1 },
+};
 
 /** A leader was paused and does not learn what it missed. */
 export const STRANDED: SwarmProfile = {
@@ -227,7 +232,7 @@ export const FORGETFUL: SwarmProfile = {
 };
 
 /** Leadership transfers whose message is delayed. */
-export const HANDOVERS: SwarmProfile = { ...FORGETFUL, faults: { lateHandover: 1 } };
+export const LATE_TRANSFERS: SwarmProfile = { ...FORGETFUL, faults: { lateTransfer: 1 } };
 
 /** Voters are demoted to learners and promoted again. */
 export const MEMBERSHIP: SwarmProfile = {
@@ -284,7 +289,7 @@ export const REMOVALS: SwarmProfile = {
 };
 
 /** Members stay away long enough to lose their votes and later regain them, while others join. */
-export const GONE_MEMBERS: SwarmProfile = {
+export const UNREACHABLE_MEMBERS: SwarmProfile = {
   ...JOINS,
   replaceAfterMs: 400,
   faultsMs: 12_000,
@@ -294,9 +299,9 @@ export const GONE_MEMBERS: SwarmProfile = {
 };
 
 /** Members constantly check for divergence, while snapshots and compactions change what they hold. */
-export const DATA_CHECKS: SwarmProfile = {
+export const CORRUPTION_CHECKS: SwarmProfile = {
   ...SHORT,
-  dataCheckMs: 200,
+  corruptionCheckMs: 200,
   snapshotLogBytesMin: 8 << 10,
   segmentBytes: 8 << 10,
   historyRevisionsMax: 200,
@@ -316,7 +321,7 @@ export const TRANSACTIONS: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 1, pauseLeader: 1 },
   workload: QUIET,
   transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1 },
-  turnRecordsMax: 3,
+  iterationRecordsMax: 3,
   scanPageBytes: 200,
 };
 
@@ -327,7 +332,7 @@ export const INCREMENTS: SwarmProfile = {
 };
 
 /** Lagging watches receive transactions in several batches, while snapshots are installed. */
-export const PARTS: SwarmProfile = {
+export const SPLIT_WATCH_BATCHES: SwarmProfile = {
   ...TRANSACTIONS,
   historyRevisionsMax: 100,
   watchCreditBytes: 256,
@@ -338,7 +343,7 @@ export const PARTS: SwarmProfile = {
 };
 
 /** Historical reads under constant compaction: manual, by age and by revision count. */
-export const PASTS: SwarmProfile = {
+export const HISTORICAL_READS: SwarmProfile = {
   ...TRANSACTIONS,
   historyRevisionsMax: 300,
   historyMs: 1_000,
@@ -372,18 +377,18 @@ export const STALE: SwarmProfile = {
 };
 
 /** Disks are lost, starting at bootstrap. */
-export const FOUNDINGS: SwarmProfile = { ...SHORT, isEarly: true, faults: { wipe: 2, crash: 1 } };
+export const BOOTSTRAPS: SwarmProfile = { ...SHORT, hasEarlyFaults: true, faults: { wipe: 2, crash: 1 } };
 
 /** An impostor responds at the address of a member that is down, and rejects the others. */
-export const STRANGERS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
+export const IMPOSTORS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
 
-const USERS: RightsPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
+const USERS: PermissionPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
 
 /**
  * Permissions are granted and revoked while members are partitioned, pause, restart and install
  * snapshots.
  */
-export const RIGHTS: SwarmProfile = {
+export const PERMISSION_CHANGES: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 400,
   faultMsMax: 1_200,
@@ -391,15 +396,20 @@ export const RIGHTS: SwarmProfile = {
   segmentBytes: 8 << 10,
   faults: { partition: 2, isolateLeader: 2, oneWay: 1, crash: 1, crashLeader: 1, kill: 1, pause: 1, suspend: 1, slowDisk: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50 },
-  rights: USERS,
+  permissions: USERS,
 };
 
 /** All members can reach a quorum, so a watch must end within a second of losing its permission. */
-export const CALM_RIGHTS: SwarmProfile = { ...RIGHTS, faultsMs: 2_000, faults: {}, rights: { ...USERS, watchEndsMsMax: 1_000 } };
+export const CALM_PERMISSIONS: SwarmProfile = {
+  ...PERMISSION_CHANGES,
+  faultsMs: 2_000,
+  faults: {},
+  permissions: { ...USERS, watchEndsMsMax: 1_000 },
+};
 
 /** Members are partitioned for longer than they may serve users. Auth is disabled, which must not matter. */
-export const STALE_RIGHTS: SwarmProfile = {
-  ...RIGHTS,
+export const STALE_PERMISSIONS: SwarmProfile = {
+  ...PERMISSION_CHANGES,
   faultsMs: 30_000,
   electionTimeoutMs: 1_000,
   heartbeatMs: 100,
@@ -408,13 +418,19 @@ export const STALE_RIGHTS: SwarmProfile = {
   faults: { isolateLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
   // A member checks with a quorum once a second, and each request may take a second.
-  rights: { changeEveryMs: 1_000, thinkMs: 150, enablesAuth: false, remoteShare: 0, watchEndsMsMax: STALE_MS_MAX + 2_000 },
+  permissions: {
+    changeEveryMs: 1_000,
+    thinkMs: 150,
+    enablesAuth: false,
+    remoteShare: 0,
+    watchEndsMsMax: AUTH_CACHE_STALE_MS_MAX + 2_000,
+  },
 };
 
 /** All profiles by name, for the command line. */
 export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   watches: WATCHES,
-  parts: PARTS,
+  parts: SPLIT_WATCH_BATCHES,
   calm: { ...SHORT, faults: {} },
   elections: ELECTIONS,
   disks: DISKS,
@@ -423,30 +439,30 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   fullMajorities: FULL_MAJORITIES,
   lossy: LOSSY,
   leases: LEASES,
-  holders: HOLDERS,
+  holders: LEASE_HOLDERS,
   failovers: FAILOVERS,
   restarts: RESTARTS,
-  alone: ALONE,
+  alone: SINGLE_MEMBER,
   growing: GROWING,
-  lateAnswers: LATE_ANSWERS,
+  lateAnswers: LATE_RESPONSES,
   stranded: STRANDED,
   forgetful: FORGETFUL,
-  handovers: HANDOVERS,
+  handovers: LATE_TRANSFERS,
   membership: MEMBERSHIP,
   operated: OPERATED,
   joins: JOINS,
   lostDisks: LOST_DISKS,
   corruptions: CORRUPTIONS,
   removals: REMOVALS,
-  goneMembers: GONE_MEMBERS,
-  dataChecks: DATA_CHECKS,
-  foundings: FOUNDINGS,
-  strangers: STRANGERS,
+  goneMembers: UNREACHABLE_MEMBERS,
+  dataChecks: CORRUPTION_CHECKS,
+  foundings: BOOTSTRAPS,
+  strangers: IMPOSTORS,
   transactions: TRANSACTIONS,
   increments: INCREMENTS,
-  pasts: PASTS,
+  pasts: HISTORICAL_READS,
   stale: STALE,
-  rights: RIGHTS,
-  calmRights: CALM_RIGHTS,
-  staleRights: STALE_RIGHTS,
+  rights: PERMISSION_CHANGES,
+  calmRights: CALM_PERMISSIONS,
+  staleRights: STALE_PERMISSIONS,
 };

@@ -51,7 +51,7 @@ test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 3 }), await simulate({ seed: 3 }));
 });
 
-const CANARIES: readonly {
+const MUTANTS: readonly {
   readonly name: string;
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
@@ -102,14 +102,14 @@ const CANARIES: readonly {
   },
 ];
 
-for (const { name, edits, profile, seedsMax } of CANARIES) {
+for (const { name, edits, profile, seedsMax } of MUTANTS) {
   test(`the user state machine simulation detects the mutant: ${name}`, async (context) => {
-    const { simulate: spoiled, close } = await buildSimulator<SimulateRaft>(edits, "test/simulation/raft-simulation.ts");
+    const { simulate: simulateMutant, close } = await buildSimulator<SimulateRaft>(edits, "test/simulation/raft-simulation.ts");
     try {
       for (let seed = 1; seed <= seedsMax; seed++) {
         try {
           // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-          await spoiled({ seed, profile });
+          await simulateMutant({ seed, profile });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
           return;

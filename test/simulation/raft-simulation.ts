@@ -6,17 +6,17 @@
  * Each acknowledged command must appear exactly once, at the position that its response gave, and
  * all other responses must be consistent with the list.
  */
-import { openLocalRaftNode } from "../../src/client/opening/local-raft-node.ts";
+import { openEmbeddedRaftNode } from "../../src/client/opening/local-raft-node.ts";
 import { resolveRaftOptions } from "../../src/client/opening/open-raft-node.ts";
 import type { RaftNode } from "../../src/client/raft-node.ts";
 import { EngineError } from "../../src/errors.ts";
-import { TallyMachine, type TallyAnswer } from "../../src/node/user-machine/test/tally-machine.ts";
+import { RecordingMachine, type RecordingResult } from "../../src/node/user-machine/test/tally-machine.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimFrontKind, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { SimCluster, type SimNodeKind, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import { LivenessFailure } from "./simulation.ts";
-import { drawPlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 
 export interface RaftSimulationOptions {
   readonly seed: number;
@@ -38,15 +38,15 @@ export type SimulateRaft = (options: RaftSimulationOptions) => Promise<RaftSimul
 
 interface Proposal {
   readonly text: string;
-  readonly called: number;
-  outcome: "pending" | "answered" | "unknown" | "refused";
-  ended: number;
+  readonly calledAt: number;
+  outcome: "pending" | "acknowledged" | "unknown" | "rejected";
+  endedAt: number;
   count: number;
 }
 
-interface Reading {
-  readonly called: number;
-  readonly ended: number;
+interface ReadRecord {
+  readonly calledAt: number;
+  readonly endedAt: number;
   readonly count: number;
 }
 
@@ -69,14 +69,14 @@ class RaftSimulation {
   readonly #plan: SwarmPlan;
   readonly #proposals: Proposal[] = [];
   /** Results of linearizable and lease reads. */
-  readonly #readings: Reading[] = [];
-  readonly #machines: TallyMachine[] = [];
+  readonly #reads: ReadRecord[] = [];
+  readonly #machines: RecordingMachine[] = [];
   #stopped = false;
-  #found: Error | undefined;
+  #failure: Error | undefined;
 
   constructor({ seed, profile, trace }: RaftSimulationOptions) {
-    const draw = new SimCluster({ seed, nodes: 0 }).random.split("plan");
-    const plan = drawPlan(draw, profile);
+    const planRandom = new SimCluster({ seed, nodes: 0 }).random.split("plan");
+    const plan = generatePlan(planRandom, profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes } = plan;
     this.#cluster = new ObservedCluster<RaftNode>({
@@ -90,63 +90,63 @@ class RaftSimulation {
     });
     this.#cluster.scheduler.onTrace = trace;
     this.#nemesis = new Nemesis<RaftNode>(this.#cluster, plan);
-    this.#cluster.onOpened = (node, front) => this.#attach(node, front);
+    this.#cluster.onOpened = (node, raftNode) => this.#attach(node, raftNode);
   }
 
-  #kind(seed: number): SimFrontKind<RaftNode> {
+  #kind(seed: number): SimNodeKind<RaftNode> {
     return {
       state: "user",
-      resolve: (options) => resolveRaftOptions({ ...options, thread: "inline", stateMachine: () => new TallyMachine() }),
+      resolve: (options) => resolveRaftOptions({ ...options, thread: "inline", stateMachine: () => new RecordingMachine() }),
       openStateMachine: () => {
-        const machine = new TallyMachine({ isAsync: (seed + this.#machines.length) % 2 === 0 });
+        const machine = new RecordingMachine({ isAsync: (seed + this.#machines.length) % 2 === 0 });
         this.#machines.push(machine);
         return Promise.resolve(machine);
       },
-      open: (port, clock, settings) => openLocalRaftNode(port, clock, settings),
+      open: (port, clock, settings) => openEmbeddedRaftNode(port, clock, settings),
     };
   }
 
   async run(): Promise<RaftSimulationResult> {
     const { scheduler, nodes } = this.#cluster;
-    const look = scheduler.afterEvent;
+    const checkInvariants = scheduler.afterEvent;
     scheduler.afterEvent = () => {
-      look?.();
+      checkInvariants?.();
       this.#throwUnexpected();
     };
     for (const node of nodes) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
-    await this.#until("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
-    this.#nemesis.begin();
+    await this.#waitUntil("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
+    this.#nemesis.start();
     await scheduler.advance(this.#plan.faultsMs);
-    this.#nemesis.end();
+    this.#nemesis.stop();
     const healthy = (): readonly SimNode<RaftNode>[] => nodes.filter((node) => !this.#isLost(node));
-    await this.#until("all members are ready", () => healthy().every((node) => node.engine?.state.kind === "ready"));
+    await this.#waitUntil("all members are ready", () => healthy().every((node) => node.engine?.state.kind === "ready"));
     const waiting = new Set(healthy());
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
-    await this.#until("every member accepts a command", () => waiting.size === 0);
+    await this.#waitUntil("every member accepts a command", () => waiting.size === 0);
     this.#stopped = true;
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
-    await this.#until(
+    await this.#waitUntil(
       "all members have the same applied index",
-      () => new Set(healthy().map((node) => this.#cluster.inside(node)?.appliedIndex)).size === 1,
+      () => new Set(healthy().map((node) => this.#cluster.inspect(node)?.appliedIndex)).size === 1,
     );
     const lists = await this.#lists(healthy());
     this.#check(lists);
     return {
       traceHash: scheduler.traceHash,
       commands: lists[0]?.length ?? 0,
-      acknowledged: this.#proposals.filter(({ outcome }) => outcome === "answered").length,
-      reads: this.#readings.length,
-      restored: this.#machines.reduce((sum, { restored }) => sum + restored, 0),
+      acknowledged: this.#proposals.filter(({ outcome }) => outcome === "acknowledged").length,
+      reads: this.#reads.length,
+      restored: this.#machines.reduce((sum, { restoreCount }) => sum + restoreCount, 0),
     };
   }
 
   #isLost(node: SimNode<RaftNode>): boolean {
-    if (this.#nemesis.corrupted.has(node.name) && node.openingError !== undefined) return true;
+    if (this.#nemesis.corrupted.has(node.name) && node.openError !== undefined) return true;
     return this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready";
   }
 
   /** Starts clients on a node. They run for the lifetime of its process. */
-  #attach(node: SimNode<RaftNode>, front: RaftNode): void {
+  #attach(node: SimNode<RaftNode>, raftNode: RaftNode): void {
     const { process } = node;
     if (process === undefined) return;
     const { workload } = this.#plan;
@@ -158,47 +158,50 @@ class RaftSimulation {
         process.applicationClock.setTimer(random.fraction() * 2 * workload.thinkMs, () => {
           if (this.#stopped) return;
           const isWrite = random.chance(workload.writeShare);
-          const called = isWrite
-            ? this.#propose(front, `${name} ${calls++}${random.chance(workload.bigShare) ? "x".repeat(workload.bigBytes) : ""}`)
-            : this.#read(front, random.chance(workload.leaseReadShare) ? "lease" : "linearizable");
-          called.then(next, (error: unknown) => this.#onFailure(error));
+          const pending = isWrite
+            ? this.#propose(
+                raftNode,
+                `${name} ${calls++}${random.chance(workload.bigShare) ? "x".repeat(workload.bigBytes) : ""}`,
+              )
+            : this.#read(raftNode, random.chance(workload.leaseReadShare) ? "lease" : "linearizable");
+          pending.then(next, (error: unknown) => this.#onFailure(error));
         });
       };
       next();
     }
   }
 
-  async #propose(front: RaftNode, text: string): Promise<Proposal> {
+  async #propose(raftNode: RaftNode, text: string): Promise<Proposal> {
     const { scheduler } = this.#cluster;
-    const proposal: Proposal = { text, called: scheduler.now, outcome: "pending", ended: Number.POSITIVE_INFINITY, count: 0 };
+    const proposal: Proposal = { text, calledAt: scheduler.now, outcome: "pending", endedAt: Number.POSITIVE_INFINITY, count: 0 };
     this.#proposals.push(proposal);
     try {
-      const { answer } = await front.propose(encoder.encode(text), { timeoutMs: this.#plan.workload.timeoutMs });
-      proposal.count = (JSON.parse(decoder.decode(answer)) as TallyAnswer).count;
-      proposal.outcome = "answered";
+      const { result } = await raftNode.propose(encoder.encode(text), { timeoutMs: this.#plan.workload.timeoutMs });
+      proposal.count = (JSON.parse(decoder.decode(result)) as RecordingResult).count;
+      proposal.outcome = "acknowledged";
     } catch (error) {
       if (!EngineError.is(error) || error.code === "INTERNAL" || error.code === "INVALID_ARGUMENT") throw error;
-      proposal.outcome = error.mayHaveApplied ? "unknown" : "refused";
+      proposal.outcome = error.mayHaveApplied ? "unknown" : "rejected";
     }
-    proposal.ended = scheduler.now;
+    proposal.endedAt = scheduler.now;
     return proposal;
   }
 
-  async #read(front: RaftNode, consistency: "linearizable" | "lease"): Promise<void> {
+  async #read(raftNode: RaftNode, consistency: "linearizable" | "lease"): Promise<void> {
     const { scheduler } = this.#cluster;
-    const called = scheduler.now;
+    const calledAt = scheduler.now;
     try {
-      const answer = await front.read(encoder.encode("count"), { consistency, timeoutMs: this.#plan.workload.timeoutMs });
-      this.#readings.push({ called, ended: scheduler.now, count: Number(decoder.decode(answer)) });
+      const result = await raftNode.read(encoder.encode("count"), { consistency, timeoutMs: this.#plan.workload.timeoutMs });
+      this.#reads.push({ calledAt, endedAt: scheduler.now, count: Number(decoder.decode(result)) });
     } catch (error) {
       if (!EngineError.is(error) || error.code === "INTERNAL" || error.code === "INVALID_ARGUMENT") throw error;
     }
   }
 
-  #finalWrite(node: SimNode<RaftNode>, done: () => void, tries = 0): void {
+  #finalWrite(node: SimNode<RaftNode>, done: () => void, attempt = 0): void {
     if (node.engine === undefined) return;
-    this.#propose(node.engine, `final ${tries}@${node.name}`).then(
-      ({ outcome }) => (outcome === "answered" ? done() : this.#finalWrite(node, done, tries + 1)),
+    this.#propose(node.engine, `final ${attempt}@${node.name}`).then(
+      ({ outcome }) => (outcome === "acknowledged" ? done() : this.#finalWrite(node, done, attempt + 1)),
       (error: unknown) => this.#onFailure(error),
     );
   }
@@ -207,11 +210,11 @@ class RaftSimulation {
     const lists: (readonly string[])[] = [];
     for (const { engine } of nodes) {
       engine?.read(encoder.encode("all"), { consistency: "eventual" }).then(
-        (answer) => lists.push(JSON.parse(decoder.decode(answer)) as string[]),
+        (result) => lists.push(JSON.parse(decoder.decode(result)) as string[]),
         (error: unknown) => this.#onFailure(error),
       );
     }
-    await this.#until("every member returns its list", () => lists.length === nodes.length);
+    await this.#waitUntil("every member returns its list", () => lists.length === nodes.length);
     return lists;
   }
 
@@ -221,16 +224,16 @@ class RaftSimulation {
       if (JSON.stringify(other) !== JSON.stringify(list))
         throw new CheckFailure("replicas equal", "two members hold different lists");
     }
-    const places = new Map(list.map((text, at) => [text, at + 1]));
-    if (places.size !== list.length) throw new CheckFailure("exactly once", "a command was applied twice");
+    const positions = new Map(list.map((text, i) => [text, i + 1]));
+    if (positions.size !== list.length) throw new CheckFailure("exactly once", "a command was applied twice");
     const proposals = new Map(this.#proposals.map((proposal) => [proposal.text, proposal]));
     for (const text of list) if (!proposals.has(text)) throw new CheckFailure("exactly once", `${text} was never proposed`);
     for (const { text, outcome, count } of this.#proposals) {
-      const place = places.get(text);
-      if (outcome === "refused" && place !== undefined)
+      const position = positions.get(text);
+      if (outcome === "rejected" && position !== undefined)
         throw new CheckFailure("exactly once", `${text} was rejected but applied`);
-      if (outcome === "answered" && place !== count)
-        throw new CheckFailure("exactly once", `${text} was acknowledged at position ${count} but is at ${place}`);
+      if (outcome === "acknowledged" && position !== count)
+        throw new CheckFailure("exactly once", `${text} was acknowledged at position ${count} but is at ${position}`);
     }
     this.#checkOrder(list.map((text) => proposals.get(text) as Proposal));
   }
@@ -241,39 +244,40 @@ class RaftSimulation {
    */
   #checkOrder(order: readonly Proposal[]): void {
     const events = [
-      ...order.map(({ called, outcome, ended }, at) => ({
-        called,
-        ended: outcome === "answered" ? ended : Infinity,
-        low: at + 1,
-        high: at + 1,
+      ...order.map(({ calledAt, outcome, endedAt }, i) => ({
+        called: calledAt,
+        endedAt: outcome === "acknowledged" ? endedAt : Infinity,
+        low: i + 1,
+        high: i + 1,
       })),
       // A read that counts N commands is positioned between commands N and N + 1.
-      ...this.#readings.map(({ called, ended, count }) => ({ called, ended, low: count + 0.5, high: count })),
-    ].sort((one, other) => one.called - other.called);
-    const told = events.toSorted((one, other) => one.ended - other.ended);
-    let at = 0;
-    let place = 0;
+      ...this.#reads.map(({ calledAt, endedAt, count }) => ({ called: calledAt, ended: endedAt, low: count + 0.5, high: count })),
+    ].sort((a, b) => a.called - b.called);
+    const byEnd = events.toSorted((a, b) => a.endedAt - b.endedAt);
+    let next = 0;
+    let position = 0;
     for (const event of events) {
-      for (; at < told.length && (told[at]?.ended ?? Infinity) < event.called; at++) place = Math.max(place, told[at]?.high ?? 0);
-      if (event.low < place)
+      for (; next < byEnd.length && (byEnd[next]?.endedAt ?? Infinity) < event.called; next++)
+        position = Math.max(position, byEnd[next]?.high ?? 0);
+      if (event.low < position)
         throw new CheckFailure(
           "linearizability",
-          `a call has position ${event.low}, but position ${place} was returned before it started`,
+          `a call has position ${event.low}, but position ${position} was returned before it started`,
         );
     }
-    for (const { ended, count } of this.#readings) {
+    for (const { endedAt, count } of this.#reads) {
       const last = order[count - 1];
-      if (count > 0 && (last === undefined || last.called > ended))
+      if (count > 0 && (last === undefined || last.calledAt > endedAt))
         throw new CheckFailure("linearizability", `a read saw ${count} commands before the last was proposed`);
     }
   }
 
   #onFailure(error: unknown): void {
-    this.#found ??= error instanceof Error ? error : new Error(String(error));
+    this.#failure ??= error instanceof Error ? error : new Error(String(error));
   }
 
   #throwUnexpected(): void {
-    if (this.#found !== undefined) throw this.#found;
+    if (this.#failure !== undefined) throw this.#failure;
     for (const { name, engine } of this.#cluster.nodes) {
       const state = engine?.state;
       if (state?.kind !== "failed") continue;
@@ -282,16 +286,16 @@ class RaftSimulation {
     }
   }
 
-  async #until(what: string, holds: () => boolean): Promise<void> {
+  async #waitUntil(description: string, condition: () => boolean): Promise<void> {
     const { scheduler } = this.#cluster;
     const allowedMs = Math.max(HEAL_MS_MIN, HEAL_ELECTION_TIMEOUTS * this.#plan.electionTimeoutMs);
     const deadline = scheduler.now + allowedMs;
-    while (!holds()) {
+    while (!condition()) {
       if (scheduler.now > deadline) {
         const states = this.#cluster.nodes.map(
-          (node) => `${node.name}: ${JSON.stringify(node.engine?.state ?? node.openingError?.message)}`,
+          (node) => `${node.name}: ${JSON.stringify(node.engine?.state ?? node.openError?.message)}`,
         );
-        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${what}\n  ${states.join("\n  ")}`);
+        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${description}\n  ${states.join("\n  ")}`);
       }
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);

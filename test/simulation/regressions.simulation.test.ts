@@ -3,8 +3,8 @@ import { test } from "node:test";
 import { REGRESSIONS } from "./regressions.ts";
 import { simulate } from "./simulation.ts";
 
-for (const { seed, profile, found } of REGRESSIONS) {
-  test(`seed ${seed} once found that ${found}`, async () => {
+for (const { seed, profile, bug } of REGRESSIONS) {
+  test(`seed ${seed} once found that ${bug}`, async () => {
     await simulate(profile === undefined ? { seed } : { seed, profile });
   });
 }

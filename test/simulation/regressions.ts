@@ -3,48 +3,45 @@
  * seed may no longer reach its original bug, but it is still run. Each bug also has its own test
  * next to the code.
  */
-import { FULL_MAJORITIES, MEMBERSHIP, STRANGERS } from "./profiles.ts";
+import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 
 export interface Regression {
   readonly seed: number;
   readonly profile?: SwarmProfile;
-  readonly found: string;
+  readonly bug: string;
 }
 
 export const REGRESSIONS: readonly Regression[] = [
-  { seed: 7, found: "read rounds postponed the heartbeat, and with it the retry of lost appends" },
-  { seed: 28, found: "a node whose last watch had ended woke itself a thousand times a second" },
+  { seed: 7, bug: "read rounds postponed the heartbeat, and with it the retry of lost appends" },
+  { seed: 28, bug: "a node whose last watch had ended woke itself a thousand times a second" },
   {
     seed: 30,
-    found:
-      "the result of a batch that was forwarded twice was treated as proof that the leader had received the batches in between",
+    bug: "the result of a batch that was forwarded twice was treated as proof that the leader had received the batches in between",
   },
-  { seed: 86, found: "the leader forgot its in-flight appends when its log was discarded" },
+  { seed: 86, bug: "the leader forgot its in-flight appends when its log was discarded" },
   {
     seed: 1,
     profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
-    found:
-      "a member took no snapshots while it waited for one whose sender was gone, and a new peer connection sent a probe to the start of the log",
+    bug: "a member took no snapshots while it waited for one whose sender was gone, and a new peer connection sent a probe to the start of the log",
   },
   {
     seed: 73_910_714,
-    profile: STRANGERS,
-    found: "impostors at the addresses of two members, one after the other, made the healthy third member fail",
+    profile: IMPOSTORS,
+    bug: "impostors at the addresses of two members, one after the other, made the healthy third member fail",
   },
   {
     seed: 833_807_653,
     profile: FULL_MAJORITIES,
-    found:
-      "a member with space for its log, but not for the snapshot that it needed, was not counted as full, and writes waited for it until they timed out",
+    bug: "a member with space for its log, but not for the snapshot that it needed, was not counted as full, and writes waited for it until they timed out",
   },
   {
     seed: 267_275_114,
     profile: FULL_MAJORITIES,
-    found: "the response deadline check blamed the other members for one that had failed on a full disk",
+    bug: "the response deadline check blamed the other members for one that had failed on a full disk",
   },
-  { seed: 455_501_482, found: "the simulated operator transferred leadership to a node that had no ID yet" },
-  { seed: 818_431_809, found: "a member that had been paused reported a completed transfer to a former leader" },
-  { seed: 239_746_597, found: "the last write of a run went to an engine that was closing, and was retried forever" },
-  { seed: 140_001_012, found: "a follower kept rewriting the same snapshot, and so rejected every snapshot from its leader" },
+  { seed: 455_501_482, bug: "the simulated operator transferred leadership to a node that had no ID yet" },
+  { seed: 818_431_809, bug: "a member that had been paused reported a completed transfer to a former leader" },
+  { seed: 239_746_597, bug: "the last write of a run went to an engine that was closing, and was retried forever" },
+  { seed: 140_001_012, bug: "a follower kept rewriting the same snapshot, and so rejected every snapshot from its leader" },
 ];

@@ -7,47 +7,53 @@ import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluste
 import type { SimProcess } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 
-const LOOK_MS = 100;
+const REMOVAL_POLL_MS = 100;
 const REMOVE_TIMEOUT_MS = 1_000;
 /** Errors that a removal may return during faults. */
-const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT", "CLOSED", "UNAVAILABLE", "OVERLOADED"]);
+const EXPECTED_ERROR_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  "REJECTED",
+  "TIMEOUT",
+  "CLOSED",
+  "UNAVAILABLE",
+  "OVERLOADED",
+]);
 
 export class Removals {
   /** How many members have learned of their removal. */
   readonly counts: { removed: number } = { removed: 0 };
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
-  readonly #onFinding: (error: unknown) => void;
+  readonly #onFailure: (error: unknown) => void;
   /** The process that is waiting for a removal to complete. */
-  #asker: SimProcess | undefined;
-  #isOver = false;
+  #requester: SimProcess | undefined;
+  #isStopped = false;
 
-  constructor(cluster: SimCluster, onFinding: (error: unknown) => void) {
+  constructor(cluster: SimCluster, onFailure: (error: unknown) => void) {
     this.#cluster = cluster;
     this.#random = cluster.random.split("removals");
-    this.#onFinding = onFinding;
+    this.#onFailure = onFailure;
   }
 
   /** Whether no removal is in flight and every node sees all nodes as voters. */
-  get isWhole(): boolean {
+  get isStable(): boolean {
     const { nodes } = this.#cluster;
-    if (this.#asker !== undefined && nodes.some(({ process }) => process === this.#asker)) return false;
+    if (this.#requester !== undefined && nodes.some(({ process }) => process === this.#requester)) return false;
     return nodes.every((node) => {
-      const configuration = this.#cluster.inside(node)?.raft?.configuration;
+      const configuration = this.#cluster.inspect(node)?.raft?.configuration;
       return configuration?.outgoing.length === 0 && nodes.every(({ memberId }) => configuration.incoming.includes(memberId));
     });
   }
 
-  begin(): void {
+  start(): void {
     for (const node of this.#cluster.nodes)
-      if (node.engine?.state.kind === "removed" && this.#random.chance(0.3)) this.#renew(node);
-    if (!this.#isOver && this.isWhole) this.#remove();
-    this.#cluster.scheduler.after(LOOK_MS, () => this.begin());
+      if (node.engine?.state.kind === "removed" && this.#random.chance(0.3)) this.#rejoin(node);
+    if (!this.#isStopped && this.isStable) this.#remove();
+    this.#cluster.scheduler.after(REMOVAL_POLL_MS, () => this.start());
   }
 
   /** Stops removing members. Those already removed still rejoin. */
-  end(): void {
-    this.#isOver = true;
+  stop(): void {
+    this.#isStopped = true;
   }
 
   #remove(): void {
@@ -57,18 +63,18 @@ export class Removals {
     // The victim may make the request itself, like a member that leaves.
     const { engine, process } = this.#random.pick(nodes);
     if (engine === undefined || process === undefined) return;
-    this.#asker = process;
+    this.#requester = process;
     process.deliver(() => {
       void engine.cluster
         .remove(victim.memberId, { timeoutMs: REMOVE_TIMEOUT_MS })
         .catch((error: unknown) => {
-          if (!EngineError.is(error) || !EXPECTED.has(error.code)) this.#onFinding(error);
+          if (!EngineError.is(error) || !EXPECTED_ERROR_CODES.has(error.code)) this.#onFailure(error);
         })
-        .finally(() => (this.#asker = undefined));
+        .finally(() => (this.#requester = undefined));
     });
   }
 
-  #renew(node: SimNode): void {
+  #rejoin(node: SimNode): void {
     this.counts.removed++;
     this.#cluster.crash(node);
     this.#cluster.wipe(node);

@@ -11,12 +11,12 @@ import { Nemesis } from "./nemesis.ts";
 import { ELECTIONS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
-import { drawPlan } from "./fault-plan.ts";
-import { simulate, type Restored } from "./founding-simulation.ts";
+import { generatePlan } from "./fault-plan.ts";
+import { simulate, type BackupWithModel } from "./founding-simulation.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
-async function backupOf(seed: number, store: "segments" | "memory"): Promise<Restored> {
-  const plan = drawPlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
+async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
+  const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
   const { electionTimeoutMs, heartbeatMs } = plan;
   const cluster = new ObservedCluster({
     seed,
@@ -26,11 +26,11 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
     node: { store, snapshotLogBytesMin: 8 << 10, historyRevisionsMax: 120 + (seed % 3) * 500, historyRevisionsMin: 10 },
   });
   const { scheduler, nodes, random } = cluster;
-  const draw = random.split("writers");
+  const writerRandom = random.split("writers");
   for (const node of nodes) cluster.start(node);
   while (!nodes.every(({ engine }) => engine?.state.kind === "ready")) await scheduler.advance(10);
   let failure: Error | undefined;
-  const ignored = (error: Error): void => {
+  const ignoreEngineError = (error: Error): void => {
     // Faults may fail these calls, and the test does not need all of them.
     if (!EngineError.is(error)) failure ??= error;
   };
@@ -38,41 +38,41 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
   const write = (node: SimNode): void => {
     const { engine } = node;
     if (engine === undefined) return;
-    const key = `k/${draw.below(30)}`;
+    const key = `k/${writerRandom.below(30)}`;
     const value = `v${++writes}`;
-    const kind = draw.below(10);
-    if (kind === 0) engine.delete(key).catch(ignored);
-    else if (kind === 1) engine.put(key, value, { ttlMs: draw.pick([500, 60_000]) }).catch(ignored);
+    const kind = writerRandom.below(10);
+    if (kind === 0) engine.delete(key).catch(ignoreEngineError);
+    else if (kind === 1) engine.put(key, value, { ttlMs: writerRandom.pick([500, 60_000]) }).catch(ignoreEngineError);
     else if (kind === 2)
       engine
-        .lease({ ttlMs: draw.pick([600, 3_600_000]), keepAlive: false })
-        .then((lease) => engine.put(key, value, { lease }), ignored)
-        .catch(ignored);
-    else engine.put(key, value).catch(ignored);
+        .lease({ ttlMs: writerRandom.pick([600, 3_600_000]), keepAlive: false })
+        .then((lease) => engine.put(key, value, { lease }), ignoreEngineError)
+        .catch(ignoreEngineError);
+    else engine.put(key, value).catch(ignoreEngineError);
   };
   const backups: Uint8Array[] = [];
   const backUp = async (node: SimNode): Promise<void> => {
-    const pieces: Uint8Array[] = [];
-    for await (const piece of node.engine!.maintenance.backup()) pieces.push(piece);
-    backups.push(Buffer.concat(pieces));
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of node.engine!.maintenance.backup()) chunks.push(chunk);
+    backups.push(Buffer.concat(chunks));
   };
   const nemesis = new Nemesis(cluster, plan);
-  nemesis.begin();
-  for (let passed = 0; passed < 3_000 || (backups.length === 0 && passed < 20_000); passed += 10) {
-    const node = draw.pick(nodes);
+  nemesis.start();
+  for (let elapsedMs = 0; elapsedMs < 3_000 || (backups.length === 0 && elapsedMs < 20_000); elapsedMs += 10) {
+    const node = writerRandom.pick(nodes);
     if (node.process?.isRunning === true) {
       node.process.deliver(() => write(node));
-      const isFilled = passed > 1_000 && cluster.observer.model.revision > 60;
-      if (isFilled && passed % 100 === 0 && node.engine !== undefined)
-        node.process.deliver(() => void backUp(node).catch(ignored));
+      const hasEnoughData = elapsedMs > 1_000 && cluster.observer.model.revision > 60;
+      if (hasEnoughData && elapsedMs % 100 === 0 && node.engine !== undefined)
+        node.process.deliver(() => void backUp(node).catch(ignoreEngineError));
     }
     // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
     await scheduler.advance(10);
   }
-  nemesis.end();
+  nemesis.stop();
   if (failure !== undefined) throw failure;
   assert.ok(backups.length > 0, "a backup was taken");
-  const backup = await loadBackup(pieces(draw.pick(backups)), {
+  const backup = await loadBackup(toChunks(writerRandom.pick(backups)), {
     random: random.split("loading"),
     pause: () => Promise.resolve(),
     stop: new Promise<never>(() => {}),
@@ -80,22 +80,22 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
   return { backup, model: cluster.observer.model };
 }
 
-async function* pieces(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
-  for (let at = 0; at < bytes.byteLength; at += 10_000) yield bytes.subarray(at, at + 10_000);
+async function* toChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  for (let offset = 0; offset < bytes.byteLength; offset += 10_000) yield bytes.subarray(offset, offset + 10_000);
 }
 
 for (const store of ["segments", "memory"] as const) {
   test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-      const restored = await backupOf(seed, store);
+      const restored = await takeBackup(seed, store);
       const { revision, compactRevision } = restored.backup.description;
       assert.ok(restored.backup.keys > 3 && revision > 20);
-      for (let founding = 1; founding <= 3; founding++) {
+      for (let run = 1; run <= 3; run++) {
         // oxlint-disable-next-line no-await-in-loop -- the same
-        const { wipes, refused, rounds } = await simulate({ seed: seed * 10 + founding, restored });
+        const { wipes, rejected, rounds } = await simulate({ seed: seed * 10 + run, restored });
         context.diagnostic(
-          `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${refused} members rejected, ${rounds} rounds`,
+          `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${rejected} members rejected, ${rounds} rounds`,
         );
       }
     }

@@ -7,7 +7,7 @@
  * All clients increment one counter with transactions. Its final value must equal the number of
  * acknowledged increments, and two responses to the same call must be identical.
  */
-import { openLocalEngine } from "../../src/client/opening/local-engine.ts";
+import { openEmbeddedEngine } from "../../src/client/opening/local-engine.ts";
 import { resolveOptions } from "../../src/client/options/engine-options.ts";
 import type { Engine } from "../../src/client/engine.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
@@ -18,10 +18,10 @@ import type { FromNode, NodePort } from "../../src/node/context/boundary.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
-import { SimCluster, type SimFront, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { SimCluster, type SimNodeClient, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { LivenessFailure } from "./simulation.ts";
-import { drawPlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 
 export interface SessionSimulationOptions {
   readonly seed: number;
@@ -39,7 +39,7 @@ export interface SessionSimulationResult {
 
 export type SimulateSessions = (options: SessionSimulationOptions) => Promise<SessionSimulationResult>;
 
-interface Told {
+interface SessionCounts {
   increments: number;
   retries: number;
   repeated: number;
@@ -48,7 +48,7 @@ interface Told {
 const CLIENTS = 3;
 const LANES = 2;
 const WINDOW = 4;
-const LIFE_MS = 120_000;
+const SESSION_TTL_MS = 120_000;
 const STEP_MS = 50;
 const HEAL_MS = 30_000;
 const RETRY_MS = 150;
@@ -60,35 +60,35 @@ const FIRST_CALL = 2 ** 40;
 export const simulate: SimulateSessions = (options) => new SessionSimulation(options).run();
 
 /** An engine, plus a way to bypass it and send writes with caller-chosen session sequence numbers. */
-class Front implements SimFront {
+class SessionEngine implements SimNodeClient {
   readonly engine: Engine;
   readonly #port: NodePort;
-  readonly #waiting: Map<number, (results: Uint8Array) => void>;
+  readonly #pending: Map<number, (results: Uint8Array) => void>;
   #next = FIRST_CALL;
 
-  private constructor(engine: Engine, port: NodePort, waiting: Map<number, (results: Uint8Array) => void>) {
+  private constructor(engine: Engine, port: NodePort, pending: Map<number, (results: Uint8Array) => void>) {
     this.engine = engine;
     this.#port = port;
-    this.#waiting = waiting;
+    this.#pending = pending;
   }
 
-  static async open(port: NodePort, open: (port: NodePort) => Promise<Engine>): Promise<Front> {
-    const waiting = new Map<number, (results: Uint8Array) => void>();
+  static async open(port: NodePort, open: (port: NodePort) => Promise<Engine>): Promise<SessionEngine> {
+    const pending = new Map<number, (results: Uint8Array) => void>();
     const isOwn = (message: FromNode): boolean => "call" in message && message.call >= FIRST_CALL;
     const engine = await open({
       post: (messages) => port.post(messages),
       onMessages: (receive) =>
         port.onMessages((messages) => {
           for (const message of messages)
-            if (isOwn(message) && message.kind === "written") waiting.get(message.call)?.(message.results);
+            if (isOwn(message) && message.kind === "written") pending.get(message.call)?.(message.results);
           receive(messages.filter((message) => !isOwn(message)));
         }),
-      onGone: (gone) => port.onGone(gone),
+      onExit: (listener) => port.onExit(listener),
       ref: () => port.ref(),
       unref: () => port.unref(),
       terminate: () => port.terminate(),
     });
-    return new Front(engine, port, waiting);
+    return new SessionEngine(engine, port, pending);
   }
 
   get state(): Engine["state"] {
@@ -103,49 +103,54 @@ class Front implements SimFront {
     return this.engine.close();
   }
 
-  write(record: Uint8Array, answered: (results: Uint8Array) => void): void {
+  write(record: Uint8Array, onResponse: (results: Uint8Array) => void): void {
     const call = this.#next++;
-    this.#waiting.set(call, answered);
+    this.#pending.set(call, onResponse);
     this.#port.post([{ kind: "write", call, record, commands: 1, timeoutMs: 5_000, inSessions: true }]);
   }
 }
 
 /** A client on a machine that never fails. */
 class RemoteClient {
-  readonly #cluster: ObservedCluster<Front>;
+  readonly #cluster: ObservedCluster<SessionEngine>;
   readonly #random: SimRandom;
-  readonly #told: Told;
+  readonly #counts: SessionCounts;
   readonly #fail: (error: Error) => void;
   #session: { readonly high: number; readonly low: number } | undefined;
   #next = 1;
-  readonly #open = new Set<number>();
+  readonly #inFlight = new Set<number>();
   isStopped = false;
 
-  constructor(options: { cluster: ObservedCluster<Front>; random: SimRandom; told: Told; fail: (error: Error) => void }) {
+  constructor(options: {
+    cluster: ObservedCluster<SessionEngine>;
+    random: SimRandom;
+    counts: SessionCounts;
+    fail: (error: Error) => void;
+  }) {
     this.#cluster = options.cluster;
     this.#random = options.random;
-    this.#told = options.told;
+    this.#counts = options.counts;
     this.#fail = options.fail;
-    this.#begin();
+    this.#openSession();
   }
 
   /** Whether the client has stopped and has no call in flight. */
   get isIdle(): boolean {
-    return this.isStopped && this.#open.size === 0;
+    return this.isStopped && this.#inFlight.size === 0;
   }
 
   /** Opens a session, retrying until there is a response. A session whose response was lost goes unused. */
-  #begin(): void {
+  #openSession(): void {
     if (this.#session !== undefined || this.isStopped) return;
     const batch = new CommandBatch(64);
-    batch.openSession({ window: WINDOW, lifeMs: LIFE_MS });
+    batch.openSession({ window: WINDOW, lifeMs: SESSION_TTL_MS });
     this.#send(batch.finish(), (results) => {
       const reader = new ResultReader(results);
       if (this.#session !== undefined || !reader.next() || reader.session === undefined) return;
       this.#session = reader.session;
       for (let lane = 0; lane < LANES; lane++) this.#increment(0);
     });
-    this.#cluster.scheduler.after(RETRY_MS, () => this.#begin());
+    this.#cluster.scheduler.after(RETRY_MS, () => this.#openSession());
   }
 
   /** Sets the counter to `value` + 1 if it is still `value`. */
@@ -153,7 +158,7 @@ class RemoteClient {
     if (this.isStopped) return;
     // Stay within the window, because a sequence number too far beyond the oldest open one would be
     // rejected.
-    if (this.#next >= Math.min(...this.#open) + WINDOW) {
+    if (this.#next >= Math.min(...this.#inFlight) + WINDOW) {
       this.#cluster.scheduler.after(20, () => this.#increment(value));
       return;
     }
@@ -182,33 +187,34 @@ class RemoteClient {
       }),
     );
     const sequence = this.#next++;
-    this.#open.add(sequence);
-    let answer: Buffer | undefined;
+    this.#inFlight.add(sequence);
+    let firstResponse: Buffer | undefined;
     this.#request(
-      { batch: batch.finish(), sequence, acked: Math.min(...this.#open) - 1 },
-      () => answer !== undefined,
+      { batch: batch.finish(), sequence, acked: Math.min(...this.#inFlight) - 1 },
+      () => firstResponse !== undefined,
       (results) => {
-        const came = Buffer.from(results);
-        if (answer !== undefined) {
+        const response = Buffer.from(results);
+        if (firstResponse !== undefined) {
           // A late response must match the first, unless it is a rejection because the client
           // already acknowledged the first.
-          this.#told.repeated++;
-          if (came[4] === 0 && !came.equals(answer))
+          this.#counts.repeated++;
+          if (response[4] === 0 && !response.equals(firstResponse))
             this.#fail(new CheckFailure("exactly once", `two different responses to sequence number ${sequence}`));
           return;
         }
         const reader = new ResultReader(results);
-        if (!reader.next() || reader.refusal !== undefined) {
-          this.#fail(new CheckFailure("exactly once", `sequence number ${sequence} was rejected with ${reader.refusal?.code}`));
+        if (!reader.next() || reader.rejection !== undefined) {
+          this.#fail(new CheckFailure("exactly once", `sequence number ${sequence} was rejected with ${reader.rejection?.code}`));
           return;
         }
-        answer = came;
-        this.#open.delete(sequence);
-        if (reader.succeeded) this.#told.increments++;
-        const answers = reader.succeeded ? undefined : reader.answers();
-        answers?.next();
-        const found = answers === undefined ? value + 1 : Number(Buffer.from(answers.kv()?.value ?? Buffer.from("0")).toString());
-        this.#cluster.scheduler.after(this.#random.below(30), () => this.#increment(found));
+        firstResponse = response;
+        this.#inFlight.delete(sequence);
+        if (reader.succeeded) this.#counts.increments++;
+        const opResults = reader.succeeded ? undefined : reader.opResults();
+        opResults?.next();
+        const current =
+          opResults === undefined ? value + 1 : Number(Buffer.from(opResults.kv()?.value ?? Buffer.from("0")).toString());
+        this.#cluster.scheduler.after(this.#random.below(30), () => this.#increment(current));
       },
     );
   }
@@ -216,48 +222,48 @@ class RemoteClient {
   /** Resends the call with the same sequence numbers until there is a response. */
   #request(
     { batch, sequence, acked }: { readonly batch: Uint8Array; readonly sequence: number; readonly acked: number },
-    isAnswered: () => boolean,
-    answered: (results: Uint8Array) => void,
+    hasResponse: () => boolean,
+    onResponse: (results: Uint8Array) => void,
   ): void {
     const record = batch.slice();
     writeBatchSession(record, { ...this.#session!, sequence, acked });
-    let asked = 0;
-    const ask = (): void => {
-      if (isAnswered()) return;
-      if (asked++ > 0) this.#told.retries++;
+    let attempts = 0;
+    const attempt = (): void => {
+      if (hasResponse()) return;
+      if (attempts++ > 0) this.#counts.retries++;
       for (let times = this.#random.chance(0.2) ? 2 : 1; times > 0; times--) {
         this.#send(record.slice(), (results) => {
           // Some replies are lost.
-          if (!this.#random.chance(0.2)) answered(results);
+          if (!this.#random.chance(0.2)) onResponse(results);
         });
       }
-      this.#cluster.scheduler.after(RETRY_MS + this.#random.below(RETRY_MS), ask);
+      this.#cluster.scheduler.after(RETRY_MS + this.#random.below(RETRY_MS), attempt);
     };
-    ask();
+    attempt();
   }
 
-  #send(record: Uint8Array, answered: (results: Uint8Array) => void): void {
-    const front = this.#random.pick(this.#cluster.nodes).engine;
-    if (front === undefined) return;
+  #send(record: Uint8Array, onResponse: (results: Uint8Array) => void): void {
+    const engine = this.#random.pick(this.#cluster.nodes).engine;
+    if (engine === undefined) return;
     const { scheduler } = this.#cluster;
     scheduler.after(this.#random.below(5), () => {
-      front.write(record, (results) => scheduler.after(this.#random.below(5), () => answered(results)));
+      engine.write(record, (results) => scheduler.after(this.#random.below(5), () => onResponse(results)));
     });
   }
 }
 
 class SessionSimulation {
-  readonly #cluster: ObservedCluster<Front>;
-  readonly #nemesis: Nemesis<Front>;
+  readonly #cluster: ObservedCluster<SessionEngine>;
+  readonly #nemesis: Nemesis<SessionEngine>;
   readonly #plan: SwarmPlan;
-  readonly #told: Told = { increments: 0, retries: 0, repeated: 0 };
-  #found: Error | undefined;
+  readonly #counts: SessionCounts = { increments: 0, retries: 0, repeated: 0 };
+  #failure: Error | undefined;
 
   constructor({ seed, profile }: SessionSimulationOptions) {
-    const plan = drawPlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), profile);
+    const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes, store } = plan;
-    this.#cluster = new ObservedCluster<Front>({
+    this.#cluster = new ObservedCluster<SessionEngine>({
       seed,
       nodes,
       clockDrift,
@@ -267,64 +273,65 @@ class SessionSimulation {
       kind: {
         state: undefined,
         resolve: resolveOptions,
-        open: (port, clock, settings, ids) => Front.open(port, (own) => openLocalEngine(own, clock, settings, ids)),
+        open: (port, clock, settings, ids) =>
+          SessionEngine.open(port, (wrappedPort) => openEmbeddedEngine(wrappedPort, clock, settings, ids)),
       },
     });
-    this.#nemesis = new Nemesis<Front>(this.#cluster, plan);
+    this.#nemesis = new Nemesis<SessionEngine>(this.#cluster, plan);
   }
 
   async run(): Promise<SessionSimulationResult> {
     const { scheduler, nodes, random } = this.#cluster;
-    const look = scheduler.afterEvent;
+    const checkInvariants = scheduler.afterEvent;
     scheduler.afterEvent = () => {
-      look?.();
-      if (this.#found !== undefined) throw this.#found;
+      checkInvariants?.();
+      if (this.#failure !== undefined) throw this.#failure;
     };
     for (const node of nodes) scheduler.after(random.below(200), () => this.#cluster.start(node));
-    await this.#until("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
-    const fail = (error: Error): void => void (this.#found ??= error);
+    await this.#waitUntil("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
+    const fail = (error: Error): void => void (this.#failure ??= error);
     const clients = Array.from(
       { length: CLIENTS },
-      (_, at) => new RemoteClient({ cluster: this.#cluster, random: random.split(`client ${at}`), told: this.#told, fail }),
+      (_, i) => new RemoteClient({ cluster: this.#cluster, random: random.split(`client ${i}`), counts: this.#counts, fail }),
     );
-    this.#nemesis.begin();
+    this.#nemesis.start();
     await scheduler.advance(this.#plan.faultsMs);
-    this.#nemesis.end();
-    await this.#until("all members are ready", () =>
+    this.#nemesis.stop();
+    await this.#waitUntil("all members are ready", () =>
       nodes.every((node) => this.#isLost(node) || node.engine?.state.kind === "ready"),
     );
     await scheduler.advance(1_000);
     for (const client of clients) client.isStopped = true;
-    await this.#until("every call has a response", () => clients.every((client) => client.isIdle));
+    await this.#waitUntil("every call has a response", () => clients.every((client) => client.isIdle));
     const value = await this.#counter();
-    if (value !== this.#told.increments)
+    if (value !== this.#counts.increments)
       throw new CheckFailure(
         "exactly once",
-        `${this.#told.increments} increments were acknowledged, but the counter is ${value}`,
+        `${this.#counts.increments} increments were acknowledged, but the counter is ${value}`,
       );
-    return { traceHash: scheduler.traceHash, ...this.#told };
+    return { traceHash: scheduler.traceHash, ...this.#counts };
   }
 
-  #isLost(node: SimNode<Front>): boolean {
+  #isLost(node: SimNode<SessionEngine>): boolean {
     return this.#nemesis.wiped.has(node.name) || this.#nemesis.corrupted.has(node.name);
   }
 
   async #counter(): Promise<number> {
     let value: number | undefined;
-    const front = this.#cluster.nodes.find((node) => node.engine?.state.kind === "ready")?.engine;
-    front?.engine.get("counter").then(
+    const client = this.#cluster.nodes.find((node) => node.engine?.state.kind === "ready")?.engine;
+    client?.engine.get("counter").then(
       (kv) => (value = Number(kv?.text() ?? "0")),
-      (error: Error) => (this.#found ??= error),
+      (error: Error) => (this.#failure ??= error),
     );
-    await this.#until("the counter is read", () => value !== undefined);
+    await this.#waitUntil("the counter is read", () => value !== undefined);
     return value!;
   }
 
-  async #until(what: string, holds: () => boolean): Promise<void> {
+  async #waitUntil(description: string, condition: () => boolean): Promise<void> {
     const { scheduler } = this.#cluster;
     const deadline = scheduler.now + HEAL_MS;
-    while (!holds()) {
-      if (scheduler.now > deadline) throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${what}`);
+    while (!condition()) {
+      if (scheduler.now > deadline) throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${description}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }

@@ -34,12 +34,12 @@ test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 3, profile: SNAPSHOTS }), await simulate({ seed: 3, profile: SNAPSHOTS }));
 });
 
-const table = (find: string, replace: string): Edit => ({ file: "core/kv/state/session-table.ts", find, replace });
+const editSessionTable = (find: string, replace: string): Edit => ({ file: "core/kv/state/session-table.ts", find, replace });
 
-const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[]; readonly profile: SwarmProfile }[] = [
+const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[]; readonly profile: SwarmProfile }[] = [
   {
     name: "a retried command is applied again",
-    edits: [table("return what[at] === 0 ? SESSION_APPLY : SESSION_ANSWERED;", "return SESSION_APPLY;")],
+    edits: [editSessionTable("return what[at] === 0 ? SESSION_APPLY : SESSION_DUPLICATE;", "return SESSION_APPLY;")],
     profile: ELECTIONS,
   },
   {
@@ -50,16 +50,16 @@ const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[
         find: "if (what[at] === 0) continue;",
         replace: "if (acked >= 0) continue;",
       },
-      table("for (let answer = this.#oldest; answer !== undefined; answer = answer.newer) answers.push(answer);", ""),
+      editSessionTable("for (let answer = this.#oldest; answer !== undefined; answer = answer.newer) answers.push(answer);", ""),
     ],
     profile: SNAPSHOTS,
   },
   {
     name: "a late duplicate of an acknowledged command is applied again",
     edits: [
-      table(
-        "if (place < 1 || place > session.window) return SESSION_WINDOW;",
-        "if (place > session.window) return SESSION_WINDOW;",
+      editSessionTable(
+        "if (place < 1 || place > session.window) return SESSION_OUTSIDE_WINDOW;",
+        "if (place > session.window) return SESSION_OUTSIDE_WINDOW;",
       ),
     ],
     profile: LOSSY,
@@ -87,16 +87,16 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
   const edits = [
     {
       file: "node/consensus/proposals.ts",
-      find: "        batch.isAgain = true;\n",
+      find: "        batch.mayHaveApplied = true;\n",
       replace: "        batch.stamp = undefined;\n",
     },
   ];
-  const { simulate: spoiled, close } = await buildSimulator(edits);
+  const { simulate: simulateMutant, close } = await buildSimulator(edits);
   try {
     for (let seed = 1; seed <= 10; seed++) {
       try {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-        await spoiled({ seed, profile: OVERTAKEN });
+        await simulateMutant({ seed, profile: OVERTAKEN });
       } catch (error) {
         context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
         return;
@@ -108,14 +108,17 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
   }
 });
 
-for (const { name, edits, profile } of CANARIES) {
+for (const { name, edits, profile } of MUTANTS) {
   test(`the session simulation detects the mutant: ${name}`, async (context) => {
-    const { simulate: spoiled, close } = await buildSimulator<SimulateSessions>(edits, "test/simulation/session-simulation.ts");
+    const { simulate: simulateMutant, close } = await buildSimulator<SimulateSessions>(
+      edits,
+      "test/simulation/session-simulation.ts",
+    );
     try {
       for (let seed = 1; seed <= 10; seed++) {
         try {
           // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
-          await spoiled({ seed, profile });
+          await simulateMutant({ seed, profile });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
           return;

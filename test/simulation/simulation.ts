@@ -4,14 +4,14 @@
  * phase begins: all members must serve again and agree on the data, and every watch must have
  * received all of its events. Finally, the client histories are checked.
  */
-import { checkAccounts, checkWatchedAccounts, TXN_PREFIX } from "./workloads/accounts.ts";
+import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "./workloads/accounts.ts";
 import { CheckFailure, type Operation } from "./checkers/history.ts";
 import { LEASE_PREFIX, LeaseHistory } from "./checkers/lease-history.ts";
 import { LeaseWorkload } from "./workloads/lease-workload.ts";
 import { checkKeys } from "./checkers/key-linearizability.ts";
 import { checkLinearizability } from "./checkers/linearizability.ts";
-import { RIGHTS_PREFIX } from "./checkers/rights-checker.ts";
-import { RightsWorkload } from "./workloads/rights-workload.ts";
+import { PERMISSION_KEY_PREFIX } from "./checkers/rights-checker.ts";
+import { PermissionWorkload } from "./workloads/rights-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
@@ -20,7 +20,7 @@ import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluste
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import type { Message } from "../../src/core/raft/message.ts";
 import { TxnWorkload } from "./workloads/txn-workload.ts";
-import { drawPlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
 import { internalsOf } from "../../src/client/opening/engine-internals.ts";
@@ -60,7 +60,7 @@ const HEAL_MS_MIN = 20_000;
 const STEP_MS = 50;
 const CROSS_CHECK_STEPS = 20_000;
 /** Keys that expire, and keys written by transactions and users. */
-const SKIPPED: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX, RIGHTS_PREFIX];
+const SKIPPED_PREFIXES: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX, PERMISSION_KEY_PREFIX];
 
 /**
  * Runs one seed. Rejects with CheckFailure, LivenessFailure, or anything else that the code under
@@ -87,7 +87,7 @@ class Simulation {
   readonly #leases: LeaseWorkload;
   readonly #leaseHistory: LeaseHistory;
   readonly #transactions: TxnWorkload;
-  readonly #rights: RightsWorkload | undefined;
+  readonly #permissions: PermissionWorkload | undefined;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
   readonly #removals: Removals;
@@ -95,8 +95,8 @@ class Simulation {
 
   constructor(options: SimulationOptions) {
     this.#options = options;
-    const draw = new SimCluster({ seed: options.seed, nodes: 0 }).random.split("plan");
-    const plan = drawPlan(draw, options.profile);
+    const planRandom = new SimCluster({ seed: options.seed, nodes: 0 }).random.split("plan");
+    const plan = generatePlan(planRandom, options.profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs } = plan;
     this.#cluster = new ObservedCluster({
@@ -105,7 +105,7 @@ class Simulation {
       joiners: plan.joiners,
       clockDrift: plan.clockDrift,
       segmentBytes: plan.segmentBytes,
-      engine: { electionTimeoutMs, heartbeatMs, ifWiped: plan.replacesLostDisks ? "replace" : "refuse" },
+      engine: { electionTimeoutMs, heartbeatMs, ifWiped: plan.replacesLostDisks ? "replace" : "fail" },
       node: {
         snapshotLogBytesMin: plan.snapshotLogBytesMin,
         // Leaders often wait for their record store.
@@ -113,12 +113,12 @@ class Simulation {
         historyRevisionsMax: plan.historyRevisionsMax,
         historyRevisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
         historyMs: plan.historyMs,
-        turnRecordsMax: plan.turnRecordsMax,
-        watchPartEvents: plan.watchPartEvents,
+        iterationRecordsMax: plan.iterationRecordsMax,
+        watchFragmentEvents: plan.watchPartEvents,
         dataBytesMax: plan.dataBytesMax,
         store: plan.store,
         ...(plan.replaceAfterMs === undefined ? {} : { replaceAfterMs: plan.replaceAfterMs }),
-        ...(plan.dataCheckMs === undefined ? {} : { dataCheckMs: plan.dataCheckMs }),
+        ...(plan.corruptionCheckMs === undefined ? {} : { corruptionCheckMs: plan.corruptionCheckMs }),
       },
       settings: { watchCreditBytes: plan.watchCreditBytes, scanPageBytes: plan.scanPageBytes },
     });
@@ -132,7 +132,7 @@ class Simulation {
       revision: () => observer.model.revision,
     });
     const { model } = observer;
-    this.#leaseHistory = new LeaseHistory({ model, clockDrift: plan.clockDrift, promises: plan.leasePromises });
+    this.#leaseHistory = new LeaseHistory({ model, clockDrift: plan.clockDrift, guarantees: plan.leaseGuarantees });
     model.onChange = (change) => this.#leaseHistory.onChange(change, scheduler.now);
     this.#leases = new LeaseWorkload({
       workload: this.#workload,
@@ -147,34 +147,39 @@ class Simulation {
       clockDrift: plan.clockDrift,
       revision: () => model.revision,
     });
-    this.#rights =
-      plan.rights &&
-      new RightsWorkload({ cluster: this.#cluster, workload: this.#workload, plan: plan.rights, clockDrift: plan.clockDrift });
+    this.#permissions =
+      plan.permissions &&
+      new PermissionWorkload({
+        cluster: this.#cluster,
+        workload: this.#workload,
+        plan: plan.permissions,
+        clockDrift: plan.clockDrift,
+      });
     model.now = () => scheduler.now;
     observer.history.rules = {
       ms: plan.historyMs,
       revisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
       revisionsMax: plan.historyRevisionsMax,
       // The limit is half the quota, which is out of reach unless the quota is small.
-      isBoundByBytes: plan.dataBytesMax < 1 << 30,
-      isAsked: (revision) => this.#transactions.compactions.some((asked) => asked.revision === revision),
+      hasByteLimit: plan.dataBytesMax < 1 << 30,
+      isRequested: (revision) => this.#transactions.compactions.some((compaction) => compaction.revision === revision),
       wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
     };
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
-    const look = scheduler.afterEvent;
+    const checkInvariants = scheduler.afterEvent;
     scheduler.afterEvent = () => {
-      look?.();
+      checkInvariants?.();
       this.#throwUnexpected();
     };
     this.#cluster.onOpened = (node, engine) => {
       if (node.process === undefined) return;
-      const beside = { name: node.name, boot: node.boot, process: node.process, client: engine };
-      this.#workload.attach(beside);
-      this.#leases.attach(beside);
-      this.#transactions.attach(beside);
-      this.#rights?.attach(node, engine);
+      const workloadNode = { name: node.name, boot: node.boot, process: node.process, client: engine };
+      this.#workload.attach(workloadNode);
+      this.#leases.attach(workloadNode);
+      this.#transactions.attach(workloadNode);
+      this.#permissions?.attach(node, engine);
     };
   }
 
@@ -195,20 +200,22 @@ class Simulation {
   }
 
   async run(): Promise<SimulationResult> {
-    const { scheduler, nodes, founders } = this.#cluster;
+    const { scheduler, nodes, initialMembers } = this.#cluster;
     scheduler.note(`plan ${JSON.stringify(this.#plan)}`);
-    for (const node of founders) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
-    if (!this.#plan.isEarly)
-      await this.#until("the cluster is bootstrapped", () => founders.every((node) => node.engine?.state.kind === "ready"));
-    for (const node of nodes.slice(founders.length))
+    for (const node of initialMembers) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
+    if (!this.#plan.hasEarlyFaults)
+      await this.#waitUntil("the cluster is bootstrapped", () =>
+        initialMembers.every((node) => node.engine?.state.kind === "ready"),
+      );
+    for (const node of nodes.slice(initialMembers.length))
       scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
-    this.#nemesis.begin();
-    this.#rights?.begin();
-    if (this.#plan.operatorEveryMs !== undefined) this.#operator.begin(this.#plan.operatorEveryMs);
-    if (this.#plan.removesMembers) this.#removals.begin();
+    this.#nemesis.start();
+    this.#permissions?.start();
+    if (this.#plan.operatorEveryMs !== undefined) this.#operator.start(this.#plan.operatorEveryMs);
+    if (this.#plan.removesMembers) this.#removals.start();
     await scheduler.advance(this.#plan.faultsMs);
-    this.#removals.end();
-    this.#nemesis.end();
+    this.#removals.stop();
+    this.#nemesis.stop();
     await this.#recover();
     await this.#settle();
     this.#check();
@@ -224,7 +231,7 @@ class Simulation {
         ...this.#nemesis.counts,
         ...this.#operator.counts,
         ...this.#removals.counts,
-        ...this.#rights?.counts,
+        ...this.#permissions?.counts,
         lost: counts.lost,
         duplicated: counts.duplicated,
         reordered: counts.reordered,
@@ -236,13 +243,13 @@ class Simulation {
 
   #isCrossChecked = true;
 
-  async #until(what: string, holds: () => boolean): Promise<void> {
+  async #waitUntil(description: string, condition: () => boolean): Promise<void> {
     const { scheduler } = this.#cluster;
     const allowedMs = Math.max(HEAL_MS_MIN, HEAL_ELECTION_TIMEOUTS * this.#plan.electionTimeoutMs);
     const deadline = scheduler.now + allowedMs;
-    while (!holds()) {
+    while (!condition()) {
       if (scheduler.now > deadline)
-        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${what}\n  ${this.#states()}`);
+        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${description}\n  ${this.#describeNodes()}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
@@ -252,24 +259,24 @@ class Simulation {
   #healthy(): readonly SimNode[] {
     return this.#cluster.nodes.filter((node) => {
       const staysDown = this.#nemesis.corrupted.has(node.name) && !this.#plan.replacesLostDisks;
-      if (staysDown && node.openingError !== undefined) return false;
+      if (staysDown && node.openError !== undefined) return false;
       return !(this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready");
     });
   }
 
   async #recover(): Promise<void> {
-    if (this.#plan.removesMembers) await this.#until("all removed members have rejoined", () => this.#removals.isWhole);
+    if (this.#plan.removesMembers) await this.#waitUntil("all removed members have rejoined", () => this.#removals.isStable);
     // An engine that the last fault is still closing also has the state "ready".
-    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.ended;
-    await this.#until("all members are ready", () => this.#healthy().every(isReady));
+    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.isClosed;
+    await this.#waitUntil("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
-      await this.#until("all members are voters", () =>
-        this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true),
+      await this.#waitUntil("all members are voters", () =>
+        this.#healthy().every((node) => this.#cluster.inspect(node)?.raft?.isVoter() === true),
       );
     const waiting = new Set(this.#healthy());
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
-    await this.#until("every member accepts a write", () => waiting.size === 0);
-    await this.#until("every member knows the others' client addresses", this.#operator.end(this.#healthy()));
+    await this.#waitUntil("every member accepts a write", () => waiting.size === 0);
+    await this.#waitUntil("every member knows the others' client addresses", this.#operator.stop(this.#healthy()));
   }
 
   /** Writes through the node, retrying until the write is acknowledged. */
@@ -307,11 +314,11 @@ class Simulation {
     this.#leases.stop();
     const { scheduler } = this.#cluster;
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
-    const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inside(node)?.appliedIndex ?? 0);
+    const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inspect(node)?.appliedIndex ?? 0);
     // Keys keep expiring for a while, each at its own index.
-    await this.#until("all members have the same applied index", () => new Set(applied()).size === 1);
+    await this.#waitUntil("all members have the same applied index", () => new Set(applied()).size === 1);
     await scheduler.advance(2_000);
-    await this.#until("all members have the same applied index", () => new Set(applied()).size === 1);
+    await this.#waitUntil("all members have the same applied index", () => new Set(applied()).size === 1);
     const compared = this.#cluster.observer.compareStates(applied()[0] ?? 0);
     if (compared < this.#healthy().length) throw new LivenessFailure(`only ${compared} members could be compared`);
   }
@@ -321,28 +328,28 @@ class Simulation {
     const { model } = this.#cluster.observer;
     if (model === undefined) return;
     for (const node of this.#cluster.nodes) this.#checkDamaged(node);
-    this.#rights?.check();
+    this.#permissions?.check();
     checkLinearizability(this.#workload.operations, model);
-    if (this.#plan.isAnswered) this.#checkAnswered();
+    if (this.#plan.requiresResponses) this.#checkResponseDeadlines();
     this.#checkCompacted();
     const { total } = this.#transactions;
-    checkAccounts(model, total);
+    checkBankAccounts(model, total);
     this.#leaseHistory.finish(this.#cluster.scheduler.now);
     // A failed node delivers nothing more to its watches, which end with it.
     const serving = new Set(this.#healthy().map(({ name, boot }) => `${name}#${boot}`));
     for (const watch of this.#workload.watches) {
       if (!serving.has(watch.node)) watch.isLive = false;
       checkWatch(watch, model);
-      checkWatchedAccounts(watch, total);
-      const begins = this.#cluster.observer.history.readableFrom(Number.POSITIVE_INFINITY);
-      if ((watch.compactRevision ?? 0) > begins)
+      checkWatchedBankAccounts(watch, total);
+      const firstReadable = this.#cluster.observer.history.readableFrom(Number.POSITIVE_INFINITY);
+      if ((watch.compactRevision ?? 0) > firstReadable)
         throw new CheckFailure(
           "history retention",
-          `${watch.watcher} got COMPACTED with revision ${watch.compactRevision}, but history begins at ${begins}`,
+          `${watch.watcher} got COMPACTED with revision ${watch.compactRevision}, but history begins at ${firstReadable}`,
         );
     }
     this.#isCrossChecked = checkKeys(this.#workload.operations, {
-      skip: (key) => SKIPPED.some((prefix) => key.startsWith(prefix)),
+      skip: (key) => SKIPPED_PREFIXES.some((prefix) => key.startsWith(prefix)),
       stepsMax: CROSS_CHECK_STEPS,
     });
   }
@@ -352,7 +359,7 @@ class Simulation {
    * delaying its clients. A member whose log has also exhausted its spare space fails; while it is
    * down and another disk is full, quorum is lost and earlier proposals stall.
    */
-  #checkAnswered(): void {
+  #checkResponseDeadlines(): void {
     const { timeoutMs } = this.#plan.workload;
     const isLate = ({ error, node, call }: Operation): boolean =>
       (error === "TIMEOUT" || error === "UNAVAILABLE") &&
@@ -367,8 +374,8 @@ class Simulation {
   #checkCompacted(): void {
     const { history } = this.#cluster.observer;
     for (const operation of this.#workload.operations) {
-      const { told, end } = operation;
-      if (told?.code === "COMPACTED" && told.revision > history.readableFrom(end))
+      const { reported, end } = operation;
+      if (reported?.code === "COMPACTED" && reported.revision > history.readableFrom(end))
         throw new CheckFailure(
           "history retention",
           `history begins at ${history.readableFrom(end)}:\n  ${JSON.stringify(operation)}`,
@@ -381,7 +388,7 @@ class Simulation {
    * must report the corruption, or have found none.
    */
   #checkDamaged(node: SimNode): void {
-    const error = node.openingError;
+    const error = node.openError;
     if (error !== undefined && !this.#nemesis.corrupted.has(node.name)) throw error;
     if (error !== undefined && !("code" in error && error.code === "CORRUPT")) throw error;
   }
@@ -392,11 +399,11 @@ class Simulation {
    */
   #throwUnexpected(): void {
     const [unexpected] = this.#workload.unexpected;
-    const found = this.#rejection ?? unexpected;
-    if (found !== undefined) throw found;
+    const failure = this.#rejection ?? unexpected;
+    if (failure !== undefined) throw failure;
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
-      if (state?.kind === "ready" && this.#nemesis.mustBeRefused.has(node.name))
+      if (state?.kind === "ready" && this.#nemesis.mustBeRejected.has(node.name))
         throw new CheckFailure("incarnation", `${node.name} is serving again after its disk was wiped`);
       if (state?.kind === "corrupt") throw new CheckFailure("replicas equal", `${node.name} reports that its data has diverged`);
       if (state?.kind !== "failed") continue;
@@ -409,14 +416,14 @@ class Simulation {
     }
   }
 
-  #states(): string {
-    return this.#cluster.nodes.map((node) => this.#stateOf(node)).join("\n  ");
+  #describeNodes(): string {
+    return this.#cluster.nodes.map((node) => this.#describeNode(node)).join("\n  ");
   }
 
-  #stateOf(node: SimNode): string {
-    const { engine, openingError, process: running } = node;
-    if (engine === undefined) return `${node.name}: ${openingError?.message ?? (running === undefined ? "down" : "opening")}`;
-    const { raft, machine } = this.#cluster.inside(node) ?? {};
+  #describeNode(node: SimNode): string {
+    const { engine, openError, process: running } = node;
+    if (engine === undefined) return `${node.name}: ${openError?.message ?? (running === undefined ? "down" : "opening")}`;
+    const { raft, machine } = this.#cluster.inspect(node) ?? {};
     if (raft === undefined) return `${node.name}: ${JSON.stringify(engine.state)}`;
     const { incoming, outgoing } = raft.configuration;
     const voters = this.#cluster.nodes.filter(({ memberId }) => incoming.includes(memberId)).map(({ name }) => name);
@@ -430,11 +437,11 @@ class Simulation {
 
 function describe(message: Message): string {
   const { kind, from: _, to: __, ...fields } = message;
-  const shown =
+  const summary =
     "entries" in fields
       ? { ...fields, entries: fields.entries.length }
       : "snapshot" in fields
         ? { ...fields, snapshot: fields.snapshot.lastIncludedIndex }
         : fields;
-  return `${kind} ${JSON.stringify(shown)}`;
+  return `${kind} ${JSON.stringify(summary)}`;
 }

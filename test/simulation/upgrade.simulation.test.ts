@@ -20,8 +20,8 @@ const NEXT: readonly Edit[] = [
   },
   {
     file: "client/options/engine-options.ts",
-    find: "const FINISH_UPGRADE_AFTER_MS = 86_400_000;",
-    replace: "const FINISH_UPGRADE_AFTER_MS = 1_000;",
+    find: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;",
+    replace: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 1_000;",
   },
   {
     file: "core/kv/machine/key-commands.ts",

@@ -7,32 +7,32 @@ import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
-const AFTER: Partial<NodeOptions> = { replaceAfterMs: 20_000, removeAfterMs: 60_000 };
+const AUTOPILOT_DELAYS: Partial<NodeOptions> = { replaceAfterMs: 20_000, removeAfterMs: 60_000 };
 
-class Upkept {
+class AutopilotFixture {
   readonly cluster: SimCluster;
   readonly records: LogRecord[] = [];
 
   constructor(options: { readonly nodes: number; readonly joiners?: number; readonly node?: Partial<NodeOptions> }) {
     const engine = { ...TIMING, log: (record: LogRecord) => this.records.push(record) };
-    this.cluster = new ObservedCluster({ seed: 1, ...options, engine, node: { ...AFTER, ...options.node } });
+    this.cluster = new ObservedCluster({ seed: 1, ...options, engine, node: { ...AUTOPILOT_DELAYS, ...options.node } });
   }
 
   /** Starts the initial members, then the others, and waits until all are ready. */
-  async begin(): Promise<void> {
-    const { founders, nodes } = this.cluster;
-    for (const node of founders) this.cluster.start(node);
-    await this.until(() => founders.every(({ engine }) => engine?.state.kind === "ready"));
+  async start(): Promise<void> {
+    const { initialMembers, nodes } = this.cluster;
+    for (const node of initialMembers) this.cluster.start(node);
+    await this.waitUntil(() => initialMembers.every(({ engine }) => engine?.state.kind === "ready"));
     for (const node of nodes) this.cluster.start(node);
-    await this.until(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    await this.waitUntil(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
     // Enough time for promotable learners to be promoted.
     await this.cluster.scheduler.advance(2_000);
   }
 
-  async until(holds: () => boolean, withinMs = 30_000): Promise<void> {
+  async waitUntil(condition: () => boolean, withinMs = 30_000): Promise<void> {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + withinMs;
-    while (!holds()) {
+    while (!condition()) {
       assert.ok(scheduler.now < deadline, `timed out after ${withinMs} ms: ${this.roles()}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(50);
@@ -43,13 +43,13 @@ class Upkept {
     return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
   }
 
-  follower(role = true): SimNode {
-    return this.cluster.nodes.find((node) => node !== this.leader && this.cluster.inside(node)?.raft?.isVoter() === role)!;
+  follower(isVoter = true): SimNode {
+    return this.cluster.nodes.find((node) => node !== this.leader && this.cluster.inspect(node)?.raft?.isVoter() === isVoter)!;
   }
 
   /** The members in the leader's committed configuration, such as "n1 n2 n3, n4 learns". */
   roles(): string {
-    const raft = this.leader === undefined ? undefined : this.cluster.inside(this.leader)?.raft;
+    const raft = this.leader === undefined ? undefined : this.cluster.inspect(this.leader)?.raft;
     if (raft === undefined) return "there is no leader";
     const { incoming, learners, members } = raft.configuration;
     const names = (ids: readonly string[]): string =>
@@ -60,7 +60,7 @@ class Upkept {
     return learners.length === 0 ? names(incoming) : `${names(incoming)}, ${names(learners)} learns`;
   }
 
-  get told(): readonly string[] {
+  get logMessages(): readonly string[] {
     return this.records.flatMap(({ message, fields }) =>
       / (is|are) gone: /.test(message) ? [`${message} (${String(fields["gone"])})`] : [],
     );
@@ -68,102 +68,102 @@ class Upkept {
 }
 
 test("a learner replaces an unreachable voter, which is removed later", async () => {
-  const upkept = new Upkept({ nodes: 4, joiners: 1 });
-  await upkept.begin();
-  assert.equal(upkept.roles(), "n1 n2 n3, n4 learns");
-  const gone = upkept.follower();
-  const rest = ["n1", "n2", "n3", "n4"].filter((name) => name !== gone.name).join(" ");
-  upkept.cluster.crash(gone);
-  await upkept.cluster.scheduler.advance(19_000);
-  assert.equal(upkept.roles(), "n1 n2 n3, n4 learns", "the voter may still return");
-  await upkept.until(() => upkept.roles() === `${rest}, ${gone.name} learns`, 4_000);
-  await upkept.cluster.scheduler.advance(35_000);
-  assert.equal(upkept.roles(), `${rest}, ${gone.name} learns`);
-  await upkept.until(() => upkept.roles() === rest, 10_000);
-  assert.deepEqual(upkept.told, [
-    `a voter is gone: a learner takes over its vote (${gone.name})`,
-    `a learner is gone: it is removed (${gone.name})`,
+  const fixture = new AutopilotFixture({ nodes: 4, joiners: 1 });
+  await fixture.start();
+  assert.equal(fixture.roles(), "n1 n2 n3, n4 learns");
+  const unreachable = fixture.follower();
+  const rest = ["n1", "n2", "n3", "n4"].filter((name) => name !== unreachable.name).join(" ");
+  fixture.cluster.crash(unreachable);
+  await fixture.cluster.scheduler.advance(19_000);
+  assert.equal(fixture.roles(), "n1 n2 n3, n4 learns", "the voter may still return");
+  await fixture.waitUntil(() => fixture.roles() === `${rest}, ${unreachable.name} learns`, 4_000);
+  await fixture.cluster.scheduler.advance(35_000);
+  assert.equal(fixture.roles(), `${rest}, ${unreachable.name} learns`);
+  await fixture.waitUntil(() => fixture.roles() === rest, 10_000);
+  assert.deepEqual(fixture.logMessages, [
+    `a voter is gone: a learner takes over its vote (${unreachable.name})`,
+    `a learner is gone: it is removed (${unreachable.name})`,
   ]);
 });
 
 test("two unreachable voters out of five are demoted, and promoted again when both return", async () => {
-  const upkept = new Upkept({ nodes: 5, node: { removeAfterMs: Number.POSITIVE_INFINITY } });
-  await upkept.begin();
-  const { cluster } = upkept;
-  const gone = cluster.nodes.filter((node) => node !== upkept.leader).slice(0, 2);
-  cluster.crash(gone[0]!);
+  const fixture = new AutopilotFixture({ nodes: 5, node: { removeAfterMs: Number.POSITIVE_INFINITY } });
+  await fixture.start();
+  const { cluster } = fixture;
+  const unreachable = cluster.nodes.filter((node) => node !== fixture.leader).slice(0, 2);
+  cluster.crash(unreachable[0]!);
   await cluster.scheduler.advance(40_000);
-  assert.equal(upkept.roles(), "n1 n2 n3 n4 n5", "four voters tolerate no more failures than five with one down");
-  cluster.crash(gone[1]!);
-  await upkept.until(() => upkept.roles().endsWith(`${gone[0]!.name} ${gone[1]!.name} learns`));
+  assert.equal(fixture.roles(), "n1 n2 n3 n4 n5", "four voters tolerate no more failures than five with one down");
+  cluster.crash(unreachable[1]!);
+  await fixture.waitUntil(() => fixture.roles().endsWith(`${unreachable[0]!.name} ${unreachable[1]!.name} learns`));
   // Three voters tolerate one more failure.
-  const third = upkept.follower();
+  const third = fixture.follower();
   cluster.crash(third);
   await cluster.scheduler.advance(5_000);
-  assert.equal(upkept.leader.engine?.state.kind, "ready");
-  for (const node of [third, ...gone]) cluster.start(node);
-  await upkept.until(() => upkept.roles() === "n1 n2 n3 n4 n5");
+  assert.equal(fixture.leader.engine?.state.kind, "ready");
+  for (const node of [third, ...unreachable]) cluster.start(node);
+  await fixture.waitUntil(() => fixture.roles() === "n1 n2 n3 n4 n5");
 });
 
 test("an unreachable voter out of three stays a voter if no learner can replace it", async () => {
-  const upkept = new Upkept({ nodes: 3 });
-  await upkept.begin();
-  upkept.cluster.crash(upkept.follower());
-  await upkept.cluster.scheduler.advance(100_000);
-  assert.equal(upkept.roles(), "n1 n2 n3");
-  assert.deepEqual(upkept.told, []);
+  const fixture = new AutopilotFixture({ nodes: 3 });
+  await fixture.start();
+  fixture.cluster.crash(fixture.follower());
+  await fixture.cluster.scheduler.advance(100_000);
+  assert.equal(fixture.roles(), "n1 n2 n3");
+  assert.deepEqual(fixture.logMessages, []);
 });
 
 test("no member is removed because the leader itself was stopped", async () => {
-  const upkept = new Upkept({ nodes: 2, joiners: 1 });
-  await upkept.begin();
-  const { cluster } = upkept;
-  assert.equal(upkept.roles(), "n1, n2 learns");
-  cluster.pause(upkept.leader);
+  const fixture = new AutopilotFixture({ nodes: 2, joiners: 1 });
+  await fixture.start();
+  const { cluster } = fixture;
+  assert.equal(fixture.roles(), "n1, n2 learns");
+  cluster.pause(fixture.leader);
   await cluster.scheduler.advance(200_000);
-  cluster.resume(upkept.leader);
+  cluster.resume(fixture.leader);
   await cluster.scheduler.advance(5_000);
-  assert.equal(upkept.roles(), "n1, n2 learns");
-  assert.deepEqual(upkept.told, []);
+  assert.equal(fixture.roles(), "n1, n2 learns");
+  assert.deepEqual(fixture.logMessages, []);
 });
 
 test("a new leader restarts its timers, even if it has led before", async () => {
-  const upkept = new Upkept({ nodes: 4, joiners: 1 });
-  await upkept.begin();
-  const { cluster } = upkept;
-  cluster.crash(upkept.follower());
+  const fixture = new AutopilotFixture({ nodes: 4, joiners: 1 });
+  await fixture.start();
+  const { cluster } = fixture;
+  cluster.crash(fixture.follower());
   await cluster.scheduler.advance(15_000);
-  const first = upkept.leader;
-  const second = upkept.follower();
+  const first = fixture.leader;
+  const second = fixture.follower();
   for (const next of [second, first]) {
     next.process!.deliver(() => void next.engine!.cluster.moveLeader(next.memberId));
     // oxlint-disable-next-line no-await-in-loop -- one after the other
-    await upkept.until(() => upkept.leader === next);
+    await fixture.waitUntil(() => fixture.leader === next);
   }
   await cluster.scheduler.advance(15_000);
-  assert.equal(upkept.roles(), "n1 n2 n3, n4 learns");
-  await upkept.until(() => upkept.roles() !== "n1 n2 n3, n4 learns", 10_000);
+  assert.equal(fixture.roles(), "n1 n2 n3, n4 learns");
+  await fixture.waitUntil(() => fixture.roles() !== "n1 n2 n3, n4 learns", 10_000);
 });
 
 test("a removed member learns of its removal even if there was no leader when it returned", async () => {
-  const upkept = new Upkept({ nodes: 4, joiners: 1, node: { replaceAfterMs: 5_000, removeAfterMs: 10_000 } });
-  await upkept.begin();
-  const { cluster } = upkept;
-  const gone = upkept.follower();
-  cluster.crash(gone);
-  await upkept.until(() => !upkept.roles().includes(gone.name));
+  const fixture = new AutopilotFixture({ nodes: 4, joiners: 1, node: { replaceAfterMs: 5_000, removeAfterMs: 10_000 } });
+  await fixture.start();
+  const { cluster } = fixture;
+  const unreachable = fixture.follower();
+  cluster.crash(unreachable);
+  await fixture.waitUntil(() => !fixture.roles().includes(unreachable.name));
   // Only the removed member can reach anyone, so the others admit it as a potential leader.
   const names = cluster.nodes.map(({ name }) => name);
   cluster.network.partition(
     names,
-    names.map((name) => [name, gone.name]),
+    names.map((name) => [name, unreachable.name]),
   );
   await cluster.scheduler.advance(5_000);
-  assert.equal(upkept.roles(), "there is no leader");
-  cluster.start(gone);
+  assert.equal(fixture.roles(), "there is no leader");
+  cluster.start(unreachable);
   await cluster.scheduler.advance(5_000);
-  assert.equal(gone.engine?.state.kind, "noQuorum");
+  assert.equal(unreachable.engine?.state.kind, "noQuorum");
   cluster.network.heal();
-  await upkept.until(() => gone.engine?.state.kind === "removed");
-  assert.equal(upkept.leader.engine?.state.kind, "ready");
+  await fixture.waitUntil(() => unreachable.engine?.state.kind === "removed");
+  assert.equal(fixture.leader.engine?.state.kind, "ready");
 });

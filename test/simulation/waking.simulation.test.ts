@@ -20,9 +20,9 @@ async function start(nodes: number): Promise<SimCluster> {
 }
 
 /** Makes a call in a node's process. Returns a function that reports whether it has succeeded yet. */
-function call(node: SimNode, act: (engine: Engine) => Promise<unknown>): () => boolean {
+function call(node: SimNode, run: (engine: Engine) => Promise<unknown>): () => boolean {
   let isDone = false;
-  node.process!.deliver(() => void act(node.engine!).then(() => (isDone = true)));
+  node.process!.deliver(() => void run(node.engine!).then(() => (isDone = true)));
   return () => isDone;
 }
 

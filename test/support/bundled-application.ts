@@ -12,7 +12,7 @@ import { join } from "node:path";
 async function main() {
   const dataDir = mkdtempSync(join(tmpdir(), "d-engine-toolchain-data-"));
   const engine = await Engine.open({ dataDir });
-  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 2 });
+  const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 2 });
   engine.schedule("needs the cron library", "0 3 * * *", () => {});
   let onThread;
   const threadHasSpoken = new Promise((resolve) => (onThread = resolve));
@@ -20,7 +20,7 @@ async function main() {
   const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000, log });
   await client.withLock("l", async () => client.put("a", (await threadHasSpoken).replace("connected", "served")));
   await client.close();
-  console.log(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text(), "by", server.frontEnds);
+  console.log(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text(), "by", server.serverThreads);
   await server.close();
   await engine.close();
   rmSync(dataDir, { recursive: true, force: true });
@@ -33,8 +33,8 @@ main().catch((error) => {
 `;
 
 const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-const canHaveSeveral = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
-export const SERVED: string = `served by ${canHaveSeveral ? 2 : 1}\n`;
+const supportsServerThreads = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
+export const EXPECTED_OUTPUT: string = `served by ${supportsServerThreads ? 2 : 1}\n`;
 
 /** The minifier in webpack 5.114.1 can drop a function's code, as docs/production.md warns. */
 export const WEBPACK = "webpack@5.114.3";

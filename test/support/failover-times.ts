@@ -6,8 +6,8 @@ import type { RecordedClients } from "./recorded-clients.ts";
 const ELECTION_TIMEOUT_MS = 1000;
 
 /** Writes through any of the nodes until a write succeeds. Returns the elapsed time. */
-export async function untilService(clients: RecordedClients, nodes: readonly TestNode[], sinceMs: number): Promise<number> {
-  const first = async (node: TestNode): Promise<void> => {
+export async function measureFailover(clients: RecordedClients, nodes: readonly TestNode[], sinceMs: number): Promise<number> {
+  const writeUntilAcked = async (node: TestNode): Promise<void> => {
     for (;;) {
       const { outcome } = await clients.call(
         "service",
@@ -18,20 +18,20 @@ export async function untilService(clients: RecordedClients, nodes: readonly Tes
       if (outcome === "ok") return;
     }
   };
-  await Promise.any(nodes.map(first));
+  await Promise.any(nodes.map(writeUntilAcked));
   return performance.now() - sinceMs;
 }
 
-export function judge(what: string, times: readonly number[], report: (line: string) => void): void {
+export function checkFailoverTimes(label: string, times: readonly number[], report: (line: string) => void): void {
   const sorted = times.toSorted((a, b) => a - b);
   const median = sorted[sorted.length >> 1] ?? 0;
   report(
-    `${what}: median ${median.toFixed(0)} ms, worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
+    `${label}: median ${median.toFixed(0)} ms, worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
   );
-  const late = times.filter((time) => time > 3 * ELECTION_TIMEOUT_MS);
+  const slow = times.filter((time) => time > 3 * ELECTION_TIMEOUT_MS);
   assert.ok(
-    late.length <= Math.ceil(times.length / 20),
-    `${late.length} of ${times.length} took longer than three election timeouts`,
+    slow.length <= Math.ceil(times.length / 20),
+    `${slow.length} of ${times.length} took longer than three election timeouts`,
   );
   assert.ok((sorted.at(-1) ?? 0) <= 10 * ELECTION_TIMEOUT_MS, "writes must resume within ten election timeouts");
 }

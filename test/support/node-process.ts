@@ -9,12 +9,12 @@
  */
 import { pbkdf2 } from "node:crypto";
 import { Engine, EngineError, type EngineOptions, type Lease } from "d-engine";
-import type { WriteLoad, LoadResult, Order, StillHeld, WatchedSoFar } from "./orders.ts";
-import { changes, perform } from "./performing.ts";
+import type { WriteLoad, LoadResult, NodeProcessCommand, LeaseCheck, WatchTotals } from "./orders.ts";
+import { readChanges, perform } from "./performing.ts";
 import { serveOrders, type Leadership } from "./process-cluster.ts";
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open(options), carryOut);
+const engine = await serveOrders(() => Engine.open(options), execute);
 
 /** Number of leader changes that this node has seen since it opened. */
 let leaderChanges = 0;
@@ -27,12 +27,12 @@ async function load({ clients, ms, valueBytes, prefix, perSecond }: WriteLoad): 
   const value = new Uint8Array(valueBytes);
   const latencies: number[] = [];
   const errors: string[] = [];
-  const begun = performance.now();
-  const deadline = begun + ms;
+  const startedAt = performance.now();
+  const deadline = startedAt + ms;
   const client = async (name: number): Promise<void> => {
     for (let count = 0; performance.now() < deadline; count += 1) {
-      const early = perSecond === undefined ? 0 : begun + (count * clients * 1000) / perSecond - performance.now();
-      if (early > 1) await new Promise((resolve) => setTimeout(resolve, early));
+      const aheadMs = perSecond === undefined ? 0 : startedAt + (count * clients * 1000) / perSecond - performance.now();
+      if (aheadMs > 1) await new Promise((resolve) => setTimeout(resolve, aheadMs));
       const started = performance.now();
       try {
         await engine.put(`${prefix}${name}/${count % 1000}`, value);
@@ -44,14 +44,15 @@ async function load({ clients, ms, valueBytes, prefix, perSecond }: WriteLoad): 
   };
   await Promise.all(Array.from({ length: clients }, (_, name) => client(name)));
   latencies.sort((a, b) => a - b);
-  const at = (share: number): number => latencies[Math.min(latencies.length - 1, Math.floor(latencies.length * share))] ?? 0;
+  const percentile = (fraction: number): number =>
+    latencies[Math.min(latencies.length - 1, Math.floor(latencies.length * fraction))] ?? 0;
   return {
     writes: latencies.length,
     errors: errors.slice(0, 10),
     failed: errors.length,
-    p50Ms: at(0.5),
-    p99Ms: at(0.99),
-    maxMs: at(1),
+    p50Ms: percentile(0.5),
+    p99Ms: percentile(0.99),
+    maxMs: percentile(1),
   };
 }
 
@@ -71,7 +72,7 @@ async function hash(inFlight: number, ms: number): Promise<void> {
 
 let held: Lease | undefined;
 
-function blockHolding(ms: number): StillHeld {
+function blockHolding(ms: number): LeaseCheck {
   block(ms);
   if (held === undefined) throw new RangeError("no lease is held");
   const remainingMs = held.remainingMs();
@@ -107,10 +108,10 @@ async function startWatches(prefix: string, count: number): Promise<void> {
   await Promise.all(started);
 }
 
-async function carryOut(order: Order): Promise<unknown> {
-  switch (order.kind) {
+async function execute(command: NodeProcessCommand): Promise<unknown> {
+  switch (command.kind) {
     case "perform":
-      return perform(engine, order.body, { consistency: order.consistency });
+      return perform(engine, command.body, { consistency: command.consistency });
     case "status": {
       const leader = engine.leader();
       return {
@@ -127,28 +128,28 @@ async function carryOut(order: Order): Promise<unknown> {
       return { isLeader: engine.isLeader(), term } satisfies Leadership;
     }
     case "changes":
-      return changes(engine, order.through);
+      return readChanges(engine, command.through);
     case "load":
-      return load(order.load);
+      return load(command.load);
     case "block":
-      block(order.ms);
+      block(command.ms);
       return undefined;
     case "hold":
-      held = await engine.lease({ ttlMs: order.ttlMs, appLagMsMax: order.appLagMsMax });
-      await engine.put(order.key, "held", { lease: held });
+      held = await engine.lease({ ttlMs: command.ttlMs, appLagMsMax: command.appLagMsMax });
+      await engine.put(command.key, "held", { lease: held });
       return undefined;
     case "blockHolding":
-      return blockHolding(order.ms);
+      return blockHolding(command.ms);
     case "hash":
-      return hash(order.inFlight, order.ms);
+      return hash(command.inFlight, command.ms);
     case "blockPool":
       // These hashes outlast any test.
-      for (let i = 0; i < order.threads; i += 1) pbkdf2("password", "salt", 2 ** 31 - 1, 64, "sha512", () => {});
+      for (let i = 0; i < command.threads; i += 1) pbkdf2("password", "salt", 2 ** 31 - 1, 64, "sha512", () => {});
       return undefined;
     case "watch":
-      return startWatches(order.prefix, order.watches);
+      return startWatches(command.prefix, command.watches);
     case "watched":
-      return { ...watched } satisfies WatchedSoFar;
+      return { ...watched } satisfies WatchTotals;
     case "memory":
       return process.memoryUsage.rss();
     case "propose":

@@ -4,7 +4,7 @@
  */
 import type { Consistency } from "d-engine";
 import type { OperationBody, ReadValue, TxnAnswer } from "../simulation/checkers/history.ts";
-import { ProcessCluster, type ClusterOptions, type CommonOrder, type NodeProcess } from "./process-cluster.ts";
+import { ProcessCluster, type ClusterOptions, type CommonCommand, type NodeProcess } from "./process-cluster.ts";
 
 export interface WriteLoad {
   readonly clients: number;
@@ -36,7 +36,7 @@ export interface NodeSummary {
 }
 
 /** The result of an operation in a recorded history. */
-export interface Performed {
+export interface PerformResult {
   readonly revision?: number;
   readonly deleted?: number;
   readonly swapped?: boolean;
@@ -46,7 +46,7 @@ export interface Performed {
 }
 
 /** Running totals across all watches. */
-export interface WatchedSoFar {
+export interface WatchTotals {
   readonly events: number;
   readonly lastRevision: number;
   /** Number of batches whose revision did not exceed that of the previous batch. */
@@ -59,13 +59,13 @@ export interface WatchedSoFar {
  * What a holder learns about its lease right after blocking its thread, before anything else runs
  * on that thread.
  */
-export interface StillHeld {
+export interface LeaseCheck {
   readonly remainingMs: number;
   /** Code of the error thrown by throwIfLost(). */
   readonly thrown: string | undefined;
 }
 
-export type Order =
+export type NodeProcessCommand =
   | { readonly kind: "perform"; readonly body: OperationBody; readonly consistency: Consistency }
   | { readonly kind: "status" }
   /** Requests all data changes from the first revision through this one. */
@@ -88,9 +88,9 @@ export type Order =
   /** Only raft-process.ts supports these two: a command and a query for its bank, both JSON. */
   | { readonly kind: "propose"; readonly command: unknown }
   | { readonly kind: "query"; readonly query: unknown }
-  | CommonOrder;
+  | CommonCommand;
 
-export type TestNode = NodeProcess<Order>;
+export type TestNode = NodeProcess<NodeProcessCommand>;
 
 /**
  * Runs `body` against a cluster once all nodes know the leader, then removes the cluster even on
@@ -98,9 +98,9 @@ export type TestNode = NodeProcess<Order>;
  */
 export async function withCluster(
   { program = "node-process.js", ...options }: Omit<ClusterOptions, "program"> & { readonly program?: string },
-  body: (cluster: ProcessCluster<Order>) => Promise<void>,
+  body: (cluster: ProcessCluster<NodeProcessCommand>) => Promise<void>,
 ): Promise<void> {
-  const cluster = await ProcessCluster.create<Order>({ ...options, program: new URL(program, import.meta.url) });
+  const cluster = await ProcessCluster.create<NodeProcessCommand>({ ...options, program: new URL(program, import.meta.url) });
   try {
     await cluster.start();
     await body(cluster);

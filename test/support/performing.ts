@@ -1,16 +1,16 @@
 /** Performs the operations of a recorded history on an engine, and reads its MVCC history. */
 import type { Consistency, Engine, Lease, Txn, TxnResult } from "d-engine";
 import type { DataChange, OperationBody } from "../simulation/checkers/history.ts";
-import { answerOf } from "../simulation/workloads/txn-workload.ts";
+import { toReferenceTxnResult } from "../simulation/workloads/txn-workload.ts";
 import { readValue } from "../simulation/workloads/workload.ts";
-import type { Performed } from "./orders.ts";
+import type { PerformResult } from "./orders.ts";
 
 /** Performs one operation. A put attaches its key to `lease`. */
 export async function perform(
   engine: Engine,
   body: OperationBody,
   { consistency, lease }: { readonly consistency: Consistency; readonly lease?: Lease | undefined },
-): Promise<Performed> {
+): Promise<PerformResult> {
   switch (body.kind) {
     case "put":
       return { revision: (await engine.put(body.key, body.value, { lease })).revision };
@@ -31,7 +31,7 @@ export async function perform(
     }
     case "txn": {
       const result = (await engine.txn(body.txn as Txn)) as TxnResult;
-      return { revision: result.revision, answer: answerOf(body.txn, result) };
+      return { revision: result.revision, answer: toReferenceTxnResult(body.txn, result) };
     }
     case "query":
     case "increment":
@@ -46,7 +46,7 @@ export async function perform(
  * Returns all data changes from `from` through the given revision, inclusive. Revision 2 is the
  * first that can contain a change.
  */
-export async function changes(engine: Engine, through: number, from = 2): Promise<readonly DataChange[]> {
+export async function readChanges(engine: Engine, through: number, from = 2): Promise<readonly DataChange[]> {
   const result: DataChange[] = [];
   if (through < from) return result;
   for await (const batch of engine.watch({ all: true }, { fromRevision: from })) {

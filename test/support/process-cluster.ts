@@ -20,7 +20,7 @@ import { freeAddresses } from "../../src/host/node-free-ports.ts";
  * Commands that every program supports in addition to its own. "leader" replies with a Leadership
  * once the node knows a leader, and "close" replies once the node is closed.
  */
-export type CommonOrder = { readonly kind: "leader" } | { readonly kind: "close" };
+export type CommonCommand = { readonly kind: "leader" } | { readonly kind: "close" };
 
 export interface Leadership {
   readonly isLeader: boolean;
@@ -37,7 +37,7 @@ interface Failure {
  * An error reported by the node's process. The code is GONE if the process is not running or exited
  * before replying.
  */
-export class OrderFailure extends Error {
+export class NodeCommandError extends Error {
   readonly code: string;
   readonly mayHaveApplied: boolean;
 
@@ -62,26 +62,26 @@ function send(reply: Reply): void {
   process.send?.(reply, undefined, undefined, () => {});
 }
 
-/** Sends a notification to the parent process, which receives it in `onTold`. */
-export function tell(what: unknown): void {
-  send({ told: what });
+/** Sends a notification to the parent process, which receives it in `onNotification`. */
+export function tell(notification: unknown): void {
+  send({ told: notification });
 }
 
 /**
  * Opens a node and serves commands from the parent process, exiting when the parent does. Call once
  * per program.
  */
-export async function serveOrders<Node, Order>(
+export async function serveOrders<Node, Command>(
   open: () => Promise<Node>,
-  answer: (order: Order | CommonOrder) => Promise<unknown>,
+  handle: (order: Command | CommonCommand) => Promise<unknown>,
 ): Promise<Node> {
   process.on("disconnect", () => process.exit(0));
   // Ctrl-C signals the whole process group. Leave the handling to the parent.
   process.on("SIGINT", () => {});
   const node = await open();
   process.on("message", (message) => {
-    const { id, order } = message as { readonly id: number; readonly order: Order };
-    answer(order).then(
+    const { id, order } = message as { readonly id: number; readonly order: Command };
+    handle(order).then(
       (result) => send({ id, result }),
       (error: unknown) => {
         const {
@@ -106,14 +106,14 @@ export interface ProcessOptions {
   readonly execArgv?: readonly string[];
   /** A wrapper command that does some setup and then execs Node.js, such as `nsenter ...`. */
   readonly launcher?: readonly string[];
-  readonly onTold?: (node: string, what: unknown) => void;
+  readonly onNotification?: (node: string, notification: unknown) => void;
 }
 
 /** The parent's handle on one node's process. */
-export class NodeProcess<Order> {
+export class NodeProcess<Command> {
   readonly name: string;
   readonly #options: ProcessOptions & { readonly args: readonly string[] };
-  readonly #waiting = new Map<number, { readonly resolve: (result: unknown) => void; readonly reject: (error: Error) => void }>();
+  readonly #pending = new Map<number, { readonly resolve: (result: unknown) => void; readonly reject: (error: Error) => void }>();
   #child: ChildProcess | undefined;
   #lastId = 0;
 
@@ -123,7 +123,7 @@ export class NodeProcess<Order> {
   }
 
   /** Returns a second, unstarted process with the same options. */
-  twin(): NodeProcess<Order> {
+  twin(): NodeProcess<Command> {
     return new NodeProcess(this.name, this.#options);
   }
 
@@ -140,51 +140,51 @@ export class NodeProcess<Order> {
    * allows a node to run different versions over time.
    */
   async start(program: URL = this.#options.program): Promise<void> {
-    const { args, env, execArgv = [], launcher = [], onTold } = this.#options;
-    const [execPath, ...words] = [...launcher, process.execPath];
+    const { args, env, execArgv = [], launcher = [], onNotification } = this.#options;
+    const [execPath, ...launcherArgs] = [...launcher, process.execPath];
     const child = fork(fileURLToPath(program), args, {
       serialization: "advanced",
       stdio: ["ignore", "inherit", "pipe", "ipc"],
       env: { ...process.env, ...env },
       execPath,
-      execArgv: [...words, ...execArgv],
+      execArgv: [...launcherArgs, ...execArgv],
     });
     this.#child = child;
-    let said = "";
+    let stderr = "";
     child.stderr?.on("data", (bytes: Buffer) => {
-      if (said.length < 10_000) said += String(bytes);
+      if (stderr.length < 10_000) stderr += String(bytes);
     });
     await new Promise<void>((resolve, reject) => {
       child.on("message", (message) => {
         const { id, result, failure, isOpen, told } = message as Reply;
         if (isOpen === true) resolve();
-        else if (id === undefined) onTold?.(this.name, told);
+        else if (id === undefined) onNotification?.(this.name, told);
         else {
-          const waiting = this.#waiting.get(id);
-          this.#waiting.delete(id);
-          if (failure === undefined) waiting?.resolve(result);
-          else waiting?.reject(new OrderFailure(failure));
+          const pending = this.#pending.get(id);
+          this.#pending.delete(id);
+          if (failure === undefined) pending?.resolve(result);
+          else pending?.reject(new NodeCommandError(failure));
         }
       });
       child.on("close", (code, signal) => {
         if (this.#child === child) this.#child = undefined;
-        const reason = gone(`${this.name} exited (${code ?? signal}) ${said}`);
-        for (const waiting of this.#waiting.values()) waiting.reject(reason);
-        this.#waiting.clear();
+        const reason = goneError(`${this.name} exited (${code ?? signal}) ${stderr}`);
+        for (const pending of this.#pending.values()) pending.reject(reason);
+        this.#pending.clear();
         reject(reason);
       });
     });
   }
 
-  async ask<T>(order: Order | CommonOrder): Promise<T> {
+  async ask<T>(order: Command | CommonCommand): Promise<T> {
     const child = this.#child;
     if (child === undefined)
-      throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${this.name} is not running` });
+      throw new NodeCommandError({ code: "GONE", mayHaveApplied: false, message: `${this.name} is not running` });
     const id = (this.#lastId += 1);
     return new Promise<T>((resolve, reject) => {
-      this.#waiting.set(id, { resolve: resolve as (result: unknown) => void, reject });
+      this.#pending.set(id, { resolve: resolve as (result: unknown) => void, reject });
       child.send({ id, order }, (error) => {
-        if (error !== null) reject(gone(String(error)));
+        if (error !== null) reject(goneError(String(error)));
       });
     });
   }
@@ -197,9 +197,9 @@ export class NodeProcess<Order> {
   async kill(): Promise<void> {
     const child = this.#child;
     if (child === undefined) return;
-    const ended = once(child, "close");
+    const exited = once(child, "close");
     child.kill("SIGKILL");
-    await ended;
+    await exited;
   }
 
   /** Closes the node, then kills the process. Rejects if closing fails. */
@@ -209,8 +209,8 @@ export class NodeProcess<Order> {
   }
 }
 
-function gone(message: string): OrderFailure {
-  return new OrderFailure({ code: "GONE", mayHaveApplied: true, message });
+function goneError(message: string): NodeCommandError {
+  return new NodeCommandError({ code: "GONE", mayHaveApplied: true, message });
 }
 
 export interface ClusterOptions extends ProcessOptions {
@@ -224,27 +224,27 @@ export interface ClusterOptions extends ProcessOptions {
 }
 
 /** The nodes of a cluster, named n1, n2 and n3. */
-export class ProcessCluster<Order> {
+export class ProcessCluster<Command> {
   readonly directory: string;
-  readonly nodes: readonly NodeProcess<Order>[];
+  readonly nodes: readonly NodeProcess<Command>[];
 
-  private constructor(directory: string, nodes: readonly NodeProcess<Order>[]) {
+  private constructor(directory: string, nodes: readonly NodeProcess<Command>[]) {
     this.directory = directory;
     this.nodes = nodes;
   }
 
   /** Creates the directory without starting any node. */
-  static async create<Order>(cluster: ClusterOptions): Promise<ProcessCluster<Order>> {
+  static async create<Command>(cluster: ClusterOptions): Promise<ProcessCluster<Command>> {
     const { nodes: count, isGrowing = false, engine, directoryPrefix, ...options } = cluster;
     const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
     const addresses = await freeAddresses(names);
-    const founders = isGrowing ? { bootstrap: { n1: addresses["n1"] ?? "" } } : { bootstrap: addresses };
+    const bootstrapOptions = isGrowing ? { bootstrap: { n1: addresses["n1"] ?? "" } } : { bootstrap: addresses };
     const directory = mkdtempSync(directoryPrefix ?? path.join(tmpdir(), "d-engine-test-"));
     const nodes = names.map((name) => {
-      const origin = isGrowing && name !== "n1" ? { join: [addresses["n1"] ?? ""] } : founders;
+      const origin = isGrowing && name !== "n1" ? { join: [addresses["n1"] ?? ""] } : bootstrapOptions;
       const peer = count === 1 ? {} : { peer: { listen: addresses[name] ?? "" }, ...origin };
-      const own: EngineOptions = { ...engine, dataDir: path.join(directory, name), name, ...peer };
-      return new NodeProcess<Order>(name, { ...options, args: [JSON.stringify(own)] });
+      const engineOptions: EngineOptions = { ...engine, dataDir: path.join(directory, name), name, ...peer };
+      return new NodeProcess<Command>(name, { ...options, args: [JSON.stringify(engineOptions)] });
     });
     return new ProcessCluster(directory, nodes);
   }
@@ -255,7 +255,7 @@ export class ProcessCluster<Order> {
     await Promise.all(this.nodes.map((node) => node.ask({ kind: "leader" })));
   }
 
-  get running(): readonly NodeProcess<Order>[] {
+  get running(): readonly NodeProcess<Command>[] {
     return this.nodes.filter((node) => node.isRunning);
   }
 
@@ -263,11 +263,11 @@ export class ProcessCluster<Order> {
    * Waits for a leader among the given nodes, by default all running ones. Pass the nodes
    * explicitly if some are paused.
    */
-  leader(among: readonly NodeProcess<Order>[] = this.running): Promise<NodeProcess<Order>> {
-    return leaderOf(among);
+  leader(candidates: readonly NodeProcess<Command>[] = this.running): Promise<NodeProcess<Command>> {
+    return leaderOf(candidates);
   }
 
-  async followers(): Promise<readonly NodeProcess<Order>[]> {
+  async followers(): Promise<readonly NodeProcess<Command>[]> {
     const leader = await this.leader();
     return this.nodes.filter((node) => node !== leader);
   }
@@ -280,7 +280,7 @@ export class ProcessCluster<Order> {
 }
 
 /** Returns the first of these nodes that reports itself as leader. */
-export async function leaderOf<Order>(nodes: readonly NodeProcess<Order>[]): Promise<NodeProcess<Order>> {
+export async function leaderOf<Command>(nodes: readonly NodeProcess<Command>[]): Promise<NodeProcess<Command>> {
   for (;;) {
     for (const node of nodes) if ((await node.ask<Leadership>({ kind: "leader" })).isLeader) return node;
     // The nodes have not yet noticed that their leader is gone.

@@ -7,23 +7,23 @@
  * OPTIONS are the options of RaftNode.open without the state machine, as JSON.
  */
 import { RaftNode } from "d-engine/raft";
-import type { Order } from "./orders.ts";
+import type { NodeProcessCommand } from "./orders.ts";
 import { serveOrders, type Leadership } from "./process-cluster.ts";
 import { compiledUrl } from "./paths.ts";
 
 const stateMachine = { module: compiledUrl("examples/bank/machine.ts") };
 const options = JSON.parse(process.argv[2] ?? "{}") as { readonly dataDir: string };
-const node = await serveOrders(() => RaftNode.open({ ...options, stateMachine }), carryOut);
+const node = await serveOrders(() => RaftNode.open({ ...options, stateMachine }), execute);
 
 const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const decode = (bytes: Uint8Array): unknown => JSON.parse(new TextDecoder().decode(bytes));
 
-async function carryOut(order: Order): Promise<unknown> {
-  switch (order.kind) {
+async function execute(command: NodeProcessCommand): Promise<unknown> {
+  switch (command.kind) {
     case "propose":
-      return decode((await node.propose(encode(order.command))).answer);
+      return decode((await node.propose(encode(command.command))).result);
     case "query":
-      return decode(await node.read(encode(order.query)));
+      return decode(await node.read(encode(command.query)));
     case "leader": {
       const { term } = await node.waitReady({ timeoutMs: 30_000 });
       return { isLeader: node.isLeader(), term } satisfies Leadership;
@@ -31,6 +31,6 @@ async function carryOut(order: Order): Promise<unknown> {
     case "close":
       return node.close();
     default:
-      throw new RangeError(`${order.kind} requires the key-value store`);
+      throw new RangeError(`${command.kind} requires the key-value store`);
   }
 }

@@ -6,8 +6,8 @@
 import type { Consistency } from "d-engine";
 import { checkLinearizability } from "../simulation/checkers/linearizability.ts";
 import { DataModel, type DataChange, type Operation, type OperationBody } from "../simulation/checkers/history.ts";
-import type { Performed, TestNode } from "./orders.ts";
-import { OrderFailure } from "./process-cluster.ts";
+import type { PerformResult, TestNode } from "./orders.ts";
+import { NodeCommandError } from "./process-cluster.ts";
 
 const KEYS: readonly string[] = Array.from({ length: 8 }, (_, i) => `key/${i}`);
 /** Pause between a client's operations, so that the engine still retains the full history at the end. */
@@ -16,24 +16,24 @@ const PAUSE_MS = 4;
 const now = (): number => performance.now();
 
 /**
- * Performs and records one operation and its result. An OrderFailure does not cause a rejection,
+ * Performs and records one operation and its result. An NodeCommandError does not cause a rejection,
  * because failures are part of the history.
  */
 export async function recordCall(
   operations: Operation[],
   call: Pick<Operation, "client" | "node" | "body" | "consistency">,
-  perform: () => Promise<Performed>,
+  perform: () => Promise<PerformResult>,
 ): Promise<Operation> {
   const operation: Operation = { ...call, call: now(), outcome: "unknown", end: Number.POSITIVE_INFINITY, revision: undefined };
   operations.push(operation);
   try {
-    const { revision, ...answer } = await perform();
+    const { revision, ...result } = await perform();
     operation.end = now();
     operation.outcome = "ok";
     operation.revision = revision;
-    Object.assign(call.body, answer);
+    Object.assign(call.body, result);
   } catch (error) {
-    if (!(error instanceof OrderFailure)) throw error;
+    if (!(error instanceof NodeCommandError)) throw error;
     operation.error = error.message;
     if (!error.mayHaveApplied) {
       operation.outcome = "refused";
@@ -45,15 +45,16 @@ export async function recordCall(
 
 export class RecordedClients {
   readonly operations: Operation[] = [];
-  readonly #seen = new Map<string, string | undefined>();
-  #values = 0;
+  readonly #lastValues = new Map<string, string | undefined>();
+  #lastValueId = 0;
   #stopped = false;
   readonly #running: Promise<void>[] = [];
 
-  /** Starts `each` clients per node, which run until stop(). Clients wait while their node is down. */
-  start(nodes: readonly TestNode[], each: number): void {
+  /** Starts `perNode` clients per node, which run until stop(). Clients wait while their node is down. */
+  start(nodes: readonly TestNode[], perNode: number): void {
     for (const [i, node] of nodes.entries()) {
-      for (let client = 0; client < each; client += 1) this.#running.push(this.#run(`${i}.${client}`, node, i * each + client));
+      for (let client = 0; client < perNode; client += 1)
+        this.#running.push(this.#run(`${i}.${client}`, node, i * perNode + client));
     }
   }
 
@@ -91,7 +92,7 @@ export class RecordedClients {
         return { kind: "delete", key };
       case 5:
       case 6:
-        return { kind: "compareAndSwap", key, expected: this.#seen.get(key), value: this.#uniqueValue() };
+        return { kind: "compareAndSwap", key, expected: this.#lastValues.get(key), value: this.#uniqueValue() };
       case 7:
         return { kind: "range", prefix: "key/", limit: 0 };
       default:
@@ -100,15 +101,15 @@ export class RecordedClients {
   }
 
   #uniqueValue(): string {
-    this.#values += 1;
-    return `v${this.#values}`;
+    this.#lastValueId += 1;
+    return `v${this.#lastValueId}`;
   }
 
   async call(client: string, node: TestNode, body: OperationBody, consistency: Consistency): Promise<Operation> {
     const operation = await recordCall(this.operations, { client, node: `${node.name}/${node.pid}`, body, consistency }, () =>
-      node.ask<Performed>({ kind: "perform", body, consistency }),
+      node.ask<PerformResult>({ kind: "perform", body, consistency }),
     );
-    if ("values" in body) for (const value of body.values ?? []) this.#seen.set(value.key, value.value);
+    if ("values" in body) for (const value of body.values ?? []) this.#lastValues.set(value.key, value.value);
     return operation;
   }
 

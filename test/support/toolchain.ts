@@ -16,13 +16,13 @@ after(() => {
 });
 
 /** Creates a directory that is removed after the file's tests. */
-export function makeDirectory(): string {
+export function createTempDirectory(): string {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-toolchain-"));
   directories.push(directory);
   return directory;
 }
 
-interface Ended {
+interface ExitResult {
   readonly status: number | null;
   readonly output: string;
 }
@@ -32,7 +32,7 @@ export function run(
   command: string,
   args: readonly string[],
   env: Readonly<Record<string, string>> = {},
-): Ended {
+): ExitResult {
   const { status, stdout, stderr, error } = spawnSync(command, args, {
     cwd: directory,
     env: { ...process.env, ...env },
@@ -63,14 +63,14 @@ const UNREACHABLE = /ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ECONNRESET|ETIMEDOUT|ENETU
  * if the npm registry is unreachable.
  */
 export function install(tools: readonly string[]): string | undefined {
-  const directory = makeDirectory();
+  const directory = createTempDirectory();
   write(directory, { "package.json": JSON.stringify({ name: "application", private: true }) });
   const packed = run(ROOT, "npm", ["pack", "--ignore-scripts", "--pack-destination", directory]);
   assert.equal(packed.status, 0, packed.output);
   const [tarball = ""] = readdirSync(directory).filter((name) => name.endsWith(".tgz"));
-  const patience = ["--fetch-retries=2", "--fetch-retry-mintimeout=1000", "--fetch-retry-maxtimeout=5000"];
+  const retryFlags = ["--fetch-retries=2", "--fetch-retry-mintimeout=1000", "--fetch-retry-maxtimeout=5000"];
   const { status, output } = run(directory, "npm", [
-    ...["install", "--ignore-scripts", "--no-audit", "--no-fund", ...patience, `./${tarball}`],
+    ...["install", "--ignore-scripts", "--no-audit", "--no-fund", ...retryFlags, `./${tarball}`],
     ...tools,
   ]);
   if (status !== 0 && UNREACHABLE.test(output)) return undefined;

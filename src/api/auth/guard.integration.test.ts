@@ -6,20 +6,20 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { ANONYMOUS, createCaller } from "../../core/kv/accounts/caller.ts";
-import { NEEDS_ADMIN } from "../../core/kv/accounts/judge.ts";
+import { REQUIRES_ADMIN } from "../../core/kv/accounts/judge.ts";
 import { SCANS_MAX } from "../../core/kv/table/pins.ts";
 import type { Method } from "../../rpc/index.ts";
 import { until } from "../../host/test/until.ts";
-import { startWithUsers, tokenOf } from "../../server/test/http-users.ts";
+import { startWithUsers, fetchAuthToken } from "../../server/test/http-users.ts";
 import { bytes, methodOf } from "../../server/test/wire.ts";
 import { prefixRange } from "../index.ts";
 import { DENIED, outcomeOf } from "../logins/test/served-accounts.ts";
 
-const SOON = { timeout: 60_000 };
+const TIMEOUT = { timeout: 60_000 };
 
-test("a denied request releases the memory that it was charged while it waited for the leader", SOON, async (context) => {
+test("a denied request releases the memory that it was charged while it waited for the leader", TIMEOUT, async (context) => {
   const { address, client } = await startWithUsers(context);
-  const headers = ["token", await tokenOf(address, "bob")];
+  const headers = ["token", await fetchAuthToken(address, "bob")];
   const send = (length: number): Promise<string> =>
     outcomeOf(
       client.call(
@@ -33,12 +33,12 @@ test("a denied request releases the memory that it was charged while it waited f
   for (let round = 0; round < 50; round++) assert.equal(await send(11_000), DENIED);
 });
 
-test("a user who occupies all of a member's scan slots does not block short ranges", SOON, async (context) => {
+test("a user who occupies all of a member's scan slots does not block short ranges", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await Promise.all([engine.put("a/1", "1"), engine.put("a/2", "2")]);
   const { calls } = internalsOf(engine)!.context;
   const request = prefixRange(bytes("a/"), { limit: 0, revision: undefined });
-  const order = {
+  const scan = {
     request,
     bytesMax: 1,
     pin: true,
@@ -47,31 +47,30 @@ test("a user who occupies all of a member's scan slots does not block short rang
     minRevision: 0,
     timeoutMs: 30_000,
   } as const;
-  for (let held = 0; held < SCANS_MAX; held += 500)
-    await Promise.all(Array.from({ length: 500 }, () => calls.range(order).reply));
-  await assert.rejects(calls.range(order).reply, { code: "OVERLOADED" });
-  const headers = ["token", await tokenOf(address, "root")];
+  for (let held = 0; held < SCANS_MAX; held += 500) await Promise.all(Array.from({ length: 500 }, () => calls.range(scan).reply));
+  await assert.rejects(calls.range(scan).reply, { code: "OVERLOADED" });
+  const headers = ["token", await fetchAuthToken(address, "root")];
   assert.equal(
     (await client.call("etcdserverpb.KV", "Range", { key: bytes("a/"), range_end: bytes("a0") }, { headers })).count,
     2,
   );
 });
 
-test("a user's limit of scans stops only that user, on every interface", SOON, async (context) => {
+test("a user's limit of scans stops only that user, on every interface", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
-  await Promise.all(Array.from({ length: 30 }, (_, at) => engine.put(`a/${at}`, new Uint8Array(200_000))));
+  await Promise.all(Array.from({ length: 30 }, (_, i) => engine.put(`a/${i}`, new Uint8Array(200_000))));
   await engine.auth.setLimits({ user: "ann" }, { scansMax: 1, leasesMax: 0 });
-  const begin = (user: string) => engine.as(user).scan({ prefix: "a/" })[Symbol.asyncIterator]();
+  const startScan = (user: string) => engine.as(user).scan({ prefix: "a/" })[Symbol.asyncIterator]();
   const stream = async (user: string): Promise<unknown> => {
     const method = methodOf("etcdserverpb.KV", "RangeStream") as Method<unknown, unknown, "serverStream">;
-    const headers = ["token", await tokenOf(address, user)];
+    const headers = ["token", await fetchAuthToken(address, user)];
     let parts = 0;
     for await (const _ of client.rpc.serverStream(method, { key: bytes("a/"), range_end: bytes("a0") }, { headers })) parts++;
     return parts;
   };
-  const open = begin("ann");
+  const open = startScan("ann");
   await open.next();
-  await assert.rejects(begin("ann").next(), { code: "OVERLOADED", message: /limit of 1 scans/ });
+  await assert.rejects(startScan("ann").next(), { code: "OVERLOADED", message: /limit of 1 scans/ });
   assert.match(await outcomeOf(stream("ann")), /^8 .*limit of 1 scans/);
   assert.equal(await outcomeOf(stream("root")), "ok");
   await open.return?.();
@@ -81,26 +80,26 @@ test("a user's limit of scans stops only that user, on every interface", SOON, a
   await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { scansMax: 1 }), { code: "INVALID_ARGUMENT" });
 });
 
-test("a flood of denied calls starves neither authentication nor administrators", SOON, async (context) => {
+test("a flood of denied calls starves neither authentication nor administrators", TIMEOUT, async (context) => {
   const { engine } = await startWithUsers(context);
-  const { gate } = internalsOf(engine)!;
+  const { authCache } = internalsOf(engine)!;
   const flood = [ANONYMOUS, createCaller({ user: "bob" })].map((caller) =>
-    Promise.allSettled(Array.from({ length: 16_385 }, () => gate.catchUp(caller))),
+    Promise.allSettled(Array.from({ length: 16_385 }, () => authCache.catchUp(caller))),
   );
-  await Promise.all([gate.catchUp(), gate.admit(createCaller({ user: "root" }), NEEDS_ADMIN, true)]);
+  await Promise.all([authCache.catchUp(), authCache.admit(createCaller({ user: "root" }), REQUIRES_ADMIN, true)]);
   for (const outcomes of await Promise.all(flood)) assert.equal(outcomes.at(-1)!.status, "rejected");
 });
 
-test("an election observer counts toward the watch limit", SOON, async (context) => {
+test("an election observer counts toward the watch limit", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
   await client.call(
     "v3electionpb.Election",
     "Campaign",
     { name: bytes("a/e") },
-    { headers: ["token", await tokenOf(address, "root")] },
+    { headers: ["token", await fetchAuthToken(address, "root")] },
   );
-  const headers = ["token", await tokenOf(address, "ann")];
+  const headers = ["token", await fetchAuthToken(address, "ann")];
   const observe = async (): Promise<{ readonly outcome: string; cancel(): void }> => {
     const method = methodOf("v3electionpb.Election", "Observe") as Method<unknown, unknown, "serverStream">;
     const call = client.rpc.serverStream(method, { name: bytes("a/e") }, { headers });

@@ -5,24 +5,24 @@
  */
 import type { AuditLog } from "../../client/audit/audit-log.ts";
 import { auditDenial } from "../../client/auth/audited-calls.ts";
-import type { Gate } from "../../client/auth/gate.ts";
+import type { AuthCache } from "../../client/auth/gate.ts";
 import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/accounts/caller.ts";
-import { NEEDS_NOTHING, type Need } from "../../core/kv/accounts/judge.ts";
+import { REQUIRES_NOTHING, type RequiredPermission } from "../../core/kv/accounts/judge.ts";
 import { EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/clock.ts";
 import {
   GrpcStatus,
-  Later,
+  DeferredResponse,
   LongMessage,
   RpcError,
   type CallContext,
-  type LaterListener,
+  type DeferredResponseListener,
   type MethodKind,
 } from "../../rpc/index.ts";
 import type { Backend } from "../backend.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
-import type { Login, Logins } from "../logins/logins.ts";
-import { HeldCall } from "./held-call.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
+import type { Login, Authenticator } from "../logins/logins.ts";
+import { AbortableCall } from "./held-call.ts";
 import type { Rule } from "./rule.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 
@@ -38,16 +38,16 @@ export class Guard {
   readonly #audit: AuditLog | undefined;
   /** The method's name in the audit log. */
   readonly #operation: string;
-  readonly #gate: Gate;
+  readonly #authCache: AuthCache;
   readonly #clock: Clock;
   readonly #txnOpsMax: number;
-  readonly #logins: Logins;
+  readonly #authenticator: Authenticator;
   readonly #kind: MethodKind;
   readonly #rule: Rule<unknown>;
   readonly #handler: CallerHandler;
 
   constructor(
-    { backend, logins }: { readonly backend: Backend; readonly logins: Logins },
+    { backend, authenticator }: { readonly backend: Backend; readonly authenticator: Authenticator },
     method: {
       readonly operation: string;
       readonly kind: MethodKind;
@@ -56,12 +56,12 @@ export class Guard {
     },
   ) {
     this.#backend = backend;
-    this.#audit = backend.internals.gate.audit;
+    this.#audit = backend.internals.authCache.audit;
     this.#operation = method.operation;
-    this.#gate = backend.internals.gate;
+    this.#authCache = backend.internals.authCache;
     this.#clock = backend.clock;
     this.#txnOpsMax = backend.txnOpsMax;
-    this.#logins = logins;
+    this.#authenticator = authenticator;
     this.#kind = method.kind;
     this.#rule = method.rule as Rule<unknown>;
     // A bidirectional handler takes only the call, with no separate request.
@@ -69,20 +69,20 @@ export class Guard {
   }
 
   /** Wraps the handler. Most calls are admitted synchronously. */
-  serve(request: unknown, given: CallContext): unknown {
-    const call = this.#kind === "bidi" ? (request as CallContext) : given;
-    const { judging } = this.#rule;
-    if (judging === "open") return this.#serveOpen(request, call);
-    const login = this.#logins.identify(call);
-    if (login instanceof Promise || judging === "settled") return this.#serveLater(request, call, login);
-    if (this.#gate.isOpenTo(login.caller)) return this.#run(request, call, login, undefined);
-    const needs = this.#needs(request);
-    const isAllowed = this.#gate.allows(login.caller, needs) && !this.#mayMissCertificate(call);
-    return isAllowed ? this.#run(request, call, login, needs) : this.#serveLater(request, call, login);
+  serve(request: unknown, context: CallContext): unknown {
+    const call = this.#kind === "bidi" ? (request as CallContext) : context;
+    const { mode } = this.#rule;
+    if (mode === "open") return this.#serveOpen(request, call);
+    const login = this.#authenticator.identify(call);
+    if (login instanceof Promise || mode === "linearizable") return this.#serveAsync(request, call, login);
+    if (this.#authCache.isUnrestricted(login.caller)) return this.#run(request, call, login, undefined);
+    const required = this.#requiredPermissions(request);
+    const isAllowed = this.#authCache.allows(login.caller, required) && !this.#mayMissCertificate(call);
+    return isAllowed ? this.#run(request, call, login, required) : this.#serveAsync(request, call, login);
   }
 
   #serveOpen(request: unknown, call: CallContext): unknown {
-    const release = this.#backend.waitingRequests.keep(request, call);
+    const release = this.#backend.waitingRequests.reserve(request, call);
     let result: unknown;
     try {
       result = this.#handler(request, call, ANONYMOUS);
@@ -92,149 +92,169 @@ export class Guard {
     }
   }
 
-  #needs(request: unknown): readonly Need[] {
-    return this.#rule.needs(request, this.#txnOpsMax);
+  #requiredPermissions(request: unknown): readonly RequiredPermission[] {
+    return this.#rule.requiredPermissions(request, this.#txnOpsMax);
   }
 
   /** A lagging member may think that auth is disabled, and treat a client with a certificate as anonymous. */
   #mayMissCertificate(call: CallContext): boolean {
-    return this.#gate.isInDoubt && this.#rule.judging !== "read" && call.peer.certificate !== undefined;
+    return this.#authCache.isAuthStateUnknown && this.#rule.mode !== "read" && call.peer.certificate !== undefined;
   }
 
-  async #serveLater(request: unknown, call: CallContext, identified: Login | Promise<Login>): Promise<unknown> {
+  async #serveAsync(request: unknown, call: CallContext, identity: Login | Promise<Login>): Promise<unknown> {
     // Request validation comes first, and may throw before the token check is awaited.
-    if (identified instanceof Promise) identified.catch(() => {});
-    const needs = this.#needs(request);
-    const isOfUser = !(identified instanceof Promise) && identified.caller.user !== "";
-    const release = this.#backend.waitingRequests.keep(request, call, isOfUser);
+    if (identity instanceof Promise) identity.catch(() => {});
+    const required = this.#requiredPermissions(request);
+    const isAuthenticated = !(identity instanceof Promise) && identity.caller.user !== "";
+    const release = this.#backend.waitingRequests.reserve(request, call, isAuthenticated);
     let login: Login;
     try {
-      login = await this.#admit(call, identified, needs);
+      login = await this.#admit(call, identity, required);
     } catch (error) {
-      if (this.#audit !== undefined) this.#noteDenial(this.#located(await callerOf(identified), call), needs, error);
-      throw this.#wireError(error);
+      if (this.#audit !== undefined) this.#auditDenial(this.#withAddress(await resolveCaller(identity), call), required, error);
+      throw this.#toWireError(error);
     } finally {
       release();
     }
     if (call.isCancelled) throw etcdError("cancelled");
-    const held = this.#isHeld ? new HeldCall(call, this.#kind !== "unary") : undefined;
-    const result = this.#run(request, call, login, needs, held);
-    if (result instanceof Later) return result.promise();
+    const abortable = this.#isAbortable ? new AbortableCall(call, this.#kind !== "unary") : undefined;
+    const result = this.#run(request, call, login, required, abortable);
+    if (result instanceof DeferredResponse) return result.promise();
     // Resolving now would end a stream that its handler intends to end itself.
-    if (!(result instanceof Promise) && this.#kind !== "unary") await held?.ended;
+    if (!(result instanceof Promise) && this.#kind !== "unary") await abortable?.ended;
     return result;
   }
 
-  async #admit(call: CallContext, identified: Login | Promise<Login>, needs: readonly Need[]): Promise<Login> {
-    const gate = this.#gate;
-    await gate.open();
-    let login = await this.#orBadToken(identified);
-    const mustCatchUp = this.#rule.judging === "settled" || this.#mayMissCertificate(call);
+  async #admit(call: CallContext, identity: Login | Promise<Login>, required: readonly RequiredPermission[]): Promise<Login> {
+    const authCache = this.#authCache;
+    await authCache.open();
+    let login = await this.#loginOrBadToken(identity);
+    const mustCatchUp = this.#rule.mode === "linearizable" || this.#mayMissCertificate(call);
     // As in etcd, a bad token is reported by each watch on the stream.
     if (login.caller === BAD_TOKEN) return login;
-    if (login.caller !== ANONYMOUS) await gate.admit(login.caller, needs, mustCatchUp);
+    if (login.caller !== ANONYMOUS) await authCache.admit(login.caller, required, mustCatchUp);
     else {
-      if (mustCatchUp || !gate.allows(ANONYMOUS, needs)) await gate.catchUp(ANONYMOUS);
+      if (mustCatchUp || !authCache.allows(ANONYMOUS, required)) await authCache.catchUp(ANONYMOUS);
       // The member may have only just learned that auth is enabled, which gives the caller an
       // identity.
-      login = await this.#orBadToken(this.#logins.identify(call));
-      if (login.caller !== BAD_TOKEN) await gate.admit(login.caller, needs);
+      login = await this.#loginOrBadToken(this.#authenticator.identify(call));
+      if (login.caller !== BAD_TOKEN) await authCache.admit(login.caller, required);
     }
     return login;
   }
 
-  async #orBadToken(identified: Login | Promise<Login>): Promise<Login> {
+  async #loginOrBadToken(identity: Login | Promise<Login>): Promise<Login> {
     try {
-      const login = await identified;
-      const isBad = this.#rule.judging === "inBand" && this.#gate.refusal(login.caller, NEEDS_NOTHING) !== undefined;
+      const login = await identity;
+      const isBad = this.#rule.mode === "inBand" && this.#authCache.check(login.caller, REQUIRES_NOTHING) !== undefined;
       return isBad ? { ...login, caller: BAD_TOKEN } : login;
     } catch (error) {
-      if (this.#rule.judging !== "inBand" || !EngineError.is(error, "UNAUTHENTICATED")) throw error;
-      return { caller: BAD_TOKEN, endsAtMs: Infinity };
+      if (this.#rule.mode !== "inBand" || !EngineError.is(error, "UNAUTHENTICATED")) throw error;
+      return { caller: BAD_TOKEN, expiresAtMs: Infinity };
     }
   }
 
-  get #isHeld(): boolean {
-    return this.#rule.judging === "held" || this.#rule.judging === "inBand";
+  get #isAbortable(): boolean {
+    return this.#rule.mode === "continuous" || this.#rule.mode === "inBand";
   }
 
   /** Runs the handler of an admitted call. `needs` is undefined while auth is disabled. */
-  #run(request: unknown, call: CallContext, admitted: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
-    const { judging, isRecipe } = this.#rule;
+  #run(
+    request: unknown,
+    call: CallContext,
+    admitted: Login,
+    required: readonly RequiredPermission[] | undefined,
+    abortable?: AbortableCall,
+  ): unknown {
+    const { mode, isRecipe } = this.#rule;
     if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
     const login =
-      this.#audit === undefined ? admitted : { endsAtMs: admitted.endsAtMs, caller: this.#located(admitted.caller, call) };
-    if (this.#gate.throttle.isActive) this.#count(request, login.caller, needs);
-    if (judging === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
-    const result = this.#isHeld
-      ? this.#runHeld(request, held ?? new HeldCall(call, this.#kind !== "unary"), login, needs ?? this.#needs(request))
-      : judging === "read"
-        ? this.#runRead(request, call, login.caller, needs)
+      this.#audit === undefined
+        ? admitted
+        : { expiresAtMs: admitted.expiresAtMs, caller: this.#withAddress(admitted.caller, call) };
+    if (this.#authCache.rateLimiter.isActive) this.#enforceRateLimit(request, login.caller, required);
+    if (mode === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
+    const result = this.#isAbortable
+      ? this.#runAbortable(
+          request,
+          abortable ?? new AbortableCall(call, this.#kind !== "unary"),
+          login,
+          required ?? this.#requiredPermissions(request),
+        )
+      : mode === "read"
+        ? this.#runRead(request, call, login.caller, required)
         : this.#handler(request, call, login.caller);
     if (isRecipe !== true || !(result instanceof Promise)) return result;
-    return result.catch((error: unknown) => Promise.reject(this.#wireError(error) as Error));
+    return result.catch((error: unknown) => Promise.reject(this.#toWireError(error) as Error));
   }
 
   /** Throws if the request counts as an operation and exceeds the rate limit of its user or a prefix. */
-  #count(request: unknown, caller: Caller, needs: readonly Need[] | undefined): void {
+  #enforceRateLimit(request: unknown, caller: Caller, required: readonly RequiredPermission[] | undefined): void {
     if (this.#rule.isOperation?.(request, this.#txnOpsMax) !== true) return;
-    const excess = this.#gate.throttle.take(caller, needs ?? this.#needs(request));
-    if (excess !== undefined) throw this.#wireError(limitError(excess));
+    const excess = this.#authCache.rateLimiter.charge(caller, required ?? this.#requiredPermissions(request));
+    if (excess !== undefined) throw this.#toWireError(limitError(excess));
   }
 
-  #runRead(request: unknown, call: CallContext, caller: Caller, needs: readonly Need[] | undefined): unknown {
-    const { version } = this.#gate.accounts;
+  #runRead(request: unknown, call: CallContext, caller: Caller, required: readonly RequiredPermission[] | undefined): unknown {
+    const { version } = this.#authCache.authStore;
     const result = this.#handler(request, call, caller);
-    if (result instanceof Later) return new JudgedAnswer(this, { request, caller, needs, version }, result);
+    if (result instanceof DeferredResponse) return new ReauthorizedResponse(this, { request, caller, required, version }, result);
     if (!(result instanceof Promise)) return result;
-    return result.then((answer: unknown) => {
-      const refusal = this.refusalOfAnswer({ request, caller, needs, version });
-      if (refusal === undefined) return answer;
+    return result.then((response: unknown) => {
+      const denial = this.reauthorizeRead({ request, caller, required, version });
+      if (denial === undefined) return response;
       // Releases the revision pinned for the remaining chunks.
-      if (answer instanceof LongMessage) void answer.pieces[Symbol.asyncIterator]().return?.();
-      throw refusal as Error;
+      if (response instanceof LongMessage) void response.chunks[Symbol.asyncIterator]().return?.();
+      throw denial as Error;
     });
   }
 
   /** Reauthorizes a completed read if the auth store has changed since it was admitted. */
-  refusalOfAnswer({ request, caller, needs, version }: AdmittedRead): unknown {
-    if (this.#gate.accounts.version === version) return undefined;
-    const needed = needs ?? this.#needs(request);
-    const refusal = this.#gate.refusal(caller, needed);
-    this.#noteDenial(caller, needed, refusal);
-    return wireError(refusal);
+  reauthorizeRead({ request, caller, required, version }: AdmittedRead): unknown {
+    if (this.#authCache.authStore.version === version) return undefined;
+    const permissions = required ?? this.#requiredPermissions(request);
+    const denial = this.#authCache.check(caller, permissions);
+    this.#auditDenial(caller, permissions, denial);
+    return toWireError(denial);
   }
 
-  #runHeld(request: unknown, call: HeldCall, { caller, endsAtMs }: Login, needs: readonly Need[]): unknown {
+  #runAbortable(
+    request: unknown,
+    call: AbortableCall,
+    { caller, expiresAtMs }: Login,
+    required: readonly RequiredPermission[],
+  ): unknown {
     const abort = (error: unknown): void => {
-      this.#noteDenial(caller, needs, error);
-      call.abort(this.#wireError(error) as RpcError);
+      this.#auditDenial(caller, required, error);
+      call.abort(this.#toWireError(error) as RpcError);
     };
-    const uncount = this.#rule.isWatch === true ? this.#countWatch(caller, needs) : undefined;
+    const releaseWatch = this.#rule.isWatch === true ? this.#countWatch(caller, required) : undefined;
     let timer: Timer | undefined;
-    const onRefused = (error: EngineError): void => {
+    const onDenied = (error: EngineError): void => {
       const { graceMs } = this.#rule;
       if (graceMs === undefined || error.code !== "UNAUTHENTICATED") return abort(error);
       timer?.cancel();
-      timer = this.#clock.setTimer(Math.max(0, Math.min(graceMs, endsAtMs - this.#clock.wallNow())), () => abort(error));
+      timer = this.#clock.setTimer(Math.max(0, Math.min(graceMs, expiresAtMs - this.#clock.wallNow())), () => abort(error));
     };
-    const release = this.#rule.judging === "held" ? this.#gate.hold(caller, needs, onRefused) : undefined;
-    if (endsAtMs !== Infinity) {
-      timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, endsAtMs - this.#clock.wallNow()), () =>
-        abort(etcdError("tokenEnded")),
+    const release = this.#rule.mode === "continuous" ? this.#authCache.track(caller, required, onDenied) : undefined;
+    if (expiresAtMs !== Infinity) {
+      timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, expiresAtMs - this.#clock.wallNow()), () =>
+        abort(etcdError("tokenExpired")),
       );
       timer.unref?.();
     }
     void call.ended.then(() => {
       release?.();
-      uncount?.();
+      releaseWatch?.();
       timer?.cancel();
     });
     try {
       const result = this.#handler(request, call, caller);
       if (!(result instanceof Promise)) return result;
       return result
-        .then((answer: unknown) => (call.reason === undefined || this.#kind !== "unary" ? answer : Promise.reject(call.reason)))
+        .then((response: unknown) =>
+          call.reason === undefined || this.#kind !== "unary" ? response : Promise.reject(call.reason),
+        )
         .finally(() => call.finish());
     } catch (error) {
       call.finish();
@@ -243,34 +263,34 @@ export class Guard {
   }
 
   /** Throws if the user or a prefix has reached its watch limit. */
-  #countWatch(caller: Caller, needs: readonly Need[]): () => void {
+  #countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
     try {
-      return this.#gate.throttle.countWatch(caller, needs);
+      return this.#authCache.rateLimiter.countWatch(caller, required);
     } catch (error) {
-      throw this.#wireError(error);
+      throw this.#toWireError(error);
     }
   }
 
   /** Returns the caller with its address, for the audit log. */
-  #located(caller: Caller, { peer }: CallContext): Caller {
+  #withAddress(caller: Caller, { peer }: CallContext): Caller {
     return { ...caller, address: peer.address };
   }
 
   /** Audits only the guard's own denials. A handler's denials are audited where they occur. */
-  #noteDenial(caller: Caller, needs: readonly Need[], error: unknown): void {
-    auditDenial(this.#audit, { caller, operation: this.#operation, needs }, error);
+  #auditDenial(caller: Caller, required: readonly RequiredPermission[], error: unknown): void {
+    auditDenial(this.#audit, { caller, operation: this.#operation, required }, error);
   }
 
-  #wireError(error: unknown): unknown {
-    const wire = wireError(error);
+  #toWireError(error: unknown): unknown {
+    const wire = toWireError(error);
     const isUnknown = this.#rule.isRecipe === true && RpcError.is(wire) && RECIPE_DENIALS.has(wire.message);
     return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wire.message) : wire;
   }
 }
 
 /** Resolves to the anonymous caller if the token is bad. */
-function callerOf(identified: Login | Promise<Login>): Promise<Caller> {
-  return Promise.resolve(identified).then(
+function resolveCaller(identity: Login | Promise<Login>): Promise<Caller> {
+  return Promise.resolve(identity).then(
     ({ caller }) => caller,
     () => ANONYMOUS,
   );
@@ -280,26 +300,26 @@ function callerOf(identified: Login | Promise<Login>): Promise<Caller> {
 export interface AdmittedRead {
   readonly request: unknown;
   readonly caller: Caller;
-  readonly needs: readonly Need[] | undefined;
+  readonly required: readonly RequiredPermission[] | undefined;
   readonly version: number;
 }
 
 /** Forwards a read's response unless the permission was revoked in the meantime. */
-class JudgedAnswer extends Later<unknown> implements LaterListener {
+class ReauthorizedResponse extends DeferredResponse<unknown> implements DeferredResponseListener {
   readonly #guard: Guard;
   readonly #read: AdmittedRead;
 
-  constructor(guard: Guard, read: AdmittedRead, answer: Later<unknown>) {
+  constructor(guard: Guard, read: AdmittedRead, response: DeferredResponse<unknown>) {
     super();
     this.#guard = guard;
     this.#read = read;
-    answer.listen(this);
+    response.listen(this);
   }
 
   onResponse(response: unknown): void {
-    const refusal = this.#guard.refusalOfAnswer(this.#read);
-    if (refusal === undefined) this.succeed(response);
-    else this.fail(refusal);
+    const denial = this.#guard.reauthorizeRead(this.#read);
+    if (denial === undefined) this.succeed(response);
+    else this.fail(denial);
   }
 
   onError(error: unknown): void {

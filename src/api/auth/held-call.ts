@@ -6,7 +6,7 @@ import type { CallContext, DuplexStream, LongMessage, RpcError } from "../../rpc
 
 type AnyStream = DuplexStream<unknown, unknown>;
 
-export class HeldCall implements AnyStream {
+export class AbortableCall implements AnyStream {
   /** Resolves when the call ends, for any reason. */
   readonly ended: Promise<void>;
   /** A unary call has only the methods of CallContext, and its handler uses no others. */
@@ -62,8 +62,8 @@ export class HeldCall implements AnyStream {
     else callback(this.#reason);
   }
 
-  sendHead(): void {
-    this.#call.sendHead();
+  sendHeaders(): void {
+    this.#call.sendHeaders();
   }
 
   send(message: unknown): boolean {

@@ -1,5 +1,5 @@
 /** A rule specifies the permissions that a method requires and when they are checked. */
-import type { Need } from "../../core/kv/accounts/judge.ts";
+import type { RequiredPermission } from "../../core/kv/accounts/judge.ts";
 
 /**
  * When a call is authorized. All but the first two are checked before the handler runs.
@@ -11,16 +11,16 @@ import type { Need } from "../../core/kv/accounts/judge.ts";
  *   settled  against the leader's auth store, because there is no later check
  *   held     again whenever users or roles change, for the lifetime of the call
  */
-export type Judging = "open" | "inBand" | "write" | "read" | "settled" | "held";
+export type AuthorizationMode = "open" | "inBand" | "write" | "read" | "linearizable" | "continuous";
 
 export interface Rule<Request> {
-  readonly judging: Judging;
+  readonly mode: AuthorizationMode;
   /**
    * Returns the permissions that a request requires. Throws etcd's error for a malformed request,
    * which etcd reports before checking the token. A request stream is authorized as a whole, so no
    * request is passed for it.
    */
-  readonly needs: (request: Request, txnOpsMax: number) => readonly Need[];
+  readonly requiredPermissions: (request: Request, txnOpsMax: number) => readonly RequiredPermission[];
   /**
    * Returns whether the guard counts the request against operation rate limits. Deletions and
    * renewals are exempt, as are calls whose handler uses the caller's own client, which does its

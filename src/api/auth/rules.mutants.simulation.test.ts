@@ -4,32 +4,40 @@ import { test } from "node:test";
 import { buildSimulator, type Edit } from "../../../test/simulation/mutants/canary-bundle.ts";
 import type { simulate } from "./test/decisions.ts";
 
-const accounts = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/accounts/${file}`, find, replace });
-const needs = (find: string, replace: string): Edit => ({ file: "core/kv/commands/command-needs.ts", find, replace });
+const authStoreEdit = (file: string, find: string, replace: string): Edit => ({
+  file: `core/kv/accounts/${file}`,
+  find,
+  replace,
+});
+const permissionsEdit = (find: string, replace: string): Edit => ({ file: "core/kv/commands/command-needs.ts", find, replace });
 
-const PLANTED: Readonly<Record<string, Edit>> = {
-  "the untaken branch is not authorized": needs("for (const op of txn.failure) addNeeds(op, needs);", ""),
-  "a nested transaction is not authorized": needs("return needsOfTxn(op.txn, needs);", "return needs;"),
-  "a previous value requires no read permission": needs("if (isRead) needs.push(", "if (false) needs.push("),
-  "a permission for one key covers the longer keys": accounts("key-cover.ts", "`${key}\\0`", "`${key}\\xff`"),
-  "an unbounded interval ignores keys from byte 255 on": accounts(
+const MUTANTS: Readonly<Record<string, Edit>> = {
+  "the untaken branch is not authorized": permissionsEdit("for (const op of txn.failure) addOpPermissions(op, needs);", ""),
+  "a nested transaction is not authorized": permissionsEdit("return txnPermissions(op.txn, needs);", "return needs;"),
+  "a previous value requires no read permission": permissionsEdit("if (isRead) needs.push(", "if (false) needs.push("),
+  "a permission for one key covers the longer keys": authStoreEdit("key-cover.ts", "`${key}\\0`", "`${key}\\xff`"),
+  "an unbounded interval ignores keys from byte 255 on": authStoreEdit(
     "judge.ts",
     "const { end } = interval;",
     "const { end = Uint8Array.of(255) } = interval;",
   ),
-  "an empty interval is allowed": accounts("judge.ts", "if (isAtEnd(reached)) return false;", ""),
-  "a token outlives its password": accounts("judge.ts", "revision < user.since || ", ""),
-  "users keep a role that is deleted": accounts(
+  "an empty interval is allowed": authStoreEdit("judge.ts", "if (isAtEnd(reached)) return false;", ""),
+  "a token outlives its password": authStoreEdit("judge.ts", "revision < user.since || ", ""),
+  "users keep a role that is deleted": authStoreEdit(
     "accounts.ts",
     "if (user.roles.includes(role.name)) this.#revoke(",
     "if (false) this.#revoke(",
   ),
-  "a cached lease decision survives an auth change": accounts(
+  "a cached lease decision survives an auth change": authStoreEdit(
     "lease-writers.ts",
     "this.#version === this.#accounts.version ?",
     "true ?",
   ),
-  "a cached lease decision survives attaching a key": accounts("lease-writers.ts", "if (writer !== undefined &&", "if (false &&"),
+  "a cached lease decision survives attaching a key": authStoreEdit(
+    "lease-writers.ts",
+    "if (writer !== undefined &&",
+    "if (false &&",
+  ),
   "an etcd range is authorized by its first key only": {
     file: "api/auth/rules.ts",
     find: "end.length === 0 ? key :",
@@ -42,7 +50,7 @@ const PLANTED: Readonly<Record<string, Edit>> = {
   },
 };
 
-for (const [name, edit] of Object.entries(PLANTED)) {
+for (const [name, edit] of Object.entries(MUTANTS)) {
   test(`the reference model detects the mutant: ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/api/auth/test/decisions.ts");
     context.after(built.close);

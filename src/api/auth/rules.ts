@@ -3,19 +3,19 @@
  * docs/auth.md documents the same table.
  */
 import { prefixEnd } from "../../core/bytes.ts";
-import { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
-import { isDeletion, needsOfTxn, needsOfWrite } from "../../core/kv/commands/command-needs.ts";
+import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../../core/kv/accounts/judge.ts";
+import { isDeleteOnlyTxn, txnPermissions, writePermissions } from "../../core/kv/commands/command-needs.ts";
 import { etcdError } from "../etcd-errors.ts";
 import { readInterval } from "../intervals.ts";
 import { NO_ID, type MessageName, type ProtoMessage } from "../schema/messages.ts";
 import type { ServiceName } from "../schema/services.ts";
 import type { SERVICES } from "../schema/tables.ts";
-import { peerAddressOf } from "../services/cluster.ts";
+import { parsePeerUrls } from "../services/cluster.ts";
 import { READ_KEYS_MAX } from "../codec/request-limits.ts";
 import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
-import { candidatesOf } from "../services/lock-queue.ts";
-import { txnCommand } from "../services/txn.ts";
-import type { Judging, Rule } from "./rule.ts";
+import { candidateInterval } from "../services/lock-queue.ts";
+import { parseTxnRequest } from "../services/txn.ts";
+import type { AuthorizationMode, Rule } from "./rule.ts";
 
 /** How long a connect() stream stays open after it loses its permission, so that responses to in-flight writes arrive. */
 const REMOTE_STREAM_AUTH_GRACE_MS = 800;
@@ -30,63 +30,63 @@ type Rules = {
   };
 };
 
-const OPEN: Rule<unknown> = { judging: "open", needs: () => NEEDS_NOTHING };
-const IN_BAND: Rule<unknown> = { judging: "inBand", needs: () => NEEDS_NOTHING };
-const anyUser = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_USER });
-const admin = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_ADMIN });
+const OPEN: Rule<unknown> = { mode: "open", requiredPermissions: () => REQUIRES_NOTHING };
+const IN_BAND: Rule<unknown> = { mode: "inBand", requiredPermissions: () => REQUIRES_NOTHING };
+const anyUser = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermissions: () => REQUIRES_USER });
+const admin = (mode: AuthorizationMode): Rule<unknown> => ({ mode, requiredPermissions: () => REQUIRES_ADMIN });
 const isOperation = (): boolean => true;
-const read = (where: Parameters<typeof needsOfWrite>[0]): readonly Need[] => [{ kind: "read", where }];
+const requireRead = (where: Parameters<typeof writePermissions>[0]): readonly RequiredPermission[] => [{ kind: "read", where }];
 
-function keysOf({
+function toKeyOrInterval({
   key,
   range_end: end,
 }: {
   readonly key: Uint8Array;
   readonly range_end: Uint8Array;
-}): Parameters<typeof read>[0] {
+}): Parameters<typeof requireRead>[0] {
   if (key.length === 0) throw etcdError("emptyKey");
   return end.length === 0 ? key : readInterval(key, end);
 }
 
-function needsOfRange(request: ProtoMessage<"etcdserverpb.RangeRequest">): readonly Need[] {
+function requiredForRange(request: ProtoMessage<"etcdserverpb.RangeRequest">): readonly RequiredPermission[] {
   checkRangeRequest(request);
-  return read(keysOf(request));
+  return requireRead(toKeyOrInterval(request));
 }
 
 const CANDIDATE: Rule<{ readonly name: Uint8Array }> = {
-  judging: "held",
+  mode: "continuous",
   isOperation,
   isRecipe: true,
-  needs: ({ name }) => needsOfWrite(candidatesOf(name), true),
+  requiredPermissions: ({ name }) => writePermissions(candidateInterval(name), true),
 };
 
 const LEADER_KEY: Rule<{ readonly leader?: { readonly key: Uint8Array } | undefined }> = {
-  judging: "write",
+  mode: "write",
   isRecipe: true,
-  needs: ({ leader }) => {
+  requiredPermissions: ({ leader }) => {
     if (leader === undefined) throw etcdError("leaderFieldMissing");
-    return needsOfWrite(leader.key, true);
+    return writePermissions(leader.key, true);
   },
 };
 
 export const RULES: Rules = {
   "etcdserverpb.KV": {
-    Range: { judging: "read", isOperation, needs: needsOfRange },
-    RangeStream: { judging: "held", isOperation, needs: needsOfRange },
+    Range: { mode: "read", isOperation, requiredPermissions: requiredForRange },
+    RangeStream: { mode: "continuous", isOperation, requiredPermissions: requiredForRange },
     Put: {
-      judging: "write",
+      mode: "write",
       isOperation,
-      needs: (request) => {
+      requiredPermissions: (request) => {
         checkPutRequest(request);
-        return needsOfWrite(request.key, request.prev_kv, request.lease === NO_ID ? undefined : request.lease);
+        return writePermissions(request.key, request.prev_kv, request.lease === NO_ID ? undefined : request.lease);
       },
     },
-    DeleteRange: { judging: "write", needs: (request) => needsOfWrite(keysOf(request), request.prev_kv) },
+    DeleteRange: { mode: "write", requiredPermissions: (request) => writePermissions(toKeyOrInterval(request), request.prev_kv) },
     // The handler reauthorizes a read-only transaction when its response is ready.
     Txn: {
-      judging: "write",
-      isOperation: (request, txnOpsMax) => !isDeletion(txnCommand(request, txnOpsMax)),
-      needs: (request, txnOpsMax) => needsOfTxn(txnCommand(request, txnOpsMax)),
+      mode: "write",
+      isOperation: (request, txnOpsMax) => !isDeleteOnlyTxn(parseTxnRequest(request, txnOpsMax)),
+      requiredPermissions: (request, txnOpsMax) => txnPermissions(parseTxnRequest(request, txnOpsMax)),
     },
     Compact: admin("write"),
   },
@@ -95,49 +95,49 @@ export const RULES: Rules = {
   "etcdserverpb.Lease": {
     LeaseGrant: { ...anyUser("write"), isOperation },
     LeaseRevoke: anyUser("write"),
-    LeaseKeepAlive: anyUser("held"),
+    LeaseKeepAlive: anyUser("continuous"),
     LeaseTimeToLive: anyUser("read"),
     LeaseLeases: anyUser("read"),
   },
   "etcdserverpb.Cluster": {
     MemberAdd: {
-      judging: "settled",
-      needs: ({ peerURLs }) => {
-        peerAddressOf(peerURLs);
-        return NEEDS_ADMIN;
+      mode: "linearizable",
+      requiredPermissions: ({ peerURLs }) => {
+        parsePeerUrls(peerURLs);
+        return REQUIRES_ADMIN;
       },
     },
-    MemberRemove: admin("settled"),
-    MemberUpdate: admin("settled"),
-    MemberPromote: admin("settled"),
+    MemberRemove: admin("linearizable"),
+    MemberUpdate: admin("linearizable"),
+    MemberPromote: admin("linearizable"),
     MemberList: anyUser("read"),
   },
   "etcdserverpb.Maintenance": {
-    Alarm: { judging: "read", needs: ({ action }) => (action === 0 ? NEEDS_USER : NEEDS_ADMIN) },
+    Alarm: { mode: "read", requiredPermissions: ({ action }) => (action === 0 ? REQUIRES_USER : REQUIRES_ADMIN) },
     Status: anyUser("read"),
     Defragment: admin("read"),
     Hash: admin("read"),
     HashKV: admin("read"),
-    Snapshot: admin("held"),
+    Snapshot: admin("continuous"),
     // Only the leader accepts this call, and its auth store is up to date.
     MoveLeader: admin("write"),
     Downgrade: admin("read"),
   },
   "etcdserverpb.Auth": {
     Authenticate: OPEN,
-    AuthStatus: { judging: "settled", needs: () => NEEDS_NOTHING },
-    AuthEnable: admin("settled"),
+    AuthStatus: { mode: "linearizable", requiredPermissions: () => REQUIRES_NOTHING },
+    AuthEnable: admin("linearizable"),
     AuthDisable: admin("write"),
     UserAdd: admin("write"),
-    UserGet: { judging: "settled", needs: ({ name }) => [{ kind: "self", name }] },
-    UserList: admin("settled"),
+    UserGet: { mode: "linearizable", requiredPermissions: ({ name }) => [{ kind: "self", name }] },
+    UserList: admin("linearizable"),
     UserDelete: admin("write"),
     UserChangePassword: admin("write"),
     UserGrantRole: admin("write"),
     UserRevokeRole: admin("write"),
     RoleAdd: admin("write"),
-    RoleGet: { judging: "settled", needs: ({ role }) => [{ kind: "role", name: role }] },
-    RoleList: admin("settled"),
+    RoleGet: { mode: "linearizable", requiredPermissions: ({ role }) => [{ kind: "role", name: role }] },
+    RoleList: admin("linearizable"),
     RoleDelete: admin("write"),
     RoleGrantPermission: admin("write"),
     RoleRevokePermission: admin("write"),
@@ -145,11 +145,11 @@ export const RULES: Rules = {
   "v3lockpb.Lock": {
     Lock: CANDIDATE,
     Unlock: {
-      judging: "write",
+      mode: "write",
       isRecipe: true,
-      needs: ({ key }) => {
+      requiredPermissions: ({ key }) => {
         if (key.length === 0) throw etcdError("recipeEmptyKey");
-        return needsOfWrite(key, false);
+        return writePermissions(key, false);
       },
     },
   },
@@ -157,43 +157,58 @@ export const RULES: Rules = {
     Campaign: CANDIDATE,
     Proclaim: { ...LEADER_KEY, isOperation },
     Resign: LEADER_KEY,
-    Leader: { judging: "read", isOperation, isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
-    Observe: { judging: "held", isWatch: true, isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
+    Leader: {
+      mode: "read",
+      isOperation,
+      isRecipe: true,
+      requiredPermissions: ({ name }) => requireRead(candidateInterval(name)),
+    },
+    Observe: {
+      mode: "continuous",
+      isWatch: true,
+      isRecipe: true,
+      requiredPermissions: ({ name }) => requireRead(candidateInterval(name)),
+    },
   },
   "d_engine.client.RaftClientService": {
     HandleClientWrite: {
-      judging: "write",
-      needs: ({ command }) => {
+      mode: "write",
+      requiredPermissions: ({ command }) => {
         const key = (command?.insert ?? command?.delete ?? command?.compare_and_swap)?.key;
-        return key === undefined ? NEEDS_USER : needsOfWrite(key, command?.compare_and_swap !== undefined);
+        return key === undefined ? REQUIRES_USER : writePermissions(key, command?.compare_and_swap !== undefined);
       },
     },
     // The handler rejects a request with too many keys.
     HandleClientRead: {
-      judging: "read",
+      mode: "read",
       isOperation,
-      needs: ({ keys }) => (keys.length > READ_KEYS_MAX ? NEEDS_USER : [...NEEDS_USER, ...keys.flatMap(read)]),
+      requiredPermissions: ({ keys }) =>
+        keys.length > READ_KEYS_MAX ? REQUIRES_USER : [...REQUIRES_USER, ...keys.flatMap(requireRead)],
     },
-    HandleClientScan: { judging: "read", isOperation, needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
+    HandleClientScan: {
+      mode: "read",
+      isOperation,
+      requiredPermissions: ({ prefix }) => requireRead({ start: prefix, end: prefixEnd(prefix) }),
+    },
     // The watch authorizes its own keys.
-    Watch: anyUser("held"),
-    WatchMembership: anyUser("held"),
+    Watch: anyUser("continuous"),
+    WatchMembership: anyUser("continuous"),
   },
   "d_engine.server.cluster.ClusterManagementService": {
     GetClusterMetadata: anyUser("read"),
-    FinishUpgrade: admin("settled"),
-    ChangeMember: admin("settled"),
+    FinishUpgrade: admin("linearizable"),
+    ChangeMember: admin("linearizable"),
   },
   "d_engine.remote.Remote": {
     // Each request on the stream is authorized by client/auth/call-needs.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.
-    Calls: { ...anyUser("held"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
+    Calls: { ...anyUser("continuous"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
     History: {
-      judging: "read",
+      mode: "read",
       isOperation: ({ from_revision: from }) => from === 0,
-      needs: ({ key }) => read(keysOf({ key, range_end: new Uint8Array(0) })),
+      requiredPermissions: ({ key }) => requireRead(toKeyOrInterval({ key, range_end: new Uint8Array(0) })),
     },
   },
   "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
-  "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("held") },
+  "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("continuous") },
 };

@@ -26,17 +26,17 @@ const TYPES: Readonly<Record<ScalarKind, number>> = {
 
 /** Returns the descriptor of a file, encoded as a google.protobuf.FileDescriptorProto. */
 export function fileDescriptor(file: ProtoFile): Uint8Array {
-  const services = Object.keys(SERVICES).filter((service) => parentOf(service) === file.package);
+  const services = Object.keys(SERVICES).filter((service) => parentName(service) === file.package);
   return encodeProto("google.protobuf.FileDescriptorProto", {
     name: file.name,
     package: file.package,
     dependency: file.imports,
-    message_type: messagesIn(file.package),
-    enum_type: enumsIn(file.package),
+    message_type: describeMessages(file.package),
+    enum_type: describeEnums(file.package),
     service: services.map((service) => ({
-      name: lastOf(service),
+      name: shortName(service),
       method: methodRows()
-        .filter(([of]) => of === service)
+        .filter(([serviceName]) => serviceName === service)
         .map(([, name, [kind, request, response]]) => ({
           name,
           input_type: `.${request}`,
@@ -50,60 +50,66 @@ export function fileDescriptor(file: ProtoFile): Uint8Array {
 }
 
 /** Returns the file with this name, or undefined. */
-export function protoFileNamed(name: string): ProtoFile | undefined {
+export function findProtoFileByName(name: string): ProtoFile | undefined {
   return PROTO_FILES.find((file) => file.name === name);
 }
 
 /** Returns the file that defines a message, enum, service or method, or undefined. */
-export function fileOf(symbol: string): ProtoFile | undefined {
+export function findProtoFileBySymbol(symbol: string): ProtoFile | undefined {
   return PROTO_FILES.find((file) => symbol.startsWith(`${file.package}.`));
 }
 
 /** Returns a field's proto3 JSON name. */
-export function jsonNameOf(field: string): string {
+export function toJsonName(field: string): string {
   return field.replaceAll(/_+(.?)/g, (_, letter: string) => letter.toUpperCase());
 }
 
-function messagesIn(parent: string): DescriptorInit[] {
+function describeMessages(parent: string): DescriptorInit[] {
   return Object.keys(MESSAGES)
-    .filter((name) => parentOf(name) === parent)
+    .filter((name) => parentName(name) === parent)
     .map((name) => {
       const oneofs: string[] = [];
       for (const [, row] of fieldsOf(name)) if (row[2] !== undefined && !oneofs.includes(row[2])) oneofs.push(row[2]);
-      const declared: OneofInit[] = oneofs.map((oneof) => ({ name: oneof }));
+      const oneofDecls: OneofInit[] = oneofs.map((oneof) => ({ name: oneof }));
       const field = fieldsOf(name).map(([fieldName, row]): FieldInit => {
-        const { label, kind, name: of } = fieldTypeOf(row);
+        const { label, kind, name: typeName } = fieldTypeOf(row);
         const oneofIndex = row[2] === undefined ? undefined : oneofs.indexOf(row[2]);
         // An optional field gets a synthetic oneof, for tools that predate proto3 optional.
-        if (label === "optional") declared.push({ name: `_${fieldName}` });
+        if (label === "optional") oneofDecls.push({ name: `_${fieldName}` });
         return {
           name: fieldName,
           number: row[0],
           label: label === "repeated" ? LABEL_REPEATED : LABEL_OPTIONAL,
           type: TYPES[kind],
-          type_name: of === "" ? "" : `.${of}`,
-          oneof_index: label === "optional" ? declared.length - 1 : oneofIndex,
-          json_name: jsonNameOf(fieldName),
+          type_name: typeName === "" ? "" : `.${typeName}`,
+          oneof_index: label === "optional" ? oneofDecls.length - 1 : oneofIndex,
+          json_name: toJsonName(fieldName),
           proto3_optional: label === "optional",
         };
       });
-      return { name: lastOf(name), field, nested_type: messagesIn(name), enum_type: enumsIn(name), oneof_decl: declared };
+      return {
+        name: shortName(name),
+        field,
+        nested_type: describeMessages(name),
+        enum_type: describeEnums(name),
+        oneof_decl: oneofDecls,
+      };
     });
 }
 
-function enumsIn(parent: string): MessageInit<"google.protobuf.EnumDescriptorProto">[] {
+function describeEnums(parent: string): MessageInit<"google.protobuf.EnumDescriptorProto">[] {
   return Object.keys(ENUMS)
-    .filter((name) => parentOf(name) === parent)
+    .filter((name) => parentName(name) === parent)
     .map((name) => ({
-      name: lastOf(name),
+      name: shortName(name),
       value: Object.entries(ENUMS[name]!).map(([value, number]) => ({ name: value, number })),
     }));
 }
 
-function parentOf(name: string): string {
+function parentName(name: string): string {
   return name.slice(0, name.lastIndexOf("."));
 }
 
-function lastOf(name: string): string {
+function shortName(name: string): string {
   return name.slice(name.lastIndexOf(".") + 1);
 }

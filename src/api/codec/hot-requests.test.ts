@@ -12,17 +12,24 @@ import {
   encodePointResponse,
   encodePutResponse,
   encodeRangeResponse,
-  ResponseHeads,
+  ResponseHeaderEncoder,
 } from "../kv-responses.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import type { MessageName } from "../schema/messages.ts";
-import { batchOf, encodeEvents, FRAGMENT_BYTES_MAX, fragmentsOf, headOf, watchIdField } from "../watch-responses.ts";
+import {
+  createEventBatch,
+  encodeEvents,
+  WATCH_FRAGMENT_BYTES_MAX,
+  splitIntoFragments,
+  getBatchHeader,
+  watchIdField,
+} from "../watch-responses.ts";
 import { messageArbitrary } from "../test/messages.ts";
 
 const CLUSTER = "cdf818194e3a8c32";
 const MEMBER = "000000000000002a";
-const heads = new ResponseHeads({ clusterId: CLUSTER, memberId: MEMBER }, () => 7);
+const heads = new ResponseHeaderEncoder({ clusterId: CLUSTER, memberId: MEMBER }, () => 7);
 
 const DECODERS = {
   "etcdserverpb.RangeRequest": decodeRangeRequest,
@@ -37,7 +44,7 @@ for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: U
         fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 2 }),
         (message, changes) => {
           const bytes = Uint8Array.from(encodeProto(name, message as never));
-          for (const [at, byte] of changes) if (bytes.length > 0) bytes[at % bytes.length] = byte;
+          for (const [offset, byte] of changes) if (bytes.length > 0) bytes[offset % bytes.length] = byte;
           const byHand = attempt(() => decode(bytes));
           const byTable = attempt(() => decodeProto(name, bytes));
           assert.deepEqual(byHand, byTable);
@@ -111,16 +118,16 @@ void test("responses encoded directly from packed results have the same content"
       revisions,
       fc.boolean(),
       fc.nat({ max: 1_000 }),
-      (found, revision, more, count) => {
+      (results, revision, more, count) => {
         const writer = new ByteWriter();
-        for (const kv of found) pack(writer, kv);
+        for (const kv of results) pack(writer, kv);
         const header = headerOf(revision);
-        const list = found.length === 0 ? {} : { kvs: found.map((kv) => kvJson(kv)) };
+        const list = results.length === 0 ? {} : { kvs: results.map((kv) => kvJson(kv)) };
         const rest = { ...(more ? { more } : {}), ...(count > 0 ? { count: String(count) } : {}) };
-        const range = encodeRangeResponse(heads, { kvs: writer.take(), returned: found.length, count, more, revision });
+        const range = encodeRangeResponse(heads, { kvs: writer.take(), returned: results.length, count, more, revision });
         assert.deepEqual(json("etcdserverpb.RangeResponse", range), { header, ...list, ...rest });
 
-        const first = found[0];
+        const first = results[0];
         const put = encodePutResponse(heads, revision, first);
         assert.deepEqual(json("etcdserverpb.PutResponse", put), {
           header,
@@ -130,16 +137,16 @@ void test("responses encoded directly from packed results have the same content"
         for (const keys_only of [true, false]) {
           for (const count_only of [true, false]) {
             const point = encodePointResponse(heads, revision, first, { keys_only, count_only });
-            const one = first === undefined ? {} : { ...(count_only ? {} : { kvs: [kvJson(first, !keys_only)] }), count: "1" };
-            assert.deepEqual(json("etcdserverpb.RangeResponse", point), { header, ...one });
+            const single = first === undefined ? {} : { ...(count_only ? {} : { kvs: [kvJson(first, !keys_only)] }), count: "1" };
+            assert.deepEqual(json("etcdserverpb.RangeResponse", point), { header, ...single });
           }
         }
 
-        const deletion = encodeDeleteResponse(heads, revision, count, found);
+        const deletion = encodeDeleteResponse(heads, revision, count, results);
         assert.deepEqual(json("etcdserverpb.DeleteRangeResponse", deletion), {
           header,
           ...(count > 0 ? { deleted: String(count) } : {}),
-          ...(found.length > 0 ? { prev_kvs: found.map((kv) => kvJson(kv)) } : {}),
+          ...(results.length > 0 ? { prev_kvs: results.map((kv) => kvJson(kv)) } : {}),
         });
       },
     ),
@@ -171,10 +178,10 @@ void test("events are encoded once and delivered with each watch's own ID", () =
         kv: kvJson(kv),
         ...(before === undefined ? {} : { prev_kv: kvJson(before) }),
       }));
-      const batch = batchOf([packed], { next: 1, isFull: false });
+      const batch = createEventBatch([packed], { next: 1, isFull: false });
       for (const id of watches) {
         const idField = watchIdField(id.toString(16).padStart(16, "0"));
-        const response = Buffer.concat([headOf(batch, heads), idField, batch.encoded]);
+        const response = Buffer.concat([getBatchHeader(batch, heads), idField, batch.encoded]);
         const signed = BigInt.asIntN(64, id);
         assert.deepEqual(json("etcdserverpb.WatchResponse", response), {
           header: headerOf(9),
@@ -199,7 +206,7 @@ void test("an oversized response is fragmented between events for clients that o
     next: 0,
   });
   const packed = packEvents(Array.from({ length: 7 }, (_, i) => ({ kv: kv(i), isDelete: false, before: undefined })));
-  const parts = fragmentsOf(encodeEvents([packed])).map((part) => decodeProto("etcdserverpb.WatchResponse", part));
+  const parts = splitIntoFragments(encodeEvents([packed])).map((part) => decodeProto("etcdserverpb.WatchResponse", part));
   assert.deepEqual(
     parts.map(({ events }) => events.length),
     [2, 2, 2, 1],
@@ -209,8 +216,10 @@ void test("an oversized response is fragmented between events for clients that o
     [0, 1, 2, 3, 4, 5, 6],
   );
   // A single event is never split.
-  const huge = packEvents([{ kv: { ...kv(1), value: new Uint8Array(FRAGMENT_BYTES_MAX) }, isDelete: false, before: undefined }]);
-  assert.equal(fragmentsOf(encodeEvents([huge])).length, 1);
+  const huge = packEvents([
+    { kv: { ...kv(1), value: new Uint8Array(WATCH_FRAGMENT_BYTES_MAX) }, isDelete: false, before: undefined },
+  ]);
+  assert.equal(splitIntoFragments(encodeEvents([huge])).length, 1);
 });
 
 void test("the test helpers pack the same bytes as the node", () => {
@@ -218,9 +227,9 @@ void test("the test helpers pack the same bytes as the node", () => {
     fc.property(kvs, (kv) => {
       const writer = new ByteWriter();
       pack(writer, kv);
-      const { next, ...found } = decodeKv(writer.take(), 0);
+      const { next, ...decoded } = decodeKv(writer.take(), 0);
       assert.ok(next > 0);
-      assert.deepEqual({ ...found, next: 0 }, { ...kv });
+      assert.deepEqual({ ...decoded, next: 0 }, { ...kv });
     }),
     { numRuns: 100 },
   );

@@ -29,7 +29,7 @@ export function decodeRangeRequest(bytes: Uint8Array): ProtoMessage<"etcdserverp
     max_create_revision: 0,
   };
   const reader = new ProtoReader(bytes);
-  for (let fields = 1; reader.at < reader.end; fields++) {
+  for (let fields = 1; reader.offset < reader.end; fields++) {
     if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
     switch (tag) {
@@ -90,7 +90,7 @@ export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.
     ignore_lease: false,
   };
   const reader = new ProtoReader(bytes);
-  for (let fields = 1; reader.at < reader.end; fields++) {
+  for (let fields = 1; reader.offset < reader.end; fields++) {
     if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
     switch (tag) {
@@ -120,7 +120,7 @@ export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.
 }
 
 /** Skips an unknown field. A known field with the wrong wire type is malformed. */
-function skipUnknown(reader: ProtoReader, tag: number, last: number): void {
-  if (tag >>> 3 <= last) throw new MalformedMessage(`wrong wire type ${tag & 7} for field ${tag >>> 3}`);
+function skipUnknown(reader: ProtoReader, tag: number, lastFieldNumber: number): void {
+  if (tag >>> 3 <= lastFieldNumber) throw new MalformedMessage(`wrong wire type ${tag & 7} for field ${tag >>> 3}`);
   reader.skip(tag);
 }

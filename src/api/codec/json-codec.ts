@@ -6,16 +6,16 @@
  * be numbers. Unknown fields are ignored. Ambiguous input is rejected: a duplicate field, or two
  * fields of the same oneof.
  */
-import { jsonNameOf } from "./file-descriptors.ts";
+import { toJsonName } from "./file-descriptors.ts";
 import { MalformedMessage } from "./malformed-message.ts";
-import { decodeProto, NESTING_MAX } from "./message-codec.ts";
+import { decodeProto, MESSAGE_NESTING_MAX } from "./message-codec.ts";
 import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
 /** Size from which a bytes field is written directly to the output. */
-const LONG_BYTES = 1_024;
+const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
 /** Placeholder for a large field in the JSON text. Not in the base64 alphabet. */
-const LONG_MARK = "~";
+const LARGE_FIELD_PLACEHOLDER = "~";
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
 
@@ -27,15 +27,15 @@ interface JsonField {
 
 const fieldsByName = new Map<string, ReadonlyMap<string, JsonField>>();
 
-function jsonFieldsOf(message: string): ReadonlyMap<string, JsonField> {
+function getJsonFields(message: string): ReadonlyMap<string, JsonField> {
   let fields = fieldsByName.get(message);
   if (fields === undefined) {
-    const made = new Map<string, JsonField>();
+    const byName = new Map<string, JsonField>();
     for (const [name, row] of fieldsOf(message)) {
       const field = { name, type: fieldTypeOf(row), oneof: row[2] };
-      made.set(name, field).set(jsonNameOf(name), field);
+      byName.set(name, field).set(toJsonName(name), field);
     }
-    fields = made;
+    fields = byName;
     fieldsByName.set(message, fields);
   }
   return fields;
@@ -47,7 +47,7 @@ const ZERO = 0x30;
 const NINE = 0x39;
 
 /** Maximum object nesting depth: more than any valid message needs, yet cheap to track. */
-const LEVELS_MAX = 1_000;
+const JSON_NESTING_MAX = 1_000;
 
 /**
  * Parses JSON. Integers that are too large for a number become text. Throws MalformedMessage, also
@@ -76,55 +76,55 @@ function quoteLongIntegers(text: string, fieldsMax: number): string {
   // too bounds the work on text that JSON.parse will reject.
   let fields = 0;
   let scalars = 0;
-  let at = 0;
-  while (at < text.length) {
-    const c = text.charCodeAt(at);
+  let offset = 0;
+  while (offset < text.length) {
+    const c = text.charCodeAt(offset);
     if (c === 0x2c || c === 0x5b || c === 0x7b) fields++;
     if (fields > fieldsMax || scalars > 4 * fieldsMax) throw new TooManyFields(fieldsMax);
     if (c === 0x22) {
       scalars++;
-      const end = endOfText(text, at);
-      if (isMemberName(text, end)) noteMember(levels, text.slice(at, end));
-      at = end;
+      const end = findStringEnd(text, offset);
+      if (isMemberName(text, end)) addMemberName(levels, text.slice(offset, end));
+      offset = end;
       continue;
     }
-    if (c === 0x7b && levels.push(undefined) > LEVELS_MAX) throw new MalformedMessage("objects nested too deeply");
+    if (c === 0x7b && levels.push(undefined) > JSON_NESTING_MAX) throw new MalformedMessage("objects nested too deeply");
     if (c === 0x7d) levels.pop();
     if (c < ZERO || c > NINE) {
-      at++;
+      offset++;
       continue;
     }
     scalars++;
-    let end = at + 1;
+    let end = offset + 1;
     while (end < text.length && text.charCodeAt(end) >= ZERO && text.charCodeAt(end) <= NINE) end++;
-    const isWhole = !/[.eE]/.test(text.charAt(end)) && !/[.eE+]/.test(text.charAt(at - 1));
-    if (end - at >= LONG_INTEGER_DIGITS && isWhole) {
-      const start = text.charAt(at - 1) === "-" ? at - 1 : at;
+    const isInteger = !/[.eE]/.test(text.charAt(end)) && !/[.eE+]/.test(text.charAt(offset - 1));
+    if (end - offset >= LONG_INTEGER_DIGITS && isInteger) {
+      const start = text.charAt(offset - 1) === "-" ? offset - 1 : offset;
       quoted += `${text.slice(copied, start)}"${text.slice(start, end)}"`;
       copied = end;
     }
-    at = end;
+    offset = end;
   }
   return copied === 0 ? text : quoted + text.slice(copied);
 }
 
 /** Returns whether a colon follows. */
 function isMemberName(text: string, end: number): boolean {
-  let at = end;
-  while (text.charCodeAt(at) <= 0x20) at++;
-  return text.charCodeAt(at) === 0x3a;
+  let offset = end;
+  while (text.charCodeAt(offset) <= 0x20) offset++;
+  return text.charCodeAt(offset) === 0x3a;
 }
 
 /** `quoted` is the name as it appears in the input, including its quotes. */
-function noteMember(levels: (Set<string> | undefined)[], quoted: string): void {
+function addMemberName(levels: (Set<string> | undefined)[], quoted: string): void {
   const members = (levels[levels.length - 1] ??= new Set());
-  const name = quoted.includes("\\") ? unescaped(quoted) : quoted;
+  const name = quoted.includes("\\") ? canonicalizeName(quoted) : quoted;
   if (members.has(name)) throw new MalformedMessage(`duplicate field ${name.slice(0, 100)}`);
   members.add(name);
 }
 
 /** Canonicalizes a name, since escapes allow several spellings. */
-function unescaped(quoted: string): string {
+function canonicalizeName(quoted: string): string {
   try {
     return JSON.stringify(JSON.parse(quoted));
   } catch {
@@ -133,14 +133,14 @@ function unescaped(quoted: string): string {
 }
 
 /** Returns the offset after the string at `start`, or the input length if it is unterminated. */
-function endOfText(text: string, start: number): number {
-  for (let at = start + 1; ;) {
-    const quote = text.indexOf('"', at);
+function findStringEnd(text: string, start: number): number {
+  for (let offset = start + 1; ;) {
+    const quote = text.indexOf('"', offset);
     if (quote < 0) return text.length;
     let backslashes = 0;
     while (text.charCodeAt(quote - 1 - backslashes) === 0x5c) backslashes++;
-    at = quote + 1;
-    if (backslashes % 2 === 0) return at;
+    offset = quote + 1;
+    if (backslashes % 2 === 0) return offset;
   }
 }
 
@@ -153,18 +153,18 @@ export function messageFromJson<Name extends MessageName>(name: Name, json: unkn
 }
 
 /** Converts a message to JSON. The message must come from its decoder or have the fields of its type. */
-export function messageToJson(name: MessageName, message: object, textOf: (bytes: Uint8Array) => string = base64Of): Json {
+export function messageToJson(name: MessageName, message: object, encodeBytes: (bytes: Uint8Array) => string = toBase64): Json {
   const json: Record<string, Json> = {};
-  const given = message as Readonly<Record<string, unknown>>;
+  const record = message as Readonly<Record<string, unknown>>;
   for (const [field, row] of fieldsOf(name)) {
-    const value = given[field];
+    const value = record[field];
     if (value === undefined) continue;
     const type = fieldTypeOf(row);
     if (type.label === "repeated") {
       const values = value as readonly unknown[];
-      if (values.length > 0) json[field] = values.map((one) => scalarToJson(type, one, textOf));
+      if (values.length > 0) json[field] = values.map((element) => scalarToJson(type, element, encodeBytes));
     } else if (type.kind === "message" || type.label === "optional" || row[2] !== undefined || !isDefault(type, value)) {
-      json[field] = scalarToJson(type, value, textOf);
+      json[field] = scalarToJson(type, value, encodeBytes);
     }
   }
   return json;
@@ -175,29 +175,29 @@ export function messageToJson(name: MessageName, message: object, textOf: (bytes
  * which avoids three more copies as strings.
  */
 export function messageToJsonBytes(name: MessageName, message: object): Uint8Array {
-  const long: Uint8Array[] = [];
+  const largeFields: Uint8Array[] = [];
   const json = messageToJson(name, message, (bytes) => {
-    if (bytes.length < LONG_BYTES) return base64Of(bytes);
-    long.push(bytes);
-    return LONG_MARK;
+    if (bytes.length < JSON_LARGE_FIELD_BYTES_MIN) return toBase64(bytes);
+    largeFields.push(bytes);
+    return LARGE_FIELD_PLACEHOLDER;
   });
   const text = JSON.stringify(json);
-  if (long.length === 0) return Buffer.from(text);
-  const parts = text.split(LONG_MARK);
+  if (largeFields.length === 0) return Buffer.from(text);
+  const parts = text.split(LARGE_FIELD_PLACEHOLDER);
   // A string field may also contain the placeholder.
-  if (parts.length !== long.length + 1) return Buffer.from(JSON.stringify(messageToJson(name, message)));
+  if (parts.length !== largeFields.length + 1) return Buffer.from(JSON.stringify(messageToJson(name, message)));
   let length = Buffer.byteLength(text);
-  for (const bytes of long) length += 4 * Math.ceil(bytes.length / 3) - LONG_MARK.length;
-  const all = Buffer.allocUnsafe(length);
-  let at = 0;
+  for (const bytes of largeFields) length += 4 * Math.ceil(bytes.length / 3) - LARGE_FIELD_PLACEHOLDER.length;
+  const output = Buffer.allocUnsafe(length);
+  let offset = 0;
   for (const [i, part] of parts.entries()) {
-    at += all.write(part, at);
-    if (i < long.length) at += all.write(base64Of(long[i]!), at, "latin1");
+    offset += output.write(part, offset);
+    if (i < largeFields.length) offset += output.write(toBase64(largeFields[i]!), offset, "latin1");
   }
-  return all;
+  return output;
 }
 
-function base64Of(bytes: Uint8Array): string {
+function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
 }
 
@@ -207,16 +207,16 @@ function isDefault(type: FieldType, value: unknown): boolean {
   return value === "" || value === false || value === 0;
 }
 
-function scalarToJson(type: FieldType, value: unknown, textOf: (bytes: Uint8Array) => string): Json {
+function scalarToJson(type: FieldType, value: unknown, encodeBytes: (bytes: Uint8Array) => string): Json {
   if (type.isId) {
     const id = BigInt(`0x${value as string}`);
     return (type.kind === "int64" ? BigInt.asIntN(64, id) : id).toString();
   }
   switch (type.kind) {
     case "bytes":
-      return textOf(value as Uint8Array);
+      return encodeBytes(value as Uint8Array);
     case "message":
-      return messageToJson(type.name as MessageName, value as object, textOf);
+      return messageToJson(type.name as MessageName, value as object, encodeBytes);
     case "int64":
     case "uint64":
       return String(value);
@@ -228,10 +228,10 @@ function scalarToJson(type: FieldType, value: unknown, textOf: (bytes: Uint8Arra
 }
 
 function readInto(name: string, json: unknown, message: Record<string, unknown>, depth: number): void {
-  if (depth > NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
+  if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
   if (typeof json !== "object" || json === null || Array.isArray(json))
     throw new MalformedMessage("message must be a JSON object");
-  const fields = jsonFieldsOf(name);
+  const fields = getJsonFields(name);
   const seen = new Set<string>();
   for (const [key, value] of Object.entries(json)) {
     const field = fields.get(key);
@@ -243,7 +243,7 @@ function readInto(name: string, json: unknown, message: Record<string, unknown>,
     const { type } = field;
     if (type.label === "repeated") {
       if (!Array.isArray(value)) throw new MalformedMessage(`${key}: expected an array`);
-      message[field.name] = value.map((one) => scalarFromJson(key, type, one, depth));
+      message[field.name] = value.map((element) => scalarFromJson(key, type, element, depth));
     } else {
       if (field.oneof !== undefined) {
         const oneof = `oneof ${field.oneof}`;
@@ -290,14 +290,14 @@ function isBase64(text: string): boolean {
 }
 
 function integerFromJson(key: string, type: FieldType, json: unknown): number | string {
-  const isText = typeof json === "string" && /^-?\d{1,20}$/.test(json);
+  const isString = typeof json === "string" && /^-?\d{1,20}$/.test(json);
   const isInteger = typeof json === "number" && Number.isInteger(json);
-  if (!isText && !isInteger) throw new MalformedMessage(`${key}: expected an integer`);
+  if (!isString && !isInteger) throw new MalformedMessage(`${key}: expected an integer`);
   const value = BigInt(json as string | number);
   const signed = type.kind === "int64" || type.kind === "int32";
   const bits = type.kind.endsWith("64") ? 64 : 32;
-  const kept = signed ? BigInt.asIntN(bits, value) : BigInt.asUintN(bits, value);
-  if (kept !== value) throw new MalformedMessage(`${key}: expected a ${bits}-bit ${signed ? "signed" : "unsigned"} integer`);
+  const truncated = signed ? BigInt.asIntN(bits, value) : BigInt.asUintN(bits, value);
+  if (truncated !== value) throw new MalformedMessage(`${key}: expected a ${bits}-bit ${signed ? "signed" : "unsigned"} integer`);
   if (type.isId) return BigInt.asUintN(64, value).toString(16).padStart(16, "0");
   const number = Number(value);
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(number, Number.MAX_SAFE_INTEGER));

@@ -14,23 +14,23 @@ import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import { PROTO_FILES } from "../schema/tables.ts";
 import type { MessageName } from "../schema/messages.ts";
-import { messageArbitrary, SERVED } from "../test/messages.ts";
+import { messageArbitrary, SERVED_MESSAGES } from "../test/messages.ts";
 import { repoPath } from "../../../test/support/paths.ts";
 
 /** The .proto files are in the source tree. */
 const PROTO_DIRECTORY = repoPath("src/api/proto");
 
-function registryOf(): FileRegistry {
+function createRegistry(): FileRegistry {
   const set: FileDescriptorSet = create(FileDescriptorSetSchema, {
     file: PROTO_FILES.map((file) => fromBinary(FileDescriptorProtoSchema, fileDescriptor(file))),
   });
   return createFileRegistry(set);
 }
 
-const registry = registryOf();
-const optionsOfJson = { useProtoFieldName: true } as const;
+const registry = createRegistry();
+const jsonOptions = { useProtoFieldName: true } as const;
 
-for (const name of SERVED) {
+for (const name of SERVED_MESSAGES) {
   void test(`${name}: binary and JSON encodings match another implementation`, () => {
     const schema = registry.getMessage(name)!;
     fc.assert(
@@ -38,7 +38,7 @@ for (const name of SERVED) {
         const ours = encodeProto(name, message as never);
         const theirs = fromBinary(schema, ours);
         const json = messageToJson(name, decodeProto(name, ours));
-        assert.deepEqual(json, toJson(schema, theirs, optionsOfJson));
+        assert.deepEqual(json, toJson(schema, theirs, jsonOptions));
         assert.deepEqual(messageToJson(name, decodeProto(name, toBinary(schema, theirs))), json);
         assert.deepEqual(messageToJson(name, message), json);
         for (const useProtoFieldName of [true, false]) {
@@ -53,30 +53,30 @@ for (const name of SERVED) {
 }
 
 void test("invalid bytes are rejected with MalformedMessage", () => {
-  const name = fc.constantFrom(...SERVED);
-  const mutated = name.chain((of) =>
+  const name = fc.constantFrom(...SERVED_MESSAGES);
+  const mutated = name.chain((type) =>
     fc.tuple(
-      fc.constant(of),
-      messageArbitrary(of),
+      fc.constant(type),
+      messageArbitrary(type),
       fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 4 }),
       fc.nat(),
     ),
   );
   fc.assert(
-    fc.property(mutated, ([of, message, changes, cut]) => {
-      const bytes = Uint8Array.from(encodeProto(of, message as never));
-      for (const [at, byte] of changes) if (bytes.length > 0) bytes[at % bytes.length] = byte;
-      onlyRefused(of, bytes.subarray(0, cut % 3 === 0 ? cut % (bytes.length + 1) : bytes.length));
+    fc.property(mutated, ([type, message, changes, cut]) => {
+      const bytes = Uint8Array.from(encodeProto(type, message as never));
+      for (const [offset, byte] of changes) if (bytes.length > 0) bytes[offset % bytes.length] = byte;
+      assertDecodesOrRejects(type, bytes.subarray(0, cut % 3 === 0 ? cut % (bytes.length + 1) : bytes.length));
     }),
     { numRuns: 3_000 },
   );
   fc.assert(
-    fc.property(name, fc.uint8Array({ maxLength: 60 }), (of, bytes) => onlyRefused(of, bytes)),
+    fc.property(name, fc.uint8Array({ maxLength: 60 }), (type, bytes) => assertDecodesOrRejects(type, bytes)),
     { numRuns: 3_000 },
   );
 });
 
-function onlyRefused(name: MessageName, bytes: Uint8Array): void {
+function assertDecodesOrRejects(name: MessageName, bytes: Uint8Array): void {
   try {
     encodeProto(name, decodeProto(name, bytes) as never);
   } catch (error) {
@@ -101,9 +101,9 @@ void test("messages nested too deeply are rejected", () => {
 /** Returns a message with `bytes` as field number `field`. */
 function nested(bytes: Uint8Array, field: number): Uint8Array {
   const length: number[] = [];
-  for (let left = bytes.length; ; left >>>= 7) {
-    length.push(left > 0x7f ? (left & 0x7f) | 0x80 : left);
-    if (left <= 0x7f) break;
+  for (let remaining = bytes.length; ; remaining >>>= 7) {
+    length.push(remaining > 0x7f ? (remaining & 0x7f) | 0x80 : remaining);
+    if (remaining <= 0x7f) break;
   }
   return Uint8Array.from([field * 8 + 2, ...length, ...bytes]);
 }
@@ -121,13 +121,13 @@ void test("unknown fields of every wire type are ignored", () => {
 });
 
 void test("integers above 2^53 are clamped to 2^53 - 1, while IDs keep all their bits", () => {
-  const most = encodeProto("etcdserverpb.LeaseGrantRequest", { ID: "7fffffffffffffff" });
+  const largest = encodeProto("etcdserverpb.LeaseGrantRequest", { ID: "7fffffffffffffff" });
   // Combine the tag of field 1 with the value of field 2.
-  const large = Uint8Array.from([0x08, ...most.subarray(1)]);
+  const large = Uint8Array.from([0x08, ...largest.subarray(1)]);
   assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", large).TTL, Number.MAX_SAFE_INTEGER);
-  const least = Uint8Array.from([0x08, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01]);
-  assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", least).TTL, Number.MIN_SAFE_INTEGER);
-  assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", most).ID, "7fffffffffffffff");
+  const smallest = Uint8Array.from([0x08, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01]);
+  assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", smallest).TTL, Number.MIN_SAFE_INTEGER);
+  assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", largest).ID, "7fffffffffffffff");
   const json = parseJson('{"ID": 9223372036854775807, "TTL": "60", "note": "a \\"quoted\\" 12345678901234567890"}');
   assert.deepEqual({ ...messageFromJson("etcdserverpb.LeaseGrantRequest", json) }, { TTL: 60, ID: "7fffffffffffffff" });
 });
@@ -168,7 +168,7 @@ function comparable(value: unknown, key = ""): unknown {
   if (key.endsWith("_type") && typeof value === "string") return value.slice(value.lastIndexOf(".") + 1);
   if (key === "type_name") return (value as string).slice((value as string).lastIndexOf(".") + 1);
   if (typeof value !== "object" || value === null) return value;
-  const left = new Set([
+  const ignored = new Set([
     "json_name",
     "proto3_optional",
     "dependency",
@@ -176,13 +176,13 @@ function comparable(value: unknown, key = ""): unknown {
     "oneof_decl",
     ...("package" in value ? ["name"] : []),
   ]);
-  const entries = Object.entries(value).filter(([name]) => !left.has(name));
+  const entries = Object.entries(value).filter(([name]) => !ignored.has(name));
   return Object.fromEntries(entries.map(([name, inner]) => [name, comparable(inner, name)]));
 }
 
 test("ambiguous JSON is rejected", () => {
   const read = (name: MessageName, text: string): unknown => messageFromJson(name, parseJson(text));
-  const refused: readonly (readonly [MessageName, string])[] = [
+  const rejected: readonly (readonly [MessageName, string])[] = [
     ["etcdserverpb.RequestOp", '{"request_put":{"key":"YQ=="},"request_delete_range":{"key":"Yg=="}}'],
     ["etcdserverpb.RequestOp", '{"requestPut":{"key":"YQ=="},"request_put":{"key":"Yg=="}}'],
     ["etcdserverpb.Compare", '{"key":"YQ==","version":1,"value":"YQ=="}'],
@@ -192,7 +192,7 @@ test("ambiguous JSON is rejected", () => {
     ["etcdserverpb.TxnRequest", '{"success":[{"request_put":{"value":"YQ==","value":"Yg=="}}]}'],
     ["etcdserverpb.PutRequest", `${'{"a":'.repeat(5_000)}1${"}".repeat(5_000)}`],
   ];
-  for (const [name, text] of refused) assert.throws(() => read(name, text), MalformedMessage, text.slice(0, 100));
+  for (const [name, text] of rejected) assert.throws(() => read(name, text), MalformedMessage, text.slice(0, 100));
   // These are unambiguous: a name repeated in another object or as a value, and a second member
   // with no value.
   read("etcdserverpb.TxnRequest", '{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}');

@@ -19,13 +19,13 @@ import {
 } from "../schema/messages.ts";
 
 /** Maximum message nesting depth. */
-export const NESTING_MAX = 100;
+export const MESSAGE_NESTING_MAX = 100;
 
 /** The limit on fields for the message that is being decoded, and how many have been read. */
 let fieldLimit = 0;
 let fieldCount = 0;
 
-type Shape = Record<string, unknown>;
+type MessageObject = Record<string, unknown>;
 
 interface Field {
   readonly name: string;
@@ -37,13 +37,13 @@ interface Field {
   readonly explicit: boolean;
   readonly oneof: string | undefined;
   /** The other fields of the same oneof. */
-  readonly rivals: readonly string[];
-  readonly wire: number;
+  readonly oneofSiblings: readonly string[];
+  readonly wireType: number;
   readonly defaultValue: unknown;
-  readonly of: string;
+  readonly typeName: string;
 }
 
-interface Plan {
+interface MessageLayout {
   readonly name: string;
   readonly fields: readonly Field[];
   /** Sparse array of the fields, indexed by field number. */
@@ -51,14 +51,14 @@ interface Plan {
 }
 
 const EMPTY = new Uint8Array(0);
-const plans = new Map<string, Plan>();
+const layouts = new Map<string, MessageLayout>();
 
-function planOf(name: string): Plan {
-  let plan = plans.get(name);
-  if (plan === undefined) {
+function getLayout(name: string): MessageLayout {
+  let layout = layouts.get(name);
+  if (layout === undefined) {
     const rows = fieldsOf(name);
     const fields = rows.map(([field, row]): Field => {
-      const { label, kind, name: of, isId } = fieldTypeOf(row);
+      const { label, kind, name: typeName, isId } = fieldTypeOf(row);
       const oneof = row[2];
       return {
         name: field,
@@ -68,25 +68,25 @@ function planOf(name: string): Plan {
         repeated: label === "repeated",
         explicit: label === "optional" || oneof !== undefined || kind === "message",
         oneof,
-        rivals:
+        oneofSiblings:
           oneof === undefined
             ? []
-            : rows.filter(([other, { 2: its }]) => its === oneof && other !== field).map(([other]) => other),
-        wire: kind === "bytes" || kind === "string" || kind === "message" ? WIRE_BYTES : WIRE_VARINT,
-        defaultValue: defaultOf(kind, isId),
-        of,
+            : rows.filter(([other, { 2: otherOneof }]) => otherOneof === oneof && other !== field).map(([other]) => other),
+        wireType: kind === "bytes" || kind === "string" || kind === "message" ? WIRE_BYTES : WIRE_VARINT,
+        defaultValue: defaultValueFor(kind, isId),
+        typeName,
       };
     });
     fields.sort((a, b) => a.number - b.number);
     const byNumber: (Field | undefined)[] = [];
     for (const field of fields) byNumber[field.number] = field;
-    plan = { name, fields, byNumber };
-    plans.set(name, plan);
+    layout = { name, fields, byNumber };
+    layouts.set(name, layout);
   }
-  return plan;
+  return layout;
 }
 
-function defaultOf(kind: ScalarKind, isId: boolean): unknown {
+function defaultValueFor(kind: ScalarKind, isId: boolean): unknown {
   if (isId) return NO_ID;
   switch (kind) {
     case "bytes":
@@ -110,43 +110,43 @@ export function decodeProto<Name extends MessageName>(
 ): ProtoMessage<Name> {
   fieldLimit = fieldsMax;
   fieldCount = 0;
-  return decode(planOf(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
+  return decode(getLayout(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }
 
 /** Encodes a message. Values are not validated, because they never come from untrusted input. */
 export function encodeProto<Name extends MessageName>(name: Name, message: MessageInit<Name>): Uint8Array {
   const writer = new ProtoWriter();
-  encode(planOf(name), message as Shape, writer);
+  encode(getLayout(name), message as MessageObject, writer);
   return writer.finish();
 }
 
-function decode(plan: Plan, reader: ProtoReader, into: Shape | undefined, depth: number): Shape {
-  if (depth > NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
-  const message = into ?? emptyOf(plan);
-  while (reader.at < reader.end) {
+function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObject | undefined, depth: number): MessageObject {
+  if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
+  const message = target ?? createEmptyMessage(layout);
+  while (reader.offset < reader.end) {
     countField();
     const tag = reader.tag();
-    const field = plan.byNumber[tag >>> 3];
+    const field = layout.byNumber[tag >>> 3];
     if (field === undefined) {
       reader.skip(tag);
       continue;
     }
-    const wire = tag & 7;
-    if (wire !== field.wire) {
-      if (field.repeated && wire === WIRE_BYTES) {
+    const wireType = tag & 7;
+    if (wireType !== field.wireType) {
+      if (field.repeated && wireType === WIRE_BYTES) {
         decodePacked(field, reader, message);
         continue;
       }
-      throw new MalformedMessage(`wrong wire type ${wire} for field ${field.name}`);
+      throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
     }
-    if (field.oneof !== undefined) for (const rival of field.rivals) message[rival] = undefined;
+    if (field.oneof !== undefined) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
     if (field.kind === "message") {
       const length = reader.length();
-      const inner = new ProtoReader(reader.bytes, reader.at, reader.at + length);
-      reader.at += length;
+      const inner = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
+      reader.offset += length;
       // Multiple occurrences of a singular message field are merged.
-      const before = field.repeated ? undefined : (message[field.name] as Shape | undefined);
-      const value = decode(planOf(field.of), inner, before, depth + 1);
+      const existing = field.repeated ? undefined : (message[field.name] as MessageObject | undefined);
+      const value = decode(getLayout(field.typeName), inner, existing, depth + 1);
       if (field.repeated) addElement(message, field, value);
       else message[field.name] = value;
     } else {
@@ -158,11 +158,11 @@ function decode(plan: Plan, reader: ProtoReader, into: Shape | undefined, depth:
   return message;
 }
 
-function decodePacked(field: Field, reader: ProtoReader, message: Shape): void {
+function decodePacked(field: Field, reader: ProtoReader, message: MessageObject): void {
   const length = reader.length();
-  const packed = new ProtoReader(reader.bytes, reader.at, reader.at + length);
-  reader.at += length;
-  while (packed.at < packed.end) {
+  const packed = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
+  reader.offset += length;
+  while (packed.offset < packed.end) {
     countField();
     addElement(message, field, decodeScalar(field, packed));
   }
@@ -172,7 +172,7 @@ function countField(): void {
   if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
 }
 
-function addElement(message: Shape, { name }: Field, value: unknown): void {
+function addElement(message: MessageObject, { name }: Field, value: unknown): void {
   (message[name] as unknown[]).push(value);
 }
 
@@ -197,15 +197,15 @@ function decodeScalar(field: Field, reader: ProtoReader): unknown {
 }
 
 /** Returns a message with every field set to its default, so that all messages of a type share one shape. */
-function emptyOf(plan: Plan): Shape {
-  const message: Shape = {};
-  for (const { name, repeated, explicit, defaultValue } of plan.fields)
+function createEmptyMessage(layout: MessageLayout): MessageObject {
+  const message: MessageObject = {};
+  for (const { name, repeated, explicit, defaultValue } of layout.fields)
     message[name] = repeated ? [] : explicit ? undefined : defaultValue;
   return message;
 }
 
-function encode(plan: Plan, message: Shape, writer: ProtoWriter): void {
-  const { fields } = plan;
+function encode(layout: MessageLayout, message: MessageObject, writer: ProtoWriter): void {
+  const { fields } = layout;
   for (let i = fields.length - 1; i >= 0; i--) {
     const field = fields[i]!;
     const value = message[field.name];
@@ -221,22 +221,22 @@ function isDefault(field: Field, value: unknown): boolean {
 
 function encodeRepeated(field: Field, values: readonly unknown[], writer: ProtoWriter): void {
   if (values.length === 0) return;
-  if (field.wire === WIRE_BYTES) {
+  if (field.wireType === WIRE_BYTES) {
     for (let i = values.length - 1; i >= 0; i--) encodeField(field, values[i], writer);
     return;
   }
-  const before = writer.length;
+  const startLength = writer.length;
   for (let i = values.length - 1; i >= 0; i--) encodeScalar(field, values[i], writer);
-  writer.varint(writer.length - before);
+  writer.varint(writer.length - startLength);
   writer.varint(field.number * 8 + WIRE_BYTES);
 }
 
 function encodeField(field: Field, value: unknown, writer: ProtoWriter): void {
-  const before = writer.length;
-  if (field.kind === "message") encode(planOf(field.of), value as Shape, writer);
+  const startLength = writer.length;
+  if (field.kind === "message") encode(getLayout(field.typeName), value as MessageObject, writer);
   else encodeScalar(field, value, writer);
-  if (field.wire === WIRE_BYTES) writer.varint(writer.length - before);
-  writer.varint(field.number * 8 + field.wire);
+  if (field.wireType === WIRE_BYTES) writer.varint(writer.length - startLength);
+  writer.varint(field.number * 8 + field.wireType);
 }
 
 function encodeScalar(field: Field, value: unknown, writer: ProtoWriter): void {

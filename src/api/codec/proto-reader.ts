@@ -3,7 +3,7 @@
  * bounds-checked, and invalid input throws MalformedMessage. Message schemas are left to
  * message-codec.ts.
  */
-import { hexOfWords } from "../../core/bytes.ts";
+import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { NO_ID } from "../schema/messages.ts";
@@ -15,28 +15,28 @@ export const WIRE_START_GROUP = 3;
 export const WIRE_END_GROUP = 4;
 export const WIRE_FIXED32 = 5;
 
-const GROUPS_MAX = 32;
+const PROTO_GROUP_NESTING_MAX = 32;
 
 /** A cursor over the bytes of one message. */
 export class ProtoReader {
   readonly bytes: Uint8Array;
-  at: number;
+  offset: number;
   readonly end: number;
   /** The low and high 32 bits of the last varint. */
   #low = 0;
   #high = 0;
 
-  constructor(bytes: Uint8Array, at = 0, end: number = bytes.length) {
+  constructor(bytes: Uint8Array, offset = 0, end: number = bytes.length) {
     this.bytes = bytes;
-    this.at = at;
+    this.offset = offset;
     this.end = end;
   }
 
   /** Reads the next tag, which is the field number * 8 + the wire type. */
   tag(): number {
-    const byte = this.bytes[this.at]!;
-    if (byte < 0x80 && this.at < this.end) {
-      this.at++;
+    const byte = this.bytes[this.offset]!;
+    if (byte < 0x80 && this.offset < this.end) {
+      this.offset++;
       if (byte < 8) throw new MalformedMessage("illegal tag 0");
       return byte;
     }
@@ -63,9 +63,9 @@ export class ProtoReader {
 
   /** Reads a signed integer, clamped to ±(2^53 - 1). No counter here gets that large. */
   int64(): number {
-    const byte = this.bytes[this.at]!;
-    if (byte < 0x80 && this.at < this.end) {
-      this.at++;
+    const byte = this.bytes[this.offset]!;
+    if (byte < 0x80 && this.offset < this.end) {
+      this.offset++;
       return byte;
     }
     this.#varint();
@@ -87,42 +87,42 @@ export class ProtoReader {
     const low = this.#low;
     const high = this.#high;
     if (low === 0 && high === 0) return NO_ID;
-    return hexOfWords(high, low);
+    return wordsToHex(high, low);
   }
 
   /** Reads a bytes field without copying. */
   view(): Uint8Array {
     const length = this.length();
-    const at = this.at;
-    this.at = at + length;
-    return this.bytes.subarray(at, this.at);
+    const offset = this.offset;
+    this.offset = offset + length;
+    return this.bytes.subarray(offset, this.offset);
   }
 
   text(): string {
     const bytes = this.view();
     for (let i = 0; i < bytes.length; i++) {
-      if (bytes[i]! > 0x7f) return textOf(bytes);
+      if (bytes[i]! > 0x7f) return decodeUtf8OrThrow(bytes);
     }
     return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
   }
 
   /** Reads a length and checks that it fits in the remaining input. */
   length(): number {
-    const byte = this.bytes[this.at]!;
+    const byte = this.bytes[this.offset]!;
     let length = byte;
-    if (byte < 0x80 && this.at < this.end) {
-      this.at++;
+    if (byte < 0x80 && this.offset < this.end) {
+      this.offset++;
     } else {
       this.#varint();
       if (this.#high !== 0) throw new MalformedMessage("length exceeds the remaining input");
       length = this.#low;
     }
-    if (length > this.end - this.at) throw new MalformedMessage("unexpected EOF");
+    if (length > this.end - this.offset) throw new MalformedMessage("unexpected EOF");
     return length;
   }
 
   /** Skips the field with this tag. */
-  skip(tag: number, groups = 0): void {
+  skip(tag: number, depth = 0): void {
     switch (tag & 7) {
       case WIRE_VARINT:
         this.#varint();
@@ -137,15 +137,15 @@ export class ProtoReader {
         this.#advance(4);
         return;
       case WIRE_START_GROUP:
-        if (groups >= GROUPS_MAX) throw new MalformedMessage("groups nested too deeply");
+        if (depth >= PROTO_GROUP_NESTING_MAX) throw new MalformedMessage("groups nested too deeply");
         for (;;) {
-          if (this.at >= this.end) throw new MalformedMessage("unexpected EOF");
+          if (this.offset >= this.end) throw new MalformedMessage("unexpected EOF");
           const inner = this.tag();
           if ((inner & 7) === WIRE_END_GROUP) {
             if (inner >>> 3 !== tag >>> 3) throw new MalformedMessage("mismatched end group tag");
             return;
           }
-          this.skip(inner, groups + 1);
+          this.skip(inner, depth + 1);
         }
       default:
         throw new MalformedMessage(`illegal wire type ${tag & 7}`);
@@ -153,18 +153,18 @@ export class ProtoReader {
   }
 
   #advance(bytes: number): void {
-    if (bytes > this.end - this.at) throw new MalformedMessage("unexpected EOF");
-    this.at += bytes;
+    if (bytes > this.end - this.offset) throw new MalformedMessage("unexpected EOF");
+    this.offset += bytes;
   }
 
   #varint(): void {
     const { bytes, end } = this;
-    let { at } = this;
+    let { offset } = this;
     let low = 0;
     let high = 0;
     for (let shift = 0; shift < 70; shift += 7) {
-      if (at >= end) throw new MalformedMessage("unexpected EOF");
-      const byte = bytes[at++]!;
+      if (offset >= end) throw new MalformedMessage("unexpected EOF");
+      const byte = bytes[offset++]!;
       const bits = byte & 0x7f;
       if (shift < 28) low |= bits << shift;
       else if (shift === 28) {
@@ -174,7 +174,7 @@ export class ProtoReader {
       else if (bits > 1) throw new MalformedMessage("varint overflows 64 bits");
       else high |= bits << 31;
       if (byte < 0x80) {
-        this.at = at;
+        this.offset = offset;
         this.#low = low >>> 0;
         this.#high = high >>> 0;
         return;
@@ -184,7 +184,7 @@ export class ProtoReader {
   }
 }
 
-function textOf(bytes: Uint8Array): string {
+function decodeUtf8OrThrow(bytes: Uint8Array): string {
   const text = decodeText(bytes);
   if (text === undefined) throw new MalformedMessage("string field contains invalid UTF-8");
   return text;

@@ -44,12 +44,12 @@ export class ProtoWriter {
       return;
     }
     const high = Math.floor(value / 4_294_967_296);
-    this.#words(high >>> 0, value - high * 4_294_967_296);
+    this.#varint64(high >>> 0, value - high * 4_294_967_296);
   }
 
   /** Writes 16 hex digits as a varint. */
   id(id: string): void {
-    this.#words(Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));
+    this.#varint64(Number.parseInt(id.slice(0, -8), 16), Number.parseInt(id.slice(-8), 16));
   }
 
   bytes(value: Uint8Array): void {
@@ -65,11 +65,11 @@ export class ProtoWriter {
     this.#buffer.write(value, this.#start, "utf8");
   }
 
-  #words(high: number, low: number): void {
-    const bytes = wordsBytes(high, low);
+  #varint64(high: number, low: number): void {
+    const bytes = varint64Bytes(high, low);
     this.#reserve(bytes);
     this.#start -= bytes;
-    writeWords(this.#buffer, this.#start, high, low);
+    writeVarint64(this.#buffer, this.#start, high, low);
   }
 
   #reserve(bytes: number): void {
@@ -95,23 +95,23 @@ export function varintBytes(value: number): number {
 }
 
 /** Writes an unsigned varint below 2^53, and returns the offset after it. */
-export function writeVarint(buffer: Uint8Array, at: number, value: number): number {
-  let left = value;
-  let next = at;
-  while (left > 0x7fffffff) {
-    buffer[next++] = (left % 128) | 0x80;
-    left = Math.floor(left / 128);
+export function writeVarint(buffer: Uint8Array, offset: number, value: number): number {
+  let rest = value;
+  let next = offset;
+  while (rest > 0x7fffffff) {
+    buffer[next++] = (rest % 128) | 0x80;
+    rest = Math.floor(rest / 128);
   }
-  while (left > 0x7f) {
-    buffer[next++] = (left & 0x7f) | 0x80;
-    left >>>= 7;
+  while (rest > 0x7f) {
+    buffer[next++] = (rest & 0x7f) | 0x80;
+    rest >>>= 7;
   }
-  buffer[next++] = left;
+  buffer[next++] = rest;
   return next;
 }
 
 /** Returns the varint size of a 64-bit value given as two 32-bit words. */
-export function wordsBytes(high: number, low: number): number {
+export function varint64Bytes(high: number, low: number): number {
   if (high === 0) return varintBytes(low);
   let bytes = 5;
   for (let rest = high >>> 3; rest > 0; rest >>>= 7) bytes++;
@@ -119,9 +119,9 @@ export function wordsBytes(high: number, low: number): number {
 }
 
 /** Writes a 64-bit value, given as two 32-bit words, as a varint. Returns the offset after it. */
-export function writeWords(buffer: Uint8Array, at: number, high: number, low: number): number {
-  if (high === 0) return writeVarint(buffer, at, low);
-  let next = at;
+export function writeVarint64(buffer: Uint8Array, offset: number, high: number, low: number): number {
+  if (high === 0) return writeVarint(buffer, offset, low);
+  let next = offset;
   for (let shift = 0; shift < 28; shift += 7) buffer[next++] = ((low >>> shift) & 0x7f) | 0x80;
   const middle = (low >>> 28) | ((high & 7) << 4);
   let rest = high >>> 3;

@@ -13,7 +13,7 @@ export const READ_KEYS_MAX = 65_536;
 export const REQUEST_FIELDS_MAX = 512;
 
 /** The requests that have long lists. */
-const FIELDS_MAX: Readonly<Partial<Record<MessageName, number>>> = {
+const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
   // Comparisons and operations have six fields each.
   "etcdserverpb.TxnRequest": 6 * TXN_OPS_CEILING,
   // The handler rejects a few keys too many with a better message.
@@ -21,7 +21,7 @@ const FIELDS_MAX: Readonly<Partial<Record<MessageName, number>>> = {
 };
 
 export function requestFieldsMax(name: MessageName): number {
-  return FIELDS_MAX[name] ?? REQUEST_FIELDS_MAX;
+  return FIELDS_MAX_BY_MESSAGE[name] ?? REQUEST_FIELDS_MAX;
 }
 
 export class TooManyFields extends MalformedMessage {

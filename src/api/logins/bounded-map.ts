@@ -1,7 +1,7 @@
 /** A string-keyed map that evicts its oldest entries when its keys exceed a memory limit. */
 
 /** Estimated per-entry overhead, excluding the key's characters. */
-const ENTRY_BYTES = 256;
+const ENTRY_OVERHEAD_BYTES = 256;
 
 export class BoundedMap<V> {
   readonly #entries = new Map<string, V>();
@@ -20,11 +20,11 @@ export class BoundedMap<V> {
   set(key: string, value: V): void {
     this.delete(key);
     this.#entries.set(key, value);
-    this.#bytes += key.length + ENTRY_BYTES;
+    this.#bytes += key.length + ENTRY_OVERHEAD_BYTES;
     while (this.#bytes > this.#bytesMax) this.delete(this.#entries.keys().next().value!);
   }
 
   delete(key: string): void {
-    if (this.#entries.delete(key)) this.#bytes -= key.length + ENTRY_BYTES;
+    if (this.#entries.delete(key)) this.#bytes -= key.length + ENTRY_OVERHEAD_BYTES;
   }
 }

@@ -11,28 +11,28 @@ import { connect as connectTls } from "node:tls";
 import { createUnzip } from "node:zlib";
 import { messageOf } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
-import { isSafeUrl, type IssuerOptions, type ProxyVariables } from "./login-options.ts";
+import { isSafeUrl, type ResolvedOidcOptions, type ProxyVariables } from "./login-options.ts";
 
 /** The limit applies after decompression. */
-const DOCUMENT_BYTES_MAX = 262_144;
-const REDIRECTS_MAX = 5;
+const OIDC_DOCUMENT_BYTES_MAX = 262_144;
+const OIDC_REDIRECTS_MAX = 5;
 const REDIRECT_STATUSES: ReadonlySet<number | undefined> = new Set([301, 302, 303, 307, 308]);
 /** Web application firewalls commonly block requests without a user agent. */
 const HEADERS = { accept: "application/json, application/jwk-set+json", "accept-encoding": "gzip", "user-agent": "d-engine" };
 
 export type JsonDocument = Readonly<Record<string, unknown>>;
 
-export interface FetchOptions extends Pick<IssuerOptions, "ca" | "proxy" | "allowHttp"> {
+export interface FetchOptions extends Pick<ResolvedOidcOptions, "ca" | "proxy" | "allowHttp"> {
   readonly bearerToken: string | undefined;
   readonly signal: AbortSignal;
 }
 
 /** Follows redirects, but never from https to http. The bearer token is not sent on to another origin. */
-export async function fetchDocument(start: URL, options: FetchOptions): Promise<JsonDocument> {
-  let url = start;
+export async function fetchDocument(initialUrl: URL, options: FetchOptions): Promise<JsonDocument> {
+  let url = initialUrl;
   let { bearerToken } = options;
   try {
-    for (let redirects = 0; redirects <= REDIRECTS_MAX; redirects++) {
+    for (let redirects = 0; redirects <= OIDC_REDIRECTS_MAX; redirects++) {
       const response = await get(url, { ...options, bearerToken });
       try {
         const { statusCode, headers } = response;
@@ -41,14 +41,14 @@ export async function fetchDocument(start: URL, options: FetchOptions): Promise<
             headers["content-encoding"] === "gzip" ? pipeline(response, createUnzip(), () => {}) : response,
           );
         if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) throw new Error(`HTTP status ${statusCode}`);
-        const next = nextUrl(headers.location, url, options);
+        const next = resolveSecureUrl(headers.location, url, options);
         if (next.origin !== url.origin) bearerToken = undefined;
         url = next;
       } finally {
         response.destroy();
       }
     }
-    throw new Error(`stopped after ${REDIRECTS_MAX} redirects`);
+    throw new Error(`stopped after ${OIDC_REDIRECTS_MAX} redirects`);
   } catch (cause) {
     // Node.js gives the failure of a host with several addresses no message.
     const reason = options.signal.aborted ? options.signal.reason : cause instanceof AggregateError ? cause.errors[0] : cause;
@@ -57,7 +57,7 @@ export async function fetchDocument(start: URL, options: FetchOptions): Promise<
 }
 
 /** Resolves a URL that the response from `base` names. Throws if it is less secure than `base`. */
-export function nextUrl(text: string, base: URL, { allowHttp }: Pick<IssuerOptions, "allowHttp">): URL {
+export function resolveSecureUrl(text: string, base: URL, { allowHttp }: Pick<ResolvedOidcOptions, "allowHttp">): URL {
   const url = new URL(text, base);
   if (url.protocol === "https:" || (base.protocol === "http:" && isSafeUrl(url.href, allowHttp))) return url;
   throw new Error(`${url.origin}${url.pathname} does not use https`);
@@ -67,7 +67,7 @@ export async function readDocument(body: Readable): Promise<JsonDocument> {
   const chunks: Buffer[] = [];
   let bytes = 0;
   for await (const chunk of body as AsyncIterable<Buffer>) {
-    if ((bytes += chunk.length) > DOCUMENT_BYTES_MAX) throw new Error(`document exceeds ${DOCUMENT_BYTES_MAX} bytes`);
+    if ((bytes += chunk.length) > OIDC_DOCUMENT_BYTES_MAX) throw new Error(`document exceeds ${OIDC_DOCUMENT_BYTES_MAX} bytes`);
     chunks.push(chunk);
   }
   try {
@@ -91,7 +91,7 @@ async function get(url: URL, { ca, proxy: variables, bearerToken, signal }: Fetc
   else if (url.protocol === "http:") request = sendToProxy(proxy, { path: url.href, signal, ca }, headers);
   else {
     const socket = await openTunnel(proxy, `${url.hostname}:${url.port || 443}`, { signal, ca });
-    const host = hostOf(url);
+    const host = bareHostname(url);
     const createConnection = (): Socket => connectTls({ socket, ca, host, ...(isIP(host) === 0 ? { servername: host } : {}) });
     request = send(url, { headers, signal, createConnection }).once("close", () => socket.destroy());
   }
@@ -114,7 +114,7 @@ function sendToProxy(proxy: URL, options: RequestOptions, headers: OutgoingHttpH
   const credentials = Buffer.from(`${decodeURIComponent(proxy.username)}:${decodeURIComponent(proxy.password)}`);
   const authorization = proxy.username === "" ? {} : { "proxy-authorization": `Basic ${credentials.toString("base64")}` };
   // Node.js would take the TLS server name from the Host header, which names the issuer.
-  const servername = isIP(hostOf(proxy)) === 0 ? proxy.hostname : "";
+  const servername = isIP(bareHostname(proxy)) === 0 ? proxy.hostname : "";
   return send(new URL(proxy.origin), { ...options, servername, agent: false, headers: { ...headers, ...authorization } });
 }
 
@@ -136,7 +136,7 @@ export function proxyFor(url: URL, { http, https, bypass = "" }: ProxyVariables)
     bypass
       .toLowerCase()
       .split(/[\s,]+/)
-      .some((entry) => matches(url, entry))
+      .some((entry) => matchesNoProxy(url, entry))
   )
     return undefined;
   const proxy = URL.parse(text.includes("://") ? text : `http://${text}`);
@@ -145,8 +145,8 @@ export function proxyFor(url: URL, { http, https, bypass = "" }: ProxyVariables)
 }
 
 /** An entry of NO_PROXY is "*", a CIDR range, or an address or a domain with an optional port. */
-function matches(url: URL, entry: string): boolean {
-  const host = hostOf(url);
+function matchesNoProxy(url: URL, entry: string): boolean {
+  const host = bareHostname(url);
   if (entry === "*" || entry === host) return true;
   const [, network = "", bits] = /^(.+)\/(\d+)$/.exec(entry) ?? [];
   if (bits !== undefined) {
@@ -161,6 +161,6 @@ function matches(url: URL, entry: string): boolean {
   return url.hostname === domain || (isIP(host) === 0 && host.endsWith(`.${domain}`));
 }
 
-function hostOf({ hostname }: URL): string {
+function bareHostname({ hostname }: URL): string {
   return hostname.replace(/^\[(.*)\]$/, "$1");
 }

@@ -15,19 +15,19 @@ import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
 import { SignJWT, type JWTPayload } from "jose";
-import { makeCertificate, makeKey } from "../../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey } from "../../cli/certificates/x509.ts";
 import { temporaryDirectory } from "../../cli/test/processes.ts";
-import { Accounts } from "../../core/kv/accounts/accounts.ts";
+import { AuthStore } from "../../core/kv/accounts/accounts.ts";
 import { until } from "../../host/test/until.ts";
 import { EngineError, type LogRecord } from "../../index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { ManualClock } from "../../transport/test/manual-clock.ts";
 import { TOKEN_LENGTH_MAX } from "../refused-logins.ts";
-import { IssuerTokens } from "./issuer-tokens.ts";
-import { resolveLoginOptions, type OidcOptions } from "./login-options.ts";
-import { Signatures } from "./signatures.ts";
-import { addAccounts, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAccounts } from "./test/served-accounts.ts";
+import { OidcVerifier } from "./issuer-tokens.ts";
+import { resolveAuthOptions, type OidcOptions } from "./login-options.ts";
+import { SignatureQueue } from "./signatures.ts";
+import { setUpAuth, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAuth } from "./test/served-accounts.ts";
 
 const PAIRS = {
   one: generateKeyPairSync("ec", { namedCurve: "P-256" }),
@@ -46,14 +46,14 @@ async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }
     published: ["one"] as (keyof typeof PAIRS)[],
     fetches: 0,
     requests: [] as IncomingHttpHeaders[],
-    answer: undefined as RequestListener | undefined,
+    handler: undefined as RequestListener | undefined,
   };
   const server = createServer(tls, (request, response) => {
     state.requests.push(request.headers);
     if (request.url === "/realm/.well-known/openid-configuration")
       return void response.end(JSON.stringify({ issuer, jwks_uri: `${issuer}/keys` }));
     state.fetches++;
-    if (state.answer !== undefined) return state.answer(request, response);
+    if (state.handler !== undefined) return state.handler(request, response);
     response.end(keySetOf(state.published));
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -69,7 +69,7 @@ async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }
 test("an issuer's token identifies a user and must match the audience", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
   const startedAt = performance.now();
-  const { client } = await startWithAccounts(t, { oidc });
+  const { client } = await startWithAuth(t, { oidc });
   assert.equal(await readWith(client, ["authorization", `Bearer ${await sign({})}`]), "ok");
   assert.equal(await readWith(client, await sign({}), "b"), DENIED);
   assert.equal(await readWith(client, await sign({ sub: "nobody" })), DENIED);
@@ -94,24 +94,25 @@ test("an issuer's token identifies a user and must match the audience", async (t
 test("a claim can list roles, but root is honored only if configured", async (t) => {
   const { oidc, sign } = await startIssuer(t);
   const withRoles = { ...oidc, userClaim: "email", rolesClaim: "access.roles" };
-  const as = (roles: unknown, more = {}) => sign({ email: "ann", access: { roles }, ...more });
-  const { client } = await startWithAccounts(t, { oidc: withRoles });
-  assert.equal(await readWith(client, await as(["unknown", 7, "readers"])), "ok");
-  assert.equal(await readWith(client, await as("readers")), "ok");
-  assert.equal(await readWith(client, await as({ readers: true })), "ok");
-  for (const denial of [false, "false", null, 0]) assert.equal(await readWith(client, await as({ readers: denial })), DENIED);
-  assert.equal(await readWith(client, await as(undefined)), DENIED, "the local user with the same name is ignored");
-  assert.equal(await readWith(client, await as("readers", { email_verified: false })), BAD_TOKEN);
-  assert.equal(await readWith(client, await as("root")), DENIED);
-  assert.equal(await readWith((await startWithAccounts(t, { oidc })).client, await sign({ sub: "root" })), DENIED);
-  const { client: trusting } = await startWithAccounts(t, { oidc: { ...withRoles, allowRoot: true } });
-  assert.equal(await readWith(trusting, await as("root"), "b"), "ok");
+  const signWithRoles = (roles: unknown, extraClaims = {}) => sign({ email: "ann", access: { roles }, ...extraClaims });
+  const { client } = await startWithAuth(t, { oidc: withRoles });
+  assert.equal(await readWith(client, await signWithRoles(["unknown", 7, "readers"])), "ok");
+  assert.equal(await readWith(client, await signWithRoles("readers")), "ok");
+  assert.equal(await readWith(client, await signWithRoles({ readers: true })), "ok");
+  for (const denial of [false, "false", null, 0])
+    assert.equal(await readWith(client, await signWithRoles({ readers: denial })), DENIED);
+  assert.equal(await readWith(client, await signWithRoles(undefined)), DENIED, "the local user with the same name is ignored");
+  assert.equal(await readWith(client, await signWithRoles("readers", { email_verified: false })), BAD_TOKEN);
+  assert.equal(await readWith(client, await signWithRoles("root")), DENIED);
+  assert.equal(await readWith((await startWithAuth(t, { oidc })).client, await sign({ sub: "root" })), DENIED);
+  const { client: trusting } = await startWithAuth(t, { oidc: { ...withRoles, allowRoot: true } });
+  assert.equal(await readWith(trusting, await signWithRoles("root"), "b"), "ok");
 });
 
 test("a logout revokes one token of the issuer, whether its user is local or not", async (t) => {
   const { oidc, sign } = await startIssuer(t);
   for (const options of [oidc, { ...oidc, rolesClaim: "roles" }]) {
-    const { client, address } = await startWithAccounts(t, { oidc: options });
+    const { client, address } = await startWithAuth(t, { oidc: options });
     const [revoked, kept] = [await sign({ roles: "readers", jti: "1" }), await sign({ roles: "readers", jti: "2" })];
     assert.equal(await readWith(client, revoked), "ok");
     assert.deepEqual(await logOut(address, revoked), { revoked: true });
@@ -121,15 +122,15 @@ test("a logout revokes one token of the issuer, whether its user is local or not
 });
 
 /** Returns a verifier in virtual time, with what it has logged. */
-function verifierOf(t: TestContext, oidc: OidcOptions) {
+function createVerifier(t: TestContext, oidc: OidcOptions) {
   const clock = new ManualClock();
   const startedAt = Date.now() - clock.now();
   clock.wallNow = () => startedAt + clock.now();
   const warnings: string[] = [];
-  const tokens = new IssuerTokens(resolveLoginOptions({ oidc }).oidc!, {
+  const tokens = new OidcVerifier(resolveAuthOptions({ oidc }).oidc!, {
     clock,
-    signatures: new Signatures(),
-    accounts: () => new Accounts(),
+    signatures: new SignatureQueue(),
+    authStore: () => new AuthStore(),
     warn: (_, reason) => warnings.push(reason),
     onRejected: () => {},
   });
@@ -140,7 +141,7 @@ function verifierOf(t: TestContext, oidc: OidcOptions) {
 
 test("new issuer keys are discovered, withdrawn keys are dropped, and cached keys survive an outage for a day", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
-  const { clock, warnings, verify } = verifierOf(t, oidc);
+  const { clock, warnings, verify } = createVerifier(t, oidc);
   const first = await verify(sign({}));
   state.published = ["one", "two"];
   clock.advance(5_000);
@@ -171,9 +172,9 @@ test("new issuer keys are discovered, withdrawn keys are dropped, and cached key
     [(_, response) => response.end("null"), /list of at most 100 keys/],
     [(request) => request.destroy(), /hang up/],
   ];
-  for (const [answer, warning] of outages) {
-    state.answer = answer;
-    clock.advance(clock.untilNextMs);
+  for (const [handler, warning] of outages) {
+    state.handler = handler;
+    clock.advance(clock.nextDueInMs);
     await until(() => warnings.length > 0, WAIT_MS);
     assert.match(warnings.pop()!, warning);
     await verify(sign({}, "two"));
@@ -184,10 +185,10 @@ test("new issuer keys are discovered, withdrawn keys are dropped, and cached key
 
 test("an issuer that hangs delays no token whose key is known, and a late response still counts", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
-  const { clock, verify } = verifierOf(t, oidc);
+  const { clock, verify } = createVerifier(t, oidc);
   await verify(sign({}));
   let respond: (() => void) | undefined;
-  state.answer = (_, response) => (respond = () => void response.end(keySetOf(["two"])));
+  state.handler = (_, response) => (respond = () => void response.end(keySetOf(["two"])));
   clock.advance(300_000);
   await until(() => respond !== undefined, WAIT_MS);
   // Time stands still, so a request that waited for the issuer would never complete.
@@ -204,10 +205,10 @@ test("the log gives the reason for each rejected token, and forged tokens cannot
   const log = ({ message, fields }: LogRecord): void =>
     void (/token was rejected/.test(message) && reasons.push(String(fields["reason"])));
   const { client } = await startServed(t, { auth: { bcryptCost: 4, oidc: { ...oidc, rolesClaim: "groups" } } }, { log });
-  await addAccounts(client);
+  await setUpAuth(client);
   const expectReason = async (token: string, reason: RegExp): Promise<void> => {
     assert.equal(await readWith(client, token), BAD_TOKEN);
-    await until(() => reasons.some((each) => reason.test(each)), WAIT_MS);
+    await until(() => reasons.some((logged) => reason.test(logged)), WAIT_MS);
     assert.ok(!reasons.join().includes(token.split(".")[2]!));
   };
   await expectReason(await sign({ iss: "https://other.test" }), /its issuer is "https:..other.test", not "https:..127/);
@@ -238,8 +239,8 @@ test("tokens in the shapes of Cognito, Google, Entra, Zitadel, Keycloak and Kube
     [{ rolesClaim: "kubernetes.io.namespace" }, { "kubernetes.io": { namespace: "app" } }],
   ];
   for (const [options, claims] of shapes)
-    assert.deepEqual((await verifierOf(t, { ...oidc, ...options }).verify(sign(claims))).caller.roles, ["app"]);
-  const { verify } = verifierOf(t, oidc);
+    assert.deepEqual((await createVerifier(t, { ...oidc, ...options }).verify(sign(claims))).caller.roles, ["app"]);
+  const { verify } = createVerifier(t, oidc);
   await verify(sign({}, "one", {}));
   for (const claims of [
     { aud: "other", client_id: "store" },
@@ -252,7 +253,7 @@ test("tokens in the shapes of Cognito, Google, Entra, Zitadel, Keycloak and Kube
 
 test("of hundreds of groups, those that are roles count, including roles that are added later", async (t) => {
   const { oidc, sign } = await startIssuer(t);
-  const { client, engine } = await startWithAccounts(t, { oidc: { ...oidc, rolesClaim: "groups" } });
+  const { client, engine } = await startWithAuth(t, { oidc: { ...oidc, rolesClaim: "groups" } });
   const token = await sign({ groups: [...Array.from({ length: 900 }, (_, i) => `team-${i}`), "readers"] });
   assert.ok(token.length > 12_000);
   assert.deepEqual([await readWith(client, token), await readWith(client, token, "b")], ["ok", DENIED]);
@@ -264,20 +265,20 @@ test("keys come from a file, from another URL, or from behind a bearer token tha
   const [{ oidc, sign, state }, other] = [await startIssuer(t), await startIssuer(t)];
   const named = { ...oidc, issuer: "kubernetes/serviceaccount" };
   const file = path.join(temporaryDirectory(t), "file");
-  assert.throws(() => verifierOf(t, { ...named, jwksFile: file }), /jwksFile.*ENOENT/);
+  assert.throws(() => createVerifier(t, { ...named, jwksFile: file }), /jwksFile.*ENOENT/);
   writeFileSync(file, keySetOf(["one"]));
-  const fromFile = verifierOf(t, { ...named, jwksFile: file });
+  const fromFile = createVerifier(t, { ...named, jwksFile: file });
   await fromFile.verify(sign({ iss: named.issuer }));
   writeFileSync(file, keySetOf(["two"]));
   fromFile.clock.advance(5_000);
   await fromFile.verify(sign({ iss: named.issuer }, "two"));
-  await verifierOf(t, { ...named, jwksUrl: `${other.oidc.issuer}/keys` }).verify(sign({ iss: named.issuer }));
+  await createVerifier(t, { ...named, jwksUrl: `${other.oidc.issuer}/keys` }).verify(sign({ iss: named.issuer }));
 
-  state.answer = (_, response) => response.writeHead(307, { location: `${other.oidc.issuer}/keys` }).end();
-  other.state.answer = (_, response) =>
+  state.handler = (_, response) => response.writeHead(307, { location: `${other.oidc.issuer}/keys` }).end();
+  other.state.handler = (_, response) =>
     response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(`\uFEFF${keySetOf(["one"])}`));
   writeFileSync(file, "first\n");
-  const { clock, verify } = verifierOf(t, { ...oidc, bearerTokenFile: file });
+  const { clock, verify } = createVerifier(t, { ...oidc, bearerTokenFile: file });
   await verify(sign({}));
   writeFileSync(file, "second");
   clock.advance(5_000);
@@ -290,8 +291,8 @@ test("keys come from a file, from another URL, or from behind a bearer token tha
 });
 
 test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and its certificate is still verified", async (t) => {
-  const key = makeKey();
-  const cert = makeCertificate({ name: "issuer", kind: "server", hosts: ["issuer.test"], lifeMs: 3_600_000 }, key);
+  const key = generatePrivateKey();
+  const cert = createCertificate({ name: "issuer", kind: "server", hosts: ["issuer.test"], validityMs: 3_600_000 }, key);
   const { oidc, sign } = await startIssuer(t, { cert, key });
   const proxy = createHttpServer(({ url }, response) => response.end(url === "http://issuer.test/keys" ? keySetOf(["one"]) : ""));
   proxy.on("connect", ({ headers }: IncomingMessage, socket: Socket) => {
@@ -305,7 +306,7 @@ test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and 
   const address = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
   const outcomeVia = async (variables: Record<string, string>, jwksUrl: string): Promise<string> => {
     process.env = variables;
-    const { verify, warnings } = verifierOf(t, { ...oidc, ca: cert, jwksUrl, allowHttp: true });
+    const { verify, warnings } = createVerifier(t, { ...oidc, ca: cert, jwksUrl, allowHttp: true });
     return verify(sign({})).then(
       () => "ok",
       () => warnings.join(),
@@ -319,8 +320,8 @@ test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and 
 });
 
 test("an issuer requires HTTPS and a trusted certificate", async (t) => {
-  assert.throws(() => resolveLoginOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /with https/);
+  assert.throws(() => resolveAuthOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /with https/);
   const { oidc, sign } = await startIssuer(t);
-  const { client } = await startWithAccounts(t, { oidc: { ...oidc, ca: undefined } });
+  const { client } = await startWithAuth(t, { oidc: { ...oidc, ca: undefined } });
   assert.equal(await readWith(client, await sign({})), "14 etcdserver: the issuer of the token does not answer");
 });

@@ -65,10 +65,10 @@ export interface AuthOptions {
 }
 
 /** Validated options with defaults applied. Can be sent to another thread. */
-export interface LoginOptions {
+export interface ResolvedAuthOptions {
   readonly tokenTtlMs: number;
   readonly signedTokens: KeySource | undefined;
-  readonly oidc: IssuerOptions | undefined;
+  readonly oidc: ResolvedOidcOptions | undefined;
   readonly bcryptCost: number;
   readonly certificateUser: (typeof CERTIFICATE_USERS)[number];
   readonly endStreamsWithToken: boolean;
@@ -81,7 +81,7 @@ export interface ProxyVariables {
   readonly bypass?: string | undefined;
 }
 
-export interface IssuerOptions extends OidcOptions {
+export interface ResolvedOidcOptions extends OidcOptions {
   readonly issuerAliases: readonly string[];
   readonly audience: readonly string[];
   readonly proxy: ProxyVariables;
@@ -89,22 +89,22 @@ export interface IssuerOptions extends OidcOptions {
   readonly ca: string | undefined;
 }
 
-const KNOWN = new Set(["tokenTtlMs", "signedTokens", "oidc", "bcryptCost", "certificateUser", "endStreamsWithToken"]);
-const KNOWN_OIDC = new Set([
+const AUTH_OPTION_NAMES = new Set(["tokenTtlMs", "signedTokens", "oidc", "bcryptCost", "certificateUser", "endStreamsWithToken"]);
+const OIDC_OPTION_NAMES = new Set([
   ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
   ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
 ]);
 /** Same default as etcd. */
-const TOKEN_TTL_MS = 300_000;
+const TOKEN_TTL_MS_DEFAULT = 300_000;
 /** Minimum and maximum token TTL, in milliseconds. */
-export const TOKEN_TTLS = { min: 1_000, max: 31_536_000_000 } as const;
+export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
 
 /** Validates the options and loads the keys. Throws INVALID_ARGUMENT. */
-export function resolveLoginOptions(options: AuthOptions = {}): LoginOptions {
-  checkOptions(options, KNOWN, "auth");
-  const { tokenTtlMs = TOKEN_TTL_MS, bcryptCost = BCRYPT_COSTS.usual, certificateUser = "cn" } = options;
+export function resolveAuthOptions(options: AuthOptions = {}): ResolvedAuthOptions {
+  checkOptions(options, AUTH_OPTION_NAMES, "auth");
+  const { tokenTtlMs = TOKEN_TTL_MS_DEFAULT, bcryptCost = BCRYPT_COSTS.default, certificateUser = "cn" } = options;
   const { signedTokens, oidc, endStreamsWithToken = false } = options;
-  checkNumber(tokenTtlMs, "auth.tokenTtlMs", TOKEN_TTLS);
+  checkNumber(tokenTtlMs, "auth.tokenTtlMs", TOKEN_TTL_MS_RANGE);
   checkNumber(bcryptCost, "auth.bcryptCost", BCRYPT_COSTS);
   checkChoice(certificateUser, "auth.certificateUser", CERTIFICATE_USERS);
   checkFlag(endStreamsWithToken, "auth.endStreamsWithToken");
@@ -118,15 +118,15 @@ export function resolveLoginOptions(options: AuthOptions = {}): LoginOptions {
   };
 }
 
-function resolveOidc(options: OidcOptions): IssuerOptions {
-  checkOptions(options, KNOWN_OIDC, "auth.oidc");
+function resolveOidc(options: OidcOptions): ResolvedOidcOptions {
+  checkOptions(options, OIDC_OPTION_NAMES, "auth.oidc");
   const { issuer, userClaim = "sub", rolesClaim, allowRoot, allowHttp, ca, jwksUrl, jwksFile, bearerTokenFile } = options;
-  const audience = textsOf(options.audience, "audience");
-  const issuerAliases = textsOf(options.issuerAliases ?? [], "issuerAliases");
+  const audience = toStringList(options.audience, "audience");
+  const issuerAliases = toStringList(options.issuerAliases ?? [], "issuerAliases");
   if (audience.length === 0) throw invalidArgument("auth.oidc.audience", "at least one audience is required");
-  checkText(issuer, "issuer");
+  checkNonEmptyString(issuer, "issuer");
   for (const [name, text] of Object.entries({ userClaim, rolesClaim, jwksUrl, jwksFile, bearerTokenFile }))
-    if (text !== undefined) checkText(text, name);
+    if (text !== undefined) checkNonEmptyString(text, name);
   checkFlag(allowRoot, "auth.oidc.allowRoot");
   checkFlag(allowHttp, "auth.oidc.allowHttp");
   if (jwksFile !== undefined && (jwksUrl ?? bearerTokenFile) !== undefined)
@@ -140,18 +140,18 @@ function resolveOidc(options: OidcOptions): IssuerOptions {
   return {
     ...{ issuer, issuerAliases, audience, userClaim, rolesClaim, allowRoot, allowHttp, jwksUrl, jwksFile, bearerTokenFile },
     ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca"),
-    proxy: { http: variableOf("http_proxy"), https: variableOf("https_proxy"), bypass: variableOf("no_proxy") },
+    proxy: { http: readEnvVariable("http_proxy"), https: readEnvVariable("https_proxy"), bypass: readEnvVariable("no_proxy") },
   };
 }
 
-function checkText(text: unknown, name: string): void {
+function checkNonEmptyString(text: unknown, name: string): void {
   if (typeof text !== "string" || text === "") throw invalidArgument(`auth.oidc.${name}`, "must be a non-empty string");
 }
 
-function textsOf(given: string | readonly string[], name: string): readonly string[] {
-  const texts = [given].flat();
-  for (const text of texts) checkText(text, name);
-  return texts;
+function toStringList(value: string | readonly string[], name: string): readonly string[] {
+  const values = [value].flat();
+  for (const text of values) checkNonEmptyString(text, name);
+  return values;
 }
 
 function checkReadable(file: string, name: string): void {
@@ -164,7 +164,7 @@ function checkReadable(file: string, name: string): void {
 }
 
 /** The variables are read here because server threads have no environment. */
-function variableOf(name: string): string | undefined {
+function readEnvVariable(name: string): string | undefined {
   // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
   return [process.env[name], process.env[name.toUpperCase()]].find((value) => value !== undefined && value !== "");
 }

@@ -13,26 +13,26 @@
  */
 import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { tooMany } from "../../client/auth/fair-turns.ts";
-import { passwordProblem, type PasswordThreads } from "../../client/auth/passwords.ts";
+import { limitReachedError } from "../../client/auth/fair-turns.ts";
+import { validatePassword, type PasswordPool } from "../../client/auth/passwords.ts";
 import type { Clock } from "../../host/clock.ts";
-import { sourceOf } from "../../host/fair-share.ts";
+import { networkSource } from "../../host/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
-import { SharedWork } from "./shared-work.ts";
+import { SingleFlight } from "./shared-work.ts";
 
 /** Rate limit per address and user: a burst of this many attempts, then one per interval. */
-const FREE_GUESSES = 5;
-const GUESS_PAUSE_MS = 1_000;
+const PASSWORD_ATTEMPT_BURST = 5;
+const PASSWORD_ATTEMPT_INTERVAL_MS = 1_000;
 /** An attempt that would have to wait longer is rejected. */
-const GUESS_WAIT_MS_MAX = 5_000;
+const PASSWORD_ATTEMPT_WAIT_MS_MAX = 5_000;
 /** A queue with this many pending checks has a backlog. */
 const BACKLOG_CHECKS = 8;
 /** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
 const BACKLOG_FAILURE_MS = 1_000;
 /** Enough for about 30,000 passwords, and as many user-address pairs. */
-const TABLE_BYTES_MAX = 8 << 20;
+const PASSWORD_CACHE_BYTES_MAX = 8 << 20;
 
-export interface Guess {
+export interface PasswordAttempt {
   readonly user: string;
   readonly password: string;
   /** Undefined if the user does not exist or has no password. */
@@ -48,48 +48,56 @@ interface CheckQueue {
   drained: Promise<unknown>;
 }
 
-export class PasswordChecks {
-  readonly #threads: PasswordThreads;
+export class PasswordVerifier {
+  readonly #threads: PasswordPool;
   readonly #clock: Clock;
   /** Checked in place of a missing hash, so that the response takes equally long. */
-  readonly #decoy: string;
+  readonly #dummyHash: string;
   readonly #key = randomBytes(32);
   /** HMAC of each user's correct password. It covers the bcrypt hash, so a password change invalidates it. */
-  readonly #remembered = new BoundedMap<string>(TABLE_BYTES_MAX);
+  readonly #verifiedTags = new BoundedMap<string>(PASSWORD_CACHE_BYTES_MAX);
   /** For each user-address pair, the time by which its attempts are paid off, at one per interval. */
-  readonly #paidAt = new BoundedMap<number>(TABLE_BYTES_MAX);
+  readonly #paidOffAt = new BoundedMap<number>(PASSWORD_CACHE_BYTES_MAX);
   /** Identical concurrent attempts count once per address, and share one bcrypt run across all addresses. */
-  readonly #guesses = new SharedWork<boolean>();
-  readonly #hashes = new SharedWork<boolean>();
+  readonly #pendingAttempts = new SingleFlight<boolean>();
+  readonly #pendingHashes = new SingleFlight<boolean>();
   /** Only sources with pending checks. */
   readonly #queues = new Map<string, CheckQueue>();
 
-  constructor(threads: PasswordThreads, clock: Clock, cost: number) {
+  constructor(threads: PasswordPool, clock: Clock, cost: number) {
     this.#threads = threads;
     this.#clock = clock;
-    this.#decoy = `$2a$${String(cost).padStart(2, "0")}$${".".repeat(53)}`;
+    this.#dummyHash = `$2a$${String(cost).padStart(2, "0")}$${".".repeat(53)}`;
   }
 
   /** Rejects with OVERLOADED if the address exceeds its rate limit or too many checks are queued. */
-  async isRight({ user, password, hash, address, isRepeated = false }: Guess, signal: AbortSignal): Promise<boolean> {
-    if (passwordProblem(password) !== undefined) return false;
-    const checked = hash ?? this.#decoy;
+  async verify({ user, password, hash, address, isRepeated = false }: PasswordAttempt, signal: AbortSignal): Promise<boolean> {
+    if (validatePassword(password) !== undefined) return false;
+    const effectiveHash = hash ?? this.#dummyHash;
     const tag = createHmac("sha256", this.#key)
-      .update(JSON.stringify([user, password, checked]))
+      .update(JSON.stringify([user, password, effectiveHash]))
       .digest("base64");
     const pair = `${address} ${user}`;
-    return this.#guesses.join(`${address} ${tag}`, signal, async (ofAddress) => {
-      const waitMs = this.#count(pair);
-      if (waitMs > 0) await sleep(waitMs, undefined, { signal: ofAddress });
+    return this.#pendingAttempts.join(`${address} ${tag}`, signal, async (addressSignal) => {
+      const waitMs = this.#charge(pair);
+      if (waitMs > 0) await sleep(waitMs, undefined, { signal: addressSignal });
       // An attacker cannot compute a tag, so this comparison need not be constant-time.
-      if (this.#remembered.get(user) !== tag) {
-        const source = `${sourceOf(address)} ${isRepeated}`;
-        const check = (ofAll: AbortSignal) => this.#threads.check(password, checked, { source, signal: ofAll });
-        if (!(await this.#enqueue(source, hash !== undefined, () => this.#hashes.join(tag, ofAddress, check), ofAddress)))
+      if (this.#verifiedTags.get(user) !== tag) {
+        const source = `${networkSource(address)} ${isRepeated}`;
+        const check = (sharedSignal: AbortSignal) =>
+          this.#threads.verify(password, effectiveHash, { source, signal: sharedSignal });
+        if (
+          !(await this.#enqueue(
+            source,
+            hash !== undefined,
+            () => this.#pendingHashes.join(tag, addressSignal, check),
+            addressSignal,
+          ))
+        )
           return false;
       }
-      this.#remembered.set(user, tag);
-      this.#takeBack(pair);
+      this.#verifiedTags.set(user, tag);
+      this.#refund(pair);
       return true;
     });
   }
@@ -111,18 +119,22 @@ export class PasswordChecks {
   }
 
   /** Charges an attempt and returns how long it must wait. */
-  #count(pair: string): number {
+  #charge(pair: string): number {
     const now = this.#clock.now();
-    const paidAt = Math.max(now, this.#paidAt.get(pair) ?? now) + GUESS_PAUSE_MS;
-    const waitMs = paidAt - now - FREE_GUESSES * GUESS_PAUSE_MS;
-    if (waitMs > GUESS_WAIT_MS_MAX) throw tooMany("wrongPasswords", FREE_GUESSES + GUESS_WAIT_MS_MAX / GUESS_PAUSE_MS);
-    this.#paidAt.set(pair, paidAt);
+    const paidOffAt = Math.max(now, this.#paidOffAt.get(pair) ?? now) + PASSWORD_ATTEMPT_INTERVAL_MS;
+    const waitMs = paidOffAt - now - PASSWORD_ATTEMPT_BURST * PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (waitMs > PASSWORD_ATTEMPT_WAIT_MS_MAX)
+      throw limitReachedError(
+        "wrongPasswords",
+        PASSWORD_ATTEMPT_BURST + PASSWORD_ATTEMPT_WAIT_MS_MAX / PASSWORD_ATTEMPT_INTERVAL_MS,
+      );
+    this.#paidOffAt.set(pair, paidOffAt);
     return waitMs;
   }
 
-  #takeBack(pair: string): void {
-    const paidAt = (this.#paidAt.get(pair) ?? 0) - GUESS_PAUSE_MS;
-    if (paidAt > this.#clock.now()) this.#paidAt.set(pair, paidAt);
-    else this.#paidAt.delete(pair);
+  #refund(pair: string): void {
+    const paidOffAt = (this.#paidOffAt.get(pair) ?? 0) - PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (paidOffAt > this.#clock.now()) this.#paidOffAt.set(pair, paidOffAt);
+    else this.#paidOffAt.delete(pair);
   }
 }

@@ -1,14 +1,14 @@
 /** Deduplicates identical concurrent work (singleflight). */
 import { EngineError } from "../../errors.ts";
 
-interface Work<T> {
+interface Flight<T> {
   readonly result: Promise<T>;
   readonly controller: AbortController;
-  askers: number;
+  waiters: number;
 }
 
-export class SharedWork<T> {
-  readonly #running = new Map<string, Work<T>>();
+export class SingleFlight<T> {
+  readonly #inFlight = new Map<string, Flight<T>>();
 
   /**
    * Resolves to the result of the work in flight under this key, starting `work` if there is none.
@@ -16,30 +16,30 @@ export class SharedWork<T> {
    * its callers have left.
    */
   async join(key: string, signal: AbortSignal, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const abandoned = (): EngineError => new EngineError("ABORTED", "the call was cancelled", { reason: signal.reason });
-    if (signal.aborted) throw abandoned();
-    const shared = this.#running.get(key) ?? this.#start(key, work);
+    const abortError = (): EngineError => new EngineError("ABORTED", "the call was cancelled", { reason: signal.reason });
+    if (signal.aborted) throw abortError();
+    const flight = this.#inFlight.get(key) ?? this.#start(key, work);
     let onAbort!: () => void;
-    shared.askers++;
+    flight.waiters++;
     try {
       return await new Promise<T>((resolve, reject) => {
-        onAbort = () => reject(abandoned());
+        onAbort = () => reject(abortError());
         signal.addEventListener("abort", onAbort);
-        shared.result.then(resolve, reject);
+        flight.result.then(resolve, reject);
       });
     } finally {
       signal.removeEventListener("abort", onAbort);
-      if (--shared.askers === 0) {
-        this.#running.delete(key);
-        shared.controller.abort();
+      if (--flight.waiters === 0) {
+        this.#inFlight.delete(key);
+        flight.controller.abort();
       }
     }
   }
 
-  #start(key: string, work: (signal: AbortSignal) => Promise<T>): Work<T> {
+  #start(key: string, work: (signal: AbortSignal) => Promise<T>): Flight<T> {
     const controller = new AbortController();
-    const shared = { result: work(controller.signal), controller, askers: 0 };
-    this.#running.set(key, shared);
-    return shared;
+    const flight = { result: work(controller.signal), controller, waiters: 0 };
+    this.#inFlight.set(key, flight);
+    return flight;
   }
 }

@@ -3,22 +3,26 @@
  * the application, so unauthenticated clients may occupy only half of its default four threads.
  */
 import type * as Jose from "jose";
-import { FairTurns, type Asker } from "../../client/auth/fair-turns.ts";
+import { FairQueue, type Requester } from "../../client/auth/fair-turns.ts";
 
-const RUNNING_MAX = 2;
-const WAITING_MAX = 4_096;
+const SIGNATURE_CONCURRENCY_MAX = 2;
+const SIGNATURE_QUEUE_MAX = 4_096;
 
-let loading: Promise<typeof Jose> | undefined;
+let josePromise: Promise<typeof Jose> | undefined;
 
 /** Loads jose lazily, when the first token needs it. */
 export function loadJose(): Promise<typeof Jose> {
-  return (loading ??= import("jose"));
+  return (josePromise ??= import("jose"));
 }
 
-export class Signatures {
-  readonly #turns = new FairTurns({ limit: "waitingSignatures", runningMax: RUNNING_MAX, waitingMax: WAITING_MAX });
+export class SignatureQueue {
+  readonly #queue = new FairQueue({
+    limit: "waitingSignatures",
+    runningMax: SIGNATURE_CONCURRENCY_MAX,
+    waitingMax: SIGNATURE_QUEUE_MAX,
+  });
 
-  run<T>(asker: Asker, work: (jose: typeof Jose) => Promise<T>): Promise<T> {
-    return this.#turns.run(asker, async () => work(await loadJose()));
+  run<T>(requester: Requester, work: (jose: typeof Jose) => Promise<T>): Promise<T> {
+    return this.#queue.run(requester, async () => work(await loadJose()));
   }
 }

@@ -5,54 +5,61 @@
  */
 import { randomBytes } from "node:crypto";
 import type { JWTPayload } from "jose";
-import type { Asker } from "../../client/auth/fair-turns.ts";
-import type { Gate } from "../../client/auth/gate.ts";
-import { isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
+import type { Requester } from "../../client/auth/fair-turns.ts";
+import type { AuthCache } from "../../client/auth/gate.ts";
+import { isAuthName, type Caller } from "../../core/kv/accounts/caller.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../etcd-errors.ts";
-import type { Signatures } from "./signatures.ts";
+import type { SignatureQueue } from "./signatures.ts";
 import { TokenKeys, type AcceptedKey, type KeySource, type TokenAlgorithm } from "./token-keys.ts";
-import { badToken, digestOfJwt, withToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
+import {
+  invalidTokenError,
+  digestOfJwt,
+  withToken,
+  type VerifiedToken,
+  type AuthWarningLogger,
+  type TokenProvider,
+} from "./tokens.ts";
 
-const LOOK_MS = 5_000;
+const TOKEN_KEY_RELOAD_MS = 5_000;
 /**
  * A token signed with an unknown key triggers an immediate reload of the key files, because another
  * thread or member may have seen the new key first. This interval limits how often unauthenticated
  * clients can cause that.
  */
-const LOOK_PAUSE_MS = 100;
+const TOKEN_KEY_RELOAD_INTERVAL_MS_MIN = 100;
 
-export interface SignedTokenParts {
-  readonly gate: Gate;
+export interface SignedTokenDeps {
+  readonly authCache: AuthCache;
   readonly clock: Clock;
-  readonly signatures: Signatures;
+  readonly signatures: SignatureQueue;
   readonly source: KeySource;
   readonly ttlMs: number;
   readonly clusterId: () => string;
-  readonly warn: LoginWarning;
+  readonly warn: AuthWarningLogger;
 }
 
-export class SignedTokens implements OwnTokens {
-  readonly #parts: SignedTokenParts;
+export class SignedTokens implements TokenProvider {
+  readonly #deps: SignedTokenDeps;
   readonly #algorithm: TokenAlgorithm;
   readonly #keys: TokenKeys;
-  #lookedAt = -Infinity;
+  #reloadedAt = -Infinity;
   #timer: Timer | undefined;
 
-  constructor(parts: SignedTokenParts) {
-    this.#parts = parts;
-    this.#algorithm = parts.source.algorithm;
-    this.#keys = new TokenKeys(parts.source, parts.ttlMs);
-    this.#lookLater();
+  constructor(deps: SignedTokenDeps) {
+    this.#deps = deps;
+    this.#algorithm = deps.source.algorithm;
+    this.#keys = new TokenKeys(deps.source, deps.ttlMs);
+    this.#scheduleReload();
   }
 
-  async issue(caller: Caller, asker: Asker): Promise<string> {
-    const { gate, signatures, clock, ttlMs, clusterId } = this.#parts;
+  async issue(caller: Caller, requester: Requester): Promise<string> {
+    const { authCache, signatures, clock, ttlMs, clusterId } = this.#deps;
     const key = this.#keys.signing;
     if (key === undefined) throw etcdError("verifyOnly");
-    const revision = caller.revision! + gate.accounts.revisionOffset(clusterId());
-    return signatures.run(asker, ({ SignJWT }) =>
+    const revision = caller.revision! + authCache.authStore.revisionOffset(clusterId());
+    return signatures.run(requester, ({ SignJWT }) =>
       new SignJWT({ username: caller.user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000), cluster: clusterId() })
         .setJti(randomBytes(9).toString("base64url"))
         .setProtectedHeader({ alg: this.#algorithm, typ: "JWT" })
@@ -60,64 +67,66 @@ export class SignedTokens implements OwnTokens {
     );
   }
 
-  async verify(token: string, asker: Asker): Promise<KnownToken> {
-    const { gate, clock, clusterId } = this.#parts;
-    const tried = this.#keys.accepted;
-    let found = await this.#open(token, tried, asker);
-    if (found === undefined && clock.now() - this.#lookedAt >= LOOK_PAUSE_MS) this.#look();
-    if (found === undefined && this.#keys.accepted !== tried) found = await this.#open(token, this.#keys.accepted, asker);
-    if (found === undefined) throw badToken("token has expired, or its signature does not match any key of this member");
-    const { username: user, revision: claimed, exp, cluster } = found.claims;
-    if (!isAccountName(user) || typeof claimed !== "number" || !Number.isSafeInteger(claimed) || claimed < 1)
-      throw badToken("missing username or revision claim");
-    const revision = claimed - gate.accounts.revisionOffset(clusterId());
-    if (revision < 1) throw badToken("it was issued before a restore");
-    if (revision > gate.accounts.revision) await gate.catchUp();
+  async verify(token: string, requester: Requester): Promise<VerifiedToken> {
+    const { authCache, clock, clusterId } = this.#deps;
+    const triedKeys = this.#keys.accepted;
+    let verified = await this.#verifyWithKeys(token, triedKeys, requester);
+    if (verified === undefined && clock.now() - this.#reloadedAt >= TOKEN_KEY_RELOAD_INTERVAL_MS_MIN) this.#reloadKeys();
+    if (verified === undefined && this.#keys.accepted !== triedKeys)
+      verified = await this.#verifyWithKeys(token, this.#keys.accepted, requester);
+    if (verified === undefined)
+      throw invalidTokenError("token has expired, or its signature does not match any key of this member");
+    const { username: user, revision: claimed, exp, cluster } = verified.claims;
+    if (!isAuthName(user) || typeof claimed !== "number" || !Number.isSafeInteger(claimed) || claimed < 1)
+      throw invalidTokenError("missing username or revision claim");
+    const revision = claimed - authCache.authStore.revisionOffset(clusterId());
+    if (revision < 1) throw invalidTokenError("it was issued before a restore");
+    if (revision > authCache.authStore.revision) await authCache.catchUp();
     // A token with a future revision could not be invalidated by a password change.
-    if (revision > gate.accounts.revision) throw badToken("token revision is ahead of this cluster");
+    if (revision > authCache.authStore.revision) throw invalidTokenError("token revision is ahead of this cluster");
     if (cluster !== undefined && cluster !== clusterId())
-      throw badToken("token was issued by another cluster, or before a restore");
-    const { key } = found;
+      throw invalidTokenError("token was issued by another cluster, or before a restore");
+    const { key } = verified;
     const caller = withToken({ user, revision }, digestOfJwt(token));
-    const endsAtMs = exp! * 1_000;
-    return { caller, endsAtMs, use: () => clock.wallNow() < Math.min(endsAtMs, key.endsAtMs) };
+    const expiresAtMs = exp! * 1_000;
+    return { caller, expiresAtMs, use: () => clock.wallNow() < Math.min(expiresAtMs, key.expiresAtMs) };
   }
 
   close(): void {
     this.#timer?.cancel();
   }
 
-  #open(
+  #verifyWithKeys(
     token: string,
     keys: readonly AcceptedKey[],
-    asker: Asker,
+    requester: Requester,
   ): Promise<{ claims: JWTPayload; key: AcceptedKey } | undefined> {
-    const { signatures, clock } = this.#parts;
-    return signatures.run(asker, async ({ jwtVerify }) => {
+    const { signatures, clock } = this.#deps;
+    return signatures.run(requester, async ({ jwtVerify }) => {
       const wallMs = clock.wallNow();
-      const terms = { algorithms: [this.#algorithm], requiredClaims: ["exp"], currentDate: new Date(wallMs) };
-      for (const key of keys.filter(({ endsAtMs }) => endsAtMs > wallMs)) {
-        const result = await jwtVerify(token, key.key, terms).catch(() => undefined);
+      const verifyOptions = { algorithms: [this.#algorithm], requiredClaims: ["exp"], currentDate: new Date(wallMs) };
+      for (const key of keys.filter(({ expiresAtMs }) => expiresAtMs > wallMs)) {
+        const result = await jwtVerify(token, key.key, verifyOptions).catch(() => undefined);
         if (result !== undefined) return { claims: result.payload, key };
       }
       return undefined;
     });
   }
 
-  #look(): void {
-    const { clock, warn } = this.#parts;
-    this.#lookedAt = clock.now();
+  #reloadKeys(): void {
+    const { clock, warn } = this.#deps;
+    this.#reloadedAt = clock.now();
     try {
-      this.#keys.look(clock.wallNow());
+      this.#keys.reload(clock.wallNow());
     } catch (error) {
       warn("failed to reload token keys; keeping the previous keys", messageOf(error));
     }
   }
 
-  #lookLater(): void {
-    this.#timer = this.#parts.clock.setTimer(LOOK_MS, () => {
-      this.#look();
-      this.#lookLater();
+  #scheduleReload(): void {
+    this.#timer = this.#deps.clock.setTimer(TOKEN_KEY_RELOAD_MS, () => {
+      this.#reloadKeys();
+      this.#scheduleReload();
     });
     this.#timer.unref?.();
   }

@@ -10,7 +10,7 @@ import { checkChoice, checkOptions } from "../../client/checks.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 
 /** The key type that each algorithm requires. For ECDSA, the curve name. */
-const KEY_KINDS = {
+const KEY_TYPES = {
   RS256: "rsa",
   RS384: "rsa",
   RS512: "rsa",
@@ -26,10 +26,10 @@ const KEY_KINDS = {
   HS512: "secret",
 } as const;
 
-export type TokenAlgorithm = keyof typeof KEY_KINDS;
+export type TokenAlgorithm = keyof typeof KEY_TYPES;
 
 /** Algorithm names, as spelled in tokens and in etcd's `sign-method`. */
-export const TOKEN_ALGORITHMS = Object.keys(KEY_KINDS) as readonly TokenAlgorithm[];
+export const TOKEN_ALGORITHMS = Object.keys(KEY_TYPES) as readonly TokenAlgorithm[];
 
 /** Token signing settings. A key is a path, PEM text or bytes. Files are reloaded every 5 seconds. */
 export interface SignedTokenOptions {
@@ -45,31 +45,31 @@ export interface SignedTokenOptions {
 }
 
 /** A key as loaded at startup, with its path if the file can be reloaded. */
-interface KeyPart {
+interface KeyMaterial {
   readonly bytes: Uint8Array;
   readonly file: string | undefined;
 }
 
 export interface KeySource {
   readonly algorithm: TokenAlgorithm;
-  readonly privateKey: KeyPart | undefined;
-  readonly publicKey: KeyPart | undefined;
+  readonly privateKey: KeyMaterial | undefined;
+  readonly publicKey: KeyMaterial | undefined;
 }
 
-/** A verification key that is accepted until the wall-clock time `endsAtMs`. */
+/** A verification key that is accepted until the wall-clock time `expiresAtMs`. */
 export interface AcceptedKey {
   readonly key: KeyObject;
-  endsAtMs: number;
+  expiresAtMs: number;
 }
 
 const OPTION = "auth.signedTokens";
-const KNOWN = new Set(["algorithm", "privateKey", "publicKey"]);
-const FILE_BYTES_MAX = 65_536;
+const OPTION_NAMES = new Set(["algorithm", "privateKey", "publicKey"]);
+const TOKEN_KEY_FILE_BYTES_MAX = 65_536;
 /**
  * Limits the cost of an invalid token, which is tried against every key. Retired keys have the same
  * limit.
  */
-const KEYS_MAX = 8;
+const TOKEN_KEYS_MAX = 8;
 /** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
 const SECRET_BYTES_MIN = 32;
 const RSA_BITS_MIN = 2_048;
@@ -77,25 +77,25 @@ const PEM_BLOCK = /-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----/g;
 
 /** Loads and validates the keys. Throws INVALID_ARGUMENT. */
 export function resolveKeySource(options: SignedTokenOptions): KeySource {
-  checkOptions(options, KNOWN, OPTION);
+  checkOptions(options, OPTION_NAMES, OPTION);
   const { algorithm } = options;
   checkChoice(algorithm ?? "", `${OPTION}.algorithm`, TOKEN_ALGORITHMS);
-  const privateKey = readPart(options.privateKey, `${OPTION}.privateKey`);
-  const source = { algorithm, privateKey, publicKey: readPart(options.publicKey, `${OPTION}.publicKey`) };
+  const privateKey = readKeyMaterial(options.privateKey, `${OPTION}.privateKey`);
+  const source = { algorithm, privateKey, publicKey: readKeyMaterial(options.publicKey, `${OPTION}.publicKey`) };
   parseKeys(source);
   return source;
 }
 
-function readPart(given: string | Uint8Array | undefined, argument: string): KeyPart | undefined {
-  if (given === undefined) return undefined;
-  if (given instanceof Uint8Array) return { bytes: Uint8Array.from(given), file: undefined };
-  if (typeof given !== "string") throw invalidArgument(argument, "must be a path, a PEM string or bytes");
-  if (isPem(given)) return { bytes: new TextEncoder().encode(given), file: undefined };
+function readKeyMaterial(value: string | Uint8Array | undefined, argument: string): KeyMaterial | undefined {
+  if (value === undefined) return undefined;
+  if (value instanceof Uint8Array) return { bytes: Uint8Array.from(value), file: undefined };
+  if (typeof value !== "string") throw invalidArgument(argument, "must be a path, a PEM string or bytes");
+  if (isPem(value)) return { bytes: new TextEncoder().encode(value), file: undefined };
   try {
-    const found = statSync(given);
-    if (found.size > FILE_BYTES_MAX) throw new RangeError(`file exceeds ${FILE_BYTES_MAX / 1_024} KiB`);
+    const stats = statSync(value);
+    if (stats.size > TOKEN_KEY_FILE_BYTES_MAX) throw new RangeError(`file exceeds ${TOKEN_KEY_FILE_BYTES_MAX / 1_024} KiB`);
     // Only regular files are reloaded, since a second read of a pipe would block.
-    return { bytes: Uint8Array.from(readFileSync(given)), file: found.isFile() ? path.resolve(given) : undefined };
+    return { bytes: Uint8Array.from(readFileSync(value)), file: stats.isFile() ? path.resolve(value) : undefined };
   } catch (cause) {
     // Do not echo the value, which may be a secret that was passed in place of a path.
     throw invalidArgument(argument, `failed to read key file: ${(cause as NodeJS.ErrnoException).code ?? messageOf(cause)}`);
@@ -103,24 +103,24 @@ function readPart(given: string | Uint8Array | undefined, argument: string): Key
 }
 
 function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: KeyObject | undefined; accepted: KeyObject[] } {
-  if (KEY_KINDS[algorithm] === "secret") {
+  if (KEY_TYPES[algorithm] === "secret") {
     if (privateKey === undefined || privateKey.bytes.length < SECRET_BYTES_MIN)
       throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} requires a secret of at least ${SECRET_BYTES_MIN} bytes`);
     const secret = createSecretKey(privateKey.bytes);
     return { signing: secret, accepted: [secret] };
   }
   const signing = privateKey && parseKey(algorithm, "privateKey", () => createPrivateKey(Buffer.from(privateKey.bytes)));
-  const own = signing && createPublicKey(signing);
+  const derivedPublicKey = signing && createPublicKey(signing);
   if (publicKey === undefined) {
-    if (own === undefined) throw invalidArgument(OPTION, "it needs privateKey or publicKey");
-    return { signing, accepted: [own] };
+    if (derivedPublicKey === undefined) throw invalidArgument(OPTION, "it needs privateKey or publicKey");
+    return { signing, accepted: [derivedPublicKey] };
   }
   const text = Buffer.from(publicKey.bytes).toString("latin1");
   const blocks = text.match(PEM_BLOCK) ?? [];
-  if (blocks.length === 0 || blocks.length > KEYS_MAX || blocks.length !== text.split("-----BEGIN").length - 1)
-    throw invalidArgument(`${OPTION}.publicKey`, `must contain 1 to ${KEYS_MAX} complete PEM-encoded keys`);
+  if (blocks.length === 0 || blocks.length > TOKEN_KEYS_MAX || blocks.length !== text.split("-----BEGIN").length - 1)
+    throw invalidArgument(`${OPTION}.publicKey`, `must contain 1 to ${TOKEN_KEYS_MAX} complete PEM-encoded keys`);
   const accepted = blocks.map((block) => parseKey(algorithm, "publicKey", () => createPublicKey(block)));
-  if (own !== undefined && !accepted.some((key) => key.equals(own)))
+  if (derivedPublicKey !== undefined && !accepted.some((key) => key.equals(derivedPublicKey)))
     throw invalidArgument(`${OPTION}.publicKey`, "no public key matches the private key");
   return { signing, accepted };
 }
@@ -133,9 +133,9 @@ function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObjec
     throw invalidArgument(`${OPTION}.${name}`, `failed to parse PEM key: ${messageOf(cause)}`);
   }
   const { namedCurve, modulusLength = RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
-  const kind = namedCurve ?? key.asymmetricKeyType;
-  if (kind !== KEY_KINDS[algorithm])
-    throw invalidArgument(`${OPTION}.${name}`, `${algorithm} requires a key of type ${KEY_KINDS[algorithm]}, got ${kind}`);
+  const keyType = namedCurve ?? key.asymmetricKeyType;
+  if (keyType !== KEY_TYPES[algorithm])
+    throw invalidArgument(`${OPTION}.${name}`, `${algorithm} requires a key of type ${KEY_TYPES[algorithm]}, got ${keyType}`);
   if (modulusLength < RSA_BITS_MIN) throw invalidArgument(`${OPTION}.${name}`, `RSA key must have at least ${RSA_BITS_MIN} bits`);
   return key;
 }
@@ -154,9 +154,9 @@ export class TokenKeys {
     this.#source = source;
     try {
       // A restarted thread must not resurrect a key that was retired long ago.
-      this.#take(reread(source), 0);
+      this.#install(rereadKeyFiles(source), 0);
     } catch {
-      this.#take(source, 0);
+      this.#install(source, 0);
     }
   }
 
@@ -164,29 +164,29 @@ export class TokenKeys {
    * Reloads the files and returns whether they changed. If they are invalid or do not match each
    * other, throws INVALID_ARGUMENT and keeps the old keys.
    */
-  look(wallMs: number): boolean {
-    const found = reread(this.#source);
-    const isSame = (part: "privateKey" | "publicKey"): boolean =>
-      found[part] === undefined || Buffer.compare(found[part].bytes, this.#source[part]!.bytes) === 0;
+  reload(wallMs: number): boolean {
+    const reloaded = rereadKeyFiles(this.#source);
+    const isSame = (name: "privateKey" | "publicKey"): boolean =>
+      reloaded[name] === undefined || Buffer.compare(reloaded[name].bytes, this.#source[name]!.bytes) === 0;
     if (isSame("privateKey") && isSame("publicKey")) return false;
-    this.#take(found, wallMs);
+    this.#install(reloaded, wallMs);
     return true;
   }
 
-  #take(source: KeySource, wallMs: number): void {
+  #install(source: KeySource, wallMs: number): void {
     const { signing, accepted } = parseKeys(source);
-    for (const old of this.accepted) old.endsAtMs = Math.min(old.endsAtMs, wallMs + this.#ttlMs);
-    const left = this.accepted.filter((old) => old.endsAtMs > wallMs && !accepted.some((key) => key.equals(old.key)));
-    this.accepted = [...accepted.map((key) => ({ key, endsAtMs: Infinity })), ...left.slice(0, KEYS_MAX)];
+    for (const old of this.accepted) old.expiresAtMs = Math.min(old.expiresAtMs, wallMs + this.#ttlMs);
+    const retired = this.accepted.filter((old) => old.expiresAtMs > wallMs && !accepted.some((key) => key.equals(old.key)));
+    this.accepted = [...accepted.map((key) => ({ key, expiresAtMs: Infinity })), ...retired.slice(0, TOKEN_KEYS_MAX)];
     this.signing = signing;
     this.#source = source;
   }
 }
 
-function reread(source: KeySource): KeySource {
-  const again = (name: "privateKey" | "publicKey"): KeyPart | undefined => {
+function rereadKeyFiles(source: KeySource): KeySource {
+  const rereadKey = (name: "privateKey" | "publicKey"): KeyMaterial | undefined => {
     const file = source[name]?.file;
-    return file === undefined ? source[name] : readPart(file, `${OPTION}.${name}`);
+    return file === undefined ? source[name] : readKeyMaterial(file, `${OPTION}.${name}`);
   };
-  return { algorithm: source.algorithm, privateKey: again("privateKey"), publicKey: again("publicKey") };
+  return { algorithm: source.algorithm, privateKey: rereadKey("privateKey"), publicKey: rereadKey("publicKey") };
 }

@@ -3,7 +3,7 @@
  * every field is checked and every command parsed here. All functions throw INVALID_ARGUMENT, or
  * the error for a rejected command.
  */
-import { refusalError } from "../../client/calls/refusal-errors.ts";
+import { rejectionError } from "../../client/calls/refusal-errors.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
 import type { WatchOrder } from "../../client/watches/feed.ts";
 import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
@@ -12,19 +12,19 @@ import { checkTxn } from "../../core/kv/commands/txn-check.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
-import { CLIENT_SESSION_PLACE, withShortBounds } from "../../core/kv/limits.ts";
-import { ReadReader, READS_MAX } from "../../core/kv/reads/point-reads.ts";
-import { limitOf, type RefusalCode } from "../../core/kv/refusals.ts";
+import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limits.ts";
+import { PointReadDecoder, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { limitForCode, type RejectionCode } from "../../core/kv/refusals.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
-import type { Call, AnsweredCall } from "../../node/context/call-table.ts";
+import type { Call, UnaryNodeCall } from "../../node/context/call-table.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
-import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
-import { isTokenChange, readAccountChange } from "../../core/kv/accounts/account-change.ts";
+import { CLIENT_SESSION, REMOTE_REQUEST_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
+import { isTokenChange, readAuthChange } from "../../core/kv/accounts/account-change.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 
@@ -42,53 +42,53 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_LEASE_REVOKE,
   command.OP_SESSION_OPEN,
   command.OP_SESSION_CLOSE,
-  command.OP_ACCOUNTS,
+  command.OP_AUTH,
 ]);
 /** A client needs a session before it can change users and roles. */
-const ACCOUNT_OPS: ReadonlySet<number> = new Set([command.OP_ACCOUNTS, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
+const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
 /**
  * Minimum progress interval per thousand watches, so that progress notifications cannot saturate a
  * thread.
  */
-const PROGRESS_MS_MIN = 100;
-const PAGE_BYTES_MAX: number = 1 << 20;
+const REMOTE_WATCH_PROGRESS_MS_MIN = 100;
+const REMOTE_PAGE_BYTES_MAX: number = 1 << 20;
 
 /** Returns the validated call, which still uses the client's IDs but owns its bytes. */
-export function checkedCall(request: RemoteRequest, limits: MemberLimits): AnsweredCall {
+export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {
   const { write, read, read_txn: txn, range, lease, hash, backup, move_leader: to, change } = request;
-  const asked = { call: request.id, timeoutMs: Math.min(request.timeout_ms, STREAM_WAIT_MS_MAX) };
-  if (write !== undefined) return { kind: "write", ...asked, ...checkedWrite(write, limits) };
-  const reading = { ...asked, ...checkedFreshness(request) };
-  if (read !== undefined) return { kind: "read", ...reading, ...checkedKeys(read) };
-  if (range !== undefined) return { kind: "range", ...reading, ...checkedRange(range, limits) };
+  const common = { call: request.id, timeoutMs: Math.min(request.timeout_ms, REMOTE_REQUEST_WAIT_MS_MAX) };
+  if (write !== undefined) return { kind: "write", ...common, ...parseWrite(write, limits) };
+  const readCommon = { ...common, ...parseFreshness(request) };
+  if (read !== undefined) return { kind: "read", ...readCommon, ...parseReadKeys(read) };
+  if (range !== undefined) return { kind: "range", ...readCommon, ...parseRange(range, limits) };
   if (txn !== undefined) {
-    demand(isReadOnly(checkedTxn(txn, limits)), "a transaction with writes must be sent as a write");
-    return { kind: "readTxn", ...reading, txn: new Uint8Array(txn), bytesMax: limits.answerBytesMax };
+    ensure(isReadOnly(parseTxn(txn, limits)), "a transaction with writes must be sent as a write");
+    return { kind: "readTxn", ...readCommon, txn: new Uint8Array(txn), bytesMax: limits.responseBytesMax };
   }
   if (lease !== undefined) {
-    demand(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
-    return { kind: "lease", ...reading, lease: lease.id, keys: lease.keys };
+    ensure(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
+    return { kind: "lease", ...readCommon, lease: lease.id, keys: lease.keys };
   }
-  if (request.leases !== undefined) return { kind: "leases", ...reading };
-  if (request.members !== undefined) return { kind: "members", ...asked };
+  if (request.leases !== undefined) return { kind: "leases", ...readCommon };
+  if (request.members !== undefined) return { kind: "members", ...common };
   if (request.accounts !== undefined) {
     const list = request.accounts;
-    demand(list === "none" || list === "users" || list === "roles", "unknown auth store list");
-    return { kind: "accounts", ...asked, list };
+    ensure(list === "none" || list === "users" || list === "roles", "unknown auth store list");
+    return { kind: "authInfo", ...common, list };
   }
-  if (request.inspect !== undefined) return { kind: "inspect", ...asked, limitsOf: "all" };
-  if (hash !== undefined) return { kind: "hash", ...asked, revision: hash };
-  if (backup !== undefined) return { kind: "backup", ...asked, backup };
-  if (to !== undefined) return { kind: "moveLeader", ...asked, to: to === "" ? undefined : memberId(to) };
-  if (change !== undefined) return { kind: "changeMember", ...asked, change: checkedChange(change) };
+  if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
+  if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
+  if (backup !== undefined) return { kind: "backup", ...common, backup };
+  if (to !== undefined) return { kind: "moveLeader", ...common, to: to === "" ? undefined : parseMemberId(to) };
+  if (change !== undefined) return { kind: "changeMember", ...common, change: parseMemberChange(change) };
   throw new EngineError("UNSUPPORTED", "this member does not support the call", { feature: "call", server: "member" });
 }
 
-/** `others` is the number of watches that this thread already has. */
-export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, others: number): WatchOrder {
-  const { start, end } = withShortBounds(watch);
-  demand(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "unknown watch filter");
-  demand(!watch.initial || watch.from_revision === 0, "watch cannot have both initial and from_revision");
+/** `watchCount` is the number of watches that this thread already has. */
+export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, watchCount: number): WatchOrder {
+  const { start, end } = truncateBounds(watch);
+  ensure(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "unknown watch filter");
+  ensure(!watch.initial || watch.from_revision === 0, "watch cannot have both initial and from_revision");
   return {
     interval: { start: new Uint8Array(start), end: end === undefined ? undefined : new Uint8Array(end) },
     fromRevision: watch.from_revision === 0 ? undefined : watch.from_revision,
@@ -97,53 +97,53 @@ export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, other
     only: WIRE_FILTERS[watch.only],
     onGap: watch.reset_on_gap ? "reset" : "throw",
     // The minimum rises in steps, because only watches with the same interval can share a feed.
-    progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(others / 1_000) * PROGRESS_MS_MIN),
+    progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(watchCount / 1_000) * REMOTE_WATCH_PROGRESS_MS_MIN),
   };
 }
 
-function checkedWrite(
+function parseWrite(
   { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
   limits: MemberLimits,
-): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isOfAccounts" | "isWide" | "isRelayed"> {
+): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isAuthChange" | "isWide" | "isRelayed"> {
   const reader = new command.CommandReader();
   // Whether the cluster has reached a command's feature level is for the members to check.
   reader.open(bytes, FEATURE_LEVEL);
   let commands = 0;
   let isUrgent = true;
-  let isOfAccounts = true;
+  let isAuthChange = true;
   let isWide = false;
-  for (let at = 0; at < bytes.length; at += reader.length) {
-    demand(commands < CLIENT_SESSION.window, `write exceeds ${CLIENT_SESSION.window} commands`);
+  for (let offset = 0; offset < bytes.length; offset += reader.length) {
+    ensure(commands < CLIENT_SESSION.window, `write exceeds ${CLIENT_SESSION.window} commands`);
     isWide = checkNextCommand(reader, commands++, limits) || isWide;
     isUrgent &&= reader.op === command.OP_LEASE_RENEW;
-    isOfAccounts &&= ACCOUNT_OPS.has(reader.op);
+    isAuthChange &&= AUTH_OPS.has(reader.op);
   }
-  demand(commands > 0, "write contains no commands");
+  ensure(commands > 0, "write contains no commands");
   const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
   record.set(bytes, BATCH_PREFIX_BYTES);
   if (session !== undefined) {
     checkSessionOwner(session.low);
-    demand(session.acked < session.sequence, "write sequence must be greater than the acknowledged sequence");
+    ensure(session.acked < session.sequence, "write sequence must be greater than the acknowledged sequence");
     writeBatchSession(record, session);
   }
-  return { record, commands, inSessions: session !== undefined, isUrgent, isOfAccounts, isWide, isRelayed: true };
+  return { record, commands, inSessions: session !== undefined, isUrgent, isAuthChange, isWide, isRelayed: true };
 }
 
 /** Returns whether the command is wide. */
-function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): boolean {
+function checkNextCommand(reader: command.CommandReader, position: number, limits: MemberLimits): boolean {
   const fault = reader.next();
-  demand(fault !== "end", "truncated command");
-  if (fault !== undefined) throw refused(fault);
-  if (reader.length > limits.requestBytesMax) throw refused("requestBytes", limits.requestBytesMax);
-  demand(CLIENT_OPS.has(reader.op), "only members may send this command");
+  ensure(fault !== "end", "truncated command");
+  if (fault !== undefined) throw commandRejection(fault);
+  if (reader.length > limits.requestBytesMax) throw commandRejection("requestBytes", limits.requestBytesMax);
+  ensure(CLIENT_OPS.has(reader.op), "only members may send this command");
   // Only a member may say that somebody has logged in or out.
-  const change = reader.op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
-  demand(change === undefined || !isTokenChange(change), "only members may send this auth change");
-  if (reader.op === command.OP_TXN) return isWideTxn(checkedTxn(reader.value(), limits));
+  const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
+  ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
+  if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {
-    checkSessionOwner(place);
-    demand(
+    checkSessionOwner(position);
+    ensure(
       reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs,
       "session window or lifetime exceeds the limit",
     );
@@ -152,66 +152,66 @@ function checkNextCommand(reader: command.CommandReader, place: number, limits: 
 }
 
 function checkSessionOwner(lowWord: number): void {
-  demand((lowWord & 0xffff) === CLIENT_SESSION_PLACE, "not a client session");
+  ensure((lowWord & 0xffff) === CLIENT_SESSION_POSITION, "not a client session");
 }
 
-function checkedTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
+function parseTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
   const txn = readTxn(bytes);
-  if (typeof txn === "string") throw refused(txn);
+  if (typeof txn === "string") throw commandRejection(txn);
   const fault = checkTxn(txn, txnOpsMax);
-  if (fault !== undefined) throw refused(fault, fault === "txnOps" ? txnOpsMax : undefined);
+  if (fault !== undefined) throw commandRejection(fault, fault === "txnOps" ? txnOpsMax : undefined);
   return txn;
 }
 
-function checkedKeys({
+function parseReadKeys({
   keys,
   revision,
   mod_revisions: modRevisions,
 }: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision" | "modRevisions"> {
-  const reader = new ReadReader(keys);
+  const reader = new PointReadDecoder(keys);
   let count = 0;
-  while (count <= READS_MAX && reader.next() !== undefined) count++;
-  demand(count > 0 && count <= READS_MAX, `read must contain 1 to ${READS_MAX} keys`);
-  demand(modRevisions.length === 0 || modRevisions.length === count, "mod_revisions must contain one revision per key");
+  while (count <= POINT_READS_MAX && reader.next() !== undefined) count++;
+  ensure(count > 0 && count <= POINT_READS_MAX, `read must contain 1 to ${POINT_READS_MAX} keys`);
+  ensure(modRevisions.length === 0 || modRevisions.length === count, "mod_revisions must contain one revision per key");
   return { reads: new Uint8Array(keys), count, revision, modRevisions: modRevisions.length === 0 ? undefined : modRevisions };
 }
 
-function checkedRange(
+function parseRange(
   { txn, bytes_max: bytesMax, pin, pinned }: ProtoMessage<"d_engine.remote.Range">,
   limits: MemberLimits,
 ): Pick<Call<"range">, "request" | "bytesMax" | "pin" | "pinned"> {
-  const [op] = checkedTxn(new Uint8Array(txn), limits).success;
-  demand(op?.kind === "range", "transaction contains no range");
-  demand(bytesMax === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
-  return { request: op.request, bytesMax: Math.min(bytesMax, PAGE_BYTES_MAX), pin, pinned };
+  const [op] = parseTxn(new Uint8Array(txn), limits).success;
+  ensure(op?.kind === "range", "transaction contains no range");
+  ensure(bytesMax === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
+  return { request: op.request, bytesMax: Math.min(bytesMax, REMOTE_PAGE_BYTES_MAX), pin, pinned };
 }
 
-function checkedFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
+function parseFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
   const consistency = WIRE_CONSISTENCIES[freshness?.consistency ?? 0];
-  demand(consistency !== undefined, "unknown consistency level");
+  ensure(consistency !== undefined, "unknown consistency level");
   return { consistency, minRevision: freshness?.min_revision ?? 0, stalenessMsMax: freshness?.staleness_ms_max };
 }
 
-function checkedChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterChange {
+function parseMemberChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterChange {
   const { what, peer_address: peerAddress, promotable } = change;
   if (what === "finishUpgrade") return { what, featureLevel: 0 };
-  const id = memberId(change.id);
+  const id = parseMemberId(change.id);
   if (what === "remove" || what === "promote" || what === "demote" || what === "repair") return { what, id };
-  if (what === "replace") return { what, id, by: memberId(change.by) };
-  demand(what === "add" || what === "update", "unknown membership change");
-  demand(areDialable(peerAddress), 'peer address must be "host:port"');
+  if (what === "replace") return { what, id, by: parseMemberId(change.by) };
+  ensure(what === "add" || what === "update", "unknown membership change");
+  ensure(areDialable(peerAddress), 'peer address must be "host:port"');
   return what === "add" ? { what, id, peerAddress, promotable } : { what, id, peerAddress };
 }
 
-function memberId(id: string): string {
-  demand(isMemberId(id), "member ID must be 16 hex digits");
+function parseMemberId(id: string): string {
+  ensure(isMemberId(id), "member ID must be 16 hex digits");
   return id;
 }
 
-function refused(code: RefusalCode, max: number = limitOf(code)): EngineError {
-  return refusalError({ code, max, lease: undefined });
+function commandRejection(code: RejectionCode, max: number = limitForCode(code)): EngineError {
+  return rejectionError({ code, max, lease: undefined });
 }
 
-function demand(holds: boolean, reason: string): asserts holds {
-  if (!holds) throw invalidArgument("request", reason);
+function ensure(condition: boolean, reason: string): asserts condition {
+  if (!condition) throw invalidArgument("request", reason);
 }

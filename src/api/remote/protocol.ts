@@ -3,20 +3,20 @@
  * (proto/d_engine_remote.proto). The responses are the same messages that a node sends to
  * in-process callers.
  */
-import type { CallId, FromNode, NodeStatus, Watched } from "../../node/context/boundary.ts";
+import type { CallId, FromNode, NodeStatus, WatchUpdate } from "../../node/context/boundary.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 
 /** Maximum number of in-flight requests per stream, not counting watches. */
-export const STREAM_CALLS_MAX = 1_024;
+export const REMOTE_STREAM_CALLS_MAX = 1_024;
 /** Maximum time that a member waits on one request. A client with a longer timeout retries. */
-export const STREAM_WAIT_MS_MAX = 60_000;
+export const REMOTE_REQUEST_WAIT_MS_MAX = 60_000;
 /** This window lets the log hold the sessions of about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
 /**
  * A call ID that refers to the stream itself. UNAUTHENTICATED for it means that the stream's token
  * is no longer valid.
  */
-export const WHOLE_STREAM = 0;
+export const STREAM_CALL_ID = 0;
 
 /** Limits that a member imposes on its clients. Most are documented with the engine's settings. */
 export interface MemberLimits {
@@ -24,12 +24,12 @@ export interface MemberLimits {
   readonly messageBytesMax: number;
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
-  readonly answerBytesMax: number;
+  readonly responseBytesMax: number;
   readonly keptTtlMsMin: number;
 }
 
 /** Any message from a member. */
-export type RemoteAnswer =
+export type RemoteResponse =
   | FromNode
   | {
       readonly kind: "hello";
@@ -41,40 +41,40 @@ export type RemoteAnswer =
   | { readonly kind: "pong" };
 
 /** Fields sent as raw bytes, by response kind. */
-const PACKED: ReadonlyMap<string, readonly string[]> = new Map([
+const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
   ["written", ["results"]],
-  ["read", ["answers", "leftOut"]],
+  ["read", ["results", "omitted"]],
   ["range", ["kvs"]],
-  ["watched", ["bytes"]],
+  ["watchUpdate", ["bytes"]],
   ["backup", ["bytes"]],
 ]);
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
 /** `revision` is the member's latest applied revision. */
-export function packAnswer(answer: RemoteAnswer, revision: number): MessageInit<"d_engine.remote.Answer"> {
-  const fields: Record<string, unknown> = { ...answer };
+export function packRemoteResponse(response: RemoteResponse, revision: number): MessageInit<"d_engine.remote.Answer"> {
+  const fields: Record<string, unknown> = { ...response };
   const packed: Uint8Array[] = [];
-  for (const name of PACKED.get(answer.kind) ?? []) {
-    packed.push((fields[name] as Uint8Array | undefined) ?? NOTHING);
+  for (const name of PACKED_FIELDS.get(response.kind) ?? []) {
+    packed.push((fields[name] as Uint8Array | undefined) ?? EMPTY);
     fields[name] = undefined;
   }
-  if (answer.kind === "leases") Object.assign(fields, { idHigh: [...answer.idHigh], idLow: [...answer.idLow] });
-  if (answer.kind === "lease" && answer.found !== undefined) {
-    packed.push(answer.found.keys);
-    fields["found"] = { ...answer.found, keys: undefined };
+  if (response.kind === "leases") Object.assign(fields, { idHigh: [...response.idHigh], idLow: [...response.idLow] });
+  if (response.kind === "lease" && response.info !== undefined) {
+    packed.push(response.info.keys);
+    fields["found"] = { ...response.info, keys: undefined };
   }
   return { revision, fields: JSON.stringify(fields), packed };
 }
 
 /** Throws if `fields` is not a JSON object. The result aliases the message's bytes. */
-export function unpackAnswer({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteAnswer {
-  const answer = JSON.parse(fields) as RemoteAnswer;
-  PACKED.get(answer.kind)?.forEach((name, at) => Reflect.set(answer, name, packed[at] ?? NOTHING));
-  if (answer.kind === "leases")
-    return { ...answer, idHigh: Uint32Array.from(answer.idHigh), idLow: Uint32Array.from(answer.idLow) };
-  if (answer.kind === "lease" && answer.found !== undefined)
-    return { ...answer, found: { ...answer.found, keys: packed[0] ?? NOTHING } };
-  return answer;
+export function unpackRemoteResponse({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteResponse {
+  const response = JSON.parse(fields) as RemoteResponse;
+  PACKED_FIELDS.get(response.kind)?.forEach((name, i) => Reflect.set(response, name, packed[i] ?? EMPTY));
+  if (response.kind === "leases")
+    return { ...response, idHigh: Uint32Array.from(response.idHigh), idLow: Uint32Array.from(response.idLow) };
+  if (response.kind === "lease" && response.info !== undefined)
+    return { ...response, info: { ...response.info, keys: packed[0] ?? EMPTY } };
+  return response;
 }
 
 /** The index in each list is the wire value. */
@@ -82,12 +82,12 @@ export const WIRE_CONSISTENCIES = ["linearizable", "lease", "eventual"] as const
 export const WIRE_FILTERS: readonly ("puts" | "deletes" | undefined)[] = [undefined, "puts", "deletes"];
 
 /** Builds a watch message. Omitted fields are empty. */
-export function watchedOf(call: CallId, fields: Partial<Watched> & Pick<Watched, "what">): Watched {
+export function createWatchMessage(call: CallId, fields: Partial<WatchUpdate> & Pick<WatchUpdate, "type">): WatchUpdate {
   return {
-    kind: "watched",
+    kind: "watchUpdate",
     call,
     revision: 0,
-    bytes: NOTHING,
+    bytes: EMPTY,
     count: 0,
     reason: undefined,
     compactRevision: 0,

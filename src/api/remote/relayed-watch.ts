@@ -6,16 +6,16 @@ import { FeedMember } from "../../client/watches/feed-member.ts";
 import type { WatchFeed, WatchOrder, WatchReader } from "../../client/watches/feed.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
 import type { EngineError } from "../../errors.ts";
-import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
-import { watchedOf } from "./protocol.ts";
-import type { WatchRights } from "../../client/watches/judged-watch.ts";
-import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
+import type { CallId, FromNode, WatchUpdate } from "../../node/context/boundary.ts";
+import { createWatchMessage } from "./protocol.ts";
+import type { WatchPermissions } from "../../client/watches/judged-watch.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limits.ts";
 
 /** The stream that carries the watch. */
-export interface WatchOutlet {
+export interface WatchTransport {
   /** Returns whether the stream is writable. If not, the watch is woken once it is. */
-  hasRoomFor(watch: RelayedWatch): boolean;
-  send(answer: FromNode): void;
+  isWritableFor(watch: RelayedWatch): boolean;
+  send(response: FromNode): void;
   /** The watch has ended. If there is no error, the client has already been notified. */
   onWatchEnd(id: CallId, error: EngineError | undefined): void;
 }
@@ -24,13 +24,13 @@ export class RelayedWatch implements WatchReader {
   readonly gathers = false;
   readonly member: FeedMember;
   readonly #id: CallId;
-  readonly #outlet: WatchOutlet;
+  readonly #transport: WatchTransport;
   #creditBytes = 0;
 
-  constructor(watches: LocalWatches, order: WatchOrder, id: CallId, outlet: WatchOutlet, rights: WatchRights) {
-    this.member = new FeedMember(watches, order, this, rights);
+  constructor(watches: LocalWatches, spec: WatchOrder, id: CallId, transport: WatchTransport, permissions: WatchPermissions) {
+    this.member = new FeedMember(watches, spec, this, permissions);
     this.#id = id;
-    this.#outlet = outlet;
+    this.#transport = transport;
   }
 
   credit(bytes: number): void {
@@ -39,34 +39,34 @@ export class RelayedWatch implements WatchReader {
   }
 
   isReady(): boolean {
-    return this.#creditBytes > 0 && this.#outlet.hasRoomFor(this);
+    return this.#creditBytes > 0 && this.#transport.isWritableFor(this);
   }
 
   onRegistered(revision: number): void {
-    this.#outlet.send({ kind: "watching", call: this.#id, revision });
+    this.#transport.send({ kind: "watchCreated", call: this.#id, revision });
   }
 
-  take(feed: WatchFeed, at: number): number {
-    const entry = this.member.unrepeated(feed.entry(at));
-    if (entry !== undefined) this.#send({ ...entry.watched, call: this.#id });
-    return at + 1;
+  take(feed: WatchFeed, position: number): number {
+    const entry = this.member.skipDuplicates(feed.entry(position));
+    if (entry !== undefined) this.#send({ ...entry.message, call: this.#id });
+    return position + 1;
   }
 
   onProgress(revision: number): void {
-    this.#send(watchedOf(this.#id, { what: "progress", revision }));
+    this.#send(createWatchMessage(this.#id, { type: "progress", revision }));
   }
 
   onCompacted(compactRevision: number): void {
-    this.#send(watchedOf(this.#id, { what: "ended", compactRevision }));
-    this.#outlet.onWatchEnd(this.#id, undefined);
+    this.#send(createWatchMessage(this.#id, { type: "ended", compactRevision }));
+    this.#transport.onWatchEnd(this.#id, undefined);
   }
 
   onEnd(error: EngineError): void {
-    this.#outlet.onWatchEnd(this.#id, error);
+    this.#transport.onWatchEnd(this.#id, error);
   }
 
-  #send(watched: Watched): void {
-    this.#creditBytes -= WATCH_OUTPUT_BYTES + watched.bytes.length;
-    this.#outlet.send(watched);
+  #send(message: WatchUpdate): void {
+    this.#creditBytes -= WATCH_MESSAGE_OVERHEAD_BYTES + message.bytes.length;
+    this.#transport.send(message);
   }
 }

@@ -11,7 +11,7 @@ import { bytes, startServed } from "../../server/test/wire.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { decodeProto, encodeProto } from "../codec/message-codec.ts";
 import type { MessageInit } from "../schema/messages.ts";
-import { CLIENT_SESSION, STREAM_CALLS_MAX, unpackAnswer, type RemoteAnswer } from "./protocol.ts";
+import { CLIENT_SESSION, REMOTE_STREAM_CALLS_MAX, unpackRemoteResponse, type RemoteResponse } from "./protocol.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
@@ -33,21 +33,21 @@ function write(add: (batch: CommandBatch) => unknown, session?: MessageInit<"d_e
   return { write: { commands: batch.finish().subarray(BATCH_PREFIX_BYTES), session } };
 }
 
-const opening = (window: number): Request =>
+const openSessionRequest = (window: number): Request =>
   write((batch) => [batch.closeSession({ high: 0, low: 1 }), batch.openSession({ ...CLIENT_SESSION, window })]);
 
-async function begin(context: TestContext) {
+async function openStream(context: TestContext) {
   const errors: unknown[] = [];
   const { engine, client } = await startServed(context, {}, { log: (record) => record.level === "error" && errors.push(record) });
   await engine.put("k", "v");
   const stream = client.stream("d_engine.remote.Remote", "Calls");
-  const answers = stream[Symbol.asyncIterator]();
-  const next = async (): Promise<RemoteAnswer> => unpackAnswer((await answers.next()).value!);
+  const responses = stream[Symbol.asyncIterator]();
+  const next = async (): Promise<RemoteResponse> => unpackRemoteResponse((await responses.next()).value!);
   return { engine, stream, next, errors };
 }
 
 test("a member rejects member-only commands and truncated requests", async (context) => {
-  const { engine, stream, next } = await begin(context);
+  const { engine, stream, next } = await openStream(context);
   const put = (batch: CommandBatch): void => batch.put(KEY, KEY);
   for (const request of [
     write((batch) => [put(batch), batch.limitHistory({ revisionsMax: 1, bytesMax: 1 })]),
@@ -59,7 +59,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
     write((batch) => batch.put(KEY, new Uint8Array(1_600_000))),
     write((batch) => batch.txn(txnOf(...Array.from({ length: 129 }, () => DELETE)))),
     write(() => {}),
-    opening(65_536),
+    openSessionRequest(65_536),
     { write: { commands: write(put).write!.commands!.subarray(0, -1) } },
     { read_txn: txnOf(DELETE) },
     { range: { txn: txnOf(DELETE) } },
@@ -68,35 +68,35 @@ test("a member rejects member-only commands and truncated requests", async (cont
     { change: { what: "add", id: "0000000000000001", peer_address: "" } },
   ]) {
     stream.send({ id: 1, timeout_ms: 5_000, ...request });
-    const answer = await next();
-    assert.equal(answer.kind === "failed" && answer.error.code, "INVALID_ARGUMENT", JSON.stringify(answer));
+    const response = await next();
+    assert.equal(response.kind === "failed" && response.error.code, "INVALID_ARGUMENT", JSON.stringify(response));
   }
   assert.equal((await engine.put("k", "w")).revision, 3);
 });
 
 test("a stream limits its in-flight calls and leaks nothing when it closes", async (context) => {
-  const { engine, stream, next } = await begin(context);
+  const { engine, stream, next } = await openStream(context);
   const { watches } = internalsOf(engine)!;
   for (let id = 1; id <= 4; id++) stream.send({ id, backup: 0, timeout_ms: 60_000 });
   stream.send({ id: 5, watch: ALL });
   for (let i = 0; i < 5; i++) assert.match((await next()).kind, /backup|watching/);
-  for (let i = 0; i < 2 * STREAM_CALLS_MAX; i++)
+  for (let i = 0; i < 2 * REMOTE_STREAM_CALLS_MAX; i++)
     stream.send({ id: 6 + i, read: READ, freshness: { min_revision: 99 }, timeout_ms: 60_000 });
-  const answer = await next();
-  assert.deepEqual([answer.kind === "failed" && answer.error.code, watches.count], ["OVERLOADED", 1]);
+  const response = await next();
+  assert.deepEqual([response.kind === "failed" && response.error.code, watches.count], ["OVERLOADED", 1]);
   stream.cancel();
   await until(() => watches.count === 0);
   for await (const _ of engine.maintenance.backup());
 });
 
 test("a member's responses have the documented fields and expose no member secret", async (context) => {
-  const { stream, next } = await begin(context);
+  const { stream, next } = await openStream(context);
   stream.send({ hello: 0, timeout_ms: 5_000 });
   const hello = await next();
   assert.deepEqual(hello.kind === "hello" && hello.status.members.members.map(({ incarnation }) => incarnation), [""]);
   const fieldsOfNext = async (): Promise<string> => {
-    const answer = await next();
-    return answer.kind === "status" ? fieldsOfNext() : `${answer.kind}: ${Object.keys(answer).sort().join(" ")}`;
+    const response = await next();
+    return response.kind === "status" ? fieldsOfNext() : `${response.kind}: ${Object.keys(response).sort().join(" ")}`;
   };
   for (const [request, fields] of [
     [write((batch) => batch.put(KEY, KEY)), "written: call kind results"],
@@ -114,7 +114,7 @@ test("a member's responses have the documented fields and expose no member secre
 });
 
 test("corrupted requests never crash the member", async (context) => {
-  const { engine, stream, next, errors } = await begin(context);
+  const { engine, stream, next, errors } = await openStream(context);
   const random = new SimRandom(1);
   const valid = [
     write((batch) => [
@@ -130,7 +130,7 @@ test("corrupted requests never crash the member", async (context) => {
       batch.revokeLease("a"),
     ]),
     write((batch) => batch.txn(txnOf(RANGE, DELETE)), { low: (5 << 16) + 1, sequence: 2, acked: 1 }),
-    opening(4),
+    openSessionRequest(4),
     { read: { ...READ, revision: 2 }, freshness: { consistency: 2, min_revision: 1, staleness_ms_max: 5 } },
     { read_txn: txnOf(RANGE, { kind: "get", key: KEY }) },
     { range: { txn: txnOf(RANGE), bytes_max: 10, pin: true, pinned: 3 } },
@@ -145,20 +145,20 @@ test("corrupted requests never crash the member", async (context) => {
     ],
   ].map((request) => encodeProto("d_engine.remote.Request", { timeout_ms: 100, ...request }));
   for (let i = 1; i <= MUTATIONS; i++) {
-    const changed = new Uint8Array(random.pick(valid));
-    for (let left = random.below(4); left > 0; left--)
-      changed[random.below(changed.length)] = random.pick([0, 1, 255, random.below(256)]);
+    const mutated = new Uint8Array(random.pick(valid));
+    for (let remaining = random.below(4); remaining > 0; remaining--)
+      mutated[random.below(mutated.length)] = random.pick([0, 1, 255, random.below(256)]);
     const id = random.below(200);
     if (random.chance(0.7)) stream.send({ id, cancel: true });
     try {
       // Undecodable bytes would close the stream, as would a handshake that times out.
-      stream.send({ ...decodeProto("d_engine.remote.Request", changed), hello: undefined, id });
+      stream.send({ ...decodeProto("d_engine.remote.Request", mutated), hello: undefined, id });
     } catch {
       continue;
     }
     if (i % 20 !== 0) continue;
     stream.send({ id: 1_000, members: true, timeout_ms: 30_000 });
-    for (let answer = await next(); !("call" in answer) || answer.call !== 1_000;) answer = await next();
+    for (let response = await next(); !("call" in response) || response.call !== 1_000;) response = await next();
   }
   assert.ok((await engine.put("k", "after")).revision > 100, "many of the writes were applied");
   assert.deepEqual(errors, []);

@@ -4,7 +4,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";
-import { RESULT_BYTES_GRANTED } from "../../core/kv/limits.ts";
+import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limits.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 
@@ -14,22 +14,22 @@ export class WriteWindow {
   readonly queued: ByteBudget;
   readonly #results: ByteBudget;
   /** Each stream that waits has one function here. */
-  readonly #waiting = new Set<() => void>();
+  readonly #waiters = new Set<() => void>();
 
-  constructor(resultBytesMax: number, waitingBytesMax: number) {
+  constructor(resultBytesMax: number, queuedBytesMax: number) {
     this.#results = new ByteBudget(resultBytesMax);
-    this.queued = new ByteBudget(waitingBytesMax);
+    this.queued = new ByteBudget(queuedBytesMax);
   }
 
   /** Reserves the bytes, or returns false and calls `retry` later. A write that has the window to itself always fits. */
   reserve(bytes: number, retry: () => void): boolean {
     if (bytes === 0) return true;
-    const [first = retry] = this.#waiting;
+    const [first = retry] = this.#waiters;
     if (first !== retry || (this.#results.bytes > 0 && bytes > this.#results.freeBytes)) {
-      this.#waiting.add(retry);
+      this.#waiters.add(retry);
       return false;
     }
-    this.#waiting.delete(retry);
+    this.#waiters.delete(retry);
     this.#results.forceReserve(bytes);
     return true;
   }
@@ -37,28 +37,29 @@ export class WriteWindow {
   /** Waiting streams are woken in a microtask, so that none is reentered. */
   release(bytes: number): void {
     this.#results.release(bytes);
-    if (this.#waiting.size > 0) queueMicrotask(() => this.#wake());
+    if (this.#waiters.size > 0) queueMicrotask(() => this.#wake());
   }
 
   /** Removes a stream that no longer waits for the window. */
-  leave(retry: () => void): void {
-    if (this.#waiting.delete(retry)) this.release(0);
+  removeWaiter(retry: () => void): void {
+    if (this.#waiters.delete(retry)) this.release(0);
   }
 
   #wake(): void {
-    for (const retry of this.#waiting) {
+    for (const retry of this.#waiters) {
       const before = this.#results.bytes;
       retry();
-      if (this.#results.bytes === before && this.#waiting.has(retry)) return;
+      if (this.#results.bytes === before && this.#waiters.has(retry)) return;
     }
   }
 }
 
 /** Returns the memory that the results of a batch may need. Those of plain writes are shorter than their commands. */
-export function resultBytesOf(record: Uint8Array): number {
+export function estimateResultBytes(record: Uint8Array): number {
   const reader = new CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   let bytes = 0;
-  while (reader.next() !== "end") if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0) bytes += RESULT_BYTES_GRANTED;
+  while (reader.next() !== "end")
+    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0) bytes += RESULT_BYTES_GUARANTEED;
   return bytes;
 }

@@ -2,142 +2,160 @@
  * The Auth service. Changes go through the log. Queries are served from this thread's auth cache,
  * which the guard has already brought up to date (auth/rules.ts).
  */
-import { changeAccounts, enablingChange } from "../../client/auth/auth-calls.ts";
-import { passwordProblem } from "../../client/auth/passwords.ts";
-import { bytesOfMapKey, mapKey } from "../../core/bytes.ts";
-import { isPasswordHash, type AccountChange } from "../../core/kv/accounts/account-change.ts";
-import { ROOT, type Accounts } from "../../core/kv/accounts/accounts.ts";
-import { isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
-import { isBound, isGrant, type Access, type Grant } from "../../core/kv/accounts/grants.ts";
+import { sendAuthChange, createEnableChange } from "../../client/auth/auth-calls.ts";
+import { validatePassword } from "../../client/auth/passwords.ts";
+import { mapKeyToBytes, mapKey } from "../../core/bytes.ts";
+import { isPasswordHash, type AuthChange } from "../../core/kv/accounts/account-change.ts";
+import { ROOT, type AuthStore } from "../../core/kv/accounts/accounts.ts";
+import { isAuthName, type Caller } from "../../core/kv/accounts/caller.ts";
+import { isKeyBound, isGrant, type Access, type Grant } from "../../core/kv/accounts/grants.ts";
 import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
-import { REQUEST_TIMEOUT_MS } from "../backend.ts";
-import { ETCD_ERRORS, etcdError, wireError, type EtcdErrorName } from "../etcd-errors.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../backend.ts";
+import { ETCD_ERRORS, etcdError, toWireError, type EtcdErrorName } from "../etcd-errors.ts";
 import type { ServiceHandlers } from "../handlers.ts";
-import type { Logins } from "../logins/logins.ts";
+import type { Authenticator } from "../logins/logins.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 
 /** The index in this list is the wire value. */
-const ACCESSES: readonly Access[] = ["read", "write", "readwrite"];
+const PERMISSION_TYPES: readonly Access[] = ["read", "write", "readwrite"];
 /** The permission that RoleGet reports for the root role. */
-const EVERYTHING: Grant = ["readwrite", "", "\0"];
+const ROOT_GRANT: Grant = ["readwrite", "", "\0"];
 
-interface Changed {
+interface AuthChangeResponse {
   readonly header: MessageInit<"etcdserverpb.ResponseHeader">;
 }
 
-export function authService(context: ServiceContext, logins: Logins): ServiceHandlers<"etcdserverpb.Auth"> {
-  const { gate } = context.backend.internals;
-  const change = async (call: CallContext, caller: Caller, made: AccountChange): Promise<Changed> => {
+export function authService(context: ServiceContext, authenticator: Authenticator): ServiceHandlers<"etcdserverpb.Auth"> {
+  const { authCache } = context.backend.internals;
+  const applyChange = async (call: CallContext, caller: Caller, authChange: AuthChange): Promise<AuthChangeResponse> => {
     context.admit(call);
-    const options = { signal: undefined, timeoutMs: REQUEST_TIMEOUT_MS };
-    await changeAccounts(context.backend.contextOf(caller), made, options).catch(rejectOnWire);
+    const options = { signal: undefined, timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
+    await sendAuthChange(context.backend.contextFor(caller), authChange, options).catch(throwWireError);
     return { header: context.header() };
   };
   const auditLogin = (name: string, { peer }: CallContext, error: unknown): void => {
-    if (!gate.accounts.isEnabled) return;
-    const isWrong = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
-    const isSlowed = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
-    context.backend.internals.gate.audit?.record({
+    if (!authCache.authStore.isEnabled) return;
+    const isAuthFailed = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
+    const isRateLimited = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
+    context.backend.internals.authCache.audit?.record({
       // Omit an unknown user name, which may be a password typed into the wrong field.
-      user: gate.accounts.user(name)?.name,
+      user: authCache.authStore.user(name)?.name,
       address: peer.address,
       operation: "Authenticate",
       outcome: error === undefined ? "ok" : "unauthenticated",
-      code: error === undefined ? undefined : isWrong ? "UNAUTHENTICATED" : isSlowed ? "OVERLOADED" : "UNAVAILABLE",
+      code: error === undefined ? undefined : isAuthFailed ? "UNAUTHENTICATED" : isRateLimited ? "OVERLOADED" : "UNAVAILABLE",
     });
   };
   return {
     AuthEnable: (_request, call, caller) => {
-      if (call.peer.certificate === undefined && locksEverybodyOut(gate.accounts)) throw etcdError("rootHasNoPassword");
-      return change(call, caller, enablingChange(context.backend.random));
+      if (call.peer.certificate === undefined && wouldLockOutAdmins(authCache.authStore)) throw etcdError("rootHasNoPassword");
+      return applyChange(call, caller, createEnableChange(context.backend.random));
     },
-    AuthDisable: (_request, call, caller) => change(call, caller, { kind: "disable" }),
+    AuthDisable: (_request, call, caller) => applyChange(call, caller, { kind: "disable" }),
     AuthStatus: () => {
       const header = context.header();
-      const { accounts } = gate;
+      const { authStore } = authCache;
       return {
         header,
-        enabled: accounts.isEnabled,
-        authRevision: accounts.revision + accounts.revisionOffset(header.cluster_id!),
+        enabled: authStore.isEnabled,
+        authRevision: authStore.revision + authStore.revisionOffset(header.cluster_id!),
       };
     },
     Authenticate: async ({ name, password }, call) => {
       context.admit(call);
-      const token = await logins.logIn(name, password, call).catch((error: unknown) => {
-        auditLogin(name, call, wireError(error));
-        return rejectOnWire(error);
+      const token = await authenticator.authenticate(name, password, call).catch((error: unknown) => {
+        auditLogin(name, call, toWireError(error));
+        return throwWireError(error);
       });
       auditLogin(name, call, undefined);
       return { header: context.header(), token };
     },
     UserAdd: async (request, call, caller) => {
-      const user = nameOf(request.name, request.name === "" ? "noUser" : "nameTooLong");
-      const hasNone = request.options?.no_password === true;
-      if (hasNone && (request.password !== "" || request.hashedPassword !== "")) throw etcdError("passwordNotWanted");
-      return change(call, caller, {
+      const user = requireValidName(request.name, request.name === "" ? "noUser" : "nameTooLong");
+      const hasNoPassword = request.options?.no_password === true;
+      if (hasNoPassword && (request.password !== "" || request.hashedPassword !== "")) throw etcdError("passwordNotAllowed");
+      return applyChange(call, caller, {
         kind: "addUser",
         user,
-        hash: hasNone ? undefined : await hashOf(logins, request),
+        hash: hasNoPassword ? undefined : await resolvePasswordHash(authenticator, request),
         roles: [],
       });
     },
     UserGet: ({ name }) => {
-      const user = gate.accounts.user(name);
+      const user = authCache.authStore.user(name);
       if (user === undefined) throw etcdError("userNotFound");
       return { header: context.header(), roles: user.roles };
     },
-    UserList: () => ({ header: context.header(), users: namesOf(gate.accounts.users()) }),
-    UserDelete: ({ name }, call, caller) => change(call, caller, { kind: "deleteUser", user: nameOf(name, "userNotFound") }),
+    UserList: () => ({ header: context.header(), users: sortedNames(authCache.authStore.users()) }),
+    UserDelete: ({ name }, call, caller) =>
+      applyChange(call, caller, { kind: "deleteUser", user: requireValidName(name, "userNotFound") }),
     UserChangePassword: async (request, call, caller) => {
-      const user = nameOf(request.name, "userNotFound");
-      return change(call, caller, { kind: "changePassword", user, hash: await hashOf(logins, request) });
+      const user = requireValidName(request.name, "userNotFound");
+      return applyChange(call, caller, { kind: "changePassword", user, hash: await resolvePasswordHash(authenticator, request) });
     },
     UserGrantRole: ({ user, role }, call, caller) =>
-      change(call, caller, { kind: "grantRole", user: nameOf(user, "userNotFound"), role: nameOf(role, "roleNotFound") }),
+      applyChange(call, caller, {
+        kind: "grantRole",
+        user: requireValidName(user, "userNotFound"),
+        role: requireValidName(role, "roleNotFound"),
+      }),
     UserRevokeRole: ({ name, role }, call, caller) =>
-      change(call, caller, { kind: "revokeRole", user: nameOf(name, "userNotFound"), role: nameOf(role, "roleNotGranted") }),
+      applyChange(call, caller, {
+        kind: "revokeRole",
+        user: requireValidName(name, "userNotFound"),
+        role: requireValidName(role, "roleNotGranted"),
+      }),
     RoleAdd: ({ name }, call, caller) =>
-      change(call, caller, { kind: "addRole", role: nameOf(name, name === "" ? "roleEmpty" : "nameTooLong"), grants: [] }),
+      applyChange(call, caller, {
+        kind: "addRole",
+        role: requireValidName(name, name === "" ? "roleEmpty" : "nameTooLong"),
+        grants: [],
+      }),
     RoleGet: ({ role }) => {
-      const grants = gate.accounts.role(role)?.grants;
+      const grants = authCache.authStore.role(role)?.grants;
       if (grants === undefined) throw etcdError("roleNotFound");
-      return { header: context.header(), perm: (role === ROOT ? [EVERYTHING] : grants).map(permissionMessage) };
+      return { header: context.header(), perm: (role === ROOT ? [ROOT_GRANT] : grants).map(permissionMessage) };
     },
-    RoleList: () => ({ header: context.header(), roles: namesOf(gate.accounts.roles()) }),
-    RoleDelete: ({ role }, call, caller) => change(call, caller, { kind: "deleteRole", role: nameOf(role, "roleNotFound") }),
+    RoleList: () => ({ header: context.header(), roles: sortedNames(authCache.authStore.roles()) }),
+    RoleDelete: ({ role }, call, caller) =>
+      applyChange(call, caller, { kind: "deleteRole", role: requireValidName(role, "roleNotFound") }),
     RoleGrantPermission: ({ name, perm }, call, caller) =>
-      change(call, caller, { kind: "grantPermission", grant: grantOfMessage(perm), role: nameOf(name, "roleNotFound") }),
+      applyChange(call, caller, {
+        kind: "grantPermission",
+        grant: parseGrant(perm),
+        role: requireValidName(name, "roleNotFound"),
+      }),
     RoleRevokePermission: (request, call, caller) => {
-      const [role, key, end] = [nameOf(request.role, "roleNotFound"), mapKey(request.key), mapKey(request.range_end)];
-      if (!isBound(key) || !isBound(end)) throw etcdError("permissionNotGranted");
-      return change(call, caller, { kind: "revokePermission", role, key, end });
+      const [role, key, end] = [requireValidName(request.role, "roleNotFound"), mapKey(request.key), mapKey(request.range_end)];
+      if (!isKeyBound(key) || !isKeyBound(end)) throw etcdError("permissionNotGranted");
+      return applyChange(call, caller, { kind: "revokePermission", role, key, end });
     },
   };
 }
 
-function rejectOnWire(error: unknown): never {
-  throw wireError(error);
+function throwWireError(error: unknown): never {
+  throw toWireError(error);
 }
 
 /** Returns whether enabling auth would succeed even though no administrator has a password. */
-function locksEverybodyOut(accounts: Accounts): boolean {
+function wouldLockOutAdmins(accounts: AuthStore): boolean {
   if (accounts.isEnabled || accounts.user(ROOT)?.roles.includes(ROOT) !== true) return false;
   return ![...accounts.users()].some(({ roles, passwordHash }) => passwordHash !== undefined && roles.includes(ROOT));
 }
 
-function nameOf(name: string, error: EtcdErrorName): string {
-  if (!isAccountName(name)) throw etcdError(error);
+function requireValidName(name: string, error: EtcdErrorName): string {
+  if (!isAuthName(name)) throw etcdError(error);
   return name;
 }
 
-function namesOf(accounts: Iterable<{ readonly name: string }>): string[] {
+function sortedNames(accounts: Iterable<{ readonly name: string }>): string[] {
   return Array.from(accounts, ({ name }) => name).toSorted();
 }
 
 /** Returns the hash supplied in the request, or else hashes its password. */
-function hashOf(
-  logins: Logins,
+function resolvePasswordHash(
+  authenticator: Authenticator,
   request: { readonly password: string; readonly hashedPassword: string },
 ): string | Promise<string> {
   const { password, hashedPassword } = request;
@@ -148,17 +166,17 @@ function hashOf(
     return hash;
   }
   if (password === "") throw etcdError("passwordEmpty");
-  if (passwordProblem(password) !== undefined) throw etcdError(password.includes("\0") ? "passwordZeroByte" : "passwordTooLong");
-  return logins.hash(password).catch(rejectOnWire);
+  if (validatePassword(password) !== undefined) throw etcdError(password.includes("\0") ? "passwordZeroByte" : "passwordTooLong");
+  return authenticator.hash(password).catch(throwWireError);
 }
 
-function grantOfMessage(permission: ProtoMessage<"authpb.Permission"> | undefined): Grant {
+function parseGrant(permission: ProtoMessage<"authpb.Permission"> | undefined): Grant {
   if (permission === undefined) throw etcdError("permissionNotGiven");
-  const grant = [ACCESSES[permission.permType], mapKey(permission.key), mapKey(permission.range_end)];
+  const grant = [PERMISSION_TYPES[permission.permType], mapKey(permission.key), mapKey(permission.range_end)];
   if (!isGrant(grant)) throw etcdError("invalidAuthManagement");
   return grant;
 }
 
 function permissionMessage([access, key, end]: Grant): MessageInit<"authpb.Permission"> {
-  return { permType: ACCESSES.indexOf(access), key: bytesOfMapKey(key), range_end: bytesOfMapKey(end) };
+  return { permType: PERMISSION_TYPES.indexOf(access), key: mapKeyToBytes(key), range_end: mapKeyToBytes(end) };
 }

@@ -4,54 +4,54 @@
  */
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import type { BackendWatch, EventOrder, PackedEvents } from "../backend.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
+import type { BackendWatch, WatchSelection, PackedEvents } from "../backend.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
 import type { ServiceContext } from "../service-context.ts";
 
 /** The watches of one call. close() must be called once the call is done waiting. */
 export class CallWatches {
   readonly #context: ServiceContext;
-  readonly #forgetStop: () => void;
+  readonly #unregisterStop: () => void;
   /** Why the call ended. No more watches are opened once this is set. */
-  #ended: Error | undefined;
+  #abortReason: Error | undefined;
   /** Rejects the promise that the call is waiting on. */
   #reject: ((error: Error) => void) | undefined;
 
   constructor(context: ServiceContext, call: CallContext) {
     this.#context = context;
-    this.#forgetStop = context.onStop(() => this.#end(etcdError("stopped")));
-    call.onCancel((reason) => this.#end(reason));
+    this.#unregisterStop = context.onStop(() => this.#abort(etcdError("stopped")));
+    call.onCancel((reason) => this.#abort(reason));
   }
 
-  #end(reason: Error): void {
-    this.#ended ??= reason;
+  #abort(reason: Error): void {
+    this.#abortReason ??= reason;
     this.#reject?.(reason);
   }
 
   close(): void {
-    this.#forgetStop();
+    this.#unregisterStop();
   }
 
   /**
    * Watches the intervals until `onEvents` returns "stop". Also resolves if the history was
    * compacted, in which case the caller must read the data again. Rejects when the call ends. If
-   * `onEvents` returns "go on", it must call `taken` after consuming the events, and receives no
+   * `onEvents` returns "go on", it must call `acknowledge` after consuming the events, and receives no
    * more until then.
    */
-  until(
-    order: { readonly intervals: readonly KeyInterval[] } & Pick<EventOrder, "fromRevision" | "only">,
-    onEvents: (events: PackedEvents, taken: () => void) => "stop" | "continue",
+  watchUntil(
+    selection: { readonly intervals: readonly KeyInterval[] } & Pick<WatchSelection, "fromRevision" | "only">,
+    onEvents: (events: PackedEvents, acknowledge: () => void) => "stop" | "continue",
   ): Promise<void> {
-    if (this.#ended !== undefined) return Promise.reject(this.#ended);
-    const { intervals, fromRevision, only } = order;
+    if (this.#abortReason !== undefined) return Promise.reject(this.#abortReason);
+    const { intervals, fromRevision, only } = selection;
     return new Promise((resolve, reject) => {
       const watches: BackendWatch[] = [];
       let isSettled = false;
-      const settle = (act: () => void): void => {
+      const settle = (action: () => void): void => {
         isSettled = true;
         this.#reject = undefined;
         for (const watch of watches) watch.close();
-        act();
+        action();
       };
       this.#reject = (error): void => settle(() => reject(error));
       for (const interval of intervals) {
@@ -63,10 +63,10 @@ export class CallWatches {
             onRegistered: () => {},
             onProgress: () => {},
             onEvents: (events) => {
-              if (onEvents(events, () => watch.taken()) === "stop") settle(resolve);
+              if (onEvents(events, () => watch.acknowledge()) === "stop") settle(resolve);
             },
             onCompacted: () => settle(resolve),
-            onEnd: (error) => settle(() => reject(wireError(error) as Error)),
+            onEnd: (error) => settle(() => reject(toWireError(error) as Error)),
           },
         );
         watches.push(watch);

@@ -4,22 +4,22 @@
  * identified by the low 32 bits of their IDs.
  */
 import type { Consistency } from "../../client/kv.ts";
-import { intervalOf, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
+import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import type { Members } from "../../client/cluster.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import { EngineError, type AnyEngineError } from "../../errors.ts";
 import { type LongMessage, type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { REQUEST_TIMEOUT_MS, type BackendWatch, type PackedEvents } from "../backend.ts";
-import { prefixRange, unpack } from "../range-pages.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
-import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
+import { SERVER_REQUEST_TIMEOUT_MS, type BackendWatch, type PackedEvents } from "../backend.ts";
+import { prefixRange, unpackRange } from "../range-pages.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../handlers.ts";
 import type { ProtoMessage, MessageInit } from "../schema/messages.ts";
 import { PROTO_ENUMS } from "../schema/tables.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { encodeProto } from "../codec/message-codec.ts";
 import { READ_KEYS_MAX } from "../codec/request-limits.ts";
-import { memberOf } from "./cluster.ts";
-import { longMessage } from "./long-range.ts";
+import { requireMember } from "./cluster.ts";
+import { createPagedMessage } from "./long-range.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 type ClientResponse = MessageInit<"d_engine.client.ClientResponse">;
@@ -28,22 +28,22 @@ type ReadRequest = ProtoMessage<"d_engine.client.ClientReadRequest">;
 
 const ERRORS = PROTO_ENUMS["d_engine.error.ErrorCode"];
 const EVENTS = PROTO_ENUMS["d_engine.client.WatchEventType"];
-const NODE = PROTO_ENUMS["d_engine.common.NodeStatus"];
+const NODE_STATUS = PROTO_ENUMS["d_engine.common.NodeStatus"];
 /** Read policies, indexed by wire value. */
 const POLICIES: readonly Consistency[] = ["lease", "linearizable", "eventual"];
 const FOLLOWER = 1;
 const LEADER = 3;
 const LEARNER = 4;
-const PROGRESS_MS = 30_000;
+const NATIVE_WATCH_PROGRESS_MS = 30_000;
 /** Suggested retry delay after a timeout or when there is no leader. */
-const RETRY_MS = 100;
+const NATIVE_RETRY_AFTER_MS = 100;
 const SLASH = 0x2f;
 
 /** Returns the handlers of the client service. */
 export function raftClientService(context: ServiceContext): ServiceHandlers<"d_engine.client.RaftClientService"> {
   return {
-    HandleClientWrite: (request, _call, caller) => answer(context, () => write(context, request, caller)),
-    HandleClientRead: (request) => answer(context, () => read(context, request)),
+    HandleClientWrite: (request, _call, caller) => withErrorResponse(context, () => write(context, request, caller)),
+    HandleClientRead: (request) => withErrorResponse(context, () => read(context, request)),
     HandleClientScan: (request, _call, caller) => scan(context, request, caller),
     Watch: (request, call, caller) => watch(context, request, call, caller),
     WatchMembership: (_request, call) => watchMembership(context, call),
@@ -58,44 +58,46 @@ export function clusterManagementService(
     GetClusterMetadata: () => {
       const { members, role } = context.backend.node;
       const leader = context.backend.node.leader;
-      const leading = role === "candidate" ? undefined : members.members.find(({ id }) => id === leader);
+      const leaderMember = role === "candidate" ? undefined : members.members.find(({ id }) => id === leader);
       // Clients connect to the leader as soon as it is reported, so report it only once its address
       // is known. Until then, clients retry.
-      const isReachable = leading !== undefined && addressOf(context, leading) !== undefined;
+      const isReachable = leaderMember !== undefined && clientAddress(context, leaderMember) !== undefined;
       return {
         version: members.index,
         nodes: members.members.map((member) => ({
           id: shortId(member.id),
-          address: addressOf(context, member),
+          address: clientAddress(context, member),
           role: member.id === leader ? LEADER : member.role === "learner" ? LEARNER : FOLLOWER,
           status:
             member.role === "voter"
-              ? NODE.NODE_STATUS_ACTIVE
+              ? NODE_STATUS.NODE_STATUS_ACTIVE
               : member.promotable
-                ? NODE.NODE_STATUS_PROMOTABLE
-                : NODE.NODE_STATUS_READ_ONLY,
+                ? NODE_STATUS.NODE_STATUS_PROMOTABLE
+                : NODE_STATUS.NODE_STATUS_READ_ONLY,
         })),
-        current_leader_id: isReachable ? shortId(leading.id) : undefined,
+        current_leader_id: isReachable ? shortId(leaderMember.id) : undefined,
       };
     },
     ChangeMember: async ({ change, id, by }, _call, caller) => {
-      const { cluster } = context.backend.clientOf(caller);
-      const options = { timeoutMs: REQUEST_TIMEOUT_MS };
-      await memberOf(context, id);
+      const { cluster } = context.backend.clientFor(caller);
+      const options = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
+      await requireMember(context, id);
       try {
         if (change === "replace") await cluster.replace(id, by, options);
         else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
         else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
         return {};
       } catch (error) {
-        throw wireError(error);
+        throw toWireError(error);
       }
     },
     FinishUpgrade: async (_request, _call, caller) => {
       try {
-        return { feature_level: await context.backend.clientOf(caller).cluster.finishUpgrade({ timeoutMs: REQUEST_TIMEOUT_MS }) };
+        return {
+          feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
+        };
       } catch (error) {
-        throw wireError(error);
+        throw toWireError(error);
       }
     },
   };
@@ -109,12 +111,12 @@ function shortId(id: string): number {
  * Returns a member's client address, or undefined until the member has published it, for example
  * during cluster startup.
  */
-function addressOf(context: ServiceContext, member: Members["members"][number]): string | undefined {
-  const own = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
-  return (own ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
+function clientAddress(context: ServiceContext, member: Members["members"][number]): string | undefined {
+  const ownUrl = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
+  return (ownUrl ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
 }
 async function write(context: ServiceContext, { command }: WriteRequest, caller: Caller): Promise<ClientResponse> {
-  const client = context.backend.clientOf(caller);
+  const client = context.backend.clientFor(caller);
   if (command?.insert !== undefined) {
     const { key, value, ttl_secs: ttl } = command.insert;
     await client.put(key, value, ttl === 0 ? {} : { ttlMs: ttl * 1_000 });
@@ -139,9 +141,9 @@ async function read(context: ServiceContext, request: ReadRequest): Promise<Clie
       error: ERRORS.INVALID_REQUEST,
       metadata: { debug_message: `request must have 1 to ${READ_KEYS_MAX} keys and a valid consistency policy` },
     };
-  const found = await context.backend.client.getMany(keys, { consistency });
+  const kvs = await context.backend.client.getMany(keys, { consistency });
   const results: MessageInit<"d_engine.client.ClientResult">[] = [];
-  for (const [i, kv] of found.entries()) if (kv !== undefined) results.push({ key: keys[i]!, value: kv.value });
+  for (const [i, kv] of kvs.entries()) if (kv !== undefined) results.push({ key: keys[i]!, value: kv.value });
   return { read_data: { results } };
 }
 
@@ -160,48 +162,48 @@ async function scan(
       caller,
     );
     const { revision } = pages.first;
-    if (pages.isWhole) return { entries: unpack(pages.first), revision };
+    if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
     const head = encodeProto("d_engine.client.ScanResponse", { revision });
-    return await longMessage(context, pages, {
+    return await createPagedMessage(context, pages, {
       head: () => head,
-      fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpack(page) }),
+      fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
     });
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
-async function answer(context: ServiceContext, act: () => Promise<ClientResponse>): Promise<ClientResponse> {
+async function withErrorResponse(context: ServiceContext, action: () => Promise<ClientResponse>): Promise<ClientResponse> {
   try {
-    return await act();
+    return await action();
   } catch (error) {
     if (!EngineError.is(error)) throw error;
     // This protocol has no codes for these errors.
-    if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw wireError(error);
+    if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw toWireError(error);
     return errorResponse(context, error);
   }
 }
 
 function retryAfterMs(error: AnyEngineError): number | undefined {
   if (error.code === "OVERLOADED") return error.details.retryAfterMs;
-  return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? RETRY_MS : undefined;
+  return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? NATIVE_RETRY_AFTER_MS : undefined;
 }
 
 function errorResponse(context: ServiceContext, error: AnyEngineError): ClientResponse {
   const { code, message } = error;
   const leader = context.backend.node.members.members.find(({ id }) => id === context.backend.node.leader);
   return {
-    error: errorNumber(code),
+    error: toErrorCode(code),
     metadata: {
       retry_after_ms: retryAfterMs(error),
       leader_id: leader === undefined ? undefined : String(shortId(leader.id)),
-      leader_address: leader === undefined ? undefined : addressOf(context, leader),
+      leader_address: leader === undefined ? undefined : clientAddress(context, leader),
       debug_message: message,
     },
   };
 }
 
-function errorNumber(code: EngineError["code"]): number {
+function toErrorCode(code: EngineError["code"]): number {
   switch (code) {
     case "INVALID_ARGUMENT":
     case "UNSUPPORTED":
@@ -219,7 +221,7 @@ function errorNumber(code: EngineError["code"]): number {
       return ERRORS.STORAGE_IO_ERROR;
     case "CORRUPT":
       return ERRORS.DATA_CORRUPTION;
-    case "REFUSED":
+    case "REJECTED":
       return ERRORS.PROPOSE_FAILED;
     default:
       return ERRORS.UNCATEGORIZED;
@@ -228,40 +230,40 @@ function errorNumber(code: EngineError["code"]): number {
 function watch(
   context: ServiceContext,
   request: ProtoMessage<"d_engine.client.WatchRequest">,
-  call: ResponseStream<ServiceAnswer<"d_engine.client.WatchResponse">>,
+  call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>,
   caller: Caller,
 ): void {
   const interval = watchedInterval(Uint8Array.from(request.key), request.prefix);
-  let watched: BackendWatch | undefined = undefined;
-  const forgetStop = context.onStop(() => {
-    watched?.close();
+  let backendWatch: BackendWatch | undefined = undefined;
+  const unregisterStop = context.onStop(() => {
+    backendWatch?.close();
     call.fail(etcdError("stopped"));
   });
   call.onCancel(() => {
-    watched?.close();
-    forgetStop();
+    backendWatch?.close();
+    unregisterStop();
   });
-  watched = context.backend.watch(
-    { interval, fromRevision: undefined, prevKv: request.prev_kv, only: undefined, progressMs: PROGRESS_MS },
+  backendWatch = context.backend.watch(
+    { interval, fromRevision: undefined, prevKv: request.prev_kv, only: undefined, progressMs: NATIVE_WATCH_PROGRESS_MS },
     {
-      onRegistered: () => call.sendHead(),
+      onRegistered: () => call.sendHeaders(),
       onEvents: (events) => {
-        if (sendEvents(call, events)) watched?.taken();
+        if (sendEvents(call, events)) backendWatch?.acknowledge();
         else
           call.writable().then(
-            () => watched?.taken(),
+            () => backendWatch?.acknowledge(),
             () => {},
           );
       },
       onProgress: (revision) => call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_PROGRESS, revision }),
       onCompacted: (revision) => {
         call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_CANCELED, error: ERRORS.WATCH_BUFFER_OVERFLOW, revision });
-        forgetStop();
+        unregisterStop();
         call.end();
       },
       onEnd: (error) => {
-        forgetStop();
-        call.fail(wireError(error));
+        unregisterStop();
+        call.fail(toWireError(error));
       },
     },
     caller,
@@ -273,20 +275,20 @@ function watch(
  * slash means all keys.
  */
 function watchedInterval(key: Uint8Array, isPrefix: boolean): KeyInterval {
-  if (!isPrefix && key.length > 0) return intervalOf(key);
+  if (!isPrefix && key.length > 0) return singleKeyInterval(key);
   if (key.length === 0 || key[0] !== SLASH || key.at(-1) !== SLASH)
     throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "request must have a key, or a prefix that starts and ends with a slash");
   if (key.length === 1) return { start: new Uint8Array(0), end: undefined };
   return { start: key, end: prefixEnd(key) };
 }
 
-function sendEvents(call: ResponseStream<ServiceAnswer<"d_engine.client.WatchResponse">>, events: PackedEvents): boolean {
-  let hasRoom = true;
-  let at = 0;
+function sendEvents(call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>, events: PackedEvents): boolean {
+  let isWritable = true;
+  let offset = 0;
   for (let i = 0; i < events.count; i++) {
-    const { kind, kv, prevKv, next } = decodeWatchEvent(events.bytes, at);
-    at = next;
-    hasRoom = call.send({
+    const { kind, kv, prevKv, next } = decodeWatchEvent(events.bytes, offset);
+    offset = next;
+    isWritable = call.send({
       key: kv.key,
       value: kind === "put" ? kv.value : undefined,
       event_type: kind === "put" ? EVENTS.WATCH_EVENT_TYPE_PUT : EVENTS.WATCH_EVENT_TYPE_DELETE,
@@ -294,24 +296,24 @@ function sendEvents(call: ResponseStream<ServiceAnswer<"d_engine.client.WatchRes
       prev_value: prevKv?.value,
     });
   }
-  return hasRoom;
+  return isWritable;
 }
 
 async function watchMembership(
   context: ServiceContext,
-  call: ResponseStream<ServiceAnswer<"d_engine.client.MembershipSnapshot">>,
+  call: ResponseStream<ServiceResponse<"d_engine.client.MembershipSnapshot">>,
 ): Promise<void> {
   const stop = new AbortController();
-  const forgetStop = context.onStop(() => stop.abort());
+  const unregisterStop = context.onStop(() => stop.abort());
   call.onCancel(() => {
-    forgetStop();
+    unregisterStop();
     stop.abort();
   });
   for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
-    const idsOf = (role: "voter" | "learner"): number[] =>
+    const idsWithRole = (role: "voter" | "learner"): number[] =>
       members.filter((member) => member.role === role).map(({ id }) => shortId(id));
-    const hasRoom = call.send({ members: idsOf("voter"), learners: idsOf("learner"), committed_index: index });
-    if (!hasRoom) await call.writable();
+    const isWritable = call.send({ members: idsWithRole("voter"), learners: idsWithRole("learner"), committed_index: index });
+    if (!isWritable) await call.writable();
   }
   if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
 }

@@ -4,48 +4,48 @@
  */
 import type { Timer } from "../../host/clock.ts";
 import { type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
+import type { ServiceResponse, ServiceHandlers } from "../handlers.ts";
 import type { ServiceContext } from "../service-context.ts";
 
 const SERVING = 1;
 const NOT_SERVING = 2;
 const SERVICE_UNKNOWN = 3;
 /** Polling interval for state changes. */
-const EVERY_MS = 1_000;
+const HEALTH_WATCH_POLL_MS = 1_000;
 
 export function healthService(context: ServiceContext): ServiceHandlers<"grpc.health.v1.Health"> {
-  const now = (): number => (context.backend.node.live ? SERVING : NOT_SERVING);
+  const currentStatus = (): number => (context.backend.node.live ? SERVING : NOT_SERVING);
   return {
     Check: (request) => {
       if (request.service !== "") throw new RpcError(GrpcStatus.NOT_FOUND, "unknown service");
-      return { status: now() };
+      return { status: currentStatus() };
     },
-    Watch: (request, call) => watch(context, request.service === "" ? now : (): number => SERVICE_UNKNOWN, call),
+    Watch: (request, call) => watch(context, request.service === "" ? currentStatus : (): number => SERVICE_UNKNOWN, call),
   };
 }
 
 function watch(
   context: ServiceContext,
-  now: () => number,
-  call: ResponseStream<ServiceAnswer<"grpc.health.v1.HealthCheckResponse">>,
+  currentStatus: () => number,
+  call: ResponseStream<ServiceResponse<"grpc.health.v1.HealthCheckResponse">>,
 ): void {
-  let told = now();
-  call.send({ status: told });
+  let sentStatus = currentStatus();
+  call.send({ status: sentStatus });
   let timer: Timer | undefined = undefined;
-  const look = (): void => {
-    const status = now();
-    if (status !== told) call.send({ status });
-    told = status;
-    timer = context.backend.clock.setTimer(EVERY_MS, look);
+  const poll = (): void => {
+    const status = currentStatus();
+    if (status !== sentStatus) call.send({ status });
+    sentStatus = status;
+    timer = context.backend.clock.setTimer(HEALTH_WATCH_POLL_MS, poll);
     timer.unref?.();
   };
-  look();
-  const forgetStop = context.onStop(() => {
+  poll();
+  const unregisterStop = context.onStop(() => {
     timer?.cancel();
     call.end();
   });
   call.onCancel(() => {
     timer?.cancel();
-    forgetStop();
+    unregisterStop();
   });
 }

@@ -12,7 +12,7 @@ import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.t
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
 type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;
 
-const SORTS = ["key", "version", "createRevision", "modRevision", "value"] as const;
+const SORT_TARGETS = ["key", "version", "createRevision", "modRevision", "value"] as const;
 
 /** Throws if the range request is invalid. */
 export function checkRangeRequest(request: RangeMessage): void {
@@ -29,7 +29,7 @@ export function checkPutRequest(request: PutMessage): void {
 }
 
 /** Returns whether the request is for a single key at the current revision. */
-export function isPoint(request: RangeMessage): boolean {
+export function isPointRead(request: RangeMessage): boolean {
   return (
     request.range_end.length === 0 &&
     request.revision <= 0 &&
@@ -44,7 +44,7 @@ export function isPoint(request: RangeMessage): boolean {
  * Returns whether the limit is applied in key order before sorting, as etcd does for a request with
  * a sort target but no sort order.
  */
-export function isSortedLate(request: RangeMessage): boolean {
+export function isSortedAfterLimit(request: RangeMessage): boolean {
   return (
     request.sort_order === 0 &&
     request.sort_target !== 0 &&
@@ -58,16 +58,16 @@ export function isSortedLate(request: RangeMessage): boolean {
 }
 
 /** Converts the request to the range that is read from the node. */
-export function readRangeRequest(request: RangeMessage): RangeRequest {
-  const late = isSortedLate(request);
+export function toRangeRequest(request: RangeMessage): RangeRequest {
+  const sortsAfterLimit = isSortedAfterLimit(request);
   const limit = Math.max(0, request.limit);
   return {
     interval: readInterval(request.key, request.range_end),
-    limit: request.count_only ? 0 : late ? limit + 1 : limit,
+    limit: request.count_only ? 0 : sortsAfterLimit ? limit + 1 : limit,
     order: request.sort_order === 2 ? "descending" : "ascending",
-    sortBy: late ? "key" : SORTS[request.sort_target]!,
+    sortBy: sortsAfterLimit ? "key" : SORT_TARGETS[request.sort_target]!,
     // Sorting here may need the values.
-    keysOnly: request.keys_only && !(late && request.sort_target === 4),
+    keysOnly: request.keys_only && !(sortsAfterLimit && request.sort_target === 4),
     countOnly: request.count_only,
     revision: request.revision > 0 ? request.revision : undefined,
     minModRevision: request.min_mod_revision === 0 ? undefined : Math.max(0, request.min_mod_revision),
@@ -77,12 +77,12 @@ export function readRangeRequest(request: RangeMessage): RangeRequest {
   };
 }
 
-/** Sorts the kvs and applies the limit. `found` is in key order and has up to one kv more than the limit. */
-export function sortLate(
+/** Sorts the kvs and applies the limit. `fetched` is in key order and has up to one kv more than the limit. */
+export function sortAfterLimit(
   request: RangeMessage,
-  found: UnpackedKv[],
+  fetched: UnpackedKv[],
 ): { readonly kvs: readonly MessageInit<"mvccpb.KeyValue">[]; readonly more: boolean } {
-  const sorted = found.toSorted((a, b) => compareBy(request.sort_target, a, b));
+  const sorted = fetched.toSorted((a, b) => compareBy(request.sort_target, a, b));
   return {
     kvs: sorted.slice(0, request.limit).map((kv) => kvMessage(kv, !request.keys_only)),
     more: sorted.length > request.limit,

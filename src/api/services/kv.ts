@@ -7,31 +7,38 @@ import type { PutCommandOptions } from "../../core/kv/commands/command.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import { Later, type CallContext, type LongMessage } from "../../rpc/index.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
-import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
+import { DeferredResponse, type CallContext, type LongMessage } from "../../rpc/index.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../handlers.ts";
 import { readInterval } from "../intervals.ts";
 import {
   encodeDeleteResponse,
   encodePointResponse,
   encodePutResponse,
   encodeRangeResponse,
-  type ResponseHeads,
+  type ResponseHeaderEncoder,
 } from "../kv-responses.ts";
-import { prefixRange, unpack } from "../range-pages.ts";
+import { prefixRange, unpackRange } from "../range-pages.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
-import { packingStatus, type ServiceContext } from "../service-context.ts";
-import { checkPutRequest, checkRangeRequest, isPoint, isSortedLate, readRangeRequest, sortLate } from "./kv-requests.ts";
-import { headerRevision, longDeletion, longResponse, rangeStream } from "./long-range.ts";
+import { toPackingError, type ServiceContext } from "../service-context.ts";
+import {
+  checkPutRequest,
+  checkRangeRequest,
+  isPointRead,
+  isSortedAfterLimit,
+  toRangeRequest,
+  sortAfterLimit,
+} from "./kv-requests.ts";
+import { headerRevision, largeDeleteResponse, largeRangeResponse, rangeStream } from "./long-range.ts";
 import { txn } from "./txn.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** A response up to about this size is read once and buffered. A larger one is read twice, page by page. */
-const ANSWER_HELD_BYTES: number = 16 << 20;
+const BUFFERED_RANGE_BYTES_MAX: number = 16 << 20;
 
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
 type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;
-type RangeAnswer = ServiceAnswer<"etcdserverpb.RangeResponse">;
+type RangeResponse = ServiceResponse<"etcdserverpb.RangeResponse">;
 
 const PLAIN_PUT: PutCommandOptions = {};
 const NO_END = new Uint8Array(0);
@@ -52,70 +59,70 @@ function range(
   request: RangeMessage,
   call: CallContext,
   caller: Caller,
-): RangeAnswer | Promise<RangeAnswer | LongMessage> | Later<Uint8Array> {
+): RangeResponse | Promise<RangeResponse | LongMessage> | DeferredResponse<Uint8Array> {
   checkRangeRequest(request);
-  const { backend, heads } = context;
+  const { backend, headerEncoder } = context;
   context.admit(call);
-  if (isPoint(request)) {
+  if (isPointRead(request)) {
     const consistency = request.serializable ? "eventual" : "linearizable";
     const revision = backend.revision();
-    const found = backend.peek(request.key, consistency, revision);
-    if (found === undefined) return encodePointResponse(heads, revision, undefined, request);
-    if (found !== "retry") {
-      const { createRevision, modRevision, version, lease, value } = found;
+    const peeked = backend.peek(request.key, consistency, revision);
+    if (peeked === undefined) return encodePointResponse(headerEncoder, revision, undefined, request);
+    if (peeked !== "retry") {
+      const { createRevision, modRevision, version, lease, value } = peeked;
       const kv: UnpackedKv = { key: request.key, value, createRevision, modRevision, version, lease, next: 0 };
-      return encodePointResponse(heads, revision, kv, request);
+      return encodePointResponse(headerEncoder, revision, kv, request);
     }
-    const waiter = new PointWaiter(heads, request);
+    const waiter = new PointReadWaiter(headerEncoder, request);
     try {
       backend.read(request.key, consistency, waiter);
     } catch (error) {
-      throw wireError(error);
+      throw toWireError(error);
     }
     return waiter;
   }
-  return rangeAnswer(context, request, caller);
+  return readRange(context, request, caller);
 }
 
 /** Waits for one read without allocating a closure or a promise. */
-class PointWaiter extends Later<Uint8Array> implements ReadWaiter {
-  readonly #heads: ResponseHeads;
-  readonly #shape: RangeMessage;
+class PointReadWaiter extends DeferredResponse<Uint8Array> implements ReadWaiter {
+  readonly #headerEncoder: ResponseHeaderEncoder;
+  readonly #request: RangeMessage;
 
-  constructor(heads: ResponseHeads, shape: RangeMessage) {
+  constructor(headerEncoder: ResponseHeaderEncoder, request: RangeMessage) {
     super();
-    this.#heads = heads;
-    this.#shape = shape;
+    this.#headerEncoder = headerEncoder;
+    this.#request = request;
   }
 
-  take(kv: UnpackedKv | undefined, revision: number): void {
-    this.succeed(encodePointResponse(this.#heads, revision, kv, this.#shape));
+  onResult(kv: UnpackedKv | undefined, revision: number): void {
+    this.succeed(encodePointResponse(this.#headerEncoder, revision, kv, this.#request));
   }
 
   reject(error: EngineError): void {
-    this.fail(wireError(error));
+    this.fail(toWireError(error));
   }
 }
 
-async function rangeAnswer(context: ServiceContext, request: RangeMessage, caller: Caller): Promise<RangeAnswer | LongMessage> {
+async function readRange(context: ServiceContext, request: RangeMessage, caller: Caller): Promise<RangeResponse | LongMessage> {
   try {
     const consistency = request.serializable ? "eventual" : "linearizable";
-    const pages = await context.backend.range(readRangeRequest(request), consistency, ANSWER_HELD_BYTES, caller);
-    if (!pages.isWhole) return await longResponse(context, request, pages);
-    const found = { ...pages.first, revision: headerRevision(context, request, pages.first) };
-    if (!isSortedLate(request)) return encodeRangeResponse(context.heads, found);
-    const { kvs, more } = sortLate(request, unpack(found));
-    return { header: context.header(found.revision), kvs, more: more || found.more, count: found.count };
+    const pages = await context.backend.range(toRangeRequest(request), consistency, BUFFERED_RANGE_BYTES_MAX, caller);
+    if (!pages.isSinglePage) return await largeRangeResponse(context, request, pages);
+    const page = { ...pages.first, revision: headerRevision(context, request, pages.first) };
+    if (!isSortedAfterLimit(request)) return encodeRangeResponse(context.headerEncoder, page);
+    const { kvs, more } = sortAfterLimit(request, unpackRange(page));
+    return { header: context.header(page.revision), kvs, more: more || page.more, count: page.count };
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
-function put(context: ServiceContext, request: PutMessage, call: CallContext, caller: Caller): Later<Uint8Array> {
+function put(context: ServiceContext, request: PutMessage, call: CallContext, caller: Caller): DeferredResponse<Uint8Array> {
   checkPutRequest(request);
   context.admit(call);
-  const plain = request.lease === NO_ID && !request.prev_kv && !request.ignore_value && !request.ignore_lease;
-  const options: PutCommandOptions = plain
+  const isPlain = request.lease === NO_ID && !request.prev_kv && !request.ignore_value && !request.ignore_lease;
+  const options: PutCommandOptions = isPlain
     ? PLAIN_PUT
     : {
         lease: request.lease === NO_ID ? undefined : request.lease,
@@ -125,17 +132,17 @@ function put(context: ServiceContext, request: PutMessage, call: CallContext, ca
       };
   const { backend } = context;
   try {
-    backend.writes().put(request.key, request.value, options);
+    backend.currentBatch().put(request.key, request.value, options);
     const waiter = new PutWaiter(context, request.prev_kv ? request.key : undefined, call);
-    backend.wrote(waiter, caller);
+    backend.submit(waiter, caller);
     return waiter;
   } catch (error) {
-    throw packingStatus(error);
+    throw toPackingError(error);
   }
 }
 
 /** Waits for one put without allocating a closure or a promise. */
-class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
+class PutWaiter extends DeferredResponse<Uint8Array> implements WriteWaiter {
   readonly outlet: CallContext;
   readonly #context: ServiceContext;
   /** The key, if the client requested its previous value. */
@@ -148,28 +155,28 @@ class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
     this.#key = key;
   }
 
-  take(reader: ResultReader): void {
+  onResult(reader: ResultReader): void {
     const { revision } = reader;
-    if (!reader.cut) return this.succeed(encodePutResponse(this.#context.heads, revision, reader.prevKv()));
+    if (!reader.truncated) return this.succeed(encodePutResponse(this.#context.headerEncoder, revision, reader.prevKv()));
     // The previous value exceeded the size limit of a result, so it is read from history.
-    previousOf(this.#context, this.#key!, revision).then(
-      (kv) => this.succeed(encodePutResponse(this.#context.heads, revision, kv)),
-      () => this.fail(etcdError("answerTooLarge")),
+    readPrevKv(this.#context, this.#key!, revision).then(
+      (kv) => this.succeed(encodePutResponse(this.#context.headerEncoder, revision, kv)),
+      () => this.fail(etcdError("responseTooLarge")),
     );
   }
 
   reject(error: EngineError): void {
-    this.fail(wireError(error));
+    this.fail(toWireError(error));
   }
 }
 
-async function previousOf(context: ServiceContext, key: Uint8Array, revision: number): Promise<UnpackedKv | undefined> {
+async function readPrevKv(context: ServiceContext, key: Uint8Array, revision: number): Promise<UnpackedKv | undefined> {
   const interval = readInterval(key, NO_END);
   const { first } = await context.backend.range(
     { ...prefixRange(key, { limit: 1, revision: revision - 1 }), interval },
     "eventual",
   );
-  return unpack(first)[0];
+  return unpackRange(first)[0];
 }
 
 function deleteRange(
@@ -189,14 +196,14 @@ function deleteRange(
     },
     (reader) => {
       const { revision, deleted } = reader;
-      if (reader.cut) {
+      if (reader.truncated) {
         // The keys are already deleted. Reading their previous values fails only if history was
         // compacted in the meantime.
-        return longDeletion(context, readInterval(request.key, request.range_end), { revision, deleted }).catch(() => {
-          throw etcdError("answerTooLarge");
+        return largeDeleteResponse(context, readInterval(request.key, request.range_end), { revision, deleted }).catch(() => {
+          throw etcdError("responseTooLarge");
         });
       }
-      return encodeDeleteResponse(context.heads, reader.revision, reader.deleted, reader.prevKvs());
+      return encodeDeleteResponse(context.headerEncoder, reader.revision, reader.deleted, reader.prevKvs());
     },
     false,
     call,
@@ -208,7 +215,7 @@ function compact(
   request: ProtoMessage<"etcdserverpb.CompactionRequest">,
   call: CallContext,
   caller: Caller,
-): Promise<ServiceAnswer<"etcdserverpb.CompactionResponse">> {
+): Promise<ServiceResponse<"etcdserverpb.CompactionResponse">> {
   context.admit(call);
   return context.write(
     caller,

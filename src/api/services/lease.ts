@@ -1,39 +1,39 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
-import { REQUEST_TIMEOUT_MS } from "../backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../backend.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
 import { type DuplexStream, RpcError } from "../../rpc/index.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
-import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../handlers.ts";
 import { encodeLeases } from "../kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import { NEEDS_ADMIN } from "../../core/kv/accounts/judge.ts";
+import { REQUIRES_ADMIN } from "../../core/kv/accounts/judge.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 
 /**
  * Minimum TTL in seconds, to which shorter TTLs are raised: 1.5 election timeouts with etcd's
  * defaults, rounded up.
  */
-const TTL_MIN = 2;
+const LEASE_TTL_SECONDS_MIN = 2;
 /** Maximum TTL in seconds. Longer TTLs are rejected. */
-const TTL_MAX = 9_000_000_000;
+const LEASE_TTL_SECONDS_MAX = 9_000_000_000;
 /** Maximum number of in-flight renewals per stream. */
-const RENEWALS_MAX = 256;
+const KEEP_ALIVE_IN_FLIGHT_MAX = 256;
 /** Maximum attempts to generate an unused ID. */
-const ID_TRIES = 8;
+const LEASE_ID_ATTEMPTS_MAX = 8;
 /**
  * Only administrators may list more leases than this. For other users, authorizing each lease costs
  * a read of its keys.
  */
-const JUDGED_LEASES_MAX = 256;
+const NON_ADMIN_LEASE_LIST_MAX = 256;
 
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {
     LeaseGrant: async (request, call, caller) => {
       context.admit(call);
-      return grant(context, request, caller);
+      return grantLease(context, request, caller);
     },
     LeaseRevoke: (request, call, caller) => {
       context.admit(call);
@@ -53,21 +53,21 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
     },
     LeaseLeases: (_request, call, caller) => {
       context.admit(call);
-      return leases(context, caller);
+      return listLeases(context, caller);
     },
   };
 }
 
 /** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */
-export async function grant(
+export async function grantLease(
   context: ServiceContext,
   request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
   caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.LeaseGrantResponse">> {
-  if (request.TTL > TTL_MAX) throw etcdError("leaseTtlTooLarge");
-  const ttl = Math.max(TTL_MIN, request.TTL);
-  for (let tries = 1; ; tries++) {
-    const id = request.ID === NO_ID ? leaseId(context.backend.random) : request.ID;
+  if (request.TTL > LEASE_TTL_SECONDS_MAX) throw etcdError("leaseTtlTooLarge");
+  const ttl = Math.max(LEASE_TTL_SECONDS_MIN, request.TTL);
+  for (let attempt = 1; ; attempt++) {
+    const id = request.ID === NO_ID ? randomLeaseId(context.backend.random) : request.ID;
     try {
       return await context.write(
         caller,
@@ -75,14 +75,14 @@ export async function grant(
         (reader) => ({ header: context.header(reader.revision), ID: id, TTL: ttl }),
       );
     } catch (error) {
-      const isTaken = RpcError.is(error) && error.message === etcdError("leaseExists").message;
-      if (request.ID !== NO_ID || !isTaken || tries === ID_TRIES) throw error;
+      const isIdInUse = RpcError.is(error) && error.message === etcdError("leaseExists").message;
+      if (request.ID !== NO_ID || !isIdInUse || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
     }
   }
 }
 
 /** Returns a random positive 63-bit ID. */
-function leaseId(random: Random): string {
+function randomLeaseId(random: Random): string {
   for (;;) {
     const id = randomId(random);
     if (id < "8") return id;
@@ -91,7 +91,7 @@ function leaseId(random: Random): string {
 
 type KeepAliveCall = DuplexStream<
   ProtoMessage<"etcdserverpb.LeaseKeepAliveRequest">,
-  ServiceAnswer<"etcdserverpb.LeaseKeepAliveResponse">
+  ServiceResponse<"etcdserverpb.LeaseKeepAliveResponse">
 >;
 
 /**
@@ -99,29 +99,29 @@ type KeepAliveCall = DuplexStream<
  * that a client that sends without reading cannot take more than its share of the server.
  */
 async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {
-  const forgetStop = context.onStop(() => call.fail(etcdError("stopped")));
-  let answers: Promise<void> = Promise.resolve();
-  let waiting = 0;
-  const answer = async (before: Promise<void>, renewed: ReturnType<typeof renew>): Promise<void> => {
+  const unregisterStop = context.onStop(() => call.fail(etcdError("stopped")));
+  let lastResponse: Promise<void> = Promise.resolve();
+  let inFlight = 0;
+  const respond = async (previous: Promise<void>, renewal: ReturnType<typeof renew>): Promise<void> => {
     // The renewal may fail before its response is due, and an unhandled rejection would crash the
     // process.
-    renewed.catch(() => {});
-    await before;
-    if (!call.send(await renewed)) await call.writable();
-    waiting--;
+    renewal.catch(() => {});
+    await previous;
+    if (!call.send(await renewal)) await call.writable();
+    inFlight--;
   };
   try {
-    call.sendHead();
+    call.sendHeaders();
     for await (const request of call) {
-      waiting++;
-      answers = answer(answers, renew(context, request.ID, caller));
+      inFlight++;
+      lastResponse = respond(lastResponse, renew(context, request.ID, caller));
       // Fail the stream immediately rather than on the client's next request.
-      answers.catch((error: unknown) => call.fail(error));
-      if (waiting >= RENEWALS_MAX) await answers;
+      lastResponse.catch((error: unknown) => call.fail(error));
+      if (inFlight >= KEEP_ALIVE_IN_FLIGHT_MAX) await lastResponse;
     }
-    await answers;
+    await lastResponse;
   } finally {
-    forgetStop();
+    unregisterStop();
   }
 }
 
@@ -130,13 +130,13 @@ function renew(context: ServiceContext, id: string, caller: Caller): Promise<Mes
   return context.write(
     caller,
     (batch) => batch.renewLeases([id]),
-    (reader) => ({ header: context.header(reader.revision), ID: id, TTL: seconds(reader.renewedTtlMs(0)) }),
+    (reader) => ({ header: context.header(reader.revision), ID: id, TTL: toTtlSeconds(reader.renewedTtlMs(0)) }),
     true,
   );
 }
 
 /** Converts to whole seconds. An existing lease reports at least 1, because 0 means not found. */
-function seconds(ms: number): number {
+function toTtlSeconds(ms: number): number {
   return ms === 0 ? 0 : Math.max(1, Math.floor(ms / 1_000));
 }
 
@@ -146,40 +146,45 @@ async function timeToLive(
   caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.LeaseTimeToLiveResponse">> {
   try {
-    const found =
+    const lease =
       request.ID === NO_ID
         ? undefined
-        : await context.backend.clientOf(caller).leases.get(request.ID, { keys: request.keys, timeoutMs: REQUEST_TIMEOUT_MS });
+        : await context.backend
+            .clientFor(caller)
+            .leases.get(request.ID, { keys: request.keys, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
     const header = context.header();
-    if (found === undefined) return { header, ID: request.ID, TTL: -1 };
+    if (lease === undefined) return { header, ID: request.ID, TTL: -1 };
     return {
       header,
       ID: request.ID,
-      TTL: Math.floor(found.remainingMs / 1_000),
-      grantedTTL: seconds(found.ttlMs),
-      keys: request.keys ? found.keys : [],
+      TTL: Math.floor(lease.remainingMs / 1_000),
+      grantedTTL: toTtlSeconds(lease.ttlMs),
+      keys: request.keys ? lease.keys : [],
     };
   } catch (error) {
     if (EngineError.is(error, "NOT_FOUND")) return { header: context.header(), ID: request.ID, TTL: -1 };
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
 /** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
-async function leases(context: ServiceContext, caller: Caller): Promise<ServiceAnswer<"etcdserverpb.LeaseLeasesResponse">> {
+async function listLeases(context: ServiceContext, caller: Caller): Promise<ServiceResponse<"etcdserverpb.LeaseLeasesResponse">> {
   const { backend } = context;
   try {
     const ids = await backend.leases();
-    const denial = backend.internals.gate.refusal(caller, NEEDS_ADMIN);
+    const denial = backend.internals.authCache.check(caller, REQUIRES_ADMIN);
     if (denial !== undefined) {
-      if (ids.count > JUDGED_LEASES_MAX) throw denial;
-      const client = backend.clientOf(caller);
+      if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;
+      const client = backend.clientFor(caller);
       // Read the leases sequentially, so that only one lease's keys are in memory at a time.
-      for (let at = 0; at < ids.count; at++)
-        await client.leases.get(leaseFromWords(ids.idHigh[at]!, ids.idLow[at]!)!, { keys: true, timeoutMs: REQUEST_TIMEOUT_MS });
+      for (let i = 0; i < ids.count; i++)
+        await client.leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, {
+          keys: true,
+          timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
+        });
     }
-    return encodeLeases(context.heads, backend.revision(), ids);
+    return encodeLeases(context.headerEncoder, backend.revision(), ids);
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }

@@ -3,22 +3,22 @@
  * candidate is the owner and the others wait. The key layout (name/lease) is that of etcd's client
  * libraries, so client-side locks and locks taken through this service exclude each other.
  */
-import { equalBytes, intervalOf, type KeyInterval } from "../../core/bytes.ts";
+import { equalBytes, singleKeyInterval, type KeyInterval } from "../../core/bytes.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import { etcdError, wireError, type EtcdErrorName } from "../etcd-errors.ts";
+import { etcdError, toWireError, type EtcdErrorName } from "../etcd-errors.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** TTL, in seconds, of the lease granted to a candidate that has none. That lease is never renewed. */
-export const CANDIDATE_LEASE_TTL = 60;
+export const CANDIDATE_LEASE_TTL_SECONDS = 60;
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
 /**
  * Number of copies of the name that a waiting call holds: in the request, keys and watch bounds,
@@ -32,22 +32,22 @@ const VALUE_COPIES = 2;
  * Runs a call that may wait for a long time. Rejects immediately if its name and value do not fit
  * in the waiters' memory budget.
  */
-export async function withRoom<T>(
+export async function withWaiterBudget<T>(
   context: ServiceContext,
-  { name, value = NOTHING }: { readonly name: Uint8Array; readonly value?: Uint8Array },
+  { name, value = EMPTY }: { readonly name: Uint8Array; readonly value?: Uint8Array },
   run: () => Promise<T>,
 ): Promise<T> {
   const bytes = NAME_COPIES * name.length + VALUE_COPIES * value.length;
-  if (!context.waiters.reserveFairly(bytes)) throw etcdError("tooManyRequests");
+  if (!context.waiterBudget.reserveFairly(bytes)) throw etcdError("tooManyRequests");
   try {
     return await run();
   } finally {
-    context.waiters.release(bytes);
+    context.waiterBudget.release(bytes);
   }
 }
 
 /** Returns the key interval of all candidates for a name. */
-export function candidatesOf(name: Uint8Array): KeyInterval {
+export function candidateInterval(name: Uint8Array): KeyInterval {
   const start = Buffer.concat([name, Buffer.from("/")]);
   const end = Uint8Array.from(start);
   end[end.length - 1] = 0x30; // The byte after "/".
@@ -62,8 +62,8 @@ export function candidateKey(name: Uint8Array, lease: string): Uint8Array {
 
 /** Returns whether the key is a candidate key for this lease. */
 export function isCandidateKey(key: Uint8Array, lease: string | undefined): boolean {
-  const ending = lease === undefined ? undefined : candidateKey(NOTHING, lease);
-  return ending !== undefined && equalBytes(key.subarray(-ending.length), ending);
+  const suffix = lease === undefined ? undefined : candidateKey(EMPTY, lease);
+  return suffix !== undefined && equalBytes(key.subarray(-suffix.length), suffix);
 }
 
 /** A candidate's key, as created or read. */
@@ -77,7 +77,7 @@ export interface Candidacy {
 }
 
 /** Creates a candidate's key unless it exists. Rejects with a client-facing error. */
-export function stand(
+export function enqueueCandidate(
   context: ServiceContext,
   caller: Caller | undefined,
   candidate: { readonly key: Uint8Array; readonly value: Uint8Array; readonly lease: string },
@@ -93,7 +93,7 @@ export function stand(
     ignoreLease: false,
     prevKv: false,
   };
-  const txn: TxnCommand = { compare: [created(key, 0)], success: [put], failure: [{ kind: "get", key }] };
+  const txn: TxnCommand = { compare: [compareCreateRevision(key, 0)], success: [put], failure: [{ kind: "get", key }] };
   return context
     .write(
       caller,
@@ -103,21 +103,21 @@ export function stand(
         if (succeeded) return { key, createRevision: revision, value, revision, isNew: true };
         // Other results used up the batch's size limit. Nothing was written, so the client may
         // retry.
-        if (reader.cut) throw etcdError("tooManyRequests");
-        const answers = reader.answers();
-        answers.next();
-        const kv = answers.kv()!;
+        if (reader.truncated) throw etcdError("tooManyRequests");
+        const results = reader.opResults();
+        results.next();
+        const kv = results.kv()!;
         return { key, createRevision: kv.createRevision, value: Uint8Array.from(kv.value), revision, isNew: false };
       },
     )
-    .catch(rejectAsRecipe);
+    .catch(throwRecipeError);
 }
 
 /**
  * Remaps the lease-not-found error, which has a different status code in etcd's lock and election
  * services.
  */
-function rejectAsRecipe(error: unknown): never {
+function throwRecipeError(error: unknown): never {
   throw (error as Error).message === etcdError("leaseNotFound").message ? etcdError("recipeLeaseNotFound") : error;
 }
 
@@ -125,41 +125,41 @@ function rejectAsRecipe(error: unknown): never {
  * Runs the operation if the key still exists with this create revision. The result indicates
  * whether it ran.
  */
-export function ifHeld(
+export function runIfHeld(
   context: ServiceContext,
   caller: Caller | undefined,
-  held: { readonly key: Uint8Array; readonly createRevision: number },
+  owner: { readonly key: Uint8Array; readonly createRevision: number },
   op: TxnCommandOp,
 ): Promise<{ readonly succeeded: boolean; readonly revision: number }> {
-  const txn: TxnCommand = { compare: [created(held.key, held.createRevision)], success: [op], failure: [] };
+  const txn: TxnCommand = { compare: [compareCreateRevision(owner.key, owner.createRevision)], success: [op], failure: [] };
   return context
     .write(
       caller,
       (batch) => batch.txn(packTxn(txn)),
       ({ succeeded, revision }) => ({ succeeded, revision }),
     )
-    .catch(rejectAsRecipe);
+    .catch(throwRecipeError);
 }
 
-function created(key: Uint8Array, revision: number): TxnCommand["compare"][number] {
-  return { where: key, target: "createRevision", result: "equal", number: revision, value: NOTHING, lease: undefined };
+function compareCreateRevision(key: Uint8Array, revision: number): TxnCommand["compare"][number] {
+  return { where: key, target: "createRevision", result: "equal", number: revision, value: EMPTY, lease: undefined };
 }
 
 /** Returns the oldest candidate, or undefined if there is none. */
-export async function findOldest(
+export async function findOldestCandidate(
   context: ServiceContext,
   name: Uint8Array,
 ): Promise<{ readonly kv: UnpackedKv | undefined; readonly revision: number }> {
   try {
-    const { first: found } = await context.backend.range(candidatesBy("ascending", name), "linearizable");
-    return { kv: found.returned === 0 ? undefined : decodeKv(found.kvs, 0), revision: found.revision };
+    const { first: page } = await context.backend.range(candidateRange("ascending", name), "linearizable");
+    return { kv: page.returned === 0 ? undefined : decodeKv(page.kvs, 0), revision: page.revision };
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
-function candidatesBy(order: RangeRequest["order"], name: Uint8Array, maxCreateRevision?: number): RangeRequest {
-  const interval = candidatesOf(name);
+function candidateRange(order: RangeRequest["order"], name: Uint8Array, maxCreateRevision?: number): RangeRequest {
+  const interval = candidateInterval(name);
   return {
     interval,
     limit: 1,
@@ -176,53 +176,57 @@ function candidatesBy(order: RangeRequest["order"], name: Uint8Array, maxCreateR
  * Checks that a candidate's key still exists and finds its immediate predecessor, both at one
  * revision. No values are read, so the response is small and never waits for the memory budget.
  */
-async function lookAround(
+async function findPredecessor(
   context: ServiceContext,
   name: Uint8Array,
   { key, createRevision }: Candidacy,
-): Promise<{ readonly isHeld: boolean; readonly older: Uint8Array | undefined; readonly revision: number }> {
-  const older = { ...candidatesBy("descending", name, createRevision - 1), keysOnly: true };
-  const txn: TxnCommand = { compare: [created(key, createRevision)], success: [{ kind: "range", request: older }], failure: [] };
+): Promise<{ readonly isHeld: boolean; readonly predecessor: Uint8Array | undefined; readonly revision: number }> {
+  const predecessorRange = { ...candidateRange("descending", name, createRevision - 1), keysOnly: true };
+  const txn: TxnCommand = {
+    compare: [compareCreateRevision(key, createRevision)],
+    success: [{ kind: "range", request: predecessorRange }],
+    failure: [],
+  };
   try {
     // Copy, because packTxn() reuses its buffer.
     const reader = new ResultReader(await context.backend.readTxn(() => packTxn(txn).slice(), "linearizable"));
     reader.next();
     const { succeeded: isHeld, revision } = reader;
-    if (!isHeld) return { isHeld, older: undefined, revision };
-    const answers = reader.answers();
-    answers.next();
-    return { isHeld, older: answers.kv()?.key, revision };
+    if (!isHeld) return { isHeld, predecessor: undefined, revision };
+    const results = reader.opResults();
+    results.next();
+    return { isHeld, predecessor: results.kv()?.key, revision };
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
 /**
  * Waits until this candidate is the oldest. Resolves to the revision at which it is, and whether it
- * had to wait. Rejects with `gone` as soon as the candidate's own key is deleted, usually because
+ * had to wait. Rejects with `deletedError` as soon as the candidate's own key is deleted, usually because
  * its lease expired. Also rejects if the call is canceled, and then deletes the key if this call
  * created it.
  */
-export async function waitForTurn(
+export async function waitUntilOldest(
   context: ServiceContext,
   name: Uint8Array,
   candidacy: Candidacy,
-  { call, gone }: { readonly call: CallContext; readonly gone: EtcdErrorName },
+  { call, deletedError }: { readonly call: CallContext; readonly deletedError: EtcdErrorName },
 ): Promise<{ readonly hasWaited: boolean; readonly revision: number }> {
   const watches = new CallWatches(context, call);
   try {
     for (let hasWaited = false; ; hasWaited = true) {
-      const { isHeld, older, revision } = await lookAround(context, name, candidacy);
-      if (!isHeld) throw etcdError(gone);
-      if (older === undefined) return { hasWaited, revision };
+      const { isHeld, predecessor, revision } = await findPredecessor(context, name, candidacy);
+      if (!isHeld) throw etcdError(deletedError);
+      if (predecessor === undefined) return { hasWaited, revision };
       // Also watch the candidate's own key, which is deleted when its lease ends.
-      const intervals = [intervalOf(candidacy.key), intervalOf(older)];
-      await watches.until({ intervals, fromRevision: revision + 1, only: "deletes" }, () => "stop");
+      const intervals = [singleKeyInterval(candidacy.key), singleKeyInterval(predecessor)];
+      await watches.watchUntil({ intervals, fromRevision: revision + 1, only: "deletes" }, () => "stop");
     }
   } catch (error) {
     if (candidacy.isNew) {
       // Delete as the server, because the caller may have just lost the permission.
-      ifHeld(context, undefined, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {
+      runIfHeld(context, undefined, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {
         // The key will be deleted with its lease.
       });
     }

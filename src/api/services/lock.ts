@@ -2,13 +2,20 @@
  * The Lock service. A lock is held as long as its key exists: until Unlock is called or its lease
  * expires or is revoked.
  */
-import { CANDIDATE_LEASE_TTL, candidateKey, isCandidateKey, stand, waitForTurn, withRoom } from "./lock-queue.ts";
+import {
+  CANDIDATE_LEASE_TTL_SECONDS,
+  candidateKey,
+  isCandidateKey,
+  enqueueCandidate,
+  waitUntilOldest,
+  withWaiterBudget,
+} from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../handlers.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
 import { NO_ID, type MessageInit, type ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
-import { grant } from "./lease.ts";
+import { grantLease } from "./lease.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
@@ -16,16 +23,16 @@ export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.
   return {
     Lock: (request, call, caller) => {
       context.admit(call);
-      return withRoom(context, request, () => lock(context, request, call, caller));
+      return withWaiterBudget(context, request, () => lock(context, request, call, caller));
     },
     Unlock: async (request, call, caller) => {
       context.admit(call);
       if (request.key.length === 0) throw etcdError("recipeEmptyKey");
       // Leave the key alone unless it is a lock key. Read it as the server, because the caller may
       // have only write permission.
-      const kv = await new Promise<UnpackedKv | undefined>((take, reject) => {
-        context.backend.read(request.key, "linearizable", { take, reject });
-      }).catch((error: unknown) => Promise.reject(wireError(error) as Error));
+      const kv = await new Promise<UnpackedKv | undefined>((onResult, reject) => {
+        context.backend.read(request.key, "linearizable", { onResult, reject });
+      }).catch((error: unknown) => Promise.reject(toWireError(error) as Error));
       if (kv === undefined || !isCandidateKey(request.key, kv.lease)) return { header: context.header() };
       return context.write(
         caller,
@@ -44,8 +51,10 @@ async function lock(
 ): Promise<MessageInit<"v3lockpb.LockResponse">> {
   const name = Uint8Array.from(request.name);
   const lease =
-    request.lease === NO_ID ? (await grant(context, { TTL: CANDIDATE_LEASE_TTL, ID: NO_ID }, caller)).ID! : request.lease;
-  const candidacy = await stand(context, caller, { key: candidateKey(name, lease), value: new Uint8Array(0), lease });
-  const { hasWaited, revision } = await waitForTurn(context, name, candidacy, { call, gone: "sessionExpired" });
+    request.lease === NO_ID
+      ? (await grantLease(context, { TTL: CANDIDATE_LEASE_TTL_SECONDS, ID: NO_ID }, caller)).ID!
+      : request.lease;
+  const candidacy = await enqueueCandidate(context, caller, { key: candidateKey(name, lease), value: new Uint8Array(0), lease });
+  const { hasWaited, revision } = await waitUntilOldest(context, name, candidacy, { call, deletedError: "sessionExpired" });
   return { header: context.header(hasWaited ? revision : candidacy.revision), key: candidacy.key };
 }

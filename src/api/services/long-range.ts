@@ -7,21 +7,21 @@ import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { LongMessage, type ResponseStream } from "../../rpc/index.ts";
 import { keyAfter } from "../../core/bytes.ts";
 import { varintBytes, writeVarint } from "../codec/proto-writer.ts";
-import { etcdError, wireError } from "../etcd-errors.ts";
+import { etcdError, toWireError } from "../etcd-errors.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import type { ServiceAnswer } from "../handlers.ts";
+import type { ServiceResponse } from "../handlers.ts";
 import {
   encodeDeleteResponse,
   encodeRangeResponse,
   packedBytes,
   writePacked,
-  type Heads,
+  type HeaderEncoder,
   type PackedRange,
 } from "../kv-responses.ts";
-import { lastKeyOf, prefixRange, SMALL_PAGE_BYTES, type RangePages } from "../range-pages.ts";
+import { lastKeyOf, prefixRange, RANGE_PAGE_INITIAL_BYTES, type RangePages } from "../range-pages.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
-import { checkRangeRequest, isSortedLate, readRangeRequest } from "./kv-requests.ts";
+import { checkRangeRequest, isSortedAfterLimit, toRangeRequest } from "./kv-requests.ts";
 
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
 
@@ -30,9 +30,9 @@ const KVS_TAG = 0x12;
 const PREV_KVS_TAG = 0x1a;
 
 function encodeKvs(tag: number, kvs: Uint8Array, returned: number): Uint8Array {
-  const piece = Buffer.allocUnsafe(packedBytes(kvs, returned));
-  writePacked(piece, 0, tag, kvs, returned);
-  return piece;
+  const chunk = Buffer.allocUnsafe(packedBytes(kvs, returned));
+  writePacked(chunk, 0, tag, kvs, returned);
+  return chunk;
 }
 
 /** Encodes a response in chunks: the head, then complete fields for each page. */
@@ -48,50 +48,55 @@ interface PageEncoding {
  * Returns the RangeResponse for a multi-page range. The pages are closed once the response has been
  * sent or has failed.
  */
-export function longResponse(context: ServiceContext, request: RangeMessage, found: RangePages): Promise<LongMessage> {
-  const end = { kvs: NO_KVS, returned: 0, count: found.first.count, revision: headerRevision(context, request, found.first) };
+export function largeRangeResponse(context: ServiceContext, request: RangeMessage, range: RangePages): Promise<LongMessage> {
+  const summary = { kvs: NO_KVS, returned: 0, count: range.first.count, revision: headerRevision(context, request, range.first) };
   const encoding: PageEncoding = {
-    head: (more) => encodeRangeResponse(context.heads, { ...end, more }),
+    head: (more) => encodeRangeResponse(context.headerEncoder, { ...summary, more }),
     fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
     fields: ({ kvs, returned }) => encodeKvs(KVS_TAG, kvs, returned),
   };
-  return longMessage(context, found, encoding, isSortedLate(request) ? () => sortedPages(request, found) : undefined);
+  return createPagedMessage(
+    context,
+    range,
+    encoding,
+    isSortedAfterLimit(request) ? () => sortedPages(request, range) : undefined,
+  );
 }
 
 /**
  * Returns the DeleteRangeResponse for a deletion whose previous values exceeded its batch's result
  * size limit. They are read from history, at the revision before the deletion.
  */
-export async function longDeletion(
+export async function largeDeleteResponse(
   context: ServiceContext,
   interval: RangeRequest["interval"],
   { revision, deleted }: { readonly revision: number; readonly deleted: number },
 ): Promise<LongMessage> {
-  const before = { ...prefixRange(NO_KVS, { limit: 0, revision: revision - 1 }), interval };
-  const found = await context.backend.range(before, "eventual", SMALL_PAGE_BYTES);
-  return longMessage(context, found, {
-    head: () => encodeDeleteResponse(context.heads, revision, deleted, []),
+  const request = { ...prefixRange(NO_KVS, { limit: 0, revision: revision - 1 }), interval };
+  const range = await context.backend.range(request, "eventual", RANGE_PAGE_INITIAL_BYTES);
+  return createPagedMessage(context, range, {
+    head: () => encodeDeleteResponse(context.headerEncoder, revision, deleted, []),
     fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
     fields: ({ kvs, returned }) => encodeKvs(PREV_KVS_TAG, kvs, returned),
   });
 }
 
 /** Returns a multi-page response. `sort`, if given, supplies the pages in a different order. */
-export async function longMessage(
+export async function createPagedMessage(
   context: ServiceContext,
-  found: RangePages,
+  range: RangePages,
   encoding: PageEncoding,
   sort?: () => Promise<RangePages>,
 ): Promise<LongMessage> {
   try {
-    const { pages, bytes, more } = await context.measured.run(async () => {
-      const read = sort === undefined ? found : await sort();
-      return { pages: read, ...(await measure(read, encoding)) };
+    const { pages, bytes, more } = await context.sizingLimiter.run(async () => {
+      const ordered = sort === undefined ? range : await sort();
+      return { pages: ordered, ...(await measure(ordered, encoding)) };
     });
     const head = encoding.head(more);
-    return new LongMessage(head.length + bytes, piecesOf(head, pages, { found, encoding }));
+    return new LongMessage(head.length + bytes, iterateChunks(head, pages, { range, encoding }));
   } catch (error) {
-    found.close();
+    range.close();
     throw error;
   }
 }
@@ -100,11 +105,11 @@ export async function longMessage(
 async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ readonly bytes: number; readonly more: boolean }> {
   let bytes = 0;
   let more = false;
-  const measured = pages.read((page) => ({
+  const pageSizes = pages.read((page) => ({
     bytes: encoding.fieldsBytes?.(page) ?? encoding.fields(page).length,
     more: page.more,
   }));
-  for await (const page of measured) {
+  for await (const page of pageSizes) {
     bytes += page.bytes;
     ({ more } = page);
   }
@@ -112,32 +117,32 @@ async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ rea
 }
 
 /** Not a generator, which would keep each chunk alive until the next one is requested. */
-function piecesOf(
+function iterateChunks(
   head: Uint8Array,
   pages: RangePages,
-  { found, encoding }: { readonly found: RangePages; readonly encoding: PageEncoding },
+  { range, encoding }: { readonly range: RangePages; readonly encoding: PageEncoding },
 ): AsyncIterableIterator<Uint8Array, undefined> {
-  const behind = pages.read((page) => encoding.fields(page))[Symbol.asyncIterator]();
-  let hasBegun = false;
-  const end = (): IteratorReturnResult<undefined> => {
-    found.close();
+  const pageChunks = pages.read((page) => encoding.fields(page))[Symbol.asyncIterator]();
+  let isHeadSent = false;
+  const finish = (): IteratorReturnResult<undefined> => {
+    range.close();
     return { done: true, value: undefined };
   };
   return {
     next: async () => {
-      if (!hasBegun) {
-        hasBegun = true;
+      if (!isHeadSent) {
+        isHeadSent = true;
         return { done: false, value: head };
       }
       try {
-        const piece = await behind.next();
-        return piece.done === true ? end() : piece;
+        const result = await pageChunks.next();
+        return result.done === true ? finish() : result;
       } catch (error) {
-        end();
-        throw wireError(error);
+        finish();
+        throw toWireError(error);
       }
     },
-    return: () => Promise.resolve(end()),
+    return: () => Promise.resolve(finish()),
     [Symbol.asyncIterator]() {
       return this;
     },
@@ -155,23 +160,23 @@ export function headerRevision(context: ServiceContext, request: RangeMessage, {
 
 /**
  * Handles a sort target without a sort order, where the limit is applied in key order before
- * sorting. `found` has one kv more than the limit, and its last key becomes the end of a range that
+ * sorting. `range` has one kv more than the limit, and its last key becomes the end of a range that
  * the node can sort.
  */
-async function sortedPages(request: RangeMessage, found: RangePages): Promise<RangePages> {
-  const inOrder = readRangeRequest(request);
-  let last = inOrder.interval.start;
-  const keys = await found.again({ ...inOrder, keysOnly: true });
+async function sortedPages(request: RangeMessage, range: RangePages): Promise<RangePages> {
+  const keyOrderRequest = toRangeRequest(request);
+  let last = keyOrderRequest.interval.start;
+  const keys = await range.openAtSameRevision({ ...keyOrderRequest, keysOnly: true });
   for await (const key of keys.read((page) => (page.returned > 0 ? lastKeyOf(page) : last))) last = key;
-  const interval = { start: inOrder.interval.start, end: keyAfter(last) };
-  return found.again({ ...readRangeRequest({ ...request, limit: 0 }), interval, limit: request.limit });
+  const interval = { start: keyOrderRequest.interval.start, end: keyAfter(last) };
+  return range.openAtSameRevision({ ...toRangeRequest({ ...request, limit: 0 }), interval, limit: request.limit });
 }
 
 /** Serves RangeStream in small chunks. Only the last one carries fields other than kvs. */
 export async function rangeStream(
   context: ServiceContext,
   request: RangeMessage,
-  call: ResponseStream<ServiceAnswer<"etcdserverpb.RangeStreamResponse">>,
+  call: ResponseStream<ServiceResponse<"etcdserverpb.RangeStreamResponse">>,
   caller: Caller,
 ): Promise<void> {
   checkRangeRequest(request);
@@ -179,33 +184,33 @@ export async function rangeStream(
   if (request.min_mod_revision + request.max_mod_revision + request.min_create_revision + request.max_create_revision !== 0)
     throw etcdError("streamFilters");
   context.admit(call);
-  let found: RangePages | undefined;
+  let range: RangePages | undefined;
   try {
     const consistency = request.serializable ? "eventual" : "linearizable";
-    found = await context.backend.range(readRangeRequest(request), consistency, SMALL_PAGE_BYTES, caller);
-    const pages = isSortedLate(request) ? await sortedPages(request, found) : found;
-    const end = { count: found.first.count, revision: headerRevision(context, request, found.first) };
+    range = await context.backend.range(toRangeRequest(request), consistency, RANGE_PAGE_INITIAL_BYTES, caller);
+    const pages = isSortedAfterLimit(request) ? await sortedPages(request, range) : range;
+    const summary = { count: range.first.count, revision: headerRevision(context, request, range.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
-      isLast ? lastPartOf(context.heads, { ...page, ...end }) : partOf(page);
-    for await (const part of pages.read(encode)) if (!call.send(part)) await call.writable();
+      isLast ? encodeLastStreamChunk(context.headerEncoder, { ...page, ...summary }) : encodeStreamChunk(page);
+    for await (const chunk of pages.read(encode)) if (!call.send(chunk)) await call.writable();
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   } finally {
-    found?.close();
+    range?.close();
   }
 }
 
 /** Encodes a RangeStreamResponse that carries only kvs. */
-function partOf({ kvs, returned }: PackedRange): Uint8Array {
+function encodeStreamChunk({ kvs, returned }: PackedRange): Uint8Array {
   const bytes = packedBytes(kvs, returned);
-  const part = Buffer.allocUnsafe(1 + varintBytes(bytes) + bytes);
-  part[0] = 0x0a;
-  writePacked(part, writeVarint(part, 1, bytes), KVS_TAG, kvs, returned);
-  return part;
+  const chunk = Buffer.allocUnsafe(1 + varintBytes(bytes) + bytes);
+  chunk[0] = 0x0a;
+  writePacked(chunk, writeVarint(chunk, 1, bytes), KVS_TAG, kvs, returned);
+  return chunk;
 }
 
-function lastPartOf(heads: Heads, page: PackedRange): Uint8Array {
-  const response = encodeRangeResponse(heads, page);
+function encodeLastStreamChunk(headerEncoder: HeaderEncoder, page: PackedRange): Uint8Array {
+  const response = encodeRangeResponse(headerEncoder, page);
   const head = Buffer.allocUnsafe(1 + varintBytes(response.length));
   head[0] = 0x0a;
   writeVarint(head, 1, response.length);

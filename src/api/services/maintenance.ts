@@ -5,14 +5,14 @@
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import { REQUEST_TIMEOUT_MS } from "../backend.ts";
-import { ETCD_ERRORS, etcdError, unimplemented, wireError } from "../etcd-errors.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../backend.ts";
+import { ETCD_ERRORS, etcdError, unimplemented, toWireError } from "../etcd-errors.ts";
 import type { ServiceHandlers } from "../handlers.ts";
 import { LOCAL_STATUS_HEADER } from "../schema/metadata.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../versions.ts";
-import { changeError } from "./cluster.ts";
+import { toMembershipError } from "./cluster.ts";
 import { hash, hashKv, snapshot } from "./snapshots-and-hashes.ts";
 
 const ALARM_NONE = 0;
@@ -37,7 +37,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
 }
 
 /** Returns the active alarms of all members, as far as this member knows. Alarms clear automatically. */
-export function alarmsOf(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
+export function activeAlarms(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
   const { backend } = context;
   const node = backend.node;
   const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.fullMembers.map((memberID) => ({
@@ -53,30 +53,30 @@ async function alarm(
   request: ProtoMessage<"etcdserverpb.AlarmRequest">,
   caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.AlarmResponse">> {
-  const { action, alarm: wanted, memberID } = request;
+  const { action, alarm: alarmType, memberID } = request;
   if (action === 0) {
-    const alarms = alarmsOf(context).filter(({ alarm: kind }) => wanted === ALARM_NONE || kind === wanted);
+    const alarms = activeAlarms(context).filter(({ alarm: kind }) => alarmType === ALARM_NONE || kind === alarmType);
     return { header: context.header(), alarms };
   }
   // Clients cannot raise an alarm. They can request that one be disarmed, but it persists as long
   // as its cause does.
-  if (action === 1 && wanted !== ALARM_NONE) throw unimplemented("raising an alarm");
+  if (action === 1 && alarmType !== ALARM_NONE) throw unimplemented("raising an alarm");
   // A divergence alarm clears once the member has fetched the correct data.
-  if (action === 2 && wanted === ALARM_CORRUPT && memberID !== NO_ID) {
+  if (action === 2 && alarmType === ALARM_CORRUPT && memberID !== NO_ID) {
     await context.backend
-      .clientOf(caller)
-      .cluster.repair(memberID, { timeoutMs: REQUEST_TIMEOUT_MS })
-      .catch((error: unknown) => Promise.reject(changeError(error) as Error));
+      .clientFor(caller)
+      .cluster.repair(memberID, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS })
+      .catch((error: unknown) => Promise.reject(toMembershipError(error) as Error));
   }
   return { header: context.header() };
 }
 
 async function status(context: ServiceContext, call: CallContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   const { backend } = context;
-  if (call.header(LOCAL_STATUS_HEADER) !== "true") await caughtUp(context);
+  if (call.header(LOCAL_STATUS_HEADER) !== "true") await waitUntilCaughtUp(context);
   const data = await sizesAndWarnings(context);
   const node = backend.node;
-  const errors = alarmsOf(context).map(({ memberID, alarm: kind }) => {
+  const errors = activeAlarms(context).map(({ memberID, alarm: kind }) => {
     const id = BigInt(`0x${memberID ?? NO_ID}`);
     return `memberID:${id} alarm:${kind === ALARM_NOSPACE ? "NOSPACE" : "CORRUPT"} `;
   });
@@ -103,12 +103,12 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
  * Waits until a restarted member may report its revision, as an eventual read does. A member that
  * cannot catch up by waiting reports its condition immediately, without a revision.
  */
-async function caughtUp({ backend }: ServiceContext): Promise<void> {
+async function waitUntilCaughtUp({ backend }: ServiceContext): Promise<void> {
   const { node } = backend;
   if (node.hasCaughtUp || backend.clusterId === "" || !node.live || node.corrupt || node.full) return;
   await new Promise<unknown>((resolve, reject) => {
-    backend.read(Uint8Array.of(0), "eventual", { take: resolve, reject });
-  }).catch((error: unknown) => Promise.reject(wireError(error) as Error));
+    backend.read(Uint8Array.of(0), "eventual", { onResult: resolve, reject });
+  }).catch((error: unknown) => Promise.reject(toWireError(error) as Error));
 }
 
 async function moveLeader(
@@ -125,11 +125,11 @@ async function moveLeader(
   const target = node.members.members.find(({ id }) => id === request.targetID);
   if (target === undefined || target.role === "learner") throw etcdError("badTransferee");
   try {
-    await backend.clientOf(caller).cluster.moveLeader(target.id, { timeoutMs: REQUEST_TIMEOUT_MS });
+    await backend.clientFor(caller).cluster.moveLeader(target.id, { timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
     return {};
   } catch (error) {
-    if (EngineError.is(error, "REFUSED")) throw etcdError("badTransferee");
-    throw EngineError.is(error, "TIMEOUT") ? etcdError("transferTimedOut") : wireError(error);
+    if (EngineError.is(error, "REJECTED")) throw etcdError("badTransferee");
+    throw EngineError.is(error, "TIMEOUT") ? etcdError("transferTimedOut") : toWireError(error);
   }
 }
 
@@ -154,15 +154,15 @@ function downgrade(
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   try {
     const status = await context.backend.status();
-    const { dataBytes, dataBytesMax, diskBytes, certificates, linkProblems, featureLevels } = status;
+    const { dataBytes, dataBytesMax, diskBytes, certificates, peerProblems, featureLevels } = status;
     const warnings = [
       ...status.warnings,
       ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
-      ...linkProblems.map((problem) => `no connection to ${problem}`),
+      ...peerProblems.map((problem) => `no connection to ${problem}`),
     ];
     const dbSize = Math.max(1, dataBytes);
     return { dbSize, dbSizeInUse: dbSize, dbSizeQuota: dataBytesMax, diskBytes, warnings, featureLevels };
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }

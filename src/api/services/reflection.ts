@@ -1,6 +1,6 @@
 /** gRPC server reflection, which lists the services and serves their file descriptors. */
-import { fileDescriptor, fileOf, protoFileNamed, type ProtoFile } from "../codec/file-descriptors.ts";
-import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
+import { fileDescriptor, findProtoFileBySymbol, findProtoFileByName, type ProtoFile } from "../codec/file-descriptors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../handlers.ts";
 import { ENUMS, MESSAGES, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import { SERVICES } from "../schema/tables.ts";
 
@@ -13,48 +13,48 @@ const UNIMPLEMENTED = 12;
 export function reflectionService(): ServiceHandlers<"grpc.reflection.v1.ServerReflection"> {
   return {
     ServerReflectionInfo: async (call) => {
-      call.sendHead();
+      call.sendHeaders();
       for await (const request of call) {
-        const answer: ServiceAnswer<"grpc.reflection.v1.ServerReflectionResponse"> = {
+        const response: ServiceResponse<"grpc.reflection.v1.ServerReflectionResponse"> = {
           valid_host: request.host,
           original_request: request,
-          ...answerOf(request),
+          ...handleRequest(request),
         };
-        if (!call.send(answer)) await call.writable();
+        if (!call.send(response)) await call.writable();
       }
     },
   };
 }
 
-function answerOf(request: Request): Response {
+function handleRequest(request: Request): Response {
   if (request.list_services !== undefined) {
     return { list_services_response: { service: Object.keys(SERVICES).map((name) => ({ name })) } };
   }
   if (request.file_by_filename !== undefined)
-    return filesFrom(protoFileNamed(request.file_by_filename), request.file_by_filename);
+    return fileDescriptorResponse(findProtoFileByName(request.file_by_filename), request.file_by_filename);
   if (request.file_containing_symbol !== undefined)
-    return filesFrom(fileWith(request.file_containing_symbol), request.file_containing_symbol);
+    return fileDescriptorResponse(findFileContaining(request.file_containing_symbol), request.file_containing_symbol);
   return { error_response: { error_code: UNIMPLEMENTED, error_message: "extensions are not supported" } };
 }
 
 /** Returns the file that defines a message, enum, service or method. */
-function fileWith(symbol: string): ProtoFile | undefined {
+function findFileContaining(symbol: string): ProtoFile | undefined {
   const isService = Object.keys(SERVICES).some(
     (service) =>
       symbol === service ||
       Object.keys(SERVICES[service as keyof typeof SERVICES]).some((name) => symbol === `${service}.${name}`),
   );
-  return isService || symbol in MESSAGES || symbol in ENUMS ? fileOf(symbol) : undefined;
+  return isService || symbol in MESSAGES || symbol in ENUMS ? findProtoFileBySymbol(symbol) : undefined;
 }
 
 /** Returns the file and its transitive imports. */
-function filesFrom(file: ProtoFile | undefined, wanted: string): Response {
-  if (file === undefined) return { error_response: { error_code: NOT_FOUND, error_message: `not found: ${wanted}` } };
+function fileDescriptorResponse(file: ProtoFile | undefined, requested: string): Response {
+  if (file === undefined) return { error_response: { error_code: NOT_FOUND, error_message: `not found: ${requested}` } };
   const files: ProtoFile[] = [];
-  const add = (one: ProtoFile): void => {
-    if (files.includes(one)) return;
-    files.push(one);
-    for (const name of one.imports) add(protoFileNamed(name)!);
+  const add = (protoFile: ProtoFile): void => {
+    if (files.includes(protoFile)) return;
+    files.push(protoFile);
+    for (const name of protoFile.imports) add(findProtoFileByName(name)!);
   };
   add(file);
   return { file_descriptor_response: { file_descriptor_proto: files.map(fileDescriptor) } };

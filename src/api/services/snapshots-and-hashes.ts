@@ -5,21 +5,21 @@
  */
 import type { ResponseStream } from "../../rpc/index.ts";
 import { BACKUP_DIGEST_BYTES } from "../../client/data/backup.ts";
-import { wireError } from "../etcd-errors.ts";
-import type { ServiceAnswer } from "../handlers.ts";
+import { toWireError } from "../etcd-errors.ts";
+import type { ServiceResponse } from "../handlers.ts";
 import type { ProtoMessage, MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { ETCD_VERSION } from "../versions.ts";
 
 /** Maximum size of a snapshot chunk. */
-const BLOB_BYTES_MAX = 32 << 10;
+const SNAPSHOT_RPC_CHUNK_BYTES = 32 << 10;
 /** Hashing the whole store may take longer than other calls. */
-const HASH_TIMEOUT_MS = 60_000;
+const HASH_RPC_TIMEOUT_MS = 60_000;
 
 /** Returns the hash at this member's latest applied revision. */
 export async function hash(context: ServiceContext): Promise<MessageInit<"etcdserverpb.HashResponse">> {
-  const found = await hashAt(context, 0);
-  return { header: context.header(), hash: wireHash(found.hash) };
+  const result = await hashAt(context, 0);
+  return { header: context.header(), hash: wireHash(result.hash) };
 }
 
 /** Returns the hash at a revision. 0 means this member's latest applied revision. */
@@ -27,10 +27,15 @@ export async function hashKv(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.HashKVRequest">,
 ): Promise<MessageInit<"etcdserverpb.HashKVResponse">> {
-  const { hash: found, revision, compactRevision } = await hashAt(context, request.revision);
+  const { hash: kvHash, revision, compactRevision } = await hashAt(context, request.revision);
   // The hash's revision may be ahead of backend.revision(), and the header must not be behind it.
   const header = context.header(Math.max(revision, context.backend.revision()));
-  return { header, hash: wireHash(found), compact_revision: compactRevision > 1 ? compactRevision : -1, hash_revision: revision };
+  return {
+    header,
+    hash: wireHash(kvHash),
+    compact_revision: compactRevision > 1 ? compactRevision : -1,
+    hash_revision: revision,
+  };
 }
 
 /** The hash of an empty store is 0, and JSON omits a field that is 0. */
@@ -43,9 +48,9 @@ async function hashAt(
   revision: number,
 ): Promise<{ readonly hash: number; readonly revision: number; readonly compactRevision: number }> {
   try {
-    return await backend.client.maintenance.hash({ timeoutMs: HASH_TIMEOUT_MS, ...(revision > 0 ? { revision } : {}) });
+    return await backend.client.maintenance.hash({ timeoutMs: HASH_RPC_TIMEOUT_MS, ...(revision > 0 ? { revision } : {}) });
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
@@ -56,17 +61,17 @@ async function hashAt(
  */
 export async function snapshot(
   { backend }: ServiceContext,
-  call: ResponseStream<ServiceAnswer<"etcdserverpb.SnapshotResponse">>,
+  call: ResponseStream<ServiceResponse<"etcdserverpb.SnapshotResponse">>,
 ): Promise<void> {
   try {
     const { maintenance } = backend.client;
-    let { dataBytes: left } = await maintenance.status();
+    let { dataBytes: remainingBytes } = await maintenance.status();
     const send = async (blob: Uint8Array, remaining_bytes: number): Promise<void> => {
       if (!call.send({ blob, remaining_bytes, version: ETCD_VERSION })) await call.writable();
     };
     let last: Uint8Array | undefined;
     for await (const part of maintenance.backup()) {
-      if (last !== undefined) left = await sendPart(last, left, send);
+      if (last !== undefined) remainingBytes = await sendPart(last, remainingBytes, send);
       last = part;
     }
     if (last === undefined) return;
@@ -74,22 +79,22 @@ export async function snapshot(
     await sendPart(last.subarray(0, end), 0, send);
     await send(last.subarray(end), 0);
   } catch (error) {
-    throw wireError(error);
+    throw toWireError(error);
   }
 }
 
 /** Sends one part in chunks, and returns the estimated remaining bytes. */
 async function sendPart(
   part: Uint8Array,
-  leftBefore: number,
-  send: (blob: Uint8Array, left: number) => Promise<void>,
+  initialRemainingBytes: number,
+  send: (blob: Uint8Array, remainingBytes: number) => Promise<void>,
 ): Promise<number> {
-  let left = leftBefore;
-  for (let at = 0; at < part.byteLength; at += BLOB_BYTES_MAX) {
-    const blob = part.subarray(at, at + BLOB_BYTES_MAX);
-    left = Math.max(BACKUP_DIGEST_BYTES, left - blob.byteLength);
+  let remainingBytes = initialRemainingBytes;
+  for (let offset = 0; offset < part.byteLength; offset += SNAPSHOT_RPC_CHUNK_BYTES) {
+    const blob = part.subarray(offset, offset + SNAPSHOT_RPC_CHUNK_BYTES);
+    remainingBytes = Math.max(BACKUP_DIGEST_BYTES, remainingBytes - blob.byteLength);
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    await send(blob, left);
+    await send(blob, remainingBytes);
   }
-  return left;
+  return remainingBytes;
 }

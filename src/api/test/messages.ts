@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, type FieldType, type MessageName } from "../schema/messages.ts";
 
 /** The message types used by the services. */
-export const SERVED: readonly MessageName[] = (Object.keys(MESSAGES) as MessageName[]).filter(
+export const SERVED_MESSAGES: readonly MessageName[] = (Object.keys(MESSAGES) as MessageName[]).filter(
   (name) => !name.startsWith("google."),
 );
 
@@ -13,18 +13,18 @@ export function messageArbitrary(name: string, depth = 0): fc.Arbitrary<Record<s
   const values = Object.fromEntries(
     fields.map(([field, row]) => {
       const type = fieldTypeOf(row);
-      const one = valueArbitrary(type, depth);
-      return [field, type.label === "repeated" ? fc.array(one, { maxLength: depth > 1 ? 1 : 3 }) : one];
+      const element = valueArbitrary(type, depth);
+      return [field, type.label === "repeated" ? fc.array(element, { maxLength: depth > 1 ? 1 : 3 }) : element];
     }),
   );
   return fc.record(values, { requiredKeys: [] }).map((message) => {
     // Keep at most one field of each oneof.
-    const taken = new Set<string>();
+    const usedOneofs = new Set<string>();
     for (const [field, row] of fields) {
       const oneof = row[2];
       if (oneof === undefined || message[field] === undefined) continue;
-      if (taken.has(oneof)) delete message[field];
-      taken.add(oneof);
+      if (usedOneofs.has(oneof)) delete message[field];
+      usedOneofs.add(oneof);
     }
     return message;
   });

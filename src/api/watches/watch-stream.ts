@@ -4,24 +4,24 @@
  * here for a slow client: its watches (client-watch.ts) pause until it reads again.
  */
 import { compareBytes } from "../../core/bytes.ts";
-import { withShortBounds } from "../../core/kv/limits.ts";
+import { truncateBounds } from "../../core/kv/limits.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LongMessage, type DuplexStream } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
-import { ETCD_ERRORS, etcdError, wireError } from "../etcd-errors.ts";
-import type { ServiceAnswer } from "../handlers.ts";
+import { ETCD_ERRORS, etcdError, toWireError } from "../etcd-errors.ts";
+import type { ServiceResponse } from "../handlers.ts";
 import { isOpenEnd, readInterval } from "../intervals.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
-import type { LongRevision } from "../long-revision.ts";
+import type { LargeRevision } from "../long-revision.ts";
 import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./client-watch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import type { WatchRights } from "../../client/watches/judged-watch.ts";
+import type { WatchPermissions } from "../../client/watches/judged-watch.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 /** The call that a WatchStream serves. */
-export type WatchCall = DuplexStream<WireWatchRequest, ServiceAnswer<"etcdserverpb.WatchResponse">>;
+export type WatchCall = DuplexStream<WireWatchRequest, ServiceResponse<"etcdserverpb.WatchResponse">>;
 
 /** Maximum number of watches per stream. */
 export const STREAM_WATCHES_MAX = 65_536;
@@ -29,49 +29,49 @@ export const STREAM_WATCHES_MAX = 65_536;
  * Maximum number of responses queued behind a large or still unresolved one. A client that exceeds
  * it is not reading its responses.
  */
-const HELD_MAX = 100_000;
+const WATCH_QUEUED_RESPONSES_MAX = 100_000;
 /** Time limit for a client to read one chunk of a large response. */
-const PIECE_TAKEN_MS = 60_000;
+const WATCH_CHUNK_TIMEOUT_MS = 60_000;
 /** Watch ID -1, which refers to no watch. */
 const NO_WATCH = "ffffffffffffffff";
 /** A stream that requires a leader fails after this long without one (three election timeouts). */
-const LEADERLESS_MS = 3_000;
-const LEADER_CHECK_MS = 500;
+const WATCH_NO_LEADER_TIMEOUT_MS = 3_000;
+const WATCH_LEADER_CHECK_MS = 500;
 
 /** Number of sent entries that may accumulate in the queue before it is trimmed. */
-const ANSWERED_KEPT = 1_024;
+const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
-const ALL = Uint8Array.of(0);
+const SMALLEST_KEY = Uint8Array.of(0);
 
 export class WatchStream implements StreamWatchOwner {
   readonly context: ServiceContext;
-  readonly rights: WatchRights;
+  readonly permissions: WatchPermissions;
   readonly #call: WatchCall;
   readonly #watches = new Map<string, StreamWatch>();
   /**
    * IDs of watches canceled by compaction or a revoked permission, kept until the client cancels
    * them too. They count against the watch limit.
    */
-  readonly #compacted = new Set<string>();
+  readonly #serverCanceledIds = new Set<string>();
   /** Unsent responses to creations and other requests, in request order. */
-  #unanswered: Creation[] = [];
+  #responseQueue: Creation[] = [];
   /** Number of leading entries in that queue that have been sent. */
-  #answered = 0;
+  #sentCount = 0;
   #nextId = 0;
   /** The progress request in flight: the watches that have not reported yet, and the lowest revision of the others. */
   #progress: { readonly waiting: Set<StreamWatch>; revision: number } | undefined;
   /** Events above this revision are held back until the progress response has been sent. */
   barrier: number = Number.POSITIVE_INFINITY;
   /** Watches with something to send. Set only under backpressure. */
-  #waiting: StreamWatch[] | undefined;
+  #blockedWatches: StreamWatch[] | undefined;
   /** Responses held back until a large response has been sent. */
-  #held: ServiceAnswer<"etcdserverpb.WatchResponse">[] | undefined;
+  #deferredResponses: ServiceResponse<"etcdserverpb.WatchResponse">[] | undefined;
   #isEnded = false;
   #leaderCheck: Timer | undefined;
-  #forgetStop: (() => void) | undefined;
+  #unregisterStop: (() => void) | undefined;
 
   constructor(context: ServiceContext, call: WatchCall, caller: Caller) {
-    this.rights = context.backend.contextOf(caller).calls;
+    this.permissions = context.backend.contextFor(caller).calls;
     this.context = context;
     this.#call = call;
   }
@@ -79,15 +79,15 @@ export class WatchStream implements StreamWatchOwner {
   /** Starts reading requests. */
   start(): void {
     const call = this.#call;
-    call.onCancel(() => this.#end());
-    this.#forgetStop = this.context.onStop(() => this.fail(etcdError("stopped")));
+    call.onCancel(() => this.#close());
+    this.#unregisterStop = this.context.onStop(() => this.fail(etcdError("stopped")));
     if (call.header("hasleader") === "true") this.#watchLeader();
-    call.sendHead();
+    call.sendHeaders();
     call.listen({
       onMessage: (request) => this.#onRequest(request),
       // A client that half-closes the stream still receives events.
       onEnd: (error) => {
-        if (error !== undefined) this.#end();
+        if (error !== undefined) this.#close();
       },
     });
   }
@@ -96,9 +96,9 @@ export class WatchStream implements StreamWatchOwner {
     const { backend } = this.context;
     let leaderlessMs = 0;
     const check = (): void => {
-      leaderlessMs = backend.node.leader === undefined ? leaderlessMs + LEADER_CHECK_MS : 0;
-      if (leaderlessMs >= LEADERLESS_MS) return this.fail(etcdError("noLeader"));
-      this.#leaderCheck = backend.clock.setTimer(LEADER_CHECK_MS, check);
+      leaderlessMs = backend.node.leader === undefined ? leaderlessMs + WATCH_LEADER_CHECK_MS : 0;
+      if (leaderlessMs >= WATCH_NO_LEADER_TIMEOUT_MS) return this.fail(etcdError("noLeader"));
+      this.#leaderCheck = backend.clock.setTimer(WATCH_LEADER_CHECK_MS, check);
       this.#leaderCheck.unref?.();
     };
     check();
@@ -107,7 +107,8 @@ export class WatchStream implements StreamWatchOwner {
   #onRequest(request: WireWatchRequest): void {
     if (this.#isEnded) return;
     // Responses queue up behind a watch that is still being authorized.
-    if (this.#unanswered.length - this.#answered >= HELD_MAX) return this.fail(etcdError("tooManyRequests"));
+    if (this.#responseQueue.length - this.#sentCount >= WATCH_QUEUED_RESPONSES_MAX)
+      return this.fail(etcdError("tooManyRequests"));
     const { create_request: create, cancel_request: cancel, progress_request: progress } = request;
     if (create !== undefined) this.#create(create);
     else if (cancel !== undefined) this.#cancel(cancel.watch_id);
@@ -116,19 +117,19 @@ export class WatchStream implements StreamWatchOwner {
   }
 
   #create(request: CreateRequest): void {
-    const key = request.key.length === 0 ? ALL : Uint8Array.from(request.key);
+    const key = request.key.length === 0 ? SMALLEST_KEY : Uint8Array.from(request.key);
     const rangeEnd = Uint8Array.from(request.range_end);
-    if (request.start_revision < 0) return this.#refuse(ETCD_ERRORS.compacted[1]);
+    if (request.start_revision < 0) return this.#reject(ETCD_ERRORS.compacted[1]);
     if (rangeEnd.length > 0 && !isOpenEnd(rangeEnd) && compareBytes(key, rangeEnd) >= 0)
-      return this.#refuse("mvcc: watcher range is empty");
-    if (request.watch_id !== NO_ID && this.#isTaken(request.watch_id))
-      return this.#refuse("mvcc: duplicate watch ID provided on the WatchStream");
-    if (this.#watches.size + this.#compacted.size >= STREAM_WATCHES_MAX)
-      return this.#refuse("etcdserver: too many watches on one stream");
+      return this.#reject("mvcc: watcher range is empty");
+    if (request.watch_id !== NO_ID && this.#isIdInUse(request.watch_id))
+      return this.#reject("mvcc: duplicate watch ID provided on the WatchStream");
+    if (this.#watches.size + this.#serverCanceledIds.size >= STREAM_WATCHES_MAX)
+      return this.#reject("etcdserver: too many watches on one stream");
     const id = request.watch_id === NO_ID ? this.#newId() : request.watch_id;
-    const watch = new StreamWatch(this, id, { request, interval: withShortBounds(readInterval(key, rangeEnd)) });
+    const watch = new StreamWatch(this, id, { request, interval: truncateBounds(readInterval(key, rangeEnd)) });
     this.#watches.set(id, watch);
-    this.#unanswered.push(watch.creation);
+    this.#responseQueue.push(watch.creation);
     watch.open();
     if (this.#progress === undefined) return;
     // The pending progress response must also hold for this watch, which may start in the past.
@@ -139,22 +140,22 @@ export class WatchStream implements StreamWatchOwner {
   #newId(): string {
     for (;;) {
       const id = (this.#nextId++).toString(16).padStart(16, "0");
-      if (!this.#isTaken(id)) return id;
+      if (!this.#isIdInUse(id)) return id;
     }
   }
 
   /** Returns whether an ID is in use. A compacted watch's ID stays in use until the client cancels it too. */
-  #isTaken(id: string): boolean {
-    return this.#watches.has(id) || this.#compacted.has(id);
+  #isIdInUse(id: string): boolean {
+    return this.#watches.has(id) || this.#serverCanceledIds.has(id);
   }
 
   /** Rejects a create request. */
-  #refuse(reason: string): void {
-    this.#unanswered.push({ watch: undefined, response: this.#refusal(reason) });
-    this.#answer();
+  #reject(reason: string): void {
+    this.#responseQueue.push({ watch: undefined, response: this.#rejection(reason) });
+    this.#flushResponses();
   }
 
-  #refusal(reason: string): ResponseInit {
+  #rejection(reason: string): ResponseInit {
     return { header: this.context.header(), watch_id: NO_WATCH, created: true, canceled: true, cancel_reason: reason };
   }
 
@@ -162,63 +163,63 @@ export class WatchStream implements StreamWatchOwner {
   onCreated(watch: StreamWatch, revision: number): void {
     if (watch.creation.response !== undefined) return;
     watch.creation.response = { header: this.context.header(revision), watch_id: watch.id, created: true };
-    this.#answer();
+    this.#flushResponses();
   }
 
   /** Called when the node rejects the watch. The stream's other watches continue. */
-  onRefused(watch: StreamWatch, reason: string): void {
-    watch.creation.response = this.#refusal(reason);
-    this.#forget(watch.id);
-    this.#answer();
+  onRejected(watch: StreamWatch, reason: string): void {
+    watch.creation.response = this.#rejection(reason);
+    this.#removeWatch(watch.id);
+    this.#flushResponses();
   }
 
   /** Sends the resolved responses in request order, which allows their watches to send events. */
-  #answer(): void {
-    const unanswered = this.#unanswered;
-    for (; this.#answered < unanswered.length; this.#answered++) {
-      const { watch, response } = unanswered[this.#answered]!;
+  #flushResponses(): void {
+    const queue = this.#responseQueue;
+    for (; this.#sentCount < queue.length; this.#sentCount++) {
+      const { watch, response } = queue[this.#sentCount]!;
       if (response === undefined) break;
       this.send(response);
-      watch?.onAnswered();
+      watch?.onCreatedSent();
     }
-    if (this.#answered < unanswered.length && this.#answered < ANSWERED_KEPT) return;
-    this.#unanswered = unanswered.slice(this.#answered);
-    this.#answered = 0;
+    if (this.#sentCount < queue.length && this.#sentCount < WATCH_QUEUE_TRIM_THRESHOLD) return;
+    this.#responseQueue = queue.slice(this.#sentCount);
+    this.#sentCount = 0;
   }
 
   #cancel(id: string): void {
     const watch = this.#watches.get(id);
-    if (watch === undefined && !this.#compacted.delete(id)) return;
+    if (watch === undefined && !this.#serverCanceledIds.delete(id)) return;
     // The watch may not be registered yet, but its created response must precede its canceled
     // response.
     if (watch !== undefined) this.onCreated(watch, this.context.header().revision ?? 0);
-    this.#forget(id);
-    this.#unanswered.push({ watch: undefined, response: { header: this.context.header(), watch_id: id, canceled: true } });
-    this.#answer();
+    this.#removeWatch(id);
+    this.#responseQueue.push({ watch: undefined, response: { header: this.context.header(), watch_id: id, canceled: true } });
+    this.#flushResponses();
   }
 
-  #forget(id: string): void {
+  #removeWatch(id: string): void {
     const watch = this.#watches.get(id);
     if (watch === undefined) return;
     this.#watches.delete(id);
     watch.close();
-    this.#onProgressOf(watch, Number.POSITIVE_INFINITY);
+    this.#recordProgress(watch, Number.POSITIVE_INFINITY);
   }
 
   /** Called when the watch loses its permission. The stream's other watches continue. */
   onDenied(watch: StreamWatch, reason: string): void {
-    if (watch.creation.response === undefined) return this.onRefused(watch, reason);
-    this.#forget(watch.id);
-    this.#compacted.add(watch.id);
+    if (watch.creation.response === undefined) return this.onRejected(watch, reason);
+    this.#removeWatch(watch.id);
+    this.#serverCanceledIds.add(watch.id);
     const response = { header: this.context.header(), watch_id: watch.id, canceled: true, cancel_reason: reason };
-    this.#unanswered.push({ watch: undefined, response });
-    this.#answer();
+    this.#responseQueue.push({ watch: undefined, response });
+    this.#flushResponses();
   }
 
   /** Called when the history that the watch needs has been compacted. */
   onCompacted(watch: StreamWatch, compactRevision: number): void {
-    this.#forget(watch.id);
-    this.#compacted.add(watch.id);
+    this.#removeWatch(watch.id);
+    this.#serverCanceledIds.add(watch.id);
     this.send({ header: this.context.header(0), watch_id: watch.id, canceled: true, compact_revision: compactRevision });
   }
 
@@ -258,19 +259,19 @@ export class WatchStream implements StreamWatchOwner {
    * brings every watch to exactly 11, and the barrier keeps them from overtaking it however many
    * writes arrive.
    */
-  #onProgressOf(watch: StreamWatch, revision: number): boolean {
+  #recordProgress(watch: StreamWatch, revision: number): boolean {
     const progress = this.#progress;
     if (progress === undefined || !progress.waiting.delete(watch)) return false;
     progress.revision = Math.min(progress.revision, revision);
     if (progress.waiting.size > 0) return true;
-    let covered = 0;
-    for (const each of this.#watches.values()) covered = Math.max(covered, each.covered);
-    if (progress.revision < covered) {
-      this.#collectProgress(covered);
+    let coveredRevision = 0;
+    for (const other of this.#watches.values()) coveredRevision = Math.max(coveredRevision, other.coveredRevision);
+    if (progress.revision < coveredRevision) {
+      this.#collectProgress(coveredRevision);
       return true;
     }
     if (Number.isFinite(progress.revision) && this.#watches.size > 0) {
-      for (const each of this.#watches.values()) each.covered = progress.revision;
+      for (const other of this.#watches.values()) other.coveredRevision = progress.revision;
       this.send({ header: this.context.header(progress.revision), watch_id: NO_WATCH });
     }
     this.#endProgress();
@@ -279,45 +280,45 @@ export class WatchStream implements StreamWatchOwner {
 
   /** Records that the watch's next event is above the barrier. */
   onBarrierReached(watch: StreamWatch): void {
-    this.#onProgressOf(watch, this.barrier);
+    this.#recordProgress(watch, this.barrier);
   }
 
   onProgress(watch: StreamWatch, revision: number): void {
-    if (this.#onProgressOf(watch, revision) || !watch.wantsProgress) return;
+    if (this.#recordProgress(watch, revision) || !watch.wantsProgress) return;
     // This member may be behind the one on which the client started the watch.
-    if (revision < watch.covered || revision > this.barrier) return;
-    watch.covered = revision;
+    if (revision < watch.coveredRevision || revision > this.barrier) return;
+    watch.coveredRevision = revision;
     this.send({ header: this.context.header(revision), watch_id: watch.id });
   }
 
-  send(response: ServiceAnswer<"etcdserverpb.WatchResponse">): void {
+  send(response: ServiceResponse<"etcdserverpb.WatchResponse">): void {
     if (this.#isEnded) return;
-    if (this.#held === undefined) {
-      if (!this.#call.send(response as ResponseInit)) this.#wait();
-    } else if (this.#held.length < HELD_MAX) {
-      this.#held.push(response);
+    if (this.#deferredResponses === undefined) {
+      if (!this.#call.send(response as ResponseInit)) this.#waitForDrain();
+    } else if (this.#deferredResponses.length < WATCH_QUEUED_RESPONSES_MAX) {
+      this.#deferredResponses.push(response);
     } else {
       this.fail(etcdError("tooManyRequests"));
     }
   }
 
   /**
-   * Streams a response that is too large to buffer. `before` holds the fields that precede its
+   * Streams a response that is too large to buffer. `prefix` holds the fields that precede its
    * events. Nothing else is sent until this resolves.
    */
-  async sendLong(before: Uint8Array, revision: LongRevision): Promise<void> {
-    this.#waiting ??= [];
+  async sendLarge(prefix: Uint8Array, revision: LargeRevision): Promise<void> {
+    this.#blockedWatches ??= [];
     try {
-      assert(this.#held === undefined, "a stream sends one large response at a time");
-      this.#held = [];
-      await this.#call.sendLong(new LongMessage(before.length + revision.bytes, this.#piecesOf(before, revision)));
+      assert(this.#deferredResponses === undefined, "a stream sends one large response at a time");
+      this.#deferredResponses = [];
+      await this.#call.sendLong(new LongMessage(prefix.length + revision.bytes, this.#iterateChunks(prefix, revision)));
     } catch (error) {
       this.fail(error);
       throw error;
     }
-    const held = this.#held;
-    this.#held = undefined;
-    for (const response of held) this.send(response);
+    const deferred = this.#deferredResponses;
+    this.#deferredResponses = undefined;
+    for (const response of deferred) this.send(response);
     this.#wake();
   }
 
@@ -326,12 +327,12 @@ export class WatchStream implements StreamWatchOwner {
    * because the node can retain the revision only for so long, and other watches may be waiting for
    * the slot.
    */
-  async *#piecesOf(before: Uint8Array, revision: LongRevision): AsyncGenerator<Uint8Array, void> {
-    yield before;
-    for await (const piece of revision) {
-      const timer = this.context.backend.clock.setTimer(PIECE_TAKEN_MS, () => this.fail(etcdError("timedOut")));
+  async *#iterateChunks(prefix: Uint8Array, revision: LargeRevision): AsyncGenerator<Uint8Array, void> {
+    yield prefix;
+    for await (const chunk of revision) {
+      const timer = this.context.backend.clock.setTimer(WATCH_CHUNK_TIMEOUT_MS, () => this.fail(etcdError("timedOut")));
       try {
-        yield piece;
+        yield chunk;
       } finally {
         timer.cancel();
       }
@@ -341,57 +342,57 @@ export class WatchStream implements StreamWatchOwner {
   /** Sends a response in three parts, the last of which may be large and is shared with other responses. */
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
     if (this.#isEnded) return;
-    assert(this.#held === undefined, "nothing is sent in the middle of a large response");
-    if (!this.#call.sendParts(first, second, third)) this.#wait();
+    assert(this.#deferredResponses === undefined, "nothing is sent in the middle of a large response");
+    if (!this.#call.sendParts(first, second, third)) this.#waitForDrain();
   }
 
   /** Returns whether the stream is writable. If not, the watch is woken once it is. */
   isReady(watch: StreamWatch): boolean {
     if (this.#isEnded) return false;
-    if (this.#waiting === undefined) return true;
-    if (!watch.isWaiting) this.#waiting.push(watch);
+    if (this.#blockedWatches === undefined) return true;
+    if (!watch.isWaiting) this.#blockedWatches.push(watch);
     watch.isWaiting = true;
     return false;
   }
 
-  #wait(): void {
-    if (this.#waiting !== undefined) return;
-    this.#waiting = [];
+  #waitForDrain(): void {
+    if (this.#blockedWatches !== undefined) return;
+    this.#blockedWatches = [];
     this.#call.drained().then(
       () => this.#wake(),
-      () => this.#end(),
+      () => this.#close(),
     );
   }
 
   /** Wakes the watches in order, until the stream blocks again. */
   #wake(): void {
-    const woken = this.#waiting ?? [];
-    this.#waiting = undefined;
+    const woken = this.#blockedWatches ?? [];
+    this.#blockedWatches = undefined;
     let next = 0;
     while (next < woken.length && !this.#isBlocked) woken[next++]!.wake();
-    if (next < woken.length) this.#waiting = woken.slice(next).concat(this.#waiting ?? []);
+    if (next < woken.length) this.#blockedWatches = woken.slice(next).concat(this.#blockedWatches ?? []);
   }
 
   /** A getter, because sending can change the value in the middle of a loop. */
   get #isBlocked(): boolean {
-    return this.#waiting !== undefined;
+    return this.#blockedWatches !== undefined;
   }
 
   /** Ends the stream with an error. */
   fail(error: unknown): void {
     if (this.#isEnded) return;
-    this.#end();
-    this.#call.fail(wireError(error));
+    this.#close();
+    this.#call.fail(toWireError(error));
   }
 
-  #end(): void {
+  #close(): void {
     if (this.#isEnded) return;
     this.#isEnded = true;
     this.#leaderCheck?.cancel();
-    this.#forgetStop?.();
+    this.#unregisterStop?.();
     for (const watch of this.#watches.values()) watch.close();
     this.#watches.clear();
-    this.#unanswered = [];
-    this.#waiting = undefined;
+    this.#responseQueue = [];
+    this.#blockedWatches = undefined;
   }
 }

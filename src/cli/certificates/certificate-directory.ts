@@ -1,12 +1,12 @@
 /**
  * Manages a cluster's certificate directory for `d-engine certs`:
  *
- *   authority.pem      the CA certificate and key; never leaves this directory
+ *   root-ca.pem      the CA certificate and key; never leaves this directory
  *   NAME/ca.pem        the CAs that NAME's machine trusts
  *   NAME/cert.pem      NAME's certificate
  *   NAME/key.pem       its private key
  *
- * During CA rotation, authority.pem holds two CAs: the first signs, and both are trusted. Each file
+ * During CA rotation, root-ca.pem holds two CAs: the first signs, and both are trusted. Each file
  * is replaced atomically, so an interrupted step can be repeated.
  */
 import { randomUUID, X509Certificate } from "node:crypto";
@@ -14,22 +14,22 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
-import { makeCertificate, makeKey, type CertificateRequest, type KeyPair } from "./x509.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "./x509.ts";
 
 /** A certificate in the directory. */
-export interface Issued {
+export interface IssuedCertificate {
   readonly name: string;
   readonly kind: "server" | "client";
   readonly hosts: readonly string[];
   readonly expires: Date;
-  readonly lifeMs: number;
+  readonly validityMs: number;
   /** Whether the certificate is in the last third of its lifetime. */
-  readonly isDue: boolean;
+  readonly isRenewalDue: boolean;
 }
 
 const DAY_MS = 86_400_000;
-const AUTHORITY_LIFE_MS: number = 3650 * DAY_MS;
-const AUTHORITY_FILE = "authority.pem";
+const CA_VALIDITY_MS: number = 3650 * DAY_MS;
+const CA_FILE = "root-ca.pem";
 /** OID of the extended key usage "TLS Web Server Authentication". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 
@@ -37,16 +37,16 @@ const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 export class CertificateDirectory {
   readonly #directory: string;
   /** The first is the signing CA. */
-  #authorities: readonly KeyPair[];
+  #cas: readonly KeyPair[];
 
   /** Throws ExitError (refused) if the CA cannot be read. */
   constructor(directory: string) {
     this.#directory = directory;
-    this.#authorities = readAuthorities(path.join(directory, AUTHORITY_FILE));
+    this.#cas = readCas(path.join(directory, CA_FILE));
   }
 
   /** Returns the certificates, sorted by name. */
-  list(): readonly Issued[] {
+  list(): readonly IssuedCertificate[] {
     if (!existsSync(this.#directory)) return [];
     return readdirSync(this.#directory, { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
@@ -60,58 +60,58 @@ export class CertificateDirectory {
   }
 
   /** Issues a certificate with a new key, first creating the CA if there is none. */
-  create(request: Pick<Issued, "name" | "kind" | "hosts">, lifeMs: number): void {
-    if (this.#authorities.length === 0) this.#saveAuthorities([makeAuthority()]);
-    const key = makeKey();
+  create(request: Pick<IssuedCertificate, "name" | "kind" | "hosts">, validityMs: number): void {
+    if (this.#cas.length === 0) this.#saveCas([createCa()]);
+    const key = generatePrivateKey();
     this.#write(request.name, "key.pem", key);
-    this.#issue({ ...request, lifeMs }, key);
+    this.#issue({ ...request, validityMs }, key);
   }
 
   /** Reissues a certificate for the same key, so that the two files match at every point during renewal. */
-  renew({ name, kind, hosts }: Pick<Issued, "name" | "kind" | "hosts">, lifeMs: number): void {
-    this.#issue({ name, kind, hosts, lifeMs }, readFileSync(path.join(this.#directory, name, "key.pem"), "utf8"));
+  renew({ name, kind, hosts }: Pick<IssuedCertificate, "name" | "kind" | "hosts">, validityMs: number): void {
+    this.#issue({ name, kind, hosts, validityMs }, readFileSync(path.join(this.#directory, name, "key.pem"), "utf8"));
   }
 
   /** CA rotation, step 1: adds a second CA, which is trusted everywhere but signs nothing yet. */
-  addAuthority(): void {
-    if (this.#authorities.length !== 1) throw refused("there are already two CAs: use or drop one first");
-    this.#saveAuthorities([...this.#authorities, makeAuthority()]);
-    this.#writeTrusted();
+  addCa(): void {
+    if (this.#cas.length !== 1) throw rejectedError("there are already two CAs: use or drop one first");
+    this.#saveCas([...this.#cas, createCa()]);
+    this.#writeTrustBundles();
   }
 
   /** CA rotation, step 2: reissues all certificates with the other CA. */
-  useAuthority(): void {
-    if (this.#authorities.length !== 2) throw refused("there is no second CA to use: add one first");
-    const before = this.#authorities;
-    this.#authorities = before.toReversed();
-    for (const issued of this.list()) this.renew(issued, issued.lifeMs);
-    this.#saveAuthorities(this.#authorities);
+  switchCa(): void {
+    if (this.#cas.length !== 2) throw rejectedError("there is no second CA to use: add one first");
+    const previous = this.#cas;
+    this.#cas = previous.toReversed();
+    for (const issued of this.list()) this.renew(issued, issued.validityMs);
+    this.#saveCas(this.#cas);
   }
 
   /** CA rotation, step 3: stops trusting all but the signing CA. */
-  dropAuthority(): void {
-    if (this.#authorities.length !== 2) throw refused("cannot drop the only CA");
-    this.#saveAuthorities(this.#authorities.slice(0, 1));
-    this.#writeTrusted();
+  dropCa(): void {
+    if (this.#cas.length !== 2) throw rejectedError("cannot drop the only CA");
+    this.#saveCas(this.#cas.slice(0, 1));
+    this.#writeTrustBundles();
   }
 
   #issue(request: CertificateRequest, key: string): void {
     const { name } = request;
-    this.#write(name, "cert.pem", makeCertificate(request, key, this.#authorities[0]));
-    this.#write(name, "ca.pem", this.#trusted());
+    this.#write(name, "cert.pem", createCertificate(request, key, this.#cas[0]));
+    this.#write(name, "ca.pem", this.#trustBundle());
   }
 
-  #trusted(): string {
-    return this.#authorities.map(({ cert }) => cert).join("");
+  #trustBundle(): string {
+    return this.#cas.map(({ cert }) => cert).join("");
   }
 
-  #writeTrusted(): void {
-    for (const { name } of this.list()) this.#write(name, "ca.pem", this.#trusted());
+  #writeTrustBundles(): void {
+    for (const { name } of this.list()) this.#write(name, "ca.pem", this.#trustBundle());
   }
 
-  #saveAuthorities(authorities: readonly KeyPair[]): void {
-    this.#write("", AUTHORITY_FILE, authorities.map(({ cert, key }) => cert + key).join(""));
-    this.#authorities = authorities;
+  #saveCas(cas: readonly KeyPair[]): void {
+    this.#write("", CA_FILE, cas.map(({ cert, key }) => cert + key).join(""));
+    this.#cas = cas;
   }
 
   /** Replaces the file atomically. Key files are readable only by their owner. */
@@ -120,45 +120,45 @@ export class CertificateDirectory {
   }
 
   /** Returns undefined if there is no certificate with this name. */
-  #read(name: string): Issued | undefined {
+  #read(name: string): IssuedCertificate | undefined {
     const file = path.join(this.#directory, name, "cert.pem");
     if (!existsSync(file)) return undefined;
     const { keyUsage, subjectAltName = "", validFrom, validTo } = new X509Certificate(readFileSync(file));
     const expires = new Date(validTo);
-    const lifeMs = expires.getTime() - Date.parse(validFrom);
+    const validityMs = expires.getTime() - Date.parse(validFrom);
     return {
       name,
       kind: keyUsage.includes(SERVER_AUTH) ? "server" : "client",
       hosts: subjectAltName
         .split(", ")
-        .flatMap((each) => /^(?:DNS|IP Address):(.+)$/.exec(each)?.[1] ?? [])
-        .map(shortHost),
+        .flatMap((altName) => /^(?:DNS|IP Address):(.+)$/.exec(altName)?.[1] ?? [])
+        .map(normalizeHost),
       expires,
-      lifeMs,
-      isDue: expires.getTime() - Date.now() < lifeMs / 3,
+      validityMs,
+      isRenewalDue: expires.getTime() - Date.now() < validityMs / 3,
     };
   }
 }
 
-function makeAuthority(): KeyPair {
-  const key = makeKey();
+function createCa(): KeyPair {
+  const key = generatePrivateKey();
   // A unique name keeps the two CAs apart during rotation.
   const name = `d-engine CA ${randomUUID().slice(0, 8)}`;
-  return { cert: makeCertificate({ name, kind: "authority", hosts: [], lifeMs: AUTHORITY_LIFE_MS }, key), key };
+  return { cert: createCertificate({ name, kind: "ca", hosts: [], validityMs: CA_VALIDITY_MS }, key), key };
 }
 
 /** Returns an empty list if the file does not exist. */
-function readAuthorities(file: string): readonly KeyPair[] {
+function readCas(file: string): readonly KeyPair[] {
   if (!existsSync(file)) return [];
   const blocks = readFileSync(file, "utf8").match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----\n/g) ?? [];
   return Array.from({ length: blocks.length / 2 }, (_, i) => ({ cert: blocks[2 * i]!, key: blocks[2 * i + 1]! }));
 }
 
 /** Compresses an IPv6 address, which certificates list in full form. */
-function shortHost(host: string): string {
+function normalizeHost(host: string): string {
   return host.includes(":") ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
 }
 
-function refused(message: string): ExitError {
-  return new ExitError(EXIT.refused, message);
+function rejectedError(message: string): ExitError {
+  return new ExitError(EXIT.rejected, message);
 }

@@ -12,50 +12,53 @@ import { machineAddresses } from "../../host/node-listening.ts";
 import { writePem } from "./pem-file.ts";
 import type { KeyPair } from "./x509.ts";
 
-export interface OwnCertificate {
+export interface SelfSignedCertificateRequest {
   readonly use: "client" | "peer";
   /** The server's listen and advertised hosts. */
   readonly hosts: readonly string[];
-  readonly lifeMs: number;
+  readonly validityMs: number;
 }
 
 /** Name of the subdirectory of the data directory. */
-export const OWN_CERTIFICATES = "fixtures";
+export const SELF_SIGNED_DIRECTORY = "fixtures";
 /** The certificate is renewed when this fraction of its lifetime remains. */
-const DUE_SHARE = 0.25;
+const SELF_SIGNED_RENEWAL_FRACTION = 0.25;
 
 /**
  * Returns the paths of the certificate and key, or PEM text if `dataDir` is undefined and nothing
  * is stored. Creates a missing certificate, and renews one that expires soon with the same key.
  * Rejects with ExitError (refused) if the files cannot be written.
  */
-export async function ownCertificate({ use, hosts, lifeMs }: OwnCertificate, dataDir: string | undefined): Promise<KeyPair> {
-  const directory = path.join(dataDir ?? "", OWN_CERTIFICATES, use);
+export async function ensureSelfSignedCertificate(
+  { use, hosts, validityMs }: SelfSignedCertificateRequest,
+  dataDir: string | undefined,
+): Promise<KeyPair> {
+  const directory = path.join(dataDir ?? "", SELF_SIGNED_DIRECTORY, use);
   const files: KeyPair = { cert: path.join(directory, "cert.pem"), key: path.join(directory, "key.pem") };
-  if (dataDir !== undefined && isGood(files)) return files;
+  if (dataDir !== undefined && isUsable(files)) return files;
   // Loaded lazily, since a server that already has its certificate does not need the library.
-  const { makeCertificate, makeKey } = await import("./x509.ts");
-  const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : makeKey();
-  const cert = makeCertificate({ name: "d-engine", kind: "server", hosts: allHosts(hosts), lifeMs }, key);
+  const { createCertificate, generatePrivateKey } = await import("./x509.ts");
+  const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : generatePrivateKey();
+  const cert = createCertificate({ name: "d-engine", kind: "server", hosts: expandHosts(hosts), validityMs }, key);
   if (dataDir === undefined) return { cert, key };
   writePem(files.key, key);
   writePem(files.cert, cert);
   return files;
 }
 
-function isGood({ cert, key }: KeyPair): boolean {
+function isUsable({ cert, key }: KeyPair): boolean {
   try {
     const { validFrom, validTo } = new X509Certificate(readFileSync(cert));
-    const endsMs = Date.parse(validTo);
-    return existsSync(key) && endsMs - Date.now() > (endsMs - Date.parse(validFrom)) * DUE_SHARE;
+    const expiresAtMs = Date.parse(validTo);
+    return existsSync(key) && expiresAtMs - Date.now() > (expiresAtMs - Date.parse(validFrom)) * SELF_SIGNED_RENEWAL_FRACTION;
   } catch {
     return false; // The certificate is missing or truncated.
   }
 }
 
 /** Expands a wildcard to all addresses of this machine. */
-function allHosts(hosts: readonly string[]): readonly string[] {
-  const own = machineAddresses();
-  const all = [...hosts, ...(hosts.some(isWildcard) ? own : []), hostname(), "localhost", "127.0.0.1", "::1"];
+function expandHosts(hosts: readonly string[]): readonly string[] {
+  const localAddresses = machineAddresses();
+  const all = [...hosts, ...(hosts.some(isWildcard) ? localAddresses : []), hostname(), "localhost", "127.0.0.1", "::1"];
   return [...new Set(all)].filter((host) => !isWildcard(host));
 }

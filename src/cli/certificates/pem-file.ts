@@ -8,14 +8,14 @@ import { EXIT, ExitError } from "../exit.ts";
 
 /** Writes the file atomically. If it contains a key, it is readable only by its owner. */
 export function writePem(file: string, text: string): void {
-  const partial = `${file}.${randomUUID()}`;
+  const tempFile = `${file}.${randomUUID()}`;
   try {
     createNodeFileSystem({ sync: true }).makeDirectory(path.dirname(file));
-    writeFileSync(partial, text, { mode: text.includes("PRIVATE KEY") ? 0o600 : 0o644, flag: "wx", flush: true });
-    renameSync(partial, file);
+    writeFileSync(tempFile, text, { mode: text.includes("PRIVATE KEY") ? 0o600 : 0o644, flag: "wx", flush: true });
+    renameSync(tempFile, file);
   } catch (cause) {
-    rmSync(partial, { force: true });
+    rmSync(tempFile, { force: true });
     const reason = FileError.is(cause) ? cause.errno : ((cause as NodeJS.ErrnoException).code ?? String(cause));
-    throw new ExitError(EXIT.refused, `failed to write ${file}: ${reason}`, { cause });
+    throw new ExitError(EXIT.rejected, `failed to write ${file}: ${reason}`, { cause });
   }
 }

@@ -53,12 +53,12 @@ export interface CertificateRequest {
    * An "authority" (CA) signs other certificates. A "server" certificate is for listeners and peer
    * connections. A "client" certificate is only for outgoing connections.
    */
-  readonly kind: "authority" | "server" | "client";
+  readonly kind: "ca" | "server" | "client";
   /** The host names and IP addresses of a server. */
   readonly hosts: readonly string[];
   /** Further subject alternative names, such as a SPIFFE ID. */
   readonly uris?: readonly string[];
-  readonly lifeMs: number;
+  readonly validityMs: number;
 }
 
 /** A certificate and its key, both as PEM. */
@@ -70,41 +70,44 @@ export interface KeyPair {
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";
 const COMMON_NAME = "2.5.4.3";
 /** Certificates are backdated by this much to tolerate clock skew. */
-const EARLIER_MS = 300_000;
+const CERTIFICATE_BACKDATE_MS = 300_000;
 
-export function makeKey(): string {
+export function generatePrivateKey(): string {
   return generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 }
 
 /** Returns a PEM certificate for the key, signed by `issuer`, or self-signed if that is omitted. */
-export function makeCertificate(request: CertificateRequest, key: string, issuer?: KeyPair): string {
-  const { name, kind, hosts, uris = [], lifeMs } = request;
-  const subject = nameOf(name);
-  const publicKey = publicKeyOf(key);
+export function createCertificate(request: CertificateRequest, key: string, issuer?: KeyPair): string {
+  const { name, kind, hosts, uris = [], validityMs } = request;
+  const subject = createName(name);
+  const publicKey = derivePublicKey(key);
   const issuerKey = issuer?.key ?? key;
   const algorithm = new AlgorithmIdentifier({ algorithm: ECDSA_WITH_SHA256 });
-  const usage = kind === "authority" ? KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign : KeyUsageFlags.digitalSignature;
+  const usage = kind === "ca" ? KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign : KeyUsageFlags.digitalSignature;
   const extensions = [
-    extension(id_ce_basicConstraints, new BasicConstraints(kind === "authority" ? { cA: true, pathLenConstraint: 0 } : {}), true),
+    extension(id_ce_basicConstraints, new BasicConstraints(kind === "ca" ? { cA: true, pathLenConstraint: 0 } : {}), true),
     extension(id_ce_keyUsage, new KeyUsage(usage), true),
-    extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(identifierOf(publicKey))),
+    extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(computeKeyId(publicKey))),
     extension(
       id_ce_authorityKeyIdentifier,
-      new AuthorityKeyIdentifier({ keyIdentifier: new KeyIdentifier(identifierOf(publicKeyOf(issuerKey))) }),
+      new AuthorityKeyIdentifier({ keyIdentifier: new KeyIdentifier(computeKeyId(derivePublicKey(issuerKey))) }),
     ),
   ];
-  if (kind !== "authority")
+  if (kind !== "ca")
     extensions.push(
       extension(id_ce_extKeyUsage, new ExtendedKeyUsage([id_kp_clientAuth, ...(kind === "server" ? [id_kp_serverAuth] : [])])),
     );
-  const names = [...hosts.map(hostName), ...uris.map((uri) => new GeneralName({ uniformResourceIdentifier: uri }))];
+  const names = [...hosts.map(toGeneralName), ...uris.map((uri) => new GeneralName({ uniformResourceIdentifier: uri }))];
   if (names.length > 0) extensions.push(extension(id_ce_subjectAltName, new SubjectAlternativeName(names)));
   const tbsCertificate = new TBSCertificate({
     version: Version.v3,
     serialNumber: serialNumber(),
     signature: algorithm,
-    issuer: issuer === undefined ? subject : subjectOf(issuer.cert),
-    validity: new Validity({ notBefore: new Date(Date.now() - EARLIER_MS), notAfter: new Date(Date.now() + lifeMs) }),
+    issuer: issuer === undefined ? subject : parseSubject(issuer.cert),
+    validity: new Validity({
+      notBefore: new Date(Date.now() - CERTIFICATE_BACKDATE_MS),
+      notAfter: new Date(Date.now() + validityMs),
+    }),
     subject,
     subjectPublicKeyInfo: publicKey,
     extensions: new Extensions(extensions),
@@ -113,38 +116,38 @@ export function makeCertificate(request: CertificateRequest, key: string, issuer
   const certificate = new Certificate({
     tbsCertificate,
     signatureAlgorithm: algorithm,
-    signatureValue: arrayBufferOf(signatureValue),
+    signatureValue: toArrayBuffer(signatureValue),
   });
   return new X509Certificate(Buffer.from(AsnConvert.serialize(certificate))).toString();
 }
 
-function nameOf(commonName: string): Name {
+function createName(commonName: string): Name {
   const value = new AttributeValue({ utf8String: commonName });
   return new Name([new RelativeDistinguishedName([new AttributeTypeAndValue({ type: COMMON_NAME, value })])]);
 }
 
 /** Returns the subject exactly as encoded in the certificate, because verifiers compare it bytewise. */
-function subjectOf(cert: string): Name {
+function parseSubject(cert: string): Name {
   return AsnConvert.parse(new X509Certificate(cert).raw, Certificate).tbsCertificate.subject;
 }
 
-function publicKeyOf(key: string): SubjectPublicKeyInfo {
+function derivePublicKey(key: string): SubjectPublicKeyInfo {
   return AsnConvert.parse(createPublicKey(createPrivateKey(key)).export({ type: "spki", format: "der" }), SubjectPublicKeyInfo);
 }
 
 /** The SHA-1 key identifier of RFC 5280, 4.2.1.2. The hash is not security-relevant. */
-function identifierOf({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer {
-  return arrayBufferOf(createHash("sha1").update(new Uint8Array(subjectPublicKey)).digest());
+function computeKeyId({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer {
+  return toArrayBuffer(createHash("sha1").update(new Uint8Array(subjectPublicKey)).digest());
 }
 
 /** Returns 16 random bytes that form a positive integer with no leading zero byte. */
 function serialNumber(): ArrayBuffer {
   const bytes = randomBytes(16);
   bytes[0] = (bytes[0]! & 0x7f) | 0x40;
-  return arrayBufferOf(bytes);
+  return toArrayBuffer(bytes);
 }
 
-function hostName(host: string): GeneralName {
+function toGeneralName(host: string): GeneralName {
   return new GeneralName(isIP(host) === 0 ? { dNSName: host } : { iPAddress: host });
 }
 
@@ -152,6 +155,6 @@ function extension(extnID: string, value: object, critical = false): Extension {
   return new Extension({ extnID, critical, extnValue: new OctetString(AsnConvert.serialize(value)) });
 }
 
-function arrayBufferOf(bytes: Uint8Array): ArrayBuffer {
+function toArrayBuffer(bytes: Uint8Array): ArrayBuffer {
   return new Uint8Array(bytes).buffer;
 }

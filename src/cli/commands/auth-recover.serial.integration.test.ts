@@ -3,16 +3,16 @@ import { readdirSync } from "node:fs";
 import { describe, test } from "node:test";
 import { Servers } from "../../server/test/servers.ts";
 import { EXIT } from "../exit.ts";
-import { askerOf, QUICK_AUTH } from "../test/auth-commands.ts";
+import { createCliClient, QUICK_AUTH } from "../test/auth-commands.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 
 /** The command does not contact a server. */
-const local = askerOf("127.0.0.1:1");
-const leftOver = (directory: string): readonly string[] => readdirSync(directory).filter((name) => name.startsWith("auth-"));
+const local = createCliClient("127.0.0.1:1");
+const leftoverFiles = (directory: string): readonly string[] => readdirSync(directory).filter((name) => name.startsWith("auth-"));
 
 async function lockOut(address: string): Promise<void> {
-  await askerOf(address).says("user add root:forgotten", /added/);
-  await askerOf(address).says("auth enable", /on/);
+  await createCliClient(address).expectOutput("user add root:forgotten", /added/);
+  await createCliClient(address).expectOutput("auth enable", /on/);
 }
 
 describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
@@ -22,18 +22,18 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     const [member] = servers.programs();
     const recover = `auth recover --data-dir ${directories[0]}`;
     await lockOut(addresses[0]!);
-    await local.says(recover, "user root has the new password, and the role root\n", { stdin: "planted secret\n" });
-    for (const address of addresses) await askerOf(address, "root:planted secret").says("user list", "root\n");
-    await askerOf(addresses[1]!, "root:forgotten").fails("user list", EXIT.refused, /authentication failed/);
-    await member!.said(/auth recover: somebody with access to the data directory/);
+    await local.expectOutput(recover, "user root has the new password, and the role root\n", { stdin: "planted secret\n" });
+    for (const address of addresses) await createCliClient(address, "root:planted secret").expectOutput("user list", "root\n");
+    await createCliClient(addresses[1]!, "root:forgotten").expectFailure("user list", EXIT.rejected, /authentication failed/);
+    await member!.waitForOutput(/auth recover: somebody with access to the data directory/);
     assert.doesNotMatch(member!.stdout + member!.stderr, /planted secret|\$2[aby]\$/);
 
     await Promise.all([servers.stop(1, "SIGKILL"), servers.stop(2, "SIGKILL")]);
-    await member!.said(/ready to serve[\s\S]*no (leader|majority)/);
+    await member!.waitForOutput(/ready to serve[\s\S]*no (leader|majority)/);
     // An earlier election can match the pattern above.
-    await member!.said(/state noQuorum(?![\s\S]*state ready)/);
-    await local.fails(`${recover} --new-user-password x --timeout 1100ms`, EXIT.unavailable, /has no majority/);
-    assert.deepEqual(leftOver(directories[0]!), []);
+    await member!.waitForOutput(/state noQuorum(?![\s\S]*state ready)/);
+    await local.expectFailure(`${recover} --new-user-password x --timeout 1100ms`, EXIT.unavailable, /has no majority/);
+    assert.deepEqual(leftoverFiles(directories[0]!), []);
   });
 
   test("a stopped member applies the reset exactly once, before reporting ready", async (context) => {
@@ -41,10 +41,12 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     const [[address = ""], [directory = ""]] = [servers.addresses, servers.directories];
     await lockOut(address);
     await servers.stop(0, "SIGKILL");
-    await local.fails(`auth recover --data-dir ${temporaryDirectory(context)}`, EXIT.refused, /has no data of a member/);
-    await local.says(`auth recover --data-dir ${directory} -o json`, '{"user":"root","applied":false}\n', { stdin: "new" });
+    await local.expectFailure(`auth recover --data-dir ${temporaryDirectory(context)}`, EXIT.rejected, /has no data of a member/);
+    await local.expectOutput(`auth recover --data-dir ${directory} -o json`, '{"user":"root","applied":false}\n', {
+      stdin: "new",
+    });
     await servers.start(0);
-    assert.deepEqual(leftOver(directory), []);
-    await askerOf(address, "root:new").says("user get root", "root\n");
+    assert.deepEqual(leftoverFiles(directory), []);
+    await createCliClient(address, "root:new").expectOutput("user get root", "root\n");
   });
 });

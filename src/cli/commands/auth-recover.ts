@@ -1,22 +1,22 @@
 /** `auth recover` resets the root password, given write access to a member's data directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { pause } from "../pause.ts";
-import { timeoutOf } from "../remote.ts";
-import { leaveRecoveryRequest, takeRecoveryAnswer, withdrawRecoveryRequest } from "../root-recovery.ts";
-import { withTimeLimit } from "../time-limit.ts";
-import { newPassword, PASSWORD_OPTIONS } from "./user.ts";
+import { abortableSleep } from "../pause.ts";
+import { parseTimeoutMs } from "../remote.ts";
+import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
+import { withTimeoutSignal } from "../time-limit.ts";
+import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 
-const TIMEOUT_MS = 20_000;
-const LOOK_MS = 50;
+const AUTH_RECOVER_TIMEOUT_MS = 20_000;
+const AUTH_RECOVER_POLL_MS = 50;
 
-export const authRecover: ProgramCommand = {
+export const authRecover: CliCommand = {
   spec: {
     name: "auth recover",
     summary: "Reset the root password without authenticating. Requires access to one member's data directory.",
-    words: [],
+    positionals: [],
     options: [
       { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory of a member run by d-engine serve" },
       ...PASSWORD_OPTIONS,
@@ -28,41 +28,41 @@ export const authRecover: ProgramCommand = {
       "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
     ],
   },
-  run: async (line, world) => {
-    const given = line.text("data-dir");
-    if (given === undefined) throw usageError("--data-dir is required");
-    const directory = path.resolve(given);
-    const timeoutMs = timeoutOf(line, TIMEOUT_MS);
+  run: async (line, io) => {
+    const dataDir = line.text("data-dir");
+    if (dataDir === undefined) throw usageError("--data-dir is required");
+    const directory = path.resolve(dataDir);
+    const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS);
     // Loaded lazily, so that other commands start faster.
-    const [{ foundedMember }, { directoryInUse }, { hashPassword }] = await Promise.all([
+    const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
       import("../../client/opening/founded-member.ts"),
       import("../../client/opening/directory-in-use.ts"),
       import("../../client/auth/passwords.ts"),
     ]);
-    if (foundedMember(directory) === undefined)
-      throw new ExitError(EXIT.refused, `${directory} contains no member data, or is not readable by this user`);
-    const hash = await hashPassword(await newPassword("root", line, world));
-    if ((await directoryInUse(directory)) === undefined) {
-      await leaveRecoveryRequest(directory, { hash });
+    if (readMemberIdentity(directory) === undefined)
+      throw new ExitError(EXIT.rejected, `${directory} contains no member data, or is not readable by this user`);
+    const hash = await hashPassword(await readNewPassword("root", line, io));
+    if ((await checkDirectoryInUse(directory)) === undefined) {
+      await writeRecoveryRequest(directory, { hash });
       const text = "member is stopped: the new root password takes effect if you start it with d-engine serve within an hour\n";
-      await printAnswer(line, world, { user: "root", applied: false }, text);
-      return EXIT.done;
+      await printResult(line, io, { user: "root", applied: false }, text);
+      return EXIT.ok;
     }
     const id = randomUUID();
-    await leaveRecoveryRequest(directory, { hash, id });
-    await awaitAnswer(directory, id, withTimeLimit(world.signal, timeoutMs));
-    await printAnswer(line, world, { user: "root", applied: true }, "user root: password reset and role root granted\n");
-    return EXIT.done;
+    await writeRecoveryRequest(directory, { hash, id });
+    await waitForResponse(directory, id, withTimeoutSignal(io.signal, timeoutMs));
+    await printResult(line, io, { user: "root", applied: true }, "user root: password reset and role root granted\n");
+    return EXIT.ok;
   },
 };
 
-async function awaitAnswer(directory: string, id: string, signal: AbortSignal): Promise<void> {
+async function waitForResponse(directory: string, id: string, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    await pause(LOOK_MS, signal);
-    const answer = await takeRecoveryAnswer(directory, id);
-    if (answer?.problem !== undefined)
-      throw new ExitError(EXIT.mayHaveApplied, `${answer.problem} (the change may have been applied)`);
-    if (answer !== undefined) return;
+    await abortableSleep(AUTH_RECOVER_POLL_MS, signal);
+    const response = await consumeRecoveryResponse(directory, id);
+    if (response?.problem !== undefined)
+      throw new ExitError(EXIT.mayHaveApplied, `${response.problem} (the change may have been applied)`);
+    if (response !== undefined) return;
   }
   if (!(await withdrawRecoveryRequest(directory)))
     throw new ExitError(EXIT.mayHaveApplied, "the member accepted the request but did not respond: check its log");

@@ -1,27 +1,27 @@
 /** `auth enable`, `auth disable` and `auth status` toggle auth and show its state. */
 import { RpcError } from "../../rpc/index.ts";
-import { printAnswer, type ProgramCommand } from "../command.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
-import { accountsCommand } from "./role.ts";
+import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
+import { authChangeCommand } from "./role.ts";
 
-const says = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
+const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
-const authEnable = accountsCommand(
+const authEnable = authChangeCommand(
   {
     name: "auth enable",
     summary: "Enable authentication. The root user must exist, and is granted the root role.",
-    words: [],
+    positionals: [],
   },
   async (remote) => {
     try {
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
     } catch (error) {
-      if (says(error, "root user does not exist"))
-        throw new ExitError(EXIT.refused, "user root does not exist: create it with d-engine user add root");
-      if (!says(error, "root user does not have root role")) throw error;
-      await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((refusal: unknown) => {
-        if (!says(refusal, "role name already exists")) throw refusal;
+      if (hasMessage(error, "root user does not exist"))
+        throw new ExitError(EXIT.rejected, "user root does not exist: create it with d-engine user add root");
+      if (!hasMessage(error, "root user does not have root role")) throw error;
+      await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((addError: unknown) => {
+        if (!hasMessage(addError, "role name already exists")) throw addError;
       });
       await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
@@ -30,11 +30,11 @@ const authEnable = accountsCommand(
   },
 );
 
-const authDisable = accountsCommand(
+const authDisable = authChangeCommand(
   {
     name: "auth disable",
     summary: "Disable authentication, giving every client full access. Users and roles are kept.",
-    words: [],
+    positionals: [],
   },
   async (remote) => {
     await remote.call("etcdserverpb.Auth", "AuthDisable", {});
@@ -42,24 +42,24 @@ const authDisable = accountsCommand(
   },
 );
 
-const authStatus: ProgramCommand = {
+const authStatus: CliCommand = {
   spec: {
     name: "auth status",
     summary: "Show whether authentication is enabled. The auth revision increases with each change to users or roles.",
-    words: [],
-    options: ASKING_OPTIONS,
+    positionals: [],
+    options: REQUEST_OPTIONS,
   },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
       const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-      await printAnswer(
+      await printResult(
         line,
-        world,
+        io,
         { enabled, revision },
         `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
       );
-      return EXIT.done;
+      return EXIT.ok;
     }),
 };
 
-export const authCommands: readonly ProgramCommand[] = [authEnable, authDisable, authStatus];
+export const authCommands: readonly CliCommand[] = [authEnable, authDisable, authStatus];

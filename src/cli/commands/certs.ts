@@ -1,17 +1,17 @@
 /** `certs` creates a CA and issues certificates for members and clients. */
 import type { CommandLine } from "../command-line.ts";
-import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { table } from "../output.ts";
-import type { CertificateDirectory, Issued } from "../certificates/certificate-directory.ts";
+import { formatTable } from "../output.ts";
+import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
 
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 const CERTIFICATE_DAYS_MAX = 3_650;
 
 const DAY_MS = 86_400_000;
-const LIFE_DAYS = 365;
-const DIRECTORY = "certs";
+const CERTIFICATE_VALIDITY_DAYS_DEFAULT = 365;
+const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];
 
@@ -19,31 +19,31 @@ const DIRECTORY_OPTION = {
   name: "dir",
   kind: "text",
   value: "DIR",
-  help: `Certificate directory. Default: ${DIRECTORY}`,
+  help: `Certificate directory. Default: ${DEFAULT_DIRECTORY}`,
 } as const;
 const DAYS_OPTION = {
   name: "days",
   kind: "number",
   value: "DAYS",
-  help: `Certificate validity period, in days. Default: ${LIFE_DAYS}`,
+  help: `Certificate validity period, in days. Default: ${CERTIFICATE_VALIDITY_DAYS_DEFAULT}`,
 } as const;
 
 /** Imported lazily, so that only these commands load the X.509 library. */
 async function openDirectory(line: CommandLine): Promise<CertificateDirectory> {
   const { CertificateDirectory: Directory } = await import("../certificates/certificate-directory.ts");
-  return new Directory(line.text("dir") ?? DIRECTORY);
+  return new Directory(line.text("dir") ?? DEFAULT_DIRECTORY);
 }
 
-function lifeMs(line: CommandLine): number {
-  const days = line.number("days") ?? LIFE_DAYS;
+function parseValidityMs(line: CommandLine): number {
+  const days = line.number("days") ?? CERTIFICATE_VALIDITY_DAYS_DEFAULT;
   if (days < 1 || days > CERTIFICATE_DAYS_MAX) throw usageError(`--days must be from 1 to ${CERTIFICATE_DAYS_MAX}`);
   return days * DAY_MS;
 }
 
-async function show(issued: readonly Issued[], line: CommandLine, world: World): Promise<ExitCode> {
-  if (isJson(line, world)) {
-    const shown = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
-    await world.print(`${JSON.stringify(shown)}\n`);
+async function printCertificates(issued: readonly IssuedCertificate[], line: CommandLine, io: ProcessIo): Promise<ExitCode> {
+  if (isJson(line, io)) {
+    const json = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
+    await io.print(`${JSON.stringify(json)}\n`);
   } else if (issued.length > 0) {
     const rows = issued.map(({ name, kind, hosts, expires }) => [
       name,
@@ -51,124 +51,129 @@ async function show(issued: readonly Issued[], line: CommandLine, world: World):
       expires.toISOString().slice(0, 10),
       hosts.join(","),
     ]);
-    await world.print(table([["name", "kind", "expires", "hosts"], ...rows]));
+    await io.print(formatTable([["name", "kind", "expires", "hosts"], ...rows]));
   }
-  return issued.length === 0 ? EXIT.no : EXIT.done;
+  return issued.length === 0 ? EXIT.negative : EXIT.ok;
 }
 
-const create: ProgramCommand = {
+const create: CliCommand = {
   spec: {
     name: "certs create",
     summary: "Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.",
-    words: [{ name: "who", optional: true, rest: "words" }],
+    positionals: [{ name: "who", optional: true, rest: "positionals" }],
     options: [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
     notes: [
       "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
       "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
-      "DIR/authority.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
+      "DIR/root-ca.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     if (line.rest.length === 0)
       throw usageError("specify members and clients, for example: n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 backup");
-    const wanted = line.rest.map(requestOf);
-    const life = lifeMs(line);
+    const requests = line.rest.map(parseCertificateRequest);
+    const validityMs = parseValidityMs(line);
     const directory = await openDirectory(line);
-    for (const { name } of wanted) {
-      if (wanted.filter((each) => each.name === name).length > 1) throw usageError(`duplicate name ${name}`);
+    for (const { name } of requests) {
+      if (requests.filter((item) => item.name === name).length > 1) throw usageError(`duplicate name ${name}`);
       if (directory.has(name))
-        throw new ExitError(EXIT.refused, `${name} already has a certificate: renew it, or remove its directory first`);
+        throw new ExitError(EXIT.rejected, `${name} already has a certificate: renew it, or remove its directory first`);
     }
-    for (const request of wanted) directory.create(request, life);
-    return show(
-      directory.list().filter(({ name }) => wanted.some((each) => each.name === name)),
+    for (const request of requests) directory.create(request, validityMs);
+    return printCertificates(
+      directory.list().filter(({ name }) => requests.some((item) => item.name === name)),
       line,
-      world,
+      io,
     );
   },
 };
 
-const renew: ProgramCommand = {
+const renew: CliCommand = {
   spec: {
     name: "certs renew",
     summary: "Renew certificates that are in the last third of their validity period.",
-    words: [],
+    positionals: [],
     options: [{ name: "all", kind: "flag", help: "Renew all certificates" }, DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
     notes: [
       "Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.",
     ],
   },
-  run: async (line, world) => {
-    const life = lifeMs(line);
+  run: async (line, io) => {
+    const validityMs = parseValidityMs(line);
     const directory = await openDirectory(line);
-    const due = directory.list().filter((issued) => line.flag("all") || issued.isDue);
-    for (const issued of due) directory.renew(issued, life);
-    if (due.length === 0) world.say("no certificates are due for renewal");
+    const due = directory.list().filter((issued) => line.flag("all") || issued.isRenewalDue);
+    for (const issued of due) directory.renew(issued, validityMs);
+    if (due.length === 0) io.printStderr("no certificates are due for renewal");
     const names = due.map(({ name }) => name);
-    await show(
+    await printCertificates(
       directory.list().filter(({ name }) => names.includes(name)),
       line,
-      world,
+      io,
     );
-    return EXIT.done;
+    return EXIT.ok;
   },
 };
 
-const list: ProgramCommand = {
+const list: CliCommand = {
   spec: {
     name: "certs list",
     summary: "List certificates and their expiration dates. Exits with status 1 if there are none.",
-    words: [],
+    positionals: [],
     options: [DIRECTORY_OPTION, OUTPUT_OPTION],
   },
-  run: async (line, world) => show((await openDirectory(line)).list(), line, world),
+  run: async (line, io) => printCertificates((await openDirectory(line)).list(), line, io),
 };
 
 /** Instructions printed after each step. */
-const NEXT: Readonly<Record<string, string>> = {
+const NEXT_STEP_HINTS: Readonly<Record<string, string>> = {
   add: "ca.pem now trusts both the old and the new CA. Copy it to every member and client, then run: d-engine certs ca use",
   use: "all certificates were reissued by the new CA. Copy cert.pem to every member and client, then run: d-engine certs ca drop",
   drop: "ca.pem now trusts only the new CA. Copy it to every member and client",
 };
 
-const authority: ProgramCommand = {
+const rotateCa: CliCommand = {
   spec: {
     name: "certs ca",
     summary: "Rotate the certificate authority without downtime, in three steps: add, use, drop.",
-    words: [{ name: "step" }],
+    positionals: [{ name: "step" }],
     options: [DIRECTORY_OPTION],
     notes: ["Each step prints the files to copy to all members and clients before the next step."],
   },
-  run: async (line, world) => {
-    const step = line.word("step");
-    const next = Object.hasOwn(NEXT, step) ? NEXT[step] : undefined;
-    if (next === undefined) throw usageError(`STEP must be one of ${Object.keys(NEXT).join(", ")}, not ${JSON.stringify(step)}`);
+  run: async (line, io) => {
+    const step = line.positional("step");
+    const hint = Object.hasOwn(NEXT_STEP_HINTS, step) ? NEXT_STEP_HINTS[step] : undefined;
+    if (hint === undefined)
+      throw usageError(`STEP must be one of ${Object.keys(NEXT_STEP_HINTS).join(", ")}, not ${JSON.stringify(step)}`);
     const directory = await openDirectory(line);
-    if (step === "add") directory.addAuthority();
-    else if (step === "use") directory.useAuthority();
-    else directory.dropAuthority();
-    world.say(next);
-    return EXIT.done;
+    if (step === "add") directory.addCa();
+    else if (step === "use") directory.switchCa();
+    else directory.dropCa();
+    io.printStderr(hint);
+    return EXIT.ok;
   },
 };
 
-export const certsCommands: readonly ProgramCommand[] = [create, renew, list, authority];
+export const certsCommands: readonly CliCommand[] = [create, renew, list, rotateCa];
 
 /** Parses "n1=10.0.0.1,db-1.example", or a bare client name. */
-function requestOf(text: string): Pick<Issued, "name" | "kind" | "hosts"> {
+function parseCertificateRequest(text: string): Pick<IssuedCertificate, "name" | "kind" | "hosts"> {
   const [, name, list = ""] = /^([\w][\w.-]{0,63})(?:=(.+))?$/.exec(text) ?? [];
   if (name === undefined)
     throw usageError(`invalid argument ${JSON.stringify(text)}: expected NAME=HOST,... for a server or NAME for a client`);
   if (list === "") return { name, kind: "client", hosts: [] };
-  return { name, kind: "server", hosts: [...new Set([...list.split(",").map((each) => hostOf(each.trim())), ...LOCAL_HOSTS])] };
+  return {
+    name,
+    kind: "server",
+    hosts: [...new Set([...list.split(",").map((item) => parseHost(item.trim())), ...LOCAL_HOSTS])],
+  };
 }
 
 /** Extracts the host from a host name, an address, or a URL as in initial-cluster. */
-function hostOf(text: string): string {
-  const place = text.replace(/^https?:\/\//, "");
-  const host = (parseAddress(place) ?? parseAddress(`${place}:0`) ?? parseAddress(`[${place}]:0`))?.host;
+function parseHost(text: string): string {
+  const address = text.replace(/^https?:\/\//, "");
+  const host = (parseAddress(address) ?? parseAddress(`${address}:0`) ?? parseAddress(`[${address}]:0`))?.host;
   // Allow wildcard names, which the pods of a StatefulSet need.
-  const wildcard = place.startsWith("*.") ? parseAddress(`${place.slice(2)}:0`)?.host : undefined;
+  const wildcard = address.startsWith("*.") ? parseAddress(`${address.slice(2)}:0`)?.host : undefined;
   if (host === undefined && wildcard === undefined) throw usageError(`invalid host name or address ${JSON.stringify(text)}`);
   return host ?? `*.${wildcard}`;
 }

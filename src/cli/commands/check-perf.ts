@@ -1,10 +1,10 @@
 /** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
-import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
-import { pause } from "../pause.ts";
+import { abortableSleep } from "../pause.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
 /** Maximum duration of a performance check, which keeps every latency sample in memory. */
@@ -12,21 +12,21 @@ const CHECK_PERF_SECONDS_MAX = 3_600;
 /** Maximum concurrency of a performance check. More would measure queueing in the CLI. */
 const CHECK_PERF_CLIENTS_MAX = 10_000;
 
-const VALUE_BYTES = 256;
-const BAR = 30;
+const CHECK_PERF_VALUE_BYTES = 256;
+const PROGRESS_BAR_WIDTH = 30;
 /**
  * A p99 write latency above this is reported as "slow". For comparison, the election timeout is one
  * second, and a lease is renewed after a third of its TTL.
  */
-const P99_MS_MAX = 100;
-const SAMPLES_MAX = 1_000_000;
-const FAILURE_PAUSE_MS = 50;
+const CHECK_PERF_P99_MS_MAX = 100;
+const CHECK_PERF_SAMPLES_MAX = 1_000_000;
+const CHECK_PERF_RETRY_MS = 50;
 
-export const checkPerf: ProgramCommand = {
+export const checkPerf: CliCommand = {
   spec: {
     name: "check perf",
     summary: "Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.",
-    words: [],
+    positionals: [],
     options: [
       { name: "seconds", kind: "number", help: "Duration of the test, in seconds. Default: 5" },
       { name: "clients", kind: "number", help: "Number of concurrent writes. Default: 50" },
@@ -39,7 +39,7 @@ export const checkPerf: ProgramCommand = {
       ...REMOTE_OPTIONS,
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const seconds = line.number("seconds") ?? 5;
     const clients = line.number("clients") ?? 50;
     if (seconds < 1 || seconds > CHECK_PERF_SECONDS_MAX)
@@ -48,63 +48,69 @@ export const checkPerf: ProgramCommand = {
       throw usageError(`--clients must be from 1 to ${CHECK_PERF_CLIENTS_MAX}`);
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
     if (prefix.length === 0) throw usageError("--prefix must not be empty: all keys under it are deleted after the test");
-    return withRemote(line, world, async (remote) => {
+    return withRemote(line, io, async (remote) => {
       const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
       const { count } = await remote.call("etcdserverpb.KV", "Range", { ...range, count_only: true });
       if (count > 0)
         throw usageError(`prefix already contains ${count} keys, which the test would delete: choose another with --prefix`);
-      const tookMs = new Float64Array(SAMPLES_MAX);
+      const latenciesMs = new Float64Array(CHECK_PERF_SAMPLES_MAX);
       let writes = 0;
       let failures = 0;
       let firstFailure = "";
-      const started = performance.now();
-      const until = started + seconds * 1000;
-      const value = new Uint8Array(VALUE_BYTES).fill(120);
-      const bar = world.isTerminal.stderr
+      const startedAt = performance.now();
+      const deadline = startedAt + seconds * 1000;
+      const value = new Uint8Array(CHECK_PERF_VALUE_BYTES).fill(120);
+      const progressTimer = io.isTerminal.stderr
         ? setInterval(() => {
-            const done = Math.min(1, (performance.now() - started) / (seconds * 1000));
-            const filled = Math.round(done * BAR);
+            const progress = Math.min(1, (performance.now() - startedAt) / (seconds * 1000));
+            const filled = Math.round(progress * PROGRESS_BAR_WIDTH);
             process.stderr.write(
-              `\r[${"#".repeat(filled)}${".".repeat(BAR - filled)}] ${Math.round(done * 100)} % ${writes} writes`,
+              `\r[${"#".repeat(filled)}${".".repeat(PROGRESS_BAR_WIDTH - filled)}] ${Math.round(progress * 100)} % ${writes} writes`,
             );
           }, 200)
         : undefined;
       const writer = async (client: number): Promise<void> => {
         const key = Uint8Array.from([...prefix, ...encodeText(String(client))]);
-        while (performance.now() < until && !world.signal.aborted) {
-          const before = performance.now();
+        while (performance.now() < deadline && !io.signal.aborted) {
+          const sentAt = performance.now();
           try {
             await remote.call("etcdserverpb.KV", "Put", { key, value });
-            if (writes < SAMPLES_MAX) tookMs[writes] = performance.now() - before;
+            if (writes < CHECK_PERF_SAMPLES_MAX) latenciesMs[writes] = performance.now() - sentAt;
             writes += 1;
           } catch (error) {
-            if (world.signal.aborted) return;
+            if (io.signal.aborted) return;
             failures += 1;
             firstFailure ||= messageOf(error);
-            await pause(FAILURE_PAUSE_MS, world.signal);
+            await abortableSleep(CHECK_PERF_RETRY_MS, io.signal);
           }
         }
       };
       try {
         await Promise.all(Array.from({ length: clients }, (_, client) => writer(client)));
       } finally {
-        clearInterval(bar);
-        if (bar !== undefined) process.stderr.write(`\r${" ".repeat(BAR + 40)}\r`);
+        clearInterval(progressTimer);
+        if (progressTimer !== undefined) process.stderr.write(`\r${" ".repeat(PROGRESS_BAR_WIDTH + 40)}\r`);
       }
-      const elapsed = (performance.now() - started) / 1000;
+      const elapsed = (performance.now() - startedAt) / 1000;
       await remote.call("etcdserverpb.KV", "DeleteRange", range, { signal: null });
-      const sorted = tookMs.subarray(0, Math.min(writes, SAMPLES_MAX)).sort();
-      const at = (share: number): number =>
-        Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) * 100) / 100;
-      const found = { writesPerSecond: Math.round(writes / elapsed), p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1), failures };
-      const isSlow = writes === 0 || failures > 0 || found.p99Ms > P99_MS_MAX;
-      await printAnswer(
+      const sorted = latenciesMs.subarray(0, Math.min(writes, CHECK_PERF_SAMPLES_MAX)).sort();
+      const percentile = (fraction: number): number =>
+        Math.round((sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0) * 100) / 100;
+      const stats = {
+        writesPerSecond: Math.round(writes / elapsed),
+        p50Ms: percentile(0.5),
+        p99Ms: percentile(0.99),
+        maxMs: percentile(1),
+        failures,
+      };
+      const isSlow = writes === 0 || failures > 0 || stats.p99Ms > CHECK_PERF_P99_MS_MAX;
+      await printResult(
         line,
-        world,
-        { ...found, pass: !isSlow },
-        `${isSlow ? "SLOW" : "ok"}: ${found.writesPerSecond} writes per second with ${clients} clients; p50 ${found.p50Ms} ms, p99 ${found.p99Ms} ms, max ${found.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
+        io,
+        { ...stats, pass: !isSlow },
+        `${isSlow ? "SLOW" : "ok"}: ${stats.writesPerSecond} writes per second with ${clients} clients; p50 ${stats.p50Ms} ms, p99 ${stats.p99Ms} ms, max ${stats.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
       );
-      return isSlow ? EXIT.no : EXIT.done;
+      return isSlow ? EXIT.negative : EXIT.ok;
     });
   },
 };

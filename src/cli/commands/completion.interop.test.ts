@@ -6,46 +6,46 @@ import { commands } from "./index.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/world.ts";
 
-const missing = (shell: string): string | false =>
+const skipWithoutShell = (shell: string): string | false =>
   spawnSync(shell, ["-c", "true"]).status === 0 ? false : `${shell} is not installed`;
 
 async function script(shell: string): Promise<string> {
   const { code, stdout } = await run(["completion", shell]);
-  assert.equal(code, EXIT.done);
+  assert.equal(code, EXIT.ok);
   return stdout;
 }
 
 /** Returns the shell's completions for the last word. */
-function offered(source: string, words: readonly string[]): readonly string[] {
+function completions(source: string, words: readonly string[]): readonly string[] {
   const quoted = words.map((word) => `'${word}'`).join(" ");
-  const ask = `COMP_WORDS=(d-engine ${quoted}); COMP_CWORD=${words.length}; _d_engine; printf '%s\\n' "\${COMPREPLY[@]}"`;
-  const { status, stdout, stderr } = spawnSync("bash", ["--norc", "-c", `${source}\n${ask}`], { encoding: "utf8" });
+  const query = `COMP_WORDS=(d-engine ${quoted}); COMP_CWORD=${words.length}; _d_engine; printf '%s\\n' "\${COMPREPLY[@]}"`;
+  const { status, stdout, stderr } = spawnSync("bash", ["--norc", "-c", `${source}\n${query}`], { encoding: "utf8" });
   assert.deepEqual([status, stderr], [0, ""]);
   return stdout.split("\n").filter((line) => line !== "");
 }
 
-test("bash completes commands, subcommands and options", { skip: missing("bash") }, async () => {
+test("bash completes commands, subcommands and options", { skip: skipWithoutShell("bash") }, async () => {
   const source = await script("bash");
-  assert.deepEqual(offered(source, ["pu"]), ["put"]);
+  assert.deepEqual(completions(source, ["pu"]), ["put"]);
   assert.deepEqual(
-    offered(source, [""]).toSorted(),
+    completions(source, [""]).toSorted(),
     [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0]))].toSorted(),
   );
-  assert.deepEqual(offered(source, ["lease", "t"]), ["timetolive"]);
-  assert.deepEqual(offered(source, ["lease", "timetolive", "--k"]), ["--keys", "--key"]);
-  assert.deepEqual(offered(source, ["put", "--le"]), ["--lease"]);
-  assert.deepEqual(offered(source, ["get", "a", "--pre"]), ["--prefix"]);
-  assert.deepEqual(offered(source, ["serve", "--snapshot"]), [], "an ignored setting is not offered");
+  assert.deepEqual(completions(source, ["lease", "t"]), ["timetolive"]);
+  assert.deepEqual(completions(source, ["lease", "timetolive", "--k"]), ["--keys", "--key"]);
+  assert.deepEqual(completions(source, ["put", "--le"]), ["--lease"]);
+  assert.deepEqual(completions(source, ["get", "a", "--pre"]), ["--prefix"]);
+  assert.deepEqual(completions(source, ["serve", "--snapshot"]), [], "an ignored setting is not offered");
 });
 
-test("zsh loads its script", { skip: missing("zsh") }, async () => {
+test("zsh loads its script", { skip: skipWithoutShell("zsh") }, async () => {
   const { status, stderr } = spawnSync("zsh", ["-f", "-c", `autoload -U compinit; compinit -u -D; ${await script("zsh")}`], {
     encoding: "utf8",
   });
   assert.deepEqual([status, stderr], [0, ""]);
 });
 
-test("fish loads its script and completes", { skip: missing("fish") }, async () => {
+test("fish loads its script and completes", { skip: skipWithoutShell("fish") }, async () => {
   const source = await script("fish");
   const { status, stdout, stderr } = spawnSync("fish", ["--no-config", "-c", `${source}\ncomplete -C 'd-engine pu'`], {
     encoding: "utf8",

@@ -1,49 +1,49 @@
 /** `completion` prints a shell completion script for commands and options. */
-import type { ProgramCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 
-/** `all` is a function because the list includes this command. It is evaluated when a script is printed. */
-export const completionOf = (all: () => readonly ProgramCommand[]): ProgramCommand => ({
+/** `getCommands` is a function because the list includes this command. It is evaluated when a script is printed. */
+export const createCompletionCommand = (getCommands: () => readonly CliCommand[]): CliCommand => ({
   spec: {
     name: "completion",
     summary: "Print a shell completion script. Load it with: source <(d-engine completion bash).",
-    words: [{ name: "shell" }],
+    positionals: [{ name: "shell" }],
     options: [],
     notes: ["SHELL is bash, zsh or fish."],
   },
-  run: async (line, world) => {
-    const commands = all();
-    const shell = line.word("shell");
-    if (shell === "bash") await world.print(bash(commands));
-    else if (shell === "zsh") await world.print(`autoload -U +X bashcompinit && bashcompinit\n${bash(commands)}`);
-    else if (shell === "fish") await world.print(fish(commands));
+  run: async (line, io) => {
+    const commands = getCommands();
+    const shell = line.positional("shell");
+    if (shell === "bash") await io.print(bashScript(commands));
+    else if (shell === "zsh") await io.print(`autoload -U +X bashcompinit && bashcompinit\n${bashScript(commands)}`);
+    else if (shell === "fish") await io.print(fishScript(commands));
     else throw usageError(`SHELL must be bash, zsh or fish, not ${JSON.stringify(shell)}`);
-    return EXIT.done;
+    return EXIT.ok;
   },
 });
 
-const optionsOf = ({ spec }: ProgramCommand): string[] =>
+const visibleOptions = ({ spec }: CliCommand): string[] =>
   spec.options.filter(({ hidden }) => hidden !== true).map(({ name }) => `--${name}`);
 
-function bash(commands: readonly ProgramCommand[]): string {
-  const firsts = [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0] ?? ""))];
-  const seconds = new Map<string, string[]>();
+function bashScript(commands: readonly CliCommand[]): string {
+  const topLevel = [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0] ?? ""))];
+  const subcommands = new Map<string, string[]>();
   for (const { spec } of commands) {
     const [first = "", second] = spec.name.split(" ");
-    if (second !== undefined) seconds.set(first, [...(seconds.get(first) ?? []), second]);
+    if (second !== undefined) subcommands.set(first, [...(subcommands.get(first) ?? []), second]);
   }
-  const cases = commands.map((command) => `    "${command.spec.name}") words="${optionsOf(command).join(" ")}" ;;`);
-  const inner = [...seconds].map(([first, words]) => `      ${first}) words="${words.join(" ")}" ;;`);
+  const cases = commands.map((command) => `    "${command.spec.name}") words="${visibleOptions(command).join(" ")}" ;;`);
+  const subcommandCases = [...subcommands].map(([first, words]) => `      ${first}) words="${words.join(" ")}" ;;`);
   return `_d_engine() {
   local word="\${COMP_WORDS[COMP_CWORD]}" words="" name="\${COMP_WORDS[1]}"
   if [[ $COMP_CWORD -eq 1 ]]; then
-    words="${firsts.join(" ")}"
+    words="${topLevel.join(" ")}"
   elif [[ $COMP_CWORD -eq 2 && $word != -* ]]; then
     case "$name" in
-${inner.join("\n")}
+${subcommandCases.join("\n")}
     esac
   else
-    case "$name" in ${[...seconds.keys()].join("|")}) name="$name \${COMP_WORDS[2]}" ;; esac
+    case "$name" in ${[...subcommands.keys()].join("|")}) name="$name \${COMP_WORDS[2]}" ;; esac
     case "$name" in
 ${cases.join("\n")}
     esac
@@ -54,7 +54,7 @@ complete -F _d_engine d-engine
 `;
 }
 
-function fish(commands: readonly ProgramCommand[]): string {
+function fishScript(commands: readonly CliCommand[]): string {
   const quote = (text: string): string => `'${text.replaceAll("\\", "\\\\").replaceAll("'", "\\'")}'`;
   const lines = ["complete -c d-engine -f"];
   for (const { spec } of commands) {

@@ -1,15 +1,15 @@
 /** `del` deletes a key or a range. */
-import { isJson, OUTPUT_OPTION, type ProgramCommand } from "../command.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
-import { keyRangeOf, RANGE_OPTIONS } from "../key-range.ts";
-import { jsonPair, shown } from "../output.ts";
+import { parseKeyRange, RANGE_OPTIONS } from "../key-range.ts";
+import { kvToJson, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
-export const del: ProgramCommand = {
+export const del: CliCommand = {
   spec: {
     name: "del",
     summary: "Delete keys and print the number deleted. Exits with status 1 if no key matched.",
-    words: [
+    positionals: [
       { name: "key", optional: true },
       { name: "end", optional: true },
     ],
@@ -20,18 +20,18 @@ export const del: ProgramCommand = {
       ...REMOTE_OPTIONS,
     ],
   },
-  run: async (line, world) => {
-    const range = keyRangeOf(line);
-    return withRemote(line, world, async (remote) => {
-      const answer = await remote.call("etcdserverpb.KV", "DeleteRange", { ...range, prev_kv: line.flag("prev-kv") });
-      if (isJson(line, world)) {
-        const prevKvs = line.flag("prev-kv") ? { prevKvs: answer.prev_kvs.map((kv) => jsonPair(kv, true)) } : {};
-        await world.print(`${JSON.stringify({ deleted: answer.deleted, revision: answer.header?.revision, ...prevKvs })}\n`);
+  run: async (line, io) => {
+    const range = parseKeyRange(line);
+    return withRemote(line, io, async (remote) => {
+      const response = await remote.call("etcdserverpb.KV", "DeleteRange", { ...range, prev_kv: line.flag("prev-kv") });
+      if (isJson(line, io)) {
+        const prevKvs = line.flag("prev-kv") ? { prevKvs: response.prev_kvs.map((kv) => kvToJson(kv, true)) } : {};
+        await io.print(`${JSON.stringify({ deleted: response.deleted, revision: response.header?.revision, ...prevKvs })}\n`);
       } else {
-        await world.print(`${answer.deleted}\n`);
-        for (const kv of answer.prev_kvs) await world.print(`${shown(kv.key)}\n${shown(kv.value)}\n`);
+        await io.print(`${response.deleted}\n`);
+        for (const kv of response.prev_kvs) await io.print(`${formatBytes(kv.key)}\n${formatBytes(kv.value)}\n`);
       }
-      return answer.deleted === 0 ? EXIT.no : EXIT.done;
+      return response.deleted === 0 ? EXIT.negative : EXIT.ok;
     });
   },
 };

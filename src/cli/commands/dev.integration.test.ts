@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { test } from "node:test";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 import { CLI } from "../../../test/support/paths.ts";
 
 const skip =
@@ -16,14 +16,14 @@ for (const isBusy of [false, true]) {
     async (context) => {
       const TMPDIR = temporaryDirectory(context);
       const command = `'${process.execPath}' '${CLI}' dev --nodes 1 --port 0`;
-      const dev = new Program(context, ["-qec", command, "/dev/null"], { command: ["script"], environment: { TMPDIR } });
-      await dev.said(/d-engine> /);
+      const dev = new CliProcess(context, ["-qec", command, "/dev/null"], { command: ["script"], environment: { TMPDIR } });
+      await dev.waitForOutput(/d-engine> /);
       if (isBusy) {
         dev.child.stdin!.write("put colour blue\rwatch colour --rev 1\r");
-        await dev.said(/PUT[^]*blue/i);
+        await dev.waitForOutput(/PUT[^]*blue/i);
       }
       dev.child.stdin!.write(CTRL_D);
-      assert.equal(await dev.ended, 0, dev.stdout);
+      assert.equal(await dev.exited, 0, dev.stdout);
       assert.match(dev.stdout, /\n$/);
       assert.doesNotMatch(dev.stdout, /error|abort/i);
       assert.deepEqual(

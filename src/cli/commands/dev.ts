@@ -1,17 +1,17 @@
-/** `dev` runs a throwaway local cluster for experimenting. */
+/** `cluster` runs a throwaway local cluster for experimenting. */
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseCommandLine } from "../command-line.ts";
-import type { ProgramCommand, World } from "../command.ts";
-import { EXIT, ExitError, exitOf, usageError } from "../exit.ts";
+import type { CliCommand, ProcessIo } from "../command.ts";
+import { EXIT, ExitError, toExitError, usageError } from "../exit.ts";
 import { withPassword } from "../login.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 
-const NODES_MAX = 7;
+const DEV_NODES_MAX = 7;
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;
@@ -23,11 +23,11 @@ interface DevNode {
 }
 
 /** `all` is a function because the list includes this command. It is evaluated when the prompt starts. */
-export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => ({
+export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliCommand => ({
   spec: {
     name: "dev",
     summary: "Run a cluster in this process, with an interactive prompt. Its data is deleted on exit.",
-    words: [],
+    positionals: [],
     options: [
       { name: "nodes", kind: "number", help: "Number of members. Default: 3" },
       {
@@ -41,10 +41,10 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
       "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit. Ctrl-D exits too.",
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const count = line.number("nodes") ?? 3;
-    if (count < 1 || count > NODES_MAX) throw usageError(`--nodes must be between 1 and ${NODES_MAX}`);
-    const ports = await choosePorts(line.number("port"), 2 * count, world);
+    if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
+    const ports = await choosePorts(line.number("port"), 2 * count, io);
     // Loaded lazily, so that other commands start faster.
     const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
     const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
@@ -58,7 +58,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
         ...(count === 1 ? {} : { bootstrap, peer: { listen: bootstrap[node.name] ?? "" } }),
       });
       try {
-        node.running = { engine, server: await startServer(engine, { listen: node.client, frontEnds: 1 }) };
+        node.running = { engine, server: await startServer(engine, { listen: node.client, serverThreads: 1 }) };
       } catch (error) {
         await engine.close();
         throw error;
@@ -74,17 +74,17 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
       // Wait for all members even if one fails, so that cleanup does not race with those still
       // starting.
       const started = await Promise.allSettled(nodes.map(start));
-      for (const each of started) if (each.status === "rejected") throw each.reason;
-      await nodes[0]?.running?.engine.waitReady({ signal: world.signal });
-      world.say(
+      for (const result of started) if (result.status === "rejected") throw result.reason;
+      await nodes[0]?.running?.engine.waitReady({ signal: io.signal });
+      io.printStderr(
         `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
       );
-      world.say(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
-      world.say('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
-      await prompt({ nodes, start, stop, commands: all() }, world);
-      return EXIT.done;
+      io.printStderr(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
+      io.printStderr('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
+      await runPrompt({ nodes, start, stop, commands: getCommands() }, io);
+      return EXIT.ok;
     } catch (error) {
-      if (world.signal.aborted) return EXIT.done;
+      if (io.signal.aborted) return EXIT.ok;
       throw error;
     } finally {
       await Promise.all(nodes.map(stop));
@@ -94,7 +94,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
 });
 
 /** Returns `count` free ports: consecutive from `first`, or else from the default port if possible. */
-async function choosePorts(first: number | undefined, count: number, world: World): Promise<readonly number[]> {
+async function choosePorts(first: number | undefined, count: number, io: ProcessIo): Promise<readonly number[]> {
   if (first === 0) return freePorts(count);
   const firstMax = PORT_MAX - count + 1;
   if (first !== undefined && (first < 0 || first > firstMax)) throw usageError(`--port must be between 0 and ${firstMax}`);
@@ -103,85 +103,85 @@ async function choosePorts(first: number | undefined, count: number, world: Worl
   if (busy === undefined) return ports;
   if (first !== undefined)
     throw new ExitError(
-      EXIT.refused,
+      EXIT.rejected,
       `cannot listen on 127.0.0.1:${busy}: the cluster needs ${count} consecutive free ports; choose another --port, or --port 0 for random ones`,
     );
-  world.say(`port ${busy} is in use; listening on random ports instead`);
+  io.printStderr(`port ${busy} is in use; listening on random ports instead`);
   return freePorts(count);
 }
 
-interface Dev {
+interface DevCluster {
   readonly nodes: readonly DevNode[];
   start(node: DevNode): Promise<void>;
   stop(node: DevNode): Promise<void>;
-  readonly commands: readonly ProgramCommand[];
+  readonly commands: readonly CliCommand[];
 }
 
-async function prompt(dev: Dev, world: World): Promise<void> {
-  const isTerminal = world.isTerminal.stdin && world.isTerminal.stdout;
+async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<void> {
+  const isTerminal = io.isTerminal.stdin && io.isTerminal.stdout;
   const lines = createInterface({
-    input: world.stdin,
+    input: io.stdin,
     output: isTerminal ? process.stdout : undefined,
     prompt: "d-engine> ",
     terminal: isTerminal,
   });
-  const end = (): void => lines.close();
-  world.signal.addEventListener("abort", end, { once: true });
+  const closePrompt = (): void => lines.close();
+  io.signal.addEventListener("abort", closePrompt, { once: true });
   // On a terminal, Ctrl-C interrupts the running command, or exits the prompt if there is none.
   let running: AbortController | undefined;
   lines.on("SIGINT", () => (running === undefined ? lines.close() : running.abort()));
   // Ctrl-D also ends the command that runs. The end of piped input does not, because its lines are still to run.
-  const ended = new AbortController();
-  if (isTerminal) lines.on("close", () => ended.abort());
+  const inputClosed = new AbortController();
+  if (isTerminal) lines.on("close", () => inputClosed.abort());
   if (isTerminal) lines.prompt();
-  for await (const typed of lines) {
-    const words = [...typed.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(
+  for await (const input of lines) {
+    const words = [...input.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(
       ([, double, single, plain]) => double ?? single ?? plain ?? "",
     );
-    if (words[0] === "exit" || words[0] === "quit" || ended.signal.aborted) break;
+    if (words[0] === "exit" || words[0] === "quit" || inputClosed.signal.aborted) break;
     running = new AbortController();
-    const signal = AbortSignal.any([world.signal, running.signal, ended.signal]);
-    await runLine(words, dev, { ...world, signal }).catch((error: unknown) => world.say(exitOf(error, true).message));
+    const signal = AbortSignal.any([io.signal, running.signal, inputClosed.signal]);
+    await runLine(words, cluster, { ...io, signal }).catch((error: unknown) => io.printStderr(toExitError(error, true).message));
     running = undefined;
-    if (isTerminal && !ended.signal.aborted) lines.prompt();
+    if (isTerminal && !inputClosed.signal.aborted) lines.prompt();
   }
   // The shell's prompt starts on a line of its own.
-  if (ended.signal.aborted) await world.print("\n");
-  world.signal.removeEventListener("abort", end);
+  if (inputClosed.signal.aborted) await io.print("\n");
+  io.signal.removeEventListener("abort", closePrompt);
   lines.close();
 }
 
-async function runLine(words: readonly string[], dev: Dev, world: World): Promise<void> {
+async function runLine(words: readonly string[], cluster: DevCluster, io: ProcessIo): Promise<void> {
   const [first, second] = words;
   if (first === undefined) return;
   if (first === "nodes") {
-    for (const { name, client, running } of dev.nodes)
-      await world.print(
+    for (const { name, client, running } of cluster.nodes)
+      await io.print(
         `${name}  ${client}  ${running === undefined ? "stopped" : running.engine.isLeader() ? "leader" : running.engine.state.kind}\n`,
       );
     return;
   }
   if (first === "stop" || first === "start") {
-    const node = dev.nodes.find(({ name }) => name === second);
+    const node = cluster.nodes.find(({ name }) => name === second);
     if (node === undefined)
-      throw usageError(`${first} requires a node name: one of ${dev.nodes.map(({ name }) => name).join(", ")}`);
+      throw usageError(`${first} requires a node name: one of ${cluster.nodes.map(({ name }) => name).join(", ")}`);
     if ((first === "start") === (node.running !== undefined))
       throw usageError(`${node.name} is already ${first === "start" ? "running" : "stopped"}`);
-    await (first === "start" ? dev.start(node) : dev.stop(node));
-    return world.say(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
+    await (first === "start" ? cluster.start(node) : cluster.stop(node));
+    return io.printStderr(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
   }
-  const known = dev.commands.filter(
+  const available = cluster.commands.filter(
     ({ spec }) => !["dev", "serve", "start", "completion", "config print", "config check"].includes(spec.name),
   );
   if (first === "help")
-    return world.print(`${known.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
+    return io.print(`${available.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
   const command =
-    known.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? known.find(({ spec }) => spec.name === first);
+    available.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? available.find(({ spec }) => spec.name === first);
   if (command === undefined) throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
-  const endpoints = dev.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
-  const environment = { ...world.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };
-  const inner: World = {
-    ...world,
+  const endpoints = cluster.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
+  const environment = { ...io.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };
+  const commandIo: ProcessIo = {
+    ...io,
     environment,
     get stdin(): never {
       throw usageError(
@@ -190,5 +190,5 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
     },
   };
   const line = parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length));
-  await command.run(await withPassword(line, command.spec.options, inner), inner);
+  await command.run(await withPassword(line, command.spec.options, commandIo), commandIo);
 }

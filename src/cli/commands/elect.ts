@@ -1,17 +1,17 @@
 /** `elect` campaigns in an election or observes its leaders. */
 import { doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
-import { isJson, OUTPUT_OPTION, printAnswer, type ProgramCommand, type World } from "../command.ts";
+import { isJson, OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilEnd, TTL_OPTION, withHolding } from "../holding.ts";
-import { jsonBytes, shown } from "../output.ts";
+import { jsonBytes, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 
-export const elect: ProgramCommand = {
+export const elect: CliCommand = {
   spec: {
     name: "elect",
     summary:
       "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
-    words: [{ name: "election" }, { name: "value", optional: true }],
+    positionals: [{ name: "election" }, { name: "value", optional: true }],
     options: [
       { name: "listen", short: "l", kind: "flag", help: "Print the current leader and each leader change" },
       TTL_OPTION,
@@ -19,34 +19,34 @@ export const elect: ProgramCommand = {
       ...REMOTE_OPTIONS,
     ],
   },
-  run: async (line, world) => {
-    const name = line.word("election");
-    const value = line.optionalWord("value");
+  run: async (line, io) => {
+    const name = line.positional("election");
+    const value = line.optionalPositional("value");
     if (name === "") throw usageError("ELECTION must not be empty");
     if (line.flag("listen") && value !== undefined) throw usageError("VALUE cannot be used with --listen");
     if (!line.flag("listen") && value === undefined)
       throw usageError("missing argument VALUE, which observers see while this process is the leader");
     if (value === undefined) {
-      const observing = withClient(line, world, (connected) => observe(connected, name, isJson(line, world), world));
-      return observing.catch((error: unknown) => doneIfInterrupted(error, world));
+      const observing = withClient(line, io, (connected) => observe(connected, name, isJson(line, io), io));
+      return observing.catch((error: unknown) => doneIfInterrupted(error, io));
     }
-    return withHolding(line, world, { name, value }, async (holding) => {
+    return withHolding(line, io, { name, value }, async (holding) => {
       const { key, token } = holding.lock;
-      await printAnswer(line, world, { key, value, token }, `${key}\n${value}\n`);
+      await printResult(line, io, { key, value, token }, `${key}\n${value}\n`);
       return holdUntilEnd(holding);
     });
   },
 };
 
-async function observe({ client, signal }: CommandClient, name: string, json: boolean, world: World): Promise<ExitCode> {
+async function observe({ client, signal }: CommandClient, name: string, json: boolean, io: ProcessIo): Promise<ExitCode> {
   const election = client.election(name);
   // An observer waits out any outage, but the command must fail if there is no quorum to begin with.
   await election.leader({ signal });
   for await (const kv of election.observe({ signal })) {
     if (kv === undefined) continue;
     const leader = { key: jsonBytes(kv.keyBytes), value: jsonBytes(kv.value) };
-    await world.print(json ? `${JSON.stringify(leader)}\n` : `${shown(kv.keyBytes)}\n${shown(kv.value)}\n`);
+    await io.print(json ? `${JSON.stringify(leader)}\n` : `${formatBytes(kv.keyBytes)}\n${formatBytes(kv.value)}\n`);
   }
   signal.throwIfAborted();
-  return EXIT.done;
+  return EXIT.ok;
 }

@@ -1,16 +1,16 @@
 /** The `endpoint` commands query each server individually, for example for its health. */
 import { encodeText } from "../../host/text.ts";
-import { ASKING_OPTIONS, remoteOf, splitEndpoints, type Remote } from "../remote.ts";
-import { isDenied, isTokenRefused } from "../../api/refused-logins.ts";
+import { REQUEST_OPTIONS, createRemote, splitEndpoints, type Remote } from "../remote.ts";
+import { isPermissionDeniedError, isInvalidTokenError } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
-import { isJson, type ProgramCommand, type World } from "../command.ts";
-import { EXIT, ExitError, exitOf, type ExitCode } from "../exit.ts";
-import { size, table } from "../output.ts";
+import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
+import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
+import { formatSize, formatTable } from "../output.ts";
 
-interface Asked<T> {
+interface EndpointResult<T> {
   readonly endpoint: string;
-  readonly answer?: T;
+  readonly response?: T;
   readonly error?: string;
   /** The exit status for the error, or "done" if there was none. */
   readonly code: ExitCode;
@@ -18,38 +18,41 @@ interface Asked<T> {
 }
 
 /** Returns "done" if all endpoints responded, and otherwise the status of the first failure. */
-const worst = (found: readonly Asked<unknown>[]): ExitCode => found.find(({ code }) => code !== EXIT.done)?.code ?? EXIT.done;
+const firstFailureCode = (results: readonly EndpointResult<unknown>[]): ExitCode =>
+  results.find(({ code }) => code !== EXIT.ok)?.code ?? EXIT.ok;
 
 /** Calls each endpoint separately or, with --cluster, every member. */
-export async function atEach<T>(
+export async function callEachEndpoint<T>(
   line: CommandLine,
-  world: World,
-  ask: (remote: Remote) => Promise<T>,
-): Promise<readonly Asked<T>[]> {
-  const first = remoteOf(line, world);
-  let endpoints = first.endpoints;
+  io: ProcessIo,
+  call: (remote: Remote) => Promise<T>,
+): Promise<readonly EndpointResult<T>[]> {
+  const seed = createRemote(line, io);
+  let endpoints = seed.endpoints;
   try {
     if (line.flag("cluster")) {
-      const { members } = await first.call("etcdserverpb.Cluster", "MemberList", {});
+      const { members } = await seed.call("etcdserverpb.Cluster", "MemberList", {});
       endpoints = members.flatMap(({ clientURLs }) => splitEndpoints(clientURLs.join(",")));
-      const silent = members.filter(({ clientURLs }) => clientURLs.length === 0).map(({ ID, name }) => (name === "" ? ID : name));
-      if (silent.length > 0) world.say(`skipping members that advertise no client URLs: ${silent.join(", ")}`);
+      const withoutUrls = members
+        .filter(({ clientURLs }) => clientURLs.length === 0)
+        .map(({ ID, name }) => (name === "" ? ID : name));
+      if (withoutUrls.length > 0) io.printStderr(`skipping members that advertise no client URLs: ${withoutUrls.join(", ")}`);
       if (endpoints.length === 0)
-        throw new ExitError(EXIT.refused, "no member advertises client URLs: specify the servers with --endpoints");
+        throw new ExitError(EXIT.rejected, "no member advertises client URLs: specify the servers with --endpoints");
     }
   } finally {
-    await first.close();
+    await seed.close();
   }
   return Promise.all(
     endpoints.map(async (endpoint) => {
-      const remote = remoteOf(line, world, [endpoint]);
-      const started = performance.now();
+      const remote = createRemote(line, io, [endpoint]);
+      const startedAt = performance.now();
       try {
-        const answer = await ask(remote);
-        return { endpoint, answer, code: EXIT.done, tookMs: performance.now() - started };
+        const response = await call(remote);
+        return { endpoint, response, code: EXIT.ok, tookMs: performance.now() - startedAt };
       } catch (error) {
-        const { code, message } = exitOf(error, false);
-        return { endpoint, error: message, code, tookMs: performance.now() - started };
+        const { code, message } = toExitError(error, false);
+        return { endpoint, error: message, code, tookMs: performance.now() - startedAt };
       } finally {
         await remote.close();
       }
@@ -62,73 +65,75 @@ const CLUSTER_OPTION = {
   kind: "flag",
   help: "Query all cluster members, not only those in --endpoints",
 } as const;
-export const endpointStatus: ProgramCommand = {
+export const endpointStatus: CliCommand = {
   spec: {
     name: "endpoint status",
     summary: "Show the status of each endpoint.",
-    words: [],
-    options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
+    positionals: [],
+    options: [CLUSTER_OPTION, ...REQUEST_OPTIONS],
   },
-  run: async (line, world) => {
-    const found = await atEach(line, world, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
-    if (isJson(line, world)) await world.print(`${JSON.stringify(found.map(statusJson))}\n`);
+  run: async (line, io) => {
+    const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
+    if (isJson(line, io)) await io.print(`${JSON.stringify(results.map(statusJson))}\n`);
     else {
-      const rows = found.flatMap(({ endpoint, answer }) => {
-        if (answer === undefined) return [];
-        const id = answer.header?.member_id ?? "";
+      const rows = results.flatMap(({ endpoint, response }) => {
+        if (response === undefined) return [];
+        const id = response.header?.member_id ?? "";
         return [
           [
             endpoint,
             id,
-            answer.version,
-            size(answer.dbSize),
-            answer.leader === id ? "leader" : answer.isLearner ? "learner" : "follower",
-            String(answer.raftTerm),
-            String(answer.raftIndex),
-            String(answer.raftAppliedIndex),
-            answer.errors.join(", "),
+            response.version,
+            formatSize(response.dbSize),
+            response.leader === id ? "leader" : response.isLearner ? "learner" : "follower",
+            String(response.raftTerm),
+            String(response.raftIndex),
+            String(response.raftAppliedIndex),
+            response.errors.join(", "),
           ],
         ];
       });
       if (rows.length > 0)
-        await world.print(table([["endpoint", "id", "version", "data", "role", "term", "index", "applied", "errors"], ...rows]));
-      for (const { endpoint, answer, error } of found) {
-        for (const warning of answer?.warnings ?? []) world.say(`${endpoint}: ${warning}`);
-        if (error !== undefined) world.say(`${endpoint}: ${error}`);
+        await io.print(
+          formatTable([["endpoint", "id", "version", "data", "role", "term", "index", "applied", "errors"], ...rows]),
+        );
+      for (const { endpoint, response, error } of results) {
+        for (const warning of response?.warnings ?? []) io.printStderr(`${endpoint}: ${warning}`);
+        if (error !== undefined) io.printStderr(`${endpoint}: ${error}`);
       }
     }
-    return worst(found);
+    return firstFailureCode(results);
   },
 };
 
 export function statusJson({
   endpoint,
-  answer,
+  response,
   error,
 }: {
   readonly endpoint: string;
-  readonly answer?: ProtoMessage<"etcdserverpb.StatusResponse">;
+  readonly response?: ProtoMessage<"etcdserverpb.StatusResponse">;
   readonly error?: string;
 }): unknown {
-  if (answer === undefined) return { endpoint, error };
-  const id = answer.header?.member_id ?? "";
+  if (response === undefined) return { endpoint, error };
+  const id = response.header?.member_id ?? "";
   return {
     endpoint,
     memberId: id,
-    clusterId: answer.header?.cluster_id,
-    version: answer.version,
-    dataBytes: answer.dbSizeInUse,
-    diskBytes: answer.diskBytes || answer.dbSize,
-    dataBytesMax: answer.dbSizeQuota,
-    role: answer.leader === id ? "leader" : answer.isLearner ? "learner" : "follower",
-    leader: answer.leader,
-    term: answer.raftTerm,
-    index: answer.raftIndex,
-    applied: answer.raftAppliedIndex,
-    revision: answer.header?.revision,
-    errors: answer.errors,
-    featureLevels: answer.featureLevels,
-    ...(answer.warnings.length === 0 ? {} : { warnings: answer.warnings }),
+    clusterId: response.header?.cluster_id,
+    version: response.version,
+    dataBytes: response.dbSizeInUse,
+    diskBytes: response.diskBytes || response.dbSize,
+    dataBytesMax: response.dbSizeQuota,
+    role: response.leader === id ? "leader" : response.isLearner ? "learner" : "follower",
+    leader: response.leader,
+    term: response.raftTerm,
+    index: response.raftIndex,
+    applied: response.raftAppliedIndex,
+    revision: response.header?.revision,
+    errors: response.errors,
+    featureLevels: response.featureLevels,
+    ...(response.warnings.length === 0 ? {} : { warnings: response.warnings }),
   };
 }
 
@@ -138,45 +143,45 @@ const HEALTH_KEY = encodeText("health");
  * Checks for quorum with a linearizable read, falling back to a linearizable member list if the
  * user may not read the key.
  */
-async function askMajority(remote: Remote): Promise<void> {
+async function checkQuorum(remote: Remote): Promise<void> {
   try {
     await remote.call("etcdserverpb.KV", "Range", { key: HEALTH_KEY });
   } catch (error) {
-    if (isDenied(error)) await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
-    else if (isTokenRefused(error)) await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+    if (isPermissionDeniedError(error)) await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
+    else if (isInvalidTokenError(error)) await remote.call("etcdserverpb.Auth", "AuthStatus", {});
     else throw error;
   }
 }
 
-export const endpointHealth: ProgramCommand = {
+export const endpointHealth: CliCommand = {
   spec: {
     name: "endpoint health",
     summary: "Check each endpoint with a linearizable read. Exits with status 1 if any check fails.",
-    words: [],
-    options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
+    positionals: [],
+    options: [CLUSTER_OPTION, ...REQUEST_OPTIONS],
   },
-  run: async (line, world) => {
-    const found = await atEach(line, world, askMajority);
-    if (isJson(line, world))
-      await world.print(
-        `${JSON.stringify(found.map(({ endpoint, error, tookMs }) => ({ endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, ...(error === undefined ? {} : { error }) })))}\n`,
+  run: async (line, io) => {
+    const results = await callEachEndpoint(line, io, checkQuorum);
+    if (isJson(line, io))
+      await io.print(
+        `${JSON.stringify(results.map(({ endpoint, error, tookMs }) => ({ endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, ...(error === undefined ? {} : { error }) })))}\n`,
       );
     else
-      for (const { endpoint, error, tookMs } of found)
-        await world.print(
+      for (const { endpoint, error, tookMs } of results)
+        await io.print(
           error === undefined
             ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms\n`
             : `${endpoint} is unhealthy: ${error}\n`,
         );
-    return found.some(({ error }) => error !== undefined) ? EXIT.no : EXIT.done;
+    return results.some(({ error }) => error !== undefined) ? EXIT.negative : EXIT.ok;
   },
 };
 
-export const endpointHashKv: ProgramCommand = {
+export const endpointHashKv: CliCommand = {
   spec: {
     name: "endpoint hashkv",
     summary: "Print a hash of each endpoint's data. Different hashes at the same revision mean that a member has diverged.",
-    words: [],
+    positionals: [],
     options: [
       {
         name: "rev",
@@ -185,23 +190,23 @@ export const endpointHashKv: ProgramCommand = {
         help: "Revision at which to hash the data. Default: the latest on each endpoint",
       },
       CLUSTER_OPTION,
-      ...ASKING_OPTIONS,
+      ...REQUEST_OPTIONS,
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const revision = line.number("rev") ?? 0;
-    const found = await atEach(line, world, (remote) => remote.call("etcdserverpb.Maintenance", "HashKV", { revision }));
-    if (isJson(line, world))
-      await world.print(
-        `${JSON.stringify(found.map(({ endpoint, answer, error }) => (answer === undefined ? { endpoint, error } : { endpoint, hash: answer.hash, revision: answer.hash_revision, compactRevision: answer.compact_revision })))}\n`,
+    const results = await callEachEndpoint(line, io, (remote) => remote.call("etcdserverpb.Maintenance", "HashKV", { revision }));
+    if (isJson(line, io))
+      await io.print(
+        `${JSON.stringify(results.map(({ endpoint, response, error }) => (response === undefined ? { endpoint, error } : { endpoint, hash: response.hash, revision: response.hash_revision, compactRevision: response.compact_revision })))}\n`,
       );
     else {
-      const rows = found.flatMap(({ endpoint, answer }) =>
-        answer === undefined ? [] : [[endpoint, String(answer.hash), String(answer.hash_revision)]],
+      const rows = results.flatMap(({ endpoint, response }) =>
+        response === undefined ? [] : [[endpoint, String(response.hash), String(response.hash_revision)]],
       );
-      if (rows.length > 0) await world.print(table([["endpoint", "hash", "revision"], ...rows]));
-      for (const { endpoint, error } of found) if (error !== undefined) world.say(`${endpoint}: ${error}`);
+      if (rows.length > 0) await io.print(formatTable([["endpoint", "hash", "revision"], ...rows]));
+      for (const { endpoint, error } of results) if (error !== undefined) io.printStderr(`${endpoint}: ${error}`);
     }
-    return worst(found);
+    return firstFailureCode(results);
   },
 };

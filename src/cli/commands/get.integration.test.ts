@@ -21,6 +21,6 @@ test("get prints all keys when large values after small ones overflow a response
   const { code } = await run(["get", "--all", "--print-value-only", "--endpoints", endpoints, "--timeout", "50s"], {
     onPrint: (text) => (characters += text.length),
   });
-  assert.equal(code, EXIT.done);
+  assert.equal(code, EXIT.ok);
   assert.equal(characters, 100 * 6 + 50 * (large.length + 1));
 });

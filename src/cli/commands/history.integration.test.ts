@@ -4,24 +4,24 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
-import { APP_LOGIN, startServedWithUsers } from "../../remote/test/users.ts";
+import { APP_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
-import { askerOf } from "../test/auth-commands.ts";
+import { createCliClient } from "../test/auth-commands.ts";
 
-const APP = `${APP_LOGIN.username}:${APP_LOGIN.password}`;
+const APP = `${APP_CREDENTIALS.username}:${APP_CREDENTIALS.password}`;
 
 test("history shows each version of a key and its author to users who may read the key", async (context) => {
-  const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
-  const [app, root] = [askerOf(address, APP), askerOf(address, "root:right")];
-  await app.fails("history app/k", EXIT.no, /^$/);
-  await app.says("put app/k one", "revision 2\n");
-  await root.says("put other v", "revision 3\n");
-  await root.says("del app/k", "1\n");
+  const { address, engine } = await startServerWithUsers(context, { prefix: "app/" });
+  const [app, root] = [createCliClient(address, APP), createCliClient(address, "root:right")];
+  await app.expectFailure("history app/k", EXIT.negative, /^$/);
+  await app.expectOutput("put app/k one", "revision 2\n");
+  await root.expectOutput("put other v", "revision 3\n");
+  await root.expectOutput("del app/k", "1\n");
   const lease = await engine.lease({ ttlMs: 60_000, keepAlive: false });
   await engine.put("app/k", "two\n9  put  root  forged", { lease });
-  await app.says(`lease revoke ${lease.id}`, "revision 6\n");
-  await app.says("put app/k", "revision 7\n", { stdin: Uint8Array.of(255) });
+  await app.expectOutput(`lease revoke ${lease.id}`, "revision 6\n");
+  await app.expectOutput("put app/k", "revision 7\n", { stdin: Uint8Array.of(255) });
   const rows = [
     "revision  kind        author  value",
     "7         put         app     0xff",
@@ -30,24 +30,24 @@ test("history shows each version of a key and its author to users who may read t
     "4         delete      root",
     "2         put         app     one",
   ];
-  await app.says("history app/k", `${rows.join("\n")}\n`);
+  await app.expectOutput("history app/k", `${rows.join("\n")}\n`);
   const oldest = '{"revision":2,"kind":"put","value":"one","author":"app"},{"revision":4,"kind":"delete","author":"root"}';
-  await app.says("history app/k --order ascend --limit 2 -o json", `{"versions":[${oldest}],"more":true}\n`);
-  await app.fails("history other", EXIT.refused, /permission denied/);
-  await askerOf(address).fails("history app/k", EXIT.refused, /log in with --user/);
+  await app.expectOutput("history app/k --order ascend --limit 2 -o json", `{"versions":[${oldest}],"more":true}\n`);
+  await app.expectFailure("history other", EXIT.rejected, /permission denied/);
+  await createCliClient(address).expectFailure("history app/k", EXIT.rejected, /log in with --user/);
 
-  await root.says("compact 7", /7/);
-  await app.says("history app/k", /value\n7 +put +app +0xff\n$/);
-  await root.says("history other", /value\n3 +put +root +v\n$/);
+  await root.expectOutput("compact 7", /7/);
+  await app.expectOutput("history app/k", /value\n7 +put +app +0xff\n$/);
+  await root.expectOutput("history other", /value\n3 +put +root +v\n$/);
 });
 
 test("history paginates many large versions without skipping any", async (context) => {
-  const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
-  const values = Array.from({ length: 2_500 }, (_, at) => String(at).repeat(at % 500 === 0 ? 100_000 : 1));
+  const { address, engine } = await startServerWithUsers(context, { prefix: "app/" });
+  const values = Array.from({ length: 2_500 }, (_, i) => String(i).repeat(i % 500 === 0 ? 100_000 : 1));
   await Promise.all(values.map((value) => engine.put("app/k", value)));
   await engine.put("app/later", "");
   const valuesOf = async (options: string): Promise<unknown> => {
-    const { stdout } = await askerOf(address, APP).ask(`history app/k -o json ${options}`);
+    const { stdout } = await createCliClient(address, APP).exec(`history app/k -o json ${options}`);
     return (JSON.parse(stdout) as { readonly versions: readonly { readonly value: string }[] }).versions.map(
       ({ value }) => value,
     );
@@ -63,6 +63,6 @@ test("history shows a key's version right after a restore, before any write", as
   await Engine.restore({ from: engine.maintenance.backup(), dataDir, name: "n1" });
   const { address } = await startServed(context, {}, { dataDir, thread: "inline" });
   context.after(() => rmSync(dataDir, { recursive: true }));
-  await askerOf(address).says("history k", /value\n2 +put +- +saved\n$/);
-  await askerOf(address).fails("history none", EXIT.no, /^$/);
+  await createCliClient(address).expectOutput("history k", /value\n2 +put +- +saved\n$/);
+  await createCliClient(address).expectFailure("history none", EXIT.negative, /^$/);
 });

@@ -2,43 +2,43 @@
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { printAnswer, type ProgramCommand } from "../command.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { jsonBytes, shown, table } from "../output.ts";
-import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { jsonBytes, formatBytes, formatTable } from "../output.ts";
+import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 
 type Version = ProtoMessage<"d_engine.remote.Version">;
 
-const LIMIT = 100;
+const HISTORY_LIMIT_DEFAULT = 100;
 /** The index in this list is the wire value. */
 const KINDS = ["put", "delete", "expiry", "revocation"];
 
-export const history: ProgramCommand = {
+export const history: CliCommand = {
   spec: {
     name: "history",
     summary: "Show the retained versions of KEY and the author of each. Exits with status 1 if there are none.",
-    words: [{ name: "key" }],
+    positionals: [{ name: "key" }],
     options: [
-      { name: "limit", kind: "number", help: `Maximum number of versions, or 0 for all. Default: ${LIMIT}` },
+      { name: "limit", kind: "number", help: `Maximum number of versions, or 0 for all. Default: ${HISTORY_LIMIT_DEFAULT}` },
       {
         name: "order",
         kind: "text",
         choices: ["descend", "ascend"],
         help: "Sort order: newest first (descend) or oldest first (ascend). Default: descend",
       },
-      ...ASKING_OPTIONS,
+      ...REQUEST_OPTIONS,
     ],
     notes: [
       "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
       "was disabled, or the embedding application made it. Authors of old revisions are discarded. etcd does not support this command.",
     ],
   },
-  run: (line, world) => {
-    const key = line.word("key");
-    const limit = line.number("limit") ?? LIMIT;
+  run: (line, io) => {
+    const key = line.positional("key");
+    const limit = line.number("limit") ?? HISTORY_LIMIT_DEFAULT;
     if (key === "") throw usageError("KEY must not be empty");
     if (limit < 0) throw usageError("--limit cannot be negative");
-    return withRemote(line, world, async (remote) => {
+    return withRemote(line, io, async (remote) => {
       const { versions, more } = await readVersions(
         remote,
         key,
@@ -54,19 +54,19 @@ export const history: ProgramCommand = {
       const rows = versions.map(({ revision, kind, value, author }) => [
         String(revision),
         KINDS[kind] ?? "",
-        oneLine(author || "-"),
-        oneLine(shown(value)),
+        quoteMultiline(author || "-"),
+        quoteMultiline(formatBytes(value)),
       ]);
-      const text = rows.length === 0 ? "" : table([["revision", "kind", "author", "value"], ...rows]);
-      await printAnswer(line, world, { versions: json, more }, text);
-      if (more) world.say(`showing only ${limit} versions; use --limit 0 to show all`);
-      return versions.length === 0 ? EXIT.no : EXIT.done;
+      const text = rows.length === 0 ? "" : formatTable([["revision", "kind", "author", "value"], ...rows]);
+      await printResult(line, io, { versions: json, more }, text);
+      if (more) io.printStderr(`showing only ${limit} versions; use --limit 0 to show all`);
+      return versions.length === 0 ? EXIT.negative : EXIT.ok;
     });
   },
 };
 
 /** Quotes multi-line text, so that a value cannot forge a row attributed to another user. */
-const oneLine = (text: string): string => (/[\n\r]/.test(text) ? JSON.stringify(text) : text);
+const quoteMultiline = (text: string): string => (/[\n\r]/.test(text) ? JSON.stringify(text) : text);
 
 async function readVersions(
   remote: Remote,
@@ -78,7 +78,9 @@ async function readVersions(
   let more = false;
   let bounds = { from_revision: 0, to_revision: 0 };
   do {
-    const page = await remote.call("d_engine.remote.Remote", "History", { key: encodeText(key), ...bounds }).catch(explain);
+    const page = await remote
+      .call("d_engine.remote.Remote", "History", { key: encodeText(key), ...bounds })
+      .catch(explainUnsupported);
     bounds = { from_revision: page.next_revision, to_revision: page.to_revision };
     versions.push(...page.versions);
     const excess = Math.max(0, versions.length - limit);
@@ -88,7 +90,7 @@ async function readVersions(
   return { versions: isOldestFirst ? versions : versions.toReversed(), more };
 }
 
-function explain(error: unknown): never {
+function explainUnsupported(error: unknown): never {
   if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
-  throw new ExitError(EXIT.refused, "this server does not support key history: try watch KEY --rev REVISION");
+  throw new ExitError(EXIT.rejected, "this server does not support key history: try watch KEY --rev REVISION");
 }

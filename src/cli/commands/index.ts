@@ -1,5 +1,5 @@
 /** All commands, in help order. */
-import type { ProgramCommand } from "../command.ts";
+import type { CliCommand } from "../command.ts";
 import { authCommands } from "./auth.ts";
 import { authRecover } from "./auth-recover.ts";
 import { certsCommands } from "./certs.ts";
@@ -9,10 +9,10 @@ import { endpointHashKv, endpointHealth, endpointStatus } from "./endpoint.ts";
 import { memberCommands } from "./member.ts";
 import { moveLeader } from "./move-leader.ts";
 import { status } from "./status.ts";
-import { completionOf } from "./completion.ts";
+import { createCompletionCommand } from "./completion.ts";
 import { configCheck, configPrint } from "./config.ts";
 import { del } from "./del.ts";
-import { devOf } from "./dev.ts";
+import { createDevCommand } from "./dev.ts";
 import { elect } from "./elect.ts";
 import { get } from "./get.ts";
 import { history } from "./history.ts";
@@ -33,7 +33,7 @@ import { userCommands } from "./user.ts";
 import { version } from "./version.ts";
 import { watch } from "./watch.ts";
 
-export const commands: readonly ProgramCommand[] = [
+export const commands: readonly CliCommand[] = [
   serve,
   put,
   get,
@@ -69,9 +69,9 @@ export const commands: readonly ProgramCommand[] = [
   ...limitCommands,
   ...certsCommands,
   checkPerf,
-  devOf(() => commands),
+  createDevCommand(() => commands),
   configPrint,
   configCheck,
   version,
-  completionOf(() => commands),
+  createCompletionCommand(() => commands),
 ];

@@ -1,80 +1,80 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { logIn, outcomeOf } from "../../api/logins/test/served-accounts.ts";
-import { APP_LOGIN, startServedWithUsers } from "../../remote/test/users.ts";
+import { APP_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { bytes, startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
-import { askerOf } from "../test/auth-commands.ts";
+import { createCliClient } from "../test/auth-commands.ts";
 
 const KV = "etcdserverpb.KV";
 const TOO_MANY = "8 etcdserver: too many requests";
 
 test("limit sets, lists and removes limits, and status shows them to authorized users", async (context) => {
-  const { address } = await startServedWithUsers(context, { prefix: "app/" });
-  const [app, root] = [askerOf(address, "app:right"), askerOf(address, "root:right")];
-  await root.says("limit list", "");
-  await root.says("limit set prefix app/ --keys 1 --bytes 2048", "the limits of prefix app/ are set\n");
-  await root.says("limit set user app --watches 5 --operations 1000", /user app/);
-  await app.says("put app/a v", "revision 2\n");
-  await app.fails("put app/b v", EXIT.refused, /the prefix "app\/" has 1 of its 1 keys/);
-  const own = "0 of 5 watches, 1000 operations per second (2 done, 0 refused)";
-  await root.says("limit list", `user app     ${own}\nprefix app/  6 B of 2.00 KiB, 1 of 1 keys\n`);
-  await app.says("limit list", `user app  ${own}\n`);
-  await root.says("status", /limit +prefix app\/: 6 B of 2.00 KiB, 1 of 1 keys\n/);
-  await root.says(
+  const { address } = await startServerWithUsers(context, { prefix: "app/" });
+  const [app, root] = [createCliClient(address, "app:right"), createCliClient(address, "root:right")];
+  await root.expectOutput("limit list", "");
+  await root.expectOutput("limit set prefix app/ --keys 1 --bytes 2048", "the limits of prefix app/ are set\n");
+  await root.expectOutput("limit set user app --watches 5 --operations 1000", /user app/);
+  await app.expectOutput("put app/a v", "revision 2\n");
+  await app.expectFailure("put app/b v", EXIT.rejected, /the prefix "app\/" has 1 of its 1 keys/);
+  const appLimits = "0 of 5 watches, 1000 operations per second (2 done, 0 refused)";
+  await root.expectOutput("limit list", `user app     ${appLimits}\nprefix app/  6 B of 2.00 KiB, 1 of 1 keys\n`);
+  await app.expectOutput("limit list", `user app  ${appLimits}\n`);
+  await root.expectOutput("status", /limit +prefix app\/: 6 B of 2.00 KiB, 1 of 1 keys\n/);
+  await root.expectOutput(
     "status -o json",
     /\{"of":\{"prefix":"app\/"\},"limits":\{"bytesMax":2048,"keysMax":1\},"used":\{"bytes":6,"keys":1,/,
   );
-  assert.doesNotMatch((await app.ask("status")).stdout, /prefix/);
+  assert.doesNotMatch((await app.exec("status")).stdout, /prefix/);
 
-  await app.fails("limit delete prefix app/", EXIT.refused, /root/);
-  await root.fails("limit set user nobody --keys 1", EXIT.no, /there is no user nobody/);
-  await root.fails("limit set role app --keys 1", EXIT.usage, /user or prefix/);
-  await root.fails("limit set user app", EXIT.usage, /--bytes/);
-  await root.says("limit delete prefix app/", "prefix app/ has no limits\n");
-  await app.says("put app/b v", "revision 3\n");
+  await app.expectFailure("limit delete prefix app/", EXIT.rejected, /root/);
+  await root.expectFailure("limit set user nobody --keys 1", EXIT.negative, /there is no user nobody/);
+  await root.expectFailure("limit set role app --keys 1", EXIT.usage, /user or prefix/);
+  await root.expectFailure("limit set user app", EXIT.usage, /--bytes/);
+  await root.expectOutput("limit delete prefix app/", "prefix app/ has no limits\n");
+  await app.expectOutput("put app/b v", "revision 3\n");
 });
 
 test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and lease renewals", async (context) => {
-  const { address, client, engine } = await startServedWithUsers(context, { prefix: "app/" });
-  const as = { headers: ["token", await logIn(client, APP_LOGIN.username, APP_LOGIN.password)] };
+  const { address, client, engine } = await startServerWithUsers(context, { prefix: "app/" });
+  const asApp = { headers: ["token", await logIn(client, APP_CREDENTIALS.username, APP_CREDENTIALS.password)] };
   const key = bytes("app/a");
-  const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, as);
+  const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, asApp);
   await engine.auth.setLimits({ user: "app" }, { operationsPerSecondMax: 1, watchesMax: 1 });
   // One read batch consumes a minute's worth of operations, so the test is not timing-dependent.
   await engine.as("app").getMany(Array.from({ length: 60 }, () => key));
-  const refused = [
-    client.call(KV, "Put", { key }, as),
-    client.call(KV, "Range", { key }, as),
-    client.call(KV, "Txn", { success: [{ request_delete_range: { key } }], failure: [{ request_put: { key } }] }, as),
-    client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, as),
-    client.call("v3lockpb.Lock", "Lock", { name: key, lease: ID }, as),
+  const rejected = [
+    client.call(KV, "Put", { key }, asApp),
+    client.call(KV, "Range", { key }, asApp),
+    client.call(KV, "Txn", { success: [{ request_delete_range: { key } }], failure: [{ request_put: { key } }] }, asApp),
+    client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, asApp),
+    client.call("v3lockpb.Lock", "Lock", { name: key, lease: ID }, asApp),
   ];
-  assert.deepEqual(new Set(await Promise.all(refused.map(outcomeOf))), new Set([TOO_MANY]));
+  assert.deepEqual(new Set(await Promise.all(rejected.map(outcomeOf))), new Set([TOO_MANY]));
 
   const http = async (method: string, path: string): Promise<number> => {
     const response = await fetch(`http://${address}/kv/${path}`, {
       method,
-      headers: { authorization: `Bearer ${as.headers[1]}` },
+      headers: { authorization: `Bearer ${asApp.headers[1]}` },
     });
     await response.arrayBuffer();
     return response.status;
   };
   assert.deepEqual([await http("PUT", "app/a"), await http("GET", "app/a"), await http("DELETE", "app/a")], [429, 429, 200]);
 
-  await client.call(KV, "DeleteRange", { key }, as);
-  await client.call(KV, "Txn", { compare: [{ key }], success: [{ request_delete_range: { key } }] }, as);
-  const renewals = client.stream("etcdserverpb.Lease", "LeaseKeepAlive", as);
+  await client.call(KV, "DeleteRange", { key }, asApp);
+  await client.call(KV, "Txn", { compare: [{ key }], success: [{ request_delete_range: { key } }] }, asApp);
+  const renewals = client.stream("etcdserverpb.Lease", "LeaseKeepAlive", asApp);
   renewals.send({ ID });
   assert.equal((await renewals[Symbol.asyncIterator]().next()).value?.TTL, 60);
-  await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID }, as);
-  assert.doesNotMatch(JSON.stringify(await client.call("etcdserverpb.Maintenance", "Status", {}, as)), /"app/);
+  await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID }, asApp);
+  assert.doesNotMatch(JSON.stringify(await client.call("etcdserverpb.Maintenance", "Status", {}, asApp)), /"app/);
 
-  const watches = client.stream("etcdserverpb.Watch", "Watch", as);
-  const answers = watches[Symbol.asyncIterator]();
+  const watches = client.stream("etcdserverpb.Watch", "Watch", asApp);
+  const responses = watches[Symbol.asyncIterator]();
   for (const reason of ["", "etcdserver: too many requests"]) {
     watches.send({ create_request: { key } });
-    assert.equal((await answers.next()).value?.cancel_reason, reason);
+    assert.equal((await responses.next()).value?.cancel_reason, reason);
   }
 });
 

@@ -7,17 +7,17 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
-import { Program, startServer, temporaryDirectory } from "../test/processes.ts";
-import { run, type Ran } from "../test/world.ts";
+import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
+import { run, type CliResult } from "../test/world.ts";
 
-const at = (address: string, ...args: readonly string[]): Promise<Ran> => run([...args, "--endpoints", address]);
+const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 
 test(
   "the command receives the lock's key and fencing token, and the CLI exits with the command's status",
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);
-    const program = new Program(context, [
+    const program = new CliProcess(context, [
       "lock",
       "--endpoints",
       address,
@@ -27,12 +27,12 @@ test(
       "-c",
       'echo "$D_ENGINE_LOCK_KEY $D_ENGINE_LOCK_TOKEN"; exit 7',
     ]);
-    assert.equal(await program.ended, 7);
+    assert.equal(await program.exited, 7);
     assert.match(program.stdout, /^jobs\/n\/[0-9a-f]+ \d+\n$/);
-    assert.equal((await at(address, "locks")).code, EXIT.no, "the lock was released");
-    assert.equal((await at(address, "lease", "list")).stdout, "");
-    const absent = new Program(context, ["lock", "--endpoints", address, "n", "no-such-command"]);
-    assert.equal(await absent.ended, EXIT.usage);
+    assert.equal((await runAt(address, "locks")).code, EXIT.negative, "the lock was released");
+    assert.equal((await runAt(address, "lease", "list")).stdout, "");
+    const absent = new CliProcess(context, ["lock", "--endpoints", address, "n", "no-such-command"]);
+    assert.equal(await absent.exited, EXIT.usage);
     assert.match(absent.stderr, /no-such-command/);
   },
 );
@@ -42,28 +42,28 @@ test(
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);
-    const first = new Program(context, ["lock", "--endpoints", address, "n"]);
-    await first.said(/^n\/[0-9a-f]+\n/);
-    const second = new Program(context, ["lock", "--endpoints", address, "n", "--output", "json"]);
-    while (!(await at(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+    const first = new CliProcess(context, ["lock", "--endpoints", address, "n"]);
+    await first.waitForOutput(/^n\/[0-9a-f]+\n/);
+    const second = new CliProcess(context, ["lock", "--endpoints", address, "n", "--output", "json"]);
+    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
     assert.equal(second.stdout, "");
-    const third = new Program(context, ["lock", "--endpoints", address, "n"]);
-    while (!(await at(address, "locks", "-o", "json")).stdout.includes('"waiting":2'));
+    const third = new CliProcess(context, ["lock", "--endpoints", address, "n"]);
+    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":2'));
     third.child.kill("SIGINT");
-    assert.equal(await third.ended, EXIT.no, "the process stopped waiting");
+    assert.equal(await third.exited, EXIT.negative, "the process stopped waiting");
     first.child.kill("SIGTERM");
-    assert.equal(await first.ended, EXIT.done);
-    await second.said(/"token":\d+/);
+    assert.equal(await first.exited, EXIT.ok);
+    await second.waitForOutput(/"token":\d+/);
     assert.deepEqual(Object.keys(JSON.parse(second.stdout) as object), ["key", "token"]);
     second.child.kill("SIGTERM");
-    assert.equal(await second.ended, EXIT.done);
-    assert.equal((await at(address, "locks")).code, EXIT.no);
+    assert.equal(await second.exited, EXIT.ok);
+    assert.equal((await runAt(address, "locks")).code, EXIT.negative);
   },
 );
 
 test("a signal terminates the command, and the CLI exits with the command's status", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
-  const program = new Program(context, [
+  const program = new CliProcess(context, [
     "lock",
     "--endpoints",
     address,
@@ -72,9 +72,9 @@ test("a signal terminates the command, and the CLI exits with the command's stat
     "-c",
     'trap "echo ending; exit 3" TERM; echo held; while :; do sleep 0.05; done',
   ]);
-  await program.said(/held/);
+  await program.waitForOutput(/held/);
   program.child.kill("SIGTERM");
-  assert.equal(await program.ended, 3);
+  assert.equal(await program.exited, 3);
   assert.equal(program.stdout, "held\nending\n");
 });
 
@@ -86,13 +86,13 @@ test(
     const file = path.join(temporaryDirectory(context), "pids");
     // The script ignores SIGTERM.
     const script = `trap "echo told" TERM; echo $$ > ${file}; echo held; while :; do sleep 0.01; done`;
-    const stubborn = new Program(context, ["lock", "--ttl", "5", "--endpoints", address, "n", "--", "sh", "-c", script]);
-    const plain = new Program(context, ["lock", "--ttl", "5", "--endpoints", address, "m"]);
-    await Promise.all([stubborn.said(/held/), plain.said(/^m\//)]);
+    const stubborn = new CliProcess(context, ["lock", "--ttl", "5", "--endpoints", address, "n", "--", "sh", "-c", script]);
+    const plain = new CliProcess(context, ["lock", "--ttl", "5", "--endpoints", address, "m"]);
+    await Promise.all([stubborn.waitForOutput(/held/), plain.waitForOutput(/^m\//)]);
     server.child.kill("SIGSTOP");
     context.after(() => server.child.kill("SIGCONT"));
-    const [ended] = await Promise.all([stubborn.ended, plain.ended]);
-    assert.deepEqual([ended, await plain.ended], [EXIT.refused, EXIT.refused]);
+    const [exitCode] = await Promise.all([stubborn.exited, plain.exited]);
+    assert.deepEqual([exitCode, await plain.exited], [EXIT.rejected, EXIT.rejected]);
     assert.match(stubborn.stdout, /^held\ntold\n/);
     assert.match(stubborn.stderr, /n was lost: its lease could not be renewed in time/);
     const pid = Number(readFileSync(file, "utf8"));
@@ -102,18 +102,18 @@ test(
 
 test("a lock survives a server restart within its TTL", { timeout: 60_000 }, async (context) => {
   const { address, directory, program: server } = await startServer(context);
-  const holder = new Program(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
-  await holder.said(/^n\//);
-  const waiter = new Program(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
-  while (!(await at(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+  const holder = new CliProcess(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
+  await holder.waitForOutput(/^n\//);
+  const waiter = new CliProcess(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
+  while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
   server.child.kill("SIGKILL");
-  await server.ended;
+  await server.exited;
   await startServer(context, ["--listen-client-urls", `http://${address}`], directory);
   holder.child.kill("SIGTERM");
-  assert.equal(await holder.ended, EXIT.done);
-  await waiter.said(/^n\//);
+  assert.equal(await holder.exited, EXIT.ok);
+  await waiter.waitForOutput(/^n\//);
   waiter.child.kill("SIGTERM");
-  assert.equal(await waiter.ended, EXIT.done);
+  assert.equal(await waiter.exited, EXIT.ok);
 });
 
 test(
@@ -121,19 +121,19 @@ test(
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);
-    const first = new Program(context, ["elect", "--endpoints", address, "e", "one"]);
-    await first.said(/^e\/[0-9a-f]+\none\n/);
-    const listener = new Program(context, ["elect", "--endpoints", address, "--listen", "e", "-o", "json"]);
-    await listener.said(/"value":"one"/);
-    const second = new Program(context, ["elect", "--endpoints", address, "e", "two"]);
-    while (!(await at(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
+    const first = new CliProcess(context, ["elect", "--endpoints", address, "e", "one"]);
+    await first.waitForOutput(/^e\/[0-9a-f]+\none\n/);
+    const listener = new CliProcess(context, ["elect", "--endpoints", address, "--listen", "e", "-o", "json"]);
+    await listener.waitForOutput(/"value":"one"/);
+    const second = new CliProcess(context, ["elect", "--endpoints", address, "e", "two"]);
+    while (!(await runAt(address, "locks", "-o", "json")).stdout.includes('"waiting":1'));
     first.child.kill("SIGTERM");
-    assert.equal(await first.ended, EXIT.done);
-    await second.said(/\ntwo\n/);
-    await listener.said(/"value":"two"/);
+    assert.equal(await first.exited, EXIT.ok);
+    await second.waitForOutput(/\ntwo\n/);
+    await listener.waitForOutput(/"value":"two"/);
     for (const program of [second, listener]) {
       program.child.kill("SIGTERM");
-      assert.equal(await program.ended, EXIT.done);
+      assert.equal(await program.exited, EXIT.ok);
     }
     for (const args of [
       ["elect", "e"],
@@ -142,6 +142,6 @@ test(
       ["lock", "--ttl", "0", "n"],
       ["lock", ""],
     ])
-      assert.equal((await at(address, ...args)).code, EXIT.usage, args.join(" "));
+      assert.equal((await runAt(address, ...args)).code, EXIT.usage, args.join(" "));
   },
 );

@@ -1,7 +1,7 @@
 /** `lock` holds a lock, optionally while running a command. */
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
-import { printAnswer, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
+import { printResult, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilEnd, TTL_OPTION, withHolding, type Holding } from "../holding.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
@@ -10,41 +10,45 @@ import { REMOTE_OPTIONS } from "../remote.ts";
 const MARGIN_SHARE = 0.1;
 const MARGIN_MS_MAX = 86_400_000;
 
-export const lock: ProgramCommand = {
+export const lock: CliCommand = {
   spec: {
     name: "lock",
     summary:
       "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
-    words: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
+    positionals: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
     options: [TTL_OPTION, OUTPUT_OPTION, ...REMOTE_OPTIONS],
     notes: [
       "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
       "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
     ],
   },
-  run: async (line, world) => {
-    const name = line.word("name");
+  run: async (line, io) => {
+    const name = line.positional("name");
     if (name === "") throw usageError("NAME must not be empty");
-    return withHolding(line, world, { name, value: "" }, async (holding) => {
-      if (line.rest.length > 0) return (await runHeld(line.rest, holding, world)) as ExitCode;
+    return withHolding(line, io, { name, value: "" }, async (holding) => {
+      if (line.rest.length > 0) return (await runWhileLocked(line.rest, holding, io)) as ExitCode;
       const { key, token } = holding.lock;
-      await printAnswer(line, world, { key, token }, `${key}\n`);
+      await printResult(line, io, { key, token }, `${key}\n`);
       return holdUntilEnd(holding);
     });
   },
 };
 
 /** Runs the command while the lock is held, and resolves to its exit status. */
-async function runHeld(command: readonly string[], { lock: held, ttlMs, signal }: Holding, world: World): Promise<number> {
+async function runWhileLocked(
+  command: readonly string[],
+  { lock: keepAlive, ttlMs, signal }: Holding,
+  io: ProcessIo,
+): Promise<number> {
   const [file = "", ...args] = command;
-  if (signal.aborted) return EXIT.no;
-  const env = { ...world.environment, D_ENGINE_LOCK_KEY: held.key, D_ENGINE_LOCK_TOKEN: String(held.token) };
+  if (signal.aborted) return EXIT.negative;
+  const env = { ...io.environment, D_ENGINE_LOCK_KEY: keepAlive.key, D_ENGINE_LOCK_TOKEN: String(keepAlive.token) };
   const child = spawn(file, args, { env, stdio: "inherit" });
   const marginMs = Math.min(ttlMs * MARGIN_SHARE, MARGIN_MS_MAX);
   // The deadline cannot be read after a loss. A process that was suspended past it must not wait for another margin.
   let expiresAt = 0;
   const noteDeadline = (): void => {
-    const remainingMs = held.remainingMs();
+    const remainingMs = keepAlive.remainingMs();
     if (remainingMs > 0) expiresAt = performance.now() + remainingMs + marginMs;
   };
   noteDeadline();
@@ -55,7 +59,7 @@ async function runHeld(command: readonly string[], { lock: held, ttlMs, signal }
     timer = setTimeout(() => child.kill("SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
   };
   signal.addEventListener("abort", terminate);
-  held.signal.addEventListener("abort", killSoon);
+  keepAlive.signal.addEventListener("abort", killSoon);
   try {
     return await new Promise((resolve, reject) => {
       child.once("error", (error) => reject(new ExitError(EXIT.usage, `${file}: ${error.message}`)));
@@ -64,6 +68,6 @@ async function runHeld(command: readonly string[], { lock: held, ttlMs, signal }
   } finally {
     clearTimeout(timer);
     signal.removeEventListener("abort", terminate);
-    held.signal.removeEventListener("abort", killSoon);
+    keepAlive.signal.removeEventListener("abort", killSoon);
   }
 }

@@ -3,30 +3,30 @@ import type { KeyValue } from "../../client/kv.ts";
 import { isLockKey } from "../../client/recipes/locks/candidates.ts";
 import { decodeText } from "../../host/text.ts";
 import { withClient } from "../client.ts";
-import { isJson, type ProgramCommand } from "../command.ts";
+import { isJson, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 import { prefixOf } from "../key-range.ts";
-import { shown, table } from "../output.ts";
-import { ASKING_OPTIONS } from "../remote.ts";
+import { formatBytes, formatTable } from "../output.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
 
 /** Maximum number of keys scanned. */
-const LOCK_KEYS_MAX = 100_000;
+const LOCKS_SCAN_KEYS_MAX = 100_000;
 
-export const locks: ProgramCommand = {
+export const locks: CliCommand = {
   spec: {
     name: "locks",
     summary:
       "List locks and elections with their holder or leader and number of waiters. Looks for NAME/LEASE keys attached to that lease.",
-    words: [{ name: "prefix", optional: true }],
-    options: ASKING_OPTIONS,
+    positionals: [{ name: "prefix", optional: true }],
+    options: REQUEST_OPTIONS,
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const byName = new Map<string, KeyValue[]>();
-    let left = LOCK_KEYS_MAX;
-    await withClient(line, world, async ({ client, signal }) => {
+    let remaining = LOCKS_SCAN_KEYS_MAX;
+    await withClient(line, io, async ({ client, signal }) => {
       for await (const kv of client.scan(prefixOf(line), { signal })) {
-        if (left-- <= 0) {
-          world.say(`scanned only the first ${LOCK_KEYS_MAX} keys; specify a PREFIX to see others`);
+        if (remaining-- <= 0) {
+          io.printStderr(`scanned only the first ${LOCKS_SCAN_KEYS_MAX} keys; specify a PREFIX to see others`);
           break;
         }
         const [, name] = /^(.*)\/[^/]+$/s.exec(decodeText(kv.keyBytes) ?? "") ?? [];
@@ -36,24 +36,24 @@ export const locks: ProgramCommand = {
         else holders.push(kv);
       }
     });
-    const found = [...byName].map(([name, kvs]) => {
+    const summaries = [...byName].map(([name, kvs]) => {
       const [holder, ...waiting] = kvs.toSorted((left, right) => left.createRevision - right.createRevision);
       return {
         name,
         lease: holder?.lease ?? "",
         token: holder?.createRevision ?? 0,
-        value: shown(holder?.value ?? new Uint8Array(0)),
+        value: formatBytes(holder?.value ?? new Uint8Array(0)),
         waiting: waiting.length,
       };
     });
-    if (isJson(line, world)) await world.print(`${JSON.stringify(found)}\n`);
-    else if (found.length > 0)
-      await world.print(
-        table([
+    if (isJson(line, io)) await io.print(`${JSON.stringify(summaries)}\n`);
+    else if (summaries.length > 0)
+      await io.print(
+        formatTable([
           ["name", "holder lease", "token", "waiting", "value"],
-          ...found.map(({ name, lease, token, waiting, value }) => [name, lease, String(token), String(waiting), value]),
+          ...summaries.map(({ name, lease, token, waiting, value }) => [name, lease, String(token), String(waiting), value]),
         ]),
       );
-    return found.length === 0 ? EXIT.no : EXIT.done;
+    return summaries.length === 0 ? EXIT.negative : EXIT.ok;
   },
 };

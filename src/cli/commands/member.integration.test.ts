@@ -7,39 +7,39 @@ import { Engine, type EngineOptions } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
-import { run, type Ran } from "../test/world.ts";
+import { run, type CliResult } from "../test/world.ts";
 
 test("the CLI changes membership, reports the result and explains rejections", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);
   const directory = temporaryDirectory(context);
-  const open = (name: string, more: Partial<EngineOptions> = {}): Promise<Engine> =>
-    Engine.open({ dataDir: `${directory}/${name}`, name, peer: { listen: peers[name]! }, ...more });
+  const open = (name: string, options: Partial<EngineOptions> = {}): Promise<Engine> =>
+    Engine.open({ dataDir: `${directory}/${name}`, name, peer: { listen: peers[name]! }, ...options });
   const b = await open("b", { join: [peers["a"]!] });
   const server = await serve(b, { listen: "127.0.0.1:0" });
   context.after(() => server.close().then(() => b.close()));
   const address = server.addresses[0]!;
-  const says = async (words: readonly string[], text: RegExp, code: number = EXIT.done): Promise<void> => {
+  const expectOutput = async (words: readonly string[], text: RegExp, code: number = EXIT.ok): Promise<void> => {
     const result = await run([...words, "--endpoints", address]);
     assert.match(result.stdout + result.stderr, text);
     assert.equal(result.code, code);
   };
-  await says(["status"], /has not joined its cluster yet/, EXIT.unavailable);
+  await expectOutput(["status"], /has not joined its cluster yet/, EXIT.unavailable);
 
   await assert.rejects(open("a", { ifWiped: "replace" }), /nobody to ask/);
   const a = await open("a");
   context.after(() => a.close());
   await b.waitReady({ timeoutMs: 30_000 });
-  await says(["status"], /members +a, b \(learner\).*feature level 1.*only one disk counts/s);
+  await expectOutput(["status"], /members +a, b \(learner\).*feature level 1.*only one disk counts/s);
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
-  await says(["member", "remove", a.memberId], /is the only voter/, EXIT.refused);
-  await says(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);
+  await expectOutput(["member", "remove", a.memberId], /is the only voter/, EXIT.rejected);
+  await expectOutput(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);
   // These names are also valid hex IDs.
-  await says(["member", "promote", "b"], / b +voter/);
-  await says(["member", "lead", b.memberId], / b +voter/);
-  await says(["status"], /leader +b /);
-  await says(["move-leader", "b"], new RegExp(b.memberId));
-  await says(["member", "demote", b.memberId], / b +learner/);
-  await says(["member", "replace", a.memberId, b.memberId], /^id .*\n\w+ +b +voter.*\n$/);
+  await expectOutput(["member", "promote", "b"], / b +voter/);
+  await expectOutput(["member", "lead", b.memberId], / b +voter/);
+  await expectOutput(["status"], /leader +b /);
+  await expectOutput(["move-leader", "b"], new RegExp(b.memberId));
+  await expectOutput(["member", "demote", b.memberId], / b +learner/);
+  await expectOutput(["member", "replace", a.memberId, b.memberId], /^id .*\n\w+ +b +voter.*\n$/);
 });
 
 test("member list marks the members that the server cannot reach, also without a quorum", async (context) => {
@@ -60,24 +60,24 @@ test("member list marks the members that the server cannot reach, also without a
   };
   const [a, b, c] = await Promise.all([open("a"), open("b"), open("c")]);
   await Promise.all([a, b, c].map((engine) => engine.waitReady({ timeoutMs: 60_000 })));
-  const server = await serve(a, { listen: "127.0.0.1:0", frontEnds: 1 });
+  const server = await serve(a, { listen: "127.0.0.1:0", serverThreads: 1 });
   context.after(() => server.close({ timeoutMs: 0 }));
-  const list = (...more: string[]): Promise<Ran> => run(["member", "list", "--endpoints", server.addresses[0]!, ...more]);
-  const marks = (expected: string): Promise<void> =>
+  const list = (...args: string[]): Promise<CliResult> => run(["member", "list", "--endpoints", server.addresses[0]!, ...args]);
+  const waitForUnreachable = (expected: string): Promise<void> =>
     until(async () => {
       const { code, stdout } = await list();
       await sleep(50);
       const marked = Array.from(stdout.matchAll(/ (\w) +voter \(unreachable\)/g), ([, name]) => name!);
-      return code === EXIT.done && marked.toSorted().join("") === expected;
+      return code === EXIT.ok && marked.toSorted().join("") === expected;
     }, 60_000);
-  await marks("");
+  await waitForUnreachable("");
   await c.close();
-  await marks("c");
+  await waitForUnreachable("c");
   await b.close();
   await until(async () => (await sleep(50), a.leader() === undefined), 60_000);
-  await marks("bc");
+  await waitForUnreachable("bc");
   assert.deepEqual((await list("-o", "json")).stdout.match(/(?<="reachable":)\w+/g)?.toSorted(), ["false", "false", "true"]);
-  const back = await open("c");
-  await marks("b");
-  await Promise.all([a.close(), back.close()]);
+  const reopened = await open("c");
+  await waitForUnreachable("b");
+  await Promise.all([a.close(), reopened.close()]);
 });

@@ -1,49 +1,49 @@
 /** The `member` commands show and change cluster membership. */
-import { isDenied } from "../../api/refused-logins.ts";
+import { isPermissionDeniedError } from "../../api/refused-logins.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { ASKING_OPTIONS, remoteOf, type Remote } from "../remote.ts";
+import { REQUEST_OPTIONS, createRemote, type Remote } from "../remote.ts";
 import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
-import { isJson, type ProgramCommand, type World } from "../command.ts";
+import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { table } from "../output.ts";
-import { pause } from "../pause.ts";
+import { formatTable } from "../output.ts";
+import { abortableSleep } from "../pause.ts";
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
 /** Alarm action and alarm type values in etcd's API. */
-const DEACTIVATE = 2;
-const CORRUPT = 2;
+const ALARM_DEACTIVATE = 2;
+const ALARM_CORRUPT = 2;
 export const MEMBER_NOTE = "Specify a member by name or ID.";
 
 /**
  * Resolves a member's id or name. A word that could be either is a name if a member has that name,
  * unless it is also the id of a different member.
  */
-export async function memberId(remote: Remote, word: string): Promise<string> {
+export async function resolveMemberId(remote: Remote, nameOrId: string): Promise<string> {
   // A full id needs no lookup, so it also works where the member list is out of date.
-  if (/^[0-9a-f]{16}$/.test(word)) return word;
+  if (/^[0-9a-f]{16}$/.test(nameOrId)) return nameOrId;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
-  const id = /^[0-9a-f]{1,16}$/.test(word) ? word.padStart(16, "0") : undefined;
-  const matches = members.filter(({ ID, name }) => ID === id || (name === word && name !== ""));
+  const id = /^[0-9a-f]{1,16}$/.test(nameOrId) ? nameOrId.padStart(16, "0") : undefined;
+  const matches = members.filter(({ ID, name }) => ID === id || (name === nameOrId && name !== ""));
   if (matches.length > 1)
     throw usageError(
-      `${JSON.stringify(word)} matches several members; specify one of these IDs: ${matches.map(({ ID }) => ID).join(", ")}`,
+      `${JSON.stringify(nameOrId)} matches several members; specify one of these IDs: ${matches.map(({ ID }) => ID).join(", ")}`,
     );
-  const found = matches[0]?.ID ?? id;
-  if (found !== undefined) return found;
+  const resolved = matches[0]?.ID ?? id;
+  if (resolved !== undefined) return resolved;
   const names = members.flatMap(({ name }) => name || []).toSorted();
-  throw usageError(`no member has the ID or name ${JSON.stringify(word)}; the members are ${names.join(", ")}`);
+  throw usageError(`no member has the ID or name ${JSON.stringify(nameOrId)}; the members are ${names.join(", ")}`);
 }
 
 /** `unreachable` is undefined if it is unknown. */
-async function showMembers(
+async function printMembers(
   members: readonly Member[],
   line: CommandLine,
-  world: World,
+  io: ProcessIo,
   unreachable?: readonly string[],
 ): Promise<void> {
-  if (isJson(line, world)) {
-    const shown = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
+  if (isJson(line, io)) {
+    const json = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
       id: ID,
       name,
       peerUrls: peerURLs,
@@ -51,7 +51,7 @@ async function showMembers(
       role: isLearner ? "learner" : "voter",
       reachable: unreachable && !unreachable.includes(ID),
     }));
-    return world.print(`${JSON.stringify(shown)}\n`);
+    return io.print(`${JSON.stringify(json)}\n`);
   }
   const rows = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => [
     ID,
@@ -60,64 +60,64 @@ async function showMembers(
     peerURLs.join(","),
     clientURLs.join(","),
   ]);
-  return world.print(table([["id", "name", "role", "peer urls", "client urls"], ...rows]));
+  return io.print(formatTable([["id", "name", "role", "peer urls", "client urls"], ...rows]));
 }
 
 /** Lists the members, and marks those that the server cannot reach. That matters most after quorum loss, so it works then too. */
-async function listMembers(remote: Remote, line: CommandLine, world: World): Promise<void> {
+async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {
   // etcd allows Status only to root.
   const status = await remote.call("etcdserverpb.Maintenance", "Status", {}).catch((error: unknown) => {
-    if (!isDenied(error)) throw error;
+    if (!isPermissionDeniedError(error)) throw error;
   });
   const hasLeader = status?.leader !== NO_ID;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: hasLeader });
-  if (!hasLeader) world.say("this server has no leader; the member list may be stale");
+  if (!hasLeader) io.printStderr("this server has no leader; the member list may be stale");
   // etcd reports neither feature levels nor unreachable members.
-  await showMembers(members, line, world, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
+  await printMembers(members, line, io, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
 
 /** How long to keep reconnecting after the server is lost. */
-const RESUME_MS = 30_000;
-const RETRY_MS = 200;
+const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
+const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
 /** Prints the members now and after each change, until interrupted. */
-async function followMembers(remote: Remote, line: CommandLine, world: World): Promise<void> {
-  const { signal } = world;
+async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {
+  const { signal } = io;
   /** When the server was lost. Undefined before the first response and while connected. */
   let lostAt: number | undefined;
-  let hasShown = false;
+  let hasPrinted = false;
   while (!signal.aborted) {
     try {
       for await (const _ of remote.stream("d_engine.client.RaftClientService", "WatchMembership", {}, { signal })) {
-        if (hasShown && !isJson(line, world)) await world.print("\n");
-        await listMembers(remote, line, world);
-        hasShown = true;
+        if (hasPrinted && !isJson(line, io)) await io.print("\n");
+        await listMembers(remote, line, io);
+        hasPrinted = true;
         lostAt = undefined;
       }
     } catch (error) {
       if (signal.aborted) return;
       lostAt ??= performance.now();
-      const isGone = RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE;
-      if (!isGone || !hasShown || performance.now() - lostAt > RESUME_MS) throw error;
-      await pause(RETRY_MS, signal);
+      const isUnavailable = RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE;
+      if (!isUnavailable || !hasPrinted || performance.now() - lostAt > MEMBER_WATCH_RECONNECT_TIMEOUT_MS) throw error;
+      await abortableSleep(MEMBER_WATCH_RECONNECT_INTERVAL_MS, signal);
     }
   }
 }
 
 const memberCommand = (
-  spec: Pick<ProgramCommand["spec"], "name" | "summary" | "words"> & Partial<Pick<ProgramCommand["spec"], "options" | "notes">>,
-  ask: (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>,
-): ProgramCommand => ({
+  spec: Pick<CliCommand["spec"], "name" | "summary" | "positionals"> & Partial<Pick<CliCommand["spec"], "options" | "notes">>,
+  change: (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>,
+): CliCommand => ({
   spec: {
     ...spec,
-    notes: [...(spec.notes ?? []), ...(spec.words[0]?.name === "member" ? [MEMBER_NOTE] : [])],
-    options: [...(spec.options ?? []), ...ASKING_OPTIONS],
+    notes: [...(spec.notes ?? []), ...(spec.positionals[0]?.name === "member" ? [MEMBER_NOTE] : [])],
+    options: [...(spec.options ?? []), ...REQUEST_OPTIONS],
   },
-  run: async (line, world) => {
-    const remote = remoteOf(line, world);
+  run: async (line, io) => {
+    const remote = createRemote(line, io);
     try {
-      await showMembers((await ask(remote, line)).members, line, world);
-      return EXIT.done;
+      await printMembers((await change(remote, line)).members, line, io);
+      return EXIT.ok;
     } finally {
       await remote.close();
     }
@@ -133,8 +133,8 @@ async function changeMember(
 ): Promise<{ readonly members: readonly Member[] }> {
   await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
     change,
-    id: await memberId(remote, id),
-    by: by === undefined ? NO_ID : await memberId(remote, by),
+    id: await resolveMemberId(remote, id),
+    by: by === undefined ? NO_ID : await resolveMemberId(remote, by),
   });
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }
@@ -154,23 +154,23 @@ async function removeMember(remote: Remote, id: string): Promise<{ readonly memb
   }
 }
 
-export const memberCommands: readonly ProgramCommand[] = [
+export const memberCommands: readonly CliCommand[] = [
   {
     spec: {
       name: "member list",
       summary: "List the members, marking those that the server cannot reach.",
-      words: [],
+      positionals: [],
       options: [
         { name: "watch", kind: "flag", help: "Print the list again after each change, until interrupted" },
-        ...ASKING_OPTIONS,
+        ...REQUEST_OPTIONS,
       ],
     },
-    run: async (line, world) => {
-      const remote = remoteOf(line, world);
+    run: async (line, io) => {
+      const remote = createRemote(line, io);
       try {
-        if (line.flag("watch")) await followMembers(remote, line, world);
-        else await listMembers(remote, line, world);
-        return EXIT.done;
+        if (line.flag("watch")) await watchMembers(remote, line, io);
+        else await listMembers(remote, line, io);
+        return EXIT.ok;
       } finally {
         await remote.close();
       }
@@ -180,51 +180,52 @@ export const memberCommands: readonly ProgramCommand[] = [
     {
       name: "member add",
       summary: "Add a member to the cluster. URL is its peer URL.",
-      words: [{ name: "url" }],
+      positionals: [{ name: "url" }],
       options: [{ name: "learner", kind: "flag", help: "Add the member as a non-voting learner" }],
       notes: [
         "Then start it: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first node to join from URL becomes the member.",
       ],
     },
     (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
+      remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.positional("url")], isLearner: line.flag("learner") }),
   ),
   memberCommand(
-    { name: "member remove", summary: "Remove a member from the cluster.", words: [{ name: "member" }] },
-    async (remote, line) => removeMember(remote, await memberId(remote, line.word("member"))),
+    { name: "member remove", summary: "Remove a member from the cluster.", positionals: [{ name: "member" }] },
+    async (remote, line) => removeMember(remote, await resolveMemberId(remote, line.positional("member"))),
   ),
-  memberCommand({ name: "member demote", summary: "Demote a voter to a learner.", words: [{ name: "member" }] }, (remote, line) =>
-    changeMember(remote, "demote", line.word("member")),
+  memberCommand(
+    { name: "member demote", summary: "Demote a voter to a learner.", positionals: [{ name: "member" }] },
+    (remote, line) => changeMember(remote, "demote", line.positional("member")),
   ),
   memberCommand(
     {
       name: "member replace",
       summary: "Remove a member and promote the learner BY in its place.",
-      words: [{ name: "member" }, { name: "by" }],
+      positionals: [{ name: "member" }, { name: "by" }],
     },
-    (remote, line) => changeMember(remote, "replace", line.word("member"), line.word("by")),
+    (remote, line) => changeMember(remote, "replace", line.positional("member"), line.positional("by")),
   ),
   memberCommand(
-    { name: "member lead", summary: "Transfer leadership to a voter.", words: [{ name: "member" }] },
-    (remote, line) => changeMember(remote, "moveLeader", line.word("member")),
+    { name: "member lead", summary: "Transfer leadership to a voter.", positionals: [{ name: "member" }] },
+    (remote, line) => changeMember(remote, "moveLeader", line.positional("member")),
   ),
   memberCommand(
-    { name: "member promote", summary: "Promote a learner to a voter.", words: [{ name: "member" }] },
+    { name: "member promote", summary: "Promote a learner to a voter.", positionals: [{ name: "member" }] },
     async (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await memberId(remote, line.word("member")) }),
+      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await resolveMemberId(remote, line.positional("member")) }),
   ),
   memberCommand(
     {
       name: "member repair",
       summary: "Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.",
-      words: [{ name: "member" }],
+      positionals: [{ name: "member" }],
       notes: ["The repair continues after --timeout elapses. Run the command again to keep waiting."],
     },
     async (remote, line) => {
       await remote.call("etcdserverpb.Maintenance", "Alarm", {
-        action: DEACTIVATE,
-        memberID: await memberId(remote, line.word("member")),
-        alarm: CORRUPT,
+        action: ALARM_DEACTIVATE,
+        memberID: await resolveMemberId(remote, line.positional("member")),
+        alarm: ALARM_CORRUPT,
       });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
     },
@@ -233,12 +234,12 @@ export const memberCommands: readonly ProgramCommand[] = [
     {
       name: "member update",
       summary: "Update the peer URL of a member.",
-      words: [{ name: "member" }, { name: "url" }],
+      positionals: [{ name: "member" }, { name: "url" }],
     },
     async (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberUpdate", {
-        ID: await memberId(remote, line.word("member")),
-        peerURLs: [line.word("url")],
+        ID: await resolveMemberId(remote, line.positional("member")),
+        peerURLs: [line.positional("url")],
       }),
   ),
 ];

@@ -1,34 +1,34 @@
 /** `move-leader` transfers leadership to another voter. */
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
-import { atEach } from "./endpoint.ts";
-import { MEMBER_NOTE, memberId } from "./member.ts";
-import { printAnswer, type ProgramCommand } from "../command.ts";
+import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
+import { callEachEndpoint } from "./endpoint.ts";
+import { MEMBER_NOTE, resolveMemberId } from "./member.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 
-export const moveLeader: ProgramCommand = {
+export const moveLeader: CliCommand = {
   spec: {
     name: "move-leader",
     summary: "Transfer leadership to a voter.",
-    words: [{ name: "member" }],
-    options: ASKING_OPTIONS,
+    positionals: [{ name: "member" }],
+    options: REQUEST_OPTIONS,
     notes: [MEMBER_NOTE],
   },
-  run: async (line, world) => {
-    const target = await withRemote(line, world, (remote) => memberId(remote, line.word("member")));
+  run: async (line, io) => {
+    const target = await withRemote(line, io, (remote) => resolveMemberId(remote, line.positional("member")));
     // Only the leader can transfer leadership, so find it first.
-    const found = await atEach(line, world, async (remote) => {
+    const results = await callEachEndpoint(line, io, async (remote) => {
       const status = await remote.call("etcdserverpb.Maintenance", "Status", {});
       return status.leader === status.header?.member_id;
     });
-    const leader = found.find(({ answer }) => answer === true)?.endpoint;
+    const leader = results.find(({ response: isLeader }) => isLeader === true)?.endpoint;
     const endpoints = leader === undefined ? undefined : [leader];
     await withRemote(
       line,
-      world,
+      io,
       (remote) => remote.call("etcdserverpb.Maintenance", "MoveLeader", { targetID: target }),
       endpoints,
     );
-    await printAnswer(line, world, { leader: target }, `leadership transferred to ${target}\n`);
-    return EXIT.done;
+    await printResult(line, io, { leader: target }, `leadership transferred to ${target}\n`);
+    return EXIT.ok;
   },
 };

@@ -1,15 +1,15 @@
 /** `put` writes a key. */
 import { encodeText } from "../../host/text.ts";
-import { OUTPUT_OPTION, readStdin, printAnswer, type ProgramCommand } from "../command.ts";
+import { OUTPUT_OPTION, readStdin, printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { jsonPair, shown } from "../output.ts";
+import { kvToJson, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
-export const put: ProgramCommand = {
+export const put: CliCommand = {
   spec: {
     name: "put",
     summary: "Set the value of a key. If VALUE is omitted or -, it is read from standard input.",
-    words: [{ name: "key" }, { name: "value", optional: true }],
+    positionals: [{ name: "key" }, { name: "value", optional: true }],
     options: [
       { name: "lease", kind: "text", value: "ID", help: "Attach the key to this lease, so that it is deleted with the lease" },
       { name: "prev-kv", kind: "flag", help: "Also print the previous key-value pair" },
@@ -19,41 +19,43 @@ export const put: ProgramCommand = {
       ...REMOTE_OPTIONS,
     ],
   },
-  run: async (line, world) => {
-    const key = encodeText(line.word("key"));
-    const word = line.optionalWord("value");
+  run: async (line, io) => {
+    const key = encodeText(line.positional("key"));
+    const argument = line.optionalPositional("value");
     const ignoresValue = line.flag("ignore-value");
-    if (ignoresValue && word !== undefined) throw usageError("VALUE cannot be used with --ignore-value");
+    if (ignoresValue && argument !== undefined) throw usageError("VALUE cannot be used with --ignore-value");
     const value = ignoresValue
       ? new Uint8Array(0)
-      : word === undefined || word === "-"
-        ? await readStdin(world)
-        : encodeText(word);
+      : argument === undefined || argument === "-"
+        ? await readStdin(io)
+        : encodeText(argument);
     const lease = line.text("lease");
-    return withRemote(line, world, async (remote) => {
-      const answer = await remote.call("etcdserverpb.KV", "Put", {
+    return withRemote(line, io, async (remote) => {
+      const response = await remote.call("etcdserverpb.KV", "Put", {
         key,
         value,
-        lease: lease === undefined ? undefined : leaseId(lease),
+        lease: lease === undefined ? undefined : parseLeaseId(lease),
         prev_kv: line.flag("prev-kv"),
         ignore_value: ignoresValue,
         ignore_lease: line.flag("ignore-lease"),
       });
-      const before = answer.prev_kv;
-      const revision = answer.header?.revision;
-      await printAnswer(
+      const previous = response.prev_kv;
+      const revision = response.header?.revision;
+      await printResult(
         line,
-        world,
-        { revision, ...(before === undefined ? {} : { prevKv: jsonPair(before, true) }) },
-        before === undefined ? `revision ${revision}\n` : `revision ${revision}\n${shown(before.key)}\n${shown(before.value)}\n`,
+        io,
+        { revision, ...(previous === undefined ? {} : { prevKv: kvToJson(previous, true) }) },
+        previous === undefined
+          ? `revision ${revision}\n`
+          : `revision ${revision}\n${formatBytes(previous.key)}\n${formatBytes(previous.value)}\n`,
       );
-      return EXIT.done;
+      return EXIT.ok;
     });
   },
 };
 
 /** Accepts 1 to 16 hex digits, as etcdctl prints them. */
-export function leaseId(text: string): string {
+export function parseLeaseId(text: string): string {
   if (!/^[0-9a-f]{1,16}$/.test(text))
     throw usageError(`lease ID must be 1 to 16 lowercase hex digits, not ${JSON.stringify(text)}`);
   return text.padStart(16, "0");

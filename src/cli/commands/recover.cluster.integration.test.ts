@@ -8,22 +8,22 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { SURVIVOR_STEP } from "../../node/survivor.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/survivor.ts";
 import { EXIT } from "../exit.ts";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 
 const NAMES = ["n1", "n2", "n3"] as const;
-const isReady = /ready to serve client requests/;
+const READY = /ready to serve client requests/;
 const base64 = (text: string): string => Buffer.from(text).toString("base64");
 
 /** Puts a key and returns the revision, or undefined if the write is not acknowledged. */
 async function put(client: string, key: string, value: string): Promise<number | undefined> {
   try {
     const body = JSON.stringify({ key: base64(key), value: base64(value) });
-    const answer = await fetch(`http://${client}/v3/kv/put`, { method: "POST", body });
-    if (!answer.ok) return undefined;
-    return Number(((await answer.json()) as { header: { revision: string } }).header.revision);
+    const response = await fetch(`http://${client}/v3/kv/put`, { method: "POST", body });
+    if (!response.ok) return undefined;
+    return Number(((await response.json()) as { header: { revision: string } }).header.revision);
   } catch {
     return undefined;
   }
@@ -37,48 +37,48 @@ test(
     const ports = await freePorts(7);
     const peers = NAMES.map((_, i) => `http://127.0.0.1:${ports[i]}`);
     const clients = NAMES.map((_, i) => `127.0.0.1:${ports[3 + i]}`);
-    const dataOf = (i: number): string => path.join(directory, NAMES[i]!);
+    const dataDirOf = (i: number): string => path.join(directory, NAMES[i]!);
     const list = ["--initial-cluster", NAMES.map((name, i) => `${name}=${peers[i]}`).join(",")];
-    const start = (i: number, args: readonly string[], { data = dataOf(i), peer = peers[i]! } = {}): Program => {
+    const start = (i: number, args: readonly string[], { data = dataDirOf(i), peer = peers[i]! } = {}): CliProcess => {
       const urls = ["--listen-client-urls", `http://${clients[i]}`, "--listen-peer-urls", peer];
-      return new Program(context, ["serve", "--name", NAMES[i]!, "--data-dir", data, ...urls, ...args]);
+      return new CliProcess(context, ["serve", "--name", NAMES[i]!, "--data-dir", data, ...urls, ...args]);
     };
-    const end = async ({ child, ended }: Program, signal: "SIGKILL" | "SIGTERM"): Promise<void> => {
+    const stop = async ({ child, exited }: CliProcess, signal: "SIGKILL" | "SIGTERM"): Promise<void> => {
       child.kill(signal);
-      await ended;
+      await exited;
     };
     const members = NAMES.map((_, i) => start(i, list));
-    await Promise.all(members.map((member) => member.said(isReady)));
+    await Promise.all(members.map((member) => member.waitForOutput(READY)));
 
     const acknowledged = new Map<string, string>();
     let revision = 0;
-    let isOver = false;
+    let isDone = false;
     const writers = Array.from({ length: 8 }, async (_, writer) => {
-      for (let i = 0; !isOver; i++) {
+      for (let i = 0; !isDone; i++) {
         const key = `w/${writer}/${i % 50}`;
-        const at = await put(clients[2]!, key, String(i));
-        if (at !== undefined) acknowledged.set(key, String(i));
+        const putRevision = await put(clients[2]!, key, String(i));
+        if (putRevision !== undefined) acknowledged.set(key, String(i));
         // An unacknowledged write may still be on disk, so stop using its key.
         else return void acknowledged.delete(key);
-        revision = Math.max(revision, at);
+        revision = Math.max(revision, putRevision);
       }
     });
     while (revision < 300) await setTimeout(10);
-    await Promise.all([end(members[0]!, "SIGKILL"), end(members[1]!, "SIGKILL")]);
-    rmSync(dataOf(0), { recursive: true });
+    await Promise.all([stop(members[0]!, "SIGKILL"), stop(members[1]!, "SIGKILL")]);
+    rmSync(dataDirOf(0), { recursive: true });
     const oldDisk = path.join(directory, "old");
-    renameSync(dataOf(1), oldDisk);
+    renameSync(dataDirOf(1), oldDisk);
 
-    const inUse = await run(["recover", "--inspect", dataOf(2)]);
-    assert.equal(inUse.code, EXIT.refused);
+    const inUse = await run(["recover", "--inspect", dataDirOf(2)]);
+    assert.equal(inUse.code, EXIT.rejected);
     assert.match(inUse.stderr, /is in use by process \d+/);
-    isOver = true;
-    await end(members[2]!, "SIGTERM");
+    isDone = true;
+    await stop(members[2]!, "SIGTERM");
     await Promise.all(writers);
 
-    const inspected = await run(["recover", "--inspect", dataOf(2), oldDisk]);
+    const inspected = await run(["recover", "--inspect", dataDirOf(2), oldDisk]);
     assert.match(inspected.stdout, /is the best\.\nThis is a majority of the voters: start them/, inspected.stderr);
-    const alone = await run(["recover", "--inspect", dataOf(2), "--output", "json"]);
+    const alone = await run(["recover", "--inspect", dataDirOf(2), "--output", "json"]);
     const { survivors, missing } = JSON.parse(alone.stdout) as {
       readonly survivors: readonly { readonly clusterId: string; readonly revision: number }[];
       readonly missing: readonly { readonly name: string }[];
@@ -88,46 +88,46 @@ test(
       ["n1", "n2"],
     );
     assert.ok(survivors[0]!.revision >= revision, `${survivors[0]!.revision} after ${revision}`);
-    const unasked = await run(["recover", "--from-survivor", dataOf(2)]);
-    assert.equal(unasked.code, EXIT.usage);
-    assert.match(unasked.stderr, /no terminal to ask at/);
-    const recovered = await run(["recover", "--from-survivor", dataOf(2), "--yes"]);
-    assert.equal(recovered.code, EXIT.done, recovered.stderr);
+    const unconfirmed = await run(["recover", "--from-survivor", dataDirOf(2)]);
+    assert.equal(unconfirmed.code, EXIT.usage);
+    assert.match(unconfirmed.stderr, /no terminal to ask at/);
+    const recovered = await run(["recover", "--from-survivor", dataDirOf(2), "--yes"]);
+    assert.equal(recovered.code, EXIT.ok, recovered.stderr);
     assert.match(recovered.stderr, /These voters are not here: n1, n2\./);
 
     // The survivor's configuration needs no change.
     const survivor = start(2, list);
-    await survivor.said(isReady);
+    await survivor.waitForOutput(READY);
     const { stdout } = await run(["get", "w/", "--prefix", "--output", "json", "--endpoints", clients[2]!]);
     const { kvs } = JSON.parse(stdout) as { readonly kvs: readonly { readonly key: string; readonly value: string }[] };
-    const found = new Map(kvs.map(({ key, value }) => [key, value]));
-    for (const [key, value] of acknowledged) assert.equal(found.get(key), value, key);
+    const stored = new Map(kvs.map(({ key, value }) => [key, value]));
+    for (const [key, value] of acknowledged) assert.equal(stored.get(key), value, key);
     assert.ok(acknowledged.size > 50, `${acknowledged.size} keys`);
-    assert.ok((await put(clients[2]!, "after", "1"))! > revision + SURVIVOR_STEP - 1);
+    assert.ok((await put(clients[2]!, "after", "1"))! > revision + RECOVERY_REVISION_BUMP - 1);
 
     const joined = [start(0, [...list, "--initial-cluster-state", "existing"]), start(1, ["--join", peers[2]!])];
-    await Promise.all(joined.map((member) => member.said(isReady)));
+    await Promise.all(joined.map((member) => member.waitForOutput(READY)));
     const voters = async (): Promise<number> =>
       (await run(["member", "list", "--endpoints", clients[2]!])).stdout.split("\n").filter((line) => / voter /.test(line))
         .length;
     while ((await voters()) < 3) await setTimeout(50);
     assert.equal((await run(["get", "after", "--print-value-only", "--endpoints", clients[0]!])).stdout, "1\n");
 
-    await end(joined[1]!, "SIGKILL");
+    await stop(joined[1]!, "SIGKILL");
     const returned = start(1, list, { data: oldDisk });
-    await returned.said(/whose majority was lost\. This one has taken its place: join it with an empty data directory/);
+    await returned.waitForOutput(/whose majority was lost\. This one has taken its place: join it with an empty data directory/);
     assert.equal(await put(clients[1]!, "from the past", "1"), undefined);
     assert.equal(await voters(), 3);
-    await end(returned, "SIGKILL");
+    await stop(returned, "SIGKILL");
 
     const forced = start(1, ["--force-new-cluster"], { data: oldDisk, peer: `http://127.0.0.1:${ports[6]}` });
-    await forced.said(/force-new-cluster has made a new cluster of this member alone/);
-    await forced.said(isReady);
-    const at = await put(clients[1]!, "forced", "1");
-    await end(forced, "SIGKILL");
-    const again = start(1, ["--force-new-cluster"], { data: oldDisk, peer: `http://127.0.0.1:${ports[6]}` });
-    await again.said(/force-new-cluster changes nothing/);
-    await again.said(isReady);
-    assert.equal(await put(clients[1]!, "forced", "2"), at! + 1);
+    await forced.waitForOutput(/force-new-cluster has made a new cluster of this member alone/);
+    await forced.waitForOutput(READY);
+    const putRevision = await put(clients[1]!, "forced", "1");
+    await stop(forced, "SIGKILL");
+    const restarted = start(1, ["--force-new-cluster"], { data: oldDisk, peer: `http://127.0.0.1:${ports[6]}` });
+    await restarted.waitForOutput(/force-new-cluster changes nothing/);
+    await restarted.waitForOutput(READY);
+    assert.equal(await put(clients[1]!, "forced", "2"), putRevision! + 1);
   },
 );

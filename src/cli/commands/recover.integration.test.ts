@@ -15,15 +15,15 @@ test("a new cluster is created only if the operator confirms at the terminal", a
   await engine.close();
   const hasRecovered = (): boolean => readdirSync(directory).some((name) => name.startsWith("before-"));
   for (const stdin of ["", "\n", "no\nyes\n", "y"]) {
-    const asked = await run(["recover", "--from-survivor", directory], { stdin, isAtTerminal: true });
-    assert.equal(asked.code, EXIT.no);
-    assert.match(asked.stderr, /n1 \([0-9a-f]{16}\)[^]*Type yes:\nnothing was changed/);
+    const declined = await run(["recover", "--from-survivor", directory], { stdin, isTty: true });
+    assert.equal(declined.code, EXIT.negative);
+    assert.match(declined.stderr, /n1 \([0-9a-f]{16}\)[^]*Type yes:\nnothing was changed/);
     assert.ok(!hasRecovered());
   }
-  const agreed = await run(["recover", "--from-survivor", directory], { stdin: "Yes\n", isAtTerminal: true });
-  assert.equal(agreed.code, EXIT.done, agreed.stderr);
+  const confirmed = await run(["recover", "--from-survivor", directory], { stdin: "Yes\n", isTty: true });
+  assert.equal(confirmed.code, EXIT.ok, confirmed.stderr);
   assert.match(
-    agreed.stdout,
+    confirmed.stdout,
     /^a new cluster [0-9a-f]{16} of one member, with 1 keys at revision 1000000002, in .*\nthe old member is kept in .*before-/,
   );
   assert.ok(hasRecovered());

@@ -1,15 +1,15 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
 import { createInterface } from "node:readline";
-import type { SurvivorReport, SurvivorsCompared } from "../../client/opening/recover.ts";
-import { OUTPUT_OPTION, printAnswer, type ProgramCommand, type World } from "../command.ts";
+import type { RecoveryCandidate, RecoveryComparison } from "../../client/opening/recover.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { table } from "../output.ts";
+import { formatTable } from "../output.ts";
 
-export const recover: ProgramCommand = {
+export const recover: CliCommand = {
   spec: {
     name: "recover",
     summary: "Create a single-member cluster from a surviving member's data after permanent quorum loss.",
-    words: [{ name: "directory", optional: true, rest: "words" }],
+    positionals: [{ name: "directory", optional: true, rest: "positionals" }],
     options: [
       {
         name: "inspect",
@@ -37,54 +37,55 @@ export const recover: ProgramCommand = {
       "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is bumped by 1000000000.",
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const from = line.text("from-survivor");
-    const { signal } = world;
+    const { signal } = io;
     // Loaded lazily, so that other commands start faster.
-    const { compareSurvivors, inspectSurvivor, recoverIf } = await import("../../client/opening/recover.ts");
+    const { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } =
+      await import("../../client/opening/recover.ts");
     if (line.flag("inspect")) {
       const directories = [...(from === undefined ? [] : [from]), ...line.rest];
       if (directories.length === 0) throw usageError("missing argument DIRECTORY");
-      const survivors: SurvivorReport[] = [];
+      const survivors: RecoveryCandidate[] = [];
       // Sequentially, because each inspection needs as much memory as a member.
-      for (const directory of directories) survivors.push(await inspectSurvivor(directory, signal));
-      const compared = compareSurvivors(survivors);
-      await printAnswer(line, world, asJson(survivors, compared), asText(survivors, compared));
-      return EXIT.done;
+      for (const directory of directories) survivors.push(await inspectRecoveryCandidate(directory, signal));
+      const comparison = compareRecoveryCandidates(survivors);
+      await printResult(line, io, reportToJson(survivors, comparison), formatReport(survivors, comparison));
+      return EXIT.ok;
     }
     if (from === undefined) throw usageError("either --from-survivor or --inspect is required");
     if (line.rest.length > 0) throw usageError(`unexpected argument ${JSON.stringify(line.rest[0])}`);
-    const asks = !line.flag("yes");
-    if (asks && !world.isTerminal.stdin)
+    const needsConfirmation = !line.flag("yes");
+    if (needsConfirmation && !io.isTerminal.stdin)
       throw usageError("cannot prompt for confirmation without a terminal: pass --yes if quorum is permanently lost");
     const dataDir = line.text("data-dir");
-    const recovered = await recoverIf({ from, signal, dataDir }, async (survivor) => {
-      world.say(asText([survivor], compareSurvivors([survivor])).trimEnd());
-      return !asks || isConfirmed(world);
+    const recovered = await recoverWithConfirmation({ from, signal, dataDir }, async (survivor) => {
+      io.printStderr(formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd());
+      return !needsConfirmation || promptForConfirmation(io);
     });
     if (recovered === undefined) {
-      world.say("aborted: nothing was changed");
-      return EXIT.no;
+      io.printStderr("aborted: nothing was changed");
+      return EXIT.negative;
     }
-    const { clusterId, revision, keys, kept } = recovered;
-    const made = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
-    await printAnswer(line, world, recovered, `${made}\nthe old member's data is preserved in ${kept}\n`);
-    return EXIT.done;
+    const { clusterId, revision, keys, oldDataDir } = recovered;
+    const summary = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
+    await printResult(line, io, recovered, `${summary}\nthe old member's data is preserved in ${oldDataDir}\n`);
+    return EXIT.ok;
   },
 };
 
 /** Only "yes" confirms. End of input or a signal counts as no. */
-async function isConfirmed({ stdin, signal, say }: World): Promise<boolean> {
-  say("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
+async function promptForConfirmation({ stdin, signal, printStderr }: ProcessIo): Promise<boolean> {
+  printStderr("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
   const lines = createInterface({ input: stdin, signal });
   for await (const line of lines) return line.trim().toLowerCase() === "yes";
   return false;
 }
 
-const timeOf = ({ lastEntryAt }: SurvivorReport): string =>
+const formatLastEntryTime = ({ lastEntryAt }: RecoveryCandidate): string =>
   lastEntryAt === undefined ? "unknown" : new Date(lastEntryAt).toISOString();
 
-function asText(survivors: readonly SurvivorReport[], { best, missing, isMajority }: SurvivorsCompared): string {
+function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): string {
   const rows = survivors.map((survivor) => {
     const { directory, identity, last, stored, revision, keys } = survivor;
     return [
@@ -93,34 +94,34 @@ function asText(survivors: readonly SurvivorReport[], { best, missing, isMajorit
       identity.clusterId,
       String(last.term),
       String(last.index),
-      timeOf(survivor),
+      formatLastEntryTime(survivor),
       String(revision),
       String(keys),
       `entry ${stored.index}, revision ${stored.revision}`,
     ];
   });
-  const shown = table([
+  const tableText = formatTable([
     ["directory", "member", "cluster", "term", "last entry", "written", "revision", "keys", "stored state"],
     ...rows,
   ]);
-  const doubts = survivors.flatMap(({ directory, doubt }) =>
-    doubt === undefined ? [] : [`${directory} is not recommended: ${doubt}.\n`],
+  const warnings = survivors.flatMap(({ directory, warning }) =>
+    warning === undefined ? [] : [`${directory} is not recommended: ${warning}.\n`],
   );
-  const judged = `${doubts.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best to recover from.\n`}`;
-  if (isMajority)
-    return `${shown}${judged}These members form a quorum: start them and the cluster resumes. No recovery is needed.\n`;
+  const verdict = `${warnings.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best to recover from.\n`}`;
+  if (hasQuorum)
+    return `${tableText}${verdict}These members form a quorum: start them and the cluster resumes. No recovery is needed.\n`;
   const names = missing.map(({ name }) => name).join(", ");
-  return `${shown}${judged}Missing voters: ${names}. Entries after ${best.last.index} that only they had are lost.\nAll entries up to that index are preserved. The last ones may include writes that were never acknowledged.\n`;
+  return `${tableText}${verdict}Missing voters: ${names}. Entries after ${best.last.index} that only they had are lost.\nAll entries up to that index are preserved. The last ones may include writes that were never acknowledged.\n`;
 }
 
-function asJson(survivors: readonly SurvivorReport[], { best, missing, isMajority }: SurvivorsCompared): unknown {
+function reportToJson(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): unknown {
   return {
-    survivors: survivors.map(({ directory, identity, last, stored, lastEntryAt, revision, keys, doubt }) => {
+    survivors: survivors.map(({ directory, identity, last, stored, lastEntryAt, revision, keys, warning }) => {
       const { memberId, name, clusterId } = identity;
-      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, doubt };
+      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, doubt: warning };
     }),
     best: best.directory,
     missing: missing.map(({ id, name }) => ({ id, name })),
-    isMajority,
+    hasQuorum,
   };
 }

@@ -1,23 +1,23 @@
 /** The `role` commands show and change roles and their permissions. */
 import { equalBytes } from "../../core/bytes.ts";
 import { RpcError } from "../../rpc/index.ts";
-import type { CommandLine, CommandSpec, WordSpec } from "../command-line.ts";
-import { printAnswer, type ProgramCommand, type World } from "../command.ts";
+import type { CommandLine, CommandSpec, PositionalSpec } from "../command-line.ts";
+import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { keyRangeOf, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
-import { jsonBytes, shown } from "../output.ts";
-import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { parseKeyRange, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
+import { jsonBytes, formatBytes } from "../output.ts";
+import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 
 /** The index in this list is etcd's wire value. */
-const ACCESSES = ["read", "write", "readwrite"];
+const PERMISSION_TYPES = ["read", "write", "readwrite"];
 const ZERO = Uint8Array.of(0);
-const RANGE_WORDS: readonly WordSpec[] = [
+const RANGE_POSITIONALS: readonly PositionalSpec[] = [
   { name: "key", optional: true },
   { name: "end", optional: true },
 ];
 
 /** Returns a hint for those etcd error messages that are not helpful on their own. */
-function remedyOf(command: string, message: string): string | undefined {
+function errorHint(command: string, message: string): string | undefined {
   if (message.endsWith("invalid auth management"))
     return command === "role grant-permission"
       ? "END must be greater than KEY"
@@ -30,48 +30,50 @@ function remedyOf(command: string, message: string): string | undefined {
 }
 
 /** Creates a command that changes users or roles and prints a one-line confirmation. */
-export const accountsCommand = (
+export const authChangeCommand = (
   spec: Omit<CommandSpec, "options"> & Partial<Pick<CommandSpec, "options">>,
-  change: (remote: Remote, line: CommandLine, world: World) => Promise<{ readonly json: unknown; readonly text: string }>,
-): ProgramCommand => ({
-  spec: { ...spec, options: [...(spec.options ?? []), ...ASKING_OPTIONS] },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
-      const { json, text } = await change(remote, line, world).catch((error: unknown) => {
+  change: (remote: Remote, line: CommandLine, io: ProcessIo) => Promise<{ readonly json: unknown; readonly text: string }>,
+): CliCommand => ({
+  spec: { ...spec, options: [...(spec.options ?? []), ...REQUEST_OPTIONS] },
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
+      const { json, text } = await change(remote, line, io).catch((error: unknown) => {
         if (!RpcError.is(error)) throw error;
-        const remedy = remedyOf(spec.name, error.message);
-        throw remedy === undefined ? error : new ExitError(EXIT.refused, `${error.message} (${remedy})`, { cause: error });
+        const hint = errorHint(spec.name, error.message);
+        throw hint === undefined ? error : new ExitError(EXIT.rejected, `${error.message} (${hint})`, { cause: error });
       });
-      await printAnswer(line, world, json, `${text}\n`);
-      return EXIT.done;
+      await printResult(line, io, json, `${text}\n`);
+      return EXIT.ok;
     }),
 });
 
 /** Returns the user or role name argument. Throws ExitError (usage) if it is empty. */
-export function nameOf(line: CommandLine, word: string): string {
-  if (line.word(word) === "") throw usageError(`${word.toUpperCase()} must not be empty`);
-  return line.word(word);
+export function requireName(line: CommandLine, positional: string): string {
+  if (line.positional(positional) === "") throw usageError(`${positional.toUpperCase()} must not be empty`);
+  return line.positional(positional);
 }
 
-/** Exits with status 1 if the server does not know `what`, such as "user alice". */
-export async function orNo<T>(answer: Promise<T>, what: string): Promise<T> {
+/** Exits with status 1 if the server does not know `subject`, such as "user alice". */
+export async function exitIfNotFound<T>(response: Promise<T>, subject: string): Promise<T> {
   try {
-    return await answer;
+    return await response;
   } catch (error) {
-    throw RpcError.is(error) && error.message.endsWith("name not found") ? new ExitError(EXIT.no, `${what} not found`) : error;
+    throw RpcError.is(error) && error.message.endsWith("name not found")
+      ? new ExitError(EXIT.negative, `${subject} not found`)
+      : error;
   }
 }
 
-export const lines = (texts: readonly string[]): string => texts.map((text) => `${text}\n`).join("");
+export const joinLines = (texts: readonly string[]): string => texts.map((text) => `${text}\n`).join("");
 
 /** Describes a permission's key range. The JSON has the shape of the engine's `Target`. */
 function describeKeys({ key, range_end: end }: KeyRangeFields): { readonly json: unknown; readonly text: string } {
-  if (end.length === 0) return { json: jsonBytes(key), text: `key ${shown(key)}` };
-  const isOpen = equalBytes(end, ZERO);
-  if (isOpen && (key.length === 0 || equalBytes(key, ZERO))) return { json: { all: true }, text: "all keys" };
-  if (isOpen) return { json: { start: jsonBytes(key) }, text: `keys from ${shown(key)}` };
-  if (equalBytes(end, prefixRangeEnd(key))) return { json: { prefix: jsonBytes(key) }, text: `prefix ${shown(key)}` };
-  return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `range [${shown(key)}, ${shown(end)})` };
+  if (end.length === 0) return { json: jsonBytes(key), text: `key ${formatBytes(key)}` };
+  const isOpenEnded = equalBytes(end, ZERO);
+  if (isOpenEnded && (key.length === 0 || equalBytes(key, ZERO))) return { json: { all: true }, text: "all keys" };
+  if (isOpenEnded) return { json: { start: jsonBytes(key) }, text: `keys from ${formatBytes(key)}` };
+  if (equalBytes(end, prefixRangeEnd(key))) return { json: { prefix: jsonBytes(key) }, text: `prefix ${formatBytes(key)}` };
+  return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `range [${formatBytes(key)}, ${formatBytes(end)})` };
 }
 
 /** Fetches a role, as JSON and as one line per permission. */
@@ -79,103 +81,108 @@ export async function readRole(
   remote: Remote,
   role: string,
 ): Promise<{ readonly json: { readonly role: string; readonly permissions: unknown }; readonly permissions: readonly string[] }> {
-  const { perm } = await orNo(remote.call("etcdserverpb.Auth", "RoleGet", { role }), `role ${role}`).catch((error: unknown) => {
-    // A user can have the root role even if that role was never added.
-    if (role !== "root" || !(error instanceof ExitError)) throw error;
-    return { perm: [{ permType: ACCESSES.indexOf("readwrite"), key: ZERO, range_end: ZERO }] };
-  });
-  const found = perm.map((each) => ({ access: ACCESSES[each.permType] ?? "none", keys: describeKeys(each) }));
+  const { perm } = await exitIfNotFound(remote.call("etcdserverpb.Auth", "RoleGet", { role }), `role ${role}`).catch(
+    (error: unknown) => {
+      // A user can have the root role even if that role was never added.
+      if (role !== "root" || !(error instanceof ExitError)) throw error;
+      return { perm: [{ permType: PERMISSION_TYPES.indexOf("readwrite"), key: ZERO, range_end: ZERO }] };
+    },
+  );
+  const entries = perm.map((permission) => ({
+    access: PERMISSION_TYPES[permission.permType] ?? "none",
+    keys: describeKeys(permission),
+  }));
   return {
-    json: { role, permissions: found.map(({ access, keys }) => ({ access, target: keys.json })) },
-    permissions: found.map(({ access, keys }) => `${access.padEnd(9)}  ${keys.text}`),
+    json: { role, permissions: entries.map(({ access, keys }) => ({ access, target: keys.json })) },
+    permissions: entries.map(({ access, keys }) => `${access.padEnd(9)}  ${keys.text}`),
   };
 }
 
-const roleAdd = accountsCommand(
-  { name: "role add", summary: "Add a role with no permissions.", words: [{ name: "role" }] },
+const roleAdd = authChangeCommand(
+  { name: "role add", summary: "Add a role with no permissions.", positionals: [{ name: "role" }] },
   async (remote, line) => {
-    const role = nameOf(line, "role");
+    const role = requireName(line, "role");
     await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
     return { json: { role }, text: `role ${role} created` };
   },
 );
 
-const roleDelete = accountsCommand(
+const roleDelete = authChangeCommand(
   {
     name: "role delete",
     summary: "Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.",
-    words: [{ name: "role" }],
+    positionals: [{ name: "role" }],
   },
   async (remote, line) => {
-    const role = nameOf(line, "role");
-    await orNo(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
+    const role = requireName(line, "role");
+    await exitIfNotFound(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
     return { json: { role }, text: `role ${role} deleted` };
   },
 );
 
-const roleGet: ProgramCommand = {
+const roleGet: CliCommand = {
   spec: {
     name: "role get",
     summary: "Show the permissions of a role. Exits with status 1 if the role does not exist.",
-    words: [{ name: "role" }],
-    options: ASKING_OPTIONS,
+    positionals: [{ name: "role" }],
+    options: REQUEST_OPTIONS,
   },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
-      const { json, permissions } = await readRole(remote, nameOf(line, "role"));
-      await printAnswer(line, world, json, lines(permissions));
-      return EXIT.done;
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
+      const { json, permissions } = await readRole(remote, requireName(line, "role"));
+      await printResult(line, io, json, joinLines(permissions));
+      return EXIT.ok;
     }),
 };
 
-const roleList: ProgramCommand = {
-  spec: { name: "role list", summary: "List all roles.", words: [], options: ASKING_OPTIONS },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
+const roleList: CliCommand = {
+  spec: { name: "role list", summary: "List all roles.", positionals: [], options: REQUEST_OPTIONS },
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
       const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
-      await printAnswer(line, world, roles, lines(roles));
-      return EXIT.done;
+      await printResult(line, io, roles, joinLines(roles));
+      return EXIT.ok;
     }),
 };
 
-const roleGrantPermission = accountsCommand(
+const roleGrantPermission = authChangeCommand(
   {
     name: "role grant-permission",
     summary: "Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.",
-    words: [{ name: "role" }, { name: "access" }, ...RANGE_WORDS],
+    positionals: [{ name: "role" }, { name: "access" }, ...RANGE_POSITIONALS],
     options: RANGE_OPTIONS,
     notes: ["If the role already has a permission for exactly this range, ACCESS replaces it."],
   },
   async (remote, line) => {
-    const role = nameOf(line, "role");
-    const access = line.word("access").toLowerCase();
-    if (!ACCESSES.includes(access))
-      throw usageError(`ACCESS must be read, write or readwrite, not ${JSON.stringify(line.word("access"))}`);
-    const range = keyRangeOf(line);
-    const perm = { permType: ACCESSES.indexOf(access), ...range };
+    const role = requireName(line, "role");
+    const access = line.positional("access").toLowerCase();
+    if (!PERMISSION_TYPES.includes(access))
+      throw usageError(`ACCESS must be read, write or readwrite, not ${JSON.stringify(line.positional("access"))}`);
+    const range = parseKeyRange(line);
+    const perm = { permType: PERMISSION_TYPES.indexOf(access), ...range };
     await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
     const { json: target, text } = describeKeys(range);
     return { json: { role, access, target }, text: `granted ${access} on ${text} to role ${role}` };
   },
 );
 
-const roleRevokePermission = accountsCommand(
+const roleRevokePermission = authChangeCommand(
   {
     name: "role revoke-permission",
     summary: "Revoke a permission from a role. Specify the keys as they were granted.",
-    words: [{ name: "role" }, ...RANGE_WORDS],
+    positionals: [{ name: "role" }, ...RANGE_POSITIONALS],
     options: RANGE_OPTIONS,
   },
   async (remote, line) => {
-    const role = nameOf(line, "role");
-    const range = keyRangeOf(line);
+    const role = requireName(line, "role");
+    const range = parseKeyRange(line);
     await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
     const { json: target, text } = describeKeys(range);
     return { json: { role, target }, text: `revoked permission on ${text} from role ${role}` };
   },
 );
 
-export const roleCommands: readonly ProgramCommand[] = [
+export const roleCommands: readonly CliCommand[] = [
   roleAdd,
   roleDelete,
   roleGet,

@@ -1,18 +1,18 @@
 /** Defines the `serve` command without importing the server, which each caller loads in its own way. */
-import type { ProgramCommand } from "../command.ts";
-import { helpOfSetting, optionKind, SETTINGS } from "../config/settings.ts";
+import type { CliCommand } from "../command.ts";
+import { formatSettingHelp, optionKind, SETTINGS } from "../config/settings.ts";
 import { version } from "./version.ts";
 
 /** Creates the command. `run` runs the server, and `fail` logs why it failed to start. */
-export function serveOf({ run, fail }: Required<Pick<ProgramCommand, "run" | "fail">>): ProgramCommand {
-  return { spec, run: (line, world) => (line.flag("version") ? version.run(line, world) : run(line, world)), fail };
+export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run" | "fail">>): CliCommand {
+  return { spec, run: (line, io) => (line.flag("version") ? version.run(line, io) : run(line, io)), fail };
 }
 
-const spec: ProgramCommand["spec"] = {
+const spec: CliCommand["spec"] = {
   name: "serve",
   summary:
     "Run a cluster member or a single-member cluster until interrupted. Settings come from a file, the environment (D_ENGINE_..., ETCD_...) and flags.",
-  words: [],
+  positionals: [],
   options: [
     {
       name: "config-file",
@@ -22,11 +22,11 @@ const spec: ProgramCommand["spec"] = {
     },
     { name: "version", kind: "flag", help: "Print the version and exit", hidden: true },
     ...SETTINGS.flatMap((setting) =>
-      [setting.name, ...(setting.also ?? [])].map((name) => ({
+      [setting.name, ...(setting.aliases ?? [])].map((name) => ({
         name,
         kind: optionKind(setting.kind),
-        help: helpOfSetting(setting),
-        hidden: setting.without !== undefined || name !== setting.name,
+        help: formatSettingHelp(setting),
+        hidden: setting.ignoredReason !== undefined || name !== setting.name,
         // Choices are validated later, along with settings from files and the environment.
         value: setting.value ?? setting.choices?.join("|") ?? "",
       })),

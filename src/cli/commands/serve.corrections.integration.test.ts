@@ -4,7 +4,7 @@ import { rmSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { freeAddresses } from "../../host/node-free-ports.ts";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 
 const options = { timeout: 120_000 };
 const READY = /ready to serve client requests/;
@@ -13,17 +13,17 @@ async function createCluster(context: TestContext) {
   const directory = temporaryDirectory(context);
   const peers = await freeAddresses(["n1", "n2", "n3", "n4"]);
   const list = ["n1", "n2", "n3"].map((name) => `${name}=http://${peers[name]}`).join(",");
-  const start = (name: string, ...flags: readonly string[]): Program =>
-    new Program(context, [
+  const start = (name: string, ...flags: readonly string[]): CliProcess =>
+    new CliProcess(context, [
       ...["serve", "--name", name, "--data-dir", path.join(directory, name), "--listen-client-urls", "http://127.0.0.1:0"],
       ...["--listen-peer-urls", `http://${peers[name]}`, ...flags],
     ]);
   return { directory, peers, list, start };
 }
 
-async function kill(program: Program): Promise<void> {
+async function kill(program: CliProcess): Promise<void> {
   program.child.kill("SIGKILL");
-  await program.ended;
+  await program.exited;
 }
 
 for (const hasList of [true, false]) {
@@ -33,13 +33,13 @@ for (const hasList of [true, false]) {
     async (context) => {
       const { directory, list, start } = await createCluster(context);
       const members = ["n1", "n2", "n3"].map((name) => start(name, "--initial-cluster", list));
-      await Promise.all(members.map((member) => member.said(READY)));
+      await Promise.all(members.map((member) => member.waitForOutput(READY)));
       await kill(members[2]!);
       rmSync(path.join(directory, "n3"), { recursive: true });
       const rejected = start("n3", "--initial-cluster", list);
-      assert.notEqual(await rejected.ended, 0);
+      assert.notEqual(await rejected.exited, 0);
       assert.match(rejected.stderr, /if-wiped=replace/);
-      await start("n3", "--if-wiped", "replace", ...(hasList ? ["--initial-cluster", list] : [])).said(READY);
+      await start("n3", "--if-wiped", "replace", ...(hasList ? ["--initial-cluster", list] : [])).waitForOutput(READY);
     },
   );
 }
@@ -47,13 +47,13 @@ for (const hasList of [true, false]) {
 test("a typo in --initial-cluster can be corrected, and --join accepts HOST:PORT", options, async (context) => {
   const { peers, list, start } = await createCluster(context);
   const mistaken = start("n1", "--initial-cluster", list.replace(`n3=http://${peers["n3"]}`, `n33=http://${peers["n4"]}`));
-  await mistaken.said(/"serving"/);
+  await mistaken.waitForOutput(/"serving"/);
   await kill(mistaken);
   const members = ["n1", "n2", "n3"].map((name) => start(name, "--initial-cluster", list));
-  await Promise.all(members.map((member) => member.said(READY)));
+  await Promise.all(members.map((member) => member.waitForOutput(READY)));
   await kill(members[0]!);
   const restarted = start("n1", "--initial-cluster", list);
-  await restarted.said(READY);
+  await restarted.waitForOutput(READY);
   assert.doesNotMatch(restarted.stderr, /n33/);
-  await start("n4", "--join", peers["n2"]!).said(READY);
+  await start("n4", "--join", peers["n2"]!).waitForOutput(READY);
 });

@@ -6,7 +6,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { canSharePort } from "../../server/listeners.ts";
 import { EXIT } from "../exit.ts";
-import { Program, startServer, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
 
 test(
   "serve prints the number of server threads, or why there is only one, and all of them stop with it",
@@ -15,15 +15,15 @@ test(
     const socket = path.join(temporaryDirectory(context), "client.sock");
     const { program, address } = await startServer(context, [
       ...["--listen-client-urls", `http://127.0.0.1:0,unix://${socket}`],
-      ...["--front-ends", "3", "--log-format", "text"],
+      ...["--server-threads", "3", "--log-format", "text"],
     ]);
-    await program.said(canSharePort() ? /threads +3 front ends\n/ : /threads +only one front end runs: /);
-    await program.said(new RegExp(`clients +http://127\\.0\\.0\\.1:\\d+, unix:${socket}\\n`));
-    const put = new Program(context, ["put", "--endpoints", address, "a", "1"]);
-    assert.equal(await put.ended, EXIT.done);
-    const get = new Program(context, ["get", "--endpoints", `unix:${socket}`, "a", "--print-value-only"]);
-    await get.said(/^1\n/);
-    assert.equal(await get.ended, EXIT.done);
+    await program.waitForOutput(canSharePort() ? /threads +3 front ends\n/ : /threads +only one front end runs: /);
+    await program.waitForOutput(new RegExp(`clients +http://127\\.0\\.0\\.1:\\d+, unix:${socket}\\n`));
+    const put = new CliProcess(context, ["put", "--endpoints", address, "a", "1"]);
+    assert.equal(await put.exited, EXIT.ok);
+    const get = new CliProcess(context, ["get", "--endpoints", `unix:${socket}`, "a", "--print-value-only"]);
+    await get.waitForOutput(/^1\n/);
+    assert.equal(await get.exited, EXIT.ok);
     // A second server that could bind the same port would receive half of the connections.
     const second = [
       "serve",
@@ -32,20 +32,20 @@ test(
       "--listen-client-urls",
       `http://${address}`,
     ];
-    assert.equal(await new Program(context, [...second, "--front-ends", "2"]).ended, EXIT.refused);
+    assert.equal(await new CliProcess(context, [...second, "--server-threads", "2"]).exited, EXIT.rejected);
     program.child.kill("SIGTERM");
-    assert.equal(await program.ended, EXIT.done);
+    assert.equal(await program.exited, EXIT.ok);
     assert.equal(existsSync(socket), false);
   },
 );
 
 test(
   "the commands that serve suggests also work when it listens only on a Unix socket",
-  { timeout: 120_000, skip: hasCurl() },
+  { timeout: 120_000, skip: skipWithoutCurl() },
   async (context) => {
     const directory = temporaryDirectory(context);
     const listen = ["--listen-client-urls", `unix://${path.join(directory, "client.sock")}`];
-    const program = new Program(context, [
+    const program = new CliProcess(context, [
       "serve",
       "--data-dir",
       path.join(directory, "data"),
@@ -53,14 +53,14 @@ test(
       "text",
       ...listen,
     ]);
-    await program.said(/ready to serve client requests/);
-    const [, endpoint = ""] = await program.said(/put (--endpoints \S+) greeting hello\n/);
-    assert.equal(await new Program(context, ["put", ...endpoint.split(" "), "greeting", "hello"]).ended, EXIT.done);
-    const [, curl = ""] = await program.said(/ curl (.*)\n/);
+    await program.waitForOutput(/ready to serve client requests/);
+    const [, endpoint = ""] = await program.waitForOutput(/put (--endpoints \S+) greeting hello\n/);
+    assert.equal(await new CliProcess(context, ["put", ...endpoint.split(" "), "greeting", "hello"]).exited, EXIT.ok);
+    const [, curl = ""] = await program.waitForOutput(/ curl (.*)\n/);
     assert.equal(spawnSync("curl", ["-s", ...curl.split(" ")], { encoding: "utf8" }).stdout, "hello");
   },
 );
 
-function hasCurl(): string | false {
+function skipWithoutCurl(): string | false {
   return spawnSync("curl", ["--version"]).error === undefined ? false : "curl is not installed";
 }

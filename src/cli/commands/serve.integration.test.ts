@@ -16,10 +16,10 @@ import { setTimeout } from "node:timers/promises";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { EXIT } from "../exit.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { Program, startServer, temporaryDirectory } from "../test/processes.ts";
-import { run, type Ran } from "../test/world.ts";
+import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
+import { run, type CliResult } from "../test/world.ts";
 
-const at = (address: string, ...args: readonly string[]): Promise<Ran> => run([...args, "--endpoints", address]);
+const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 
 test(
   "startup output shows the version, data directory, sync latency and listeners, and suggests three working commands",
@@ -37,9 +37,9 @@ test(
       /\(a small write is synced in [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry, in another terminal:\n/,
     );
     assert.equal(program.stdout, "", "only results are written to standard output, and a server has none");
-    const tries = /try, in another terminal:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
-    const [put = "", get = "", curl = ""] = tries.map((line) => line.replace(/^node \S+main\.js /, ""));
-    assert.equal((await run(put.split(" "))).code, EXIT.done);
+    const suggestions = /try, in another terminal:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
+    const [put = "", get = "", curl = ""] = suggestions.map((line) => line.replace(/^node \S+main\.js /, ""));
+    assert.equal((await run(put.split(" "))).code, EXIT.ok);
     assert.equal((await run(get.split(" "))).stdout, "greeting\nhello\n");
     const [, url = ""] = /^curl (\S+)$/.exec(curl) ?? [];
     assert.match(await (await fetch(url)).text(), /hello/);
@@ -61,12 +61,12 @@ test(
       ["SIGINT", "2"],
     ] as const) {
       const { program, address } = await startServer(context, [], directory);
-      const before = await at(address, "get", "k", "--print-value-only");
+      const before = await runAt(address, "get", "k", "--print-value-only");
       assert.equal(before.stdout, value === "1" ? "" : "1\n");
-      await at(address, "put", "k", value);
-      const watching = at(address, "watch", "k", "--rev", "1");
+      await runAt(address, "put", "k", value);
+      const watching = runAt(address, "watch", "k", "--rev", "1");
       program.child.kill(signal);
-      assert.equal(await program.ended, EXIT.done);
+      assert.equal(await program.exited, EXIT.ok);
       assert.match(program.stderr, /closing: calls under way end, then leadership is handed over/);
       assert.match(program.stderr, /"closed"/);
       void watching;
@@ -79,11 +79,11 @@ test(
   { timeout: 60_000 },
   async (context) => {
     const cwd = temporaryDirectory(context);
-    const program = new Program(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], {
+    const program = new CliProcess(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], {
       cwd,
     });
-    await program.said(/"data":"memory: nothing is kept"/);
-    await program.said(/ready to serve client requests/);
+    await program.waitForOutput(/"data":"memory: nothing is kept"/);
+    await program.waitForOutput(/ready to serve client requests/);
     assert.deepEqual(readdirSync(cwd), []);
   },
 );
@@ -91,36 +91,50 @@ test(
 test("initial-cluster is ignored if the directory already holds this member's data", { timeout: 120_000 }, async (context) => {
   const directory = temporaryDirectory(context);
   const data = path.join(directory, "data");
-  const [one = 0, two = 0] = await freePorts(2);
-  const serve = (args: readonly string[]): Program =>
-    new Program(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
-  const stop = async (program: Program): Promise<void> => {
+  const [firstPort = 0, secondPort = 0] = await freePorts(2);
+  const serve = (args: readonly string[]): CliProcess =>
+    new CliProcess(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
+  const stop = async (program: CliProcess): Promise<void> => {
     program.child.kill("SIGTERM");
-    assert.equal(await program.ended, EXIT.done, program.stderr);
+    assert.equal(await program.exited, EXIT.ok, program.stderr);
   };
   const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
-  const first = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`]);
-  const [, cluster = ""] = await first.said(/"cluster":"([0-9a-f]{16})/);
-  await first.said(/ready to serve client requests/);
+  const first = serve([...peer(firstPort), "--initial-cluster", `n1=http://127.0.0.1:${firstPort}`]);
+  const [, cluster = ""] = await first.waitForOutput(/"cluster":"([0-9a-f]{16})/);
+  await first.waitForOutput(/ready to serve client requests/);
   await stop(first);
   const lists = [
-    `n1=http://127.0.0.1:${two}`,
-    `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
-    `other=http://127.0.0.1:${two}`,
+    `n1=http://127.0.0.1:${secondPort}`,
+    `n1=http://127.0.0.1:${firstPort},n2=http://127.0.0.1:${secondPort}`,
+    `other=http://127.0.0.1:${secondPort}`,
   ];
   for (const list of lists) {
-    const again = serve([...peer(two), "--initial-cluster", list]);
-    assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
-    await again.said(/ready to serve client requests/);
-    assert.match(again.stderr, /and changes nothing: this member was founded with /);
-    await stop(again);
+    const restarted = serve([...peer(secondPort), "--initial-cluster", list]);
+    assert.equal((await restarted.waitForOutput(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
+    await restarted.waitForOutput(/ready to serve client requests/);
+    assert.match(restarted.stderr, /and changes nothing: this member was founded with /);
+    await stop(restarted);
   }
-  const same = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`, "--initial-cluster-token", "another"]);
-  await same.said(/ready to serve client requests/);
+  const same = serve([
+    ...peer(firstPort),
+    "--initial-cluster",
+    `n1=http://127.0.0.1:${firstPort}`,
+    "--initial-cluster-token",
+    "another",
+  ]);
+  await same.waitForOutput(/ready to serve client requests/);
   assert.doesNotMatch(same.stderr, /founded with/);
   await stop(same);
-  const other = new Program(context, ["serve", "--name", "n2", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
-  assert.equal(await other.ended, EXIT.refused);
+  const other = new CliProcess(context, [
+    "serve",
+    "--name",
+    "n2",
+    "--data-dir",
+    data,
+    "--listen-client-urls",
+    "http://127.0.0.1:0",
+  ]);
+  assert.equal(await other.exited, EXIT.rejected);
   assert.match(other.stderr, /belongs to the member n1/);
 });
 
@@ -128,18 +142,18 @@ test("a backup restored for a single member can be served with any initial-clust
   const { address, directory } = await startServer(context);
   const file = path.join(directory, "backup");
   const data = path.join(directory, "restored");
-  await at(address, "put", "a", "b");
-  assert.equal((await at(address, "snapshot", "save", file)).code, EXIT.done);
-  assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.done);
+  await runAt(address, "put", "a", "b");
+  assert.equal((await runAt(address, "snapshot", "save", file)).code, EXIT.ok);
+  assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.ok);
   const [port = 0] = await freePorts(1);
   const url = `http://127.0.0.1:${port}`;
-  const program = new Program(context, [
+  const program = new CliProcess(context, [
     ...["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"],
     ...["--listen-peer-urls", url, "--initial-cluster", `n1=${url}`],
   ]);
-  const [, restored = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
-  await program.said(/ready to serve client requests/);
-  assert.equal((await at(restored, "get", "a")).stdout, "a\nb\n");
+  const [, restored = ""] = await program.waitForOutput(/clients(?: +|":")http:\/\/([^,\s"]+)/);
+  await program.waitForOutput(/ready to serve client requests/);
+  assert.equal((await runAt(restored, "get", "a")).stdout, "a\nb\n");
 });
 
 test("a port conflict is detected before the cluster is bootstrapped", { timeout: 60_000 }, async (context) => {
@@ -152,17 +166,17 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
   ];
   for (const [setting, args] of cases) {
     const data = path.join(directory, setting);
-    const program = new Program(context, ["serve", "--data-dir", data, ...args]);
-    assert.equal(await program.ended, EXIT.refused, program.stderr);
+    const program = new CliProcess(context, ["serve", "--data-dir", data, ...args]);
+    assert.equal(await program.exited, EXIT.rejected, program.stderr);
     assert.ok(program.stderr.includes(`${setting}: another process listens on ${address}`), program.stderr);
     assert.equal(existsSync(data), false);
   }
   const twice = [`http://127.0.0.1:${peer}`, `http://127.0.0.1:${peer}`];
   const data = path.join(directory, "twice");
-  const program = new Program(context, [
+  const program = new CliProcess(context, [
     ...["serve", "--data-dir", data, "--listen-client-urls", twice[0] ?? "", "--listen-metrics-urls", twice[1] ?? ""],
   ]);
-  assert.equal(await program.ended, EXIT.usage, program.stderr);
+  assert.equal(await program.exited, EXIT.usage, program.stderr);
   assert.match(program.stderr, /is in listen-client-urls already/);
   assert.equal(existsSync(data), false);
 });
@@ -170,27 +184,27 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
 test("a second signal terminates the server immediately", { timeout: 60_000 }, async (context) => {
   // The other two members are down, so a write has no quorum and delays graceful shutdown.
   const directory = temporaryDirectory(context);
-  const [one = 0, two = 0] = await freePorts(2);
-  const program = new Program(context, [
+  const [firstPort = 0, secondPort = 0] = await freePorts(2);
+  const program = new CliProcess(context, [
     ...["serve", "--name", "n1", "--data-dir", path.join(directory, "data"), "--listen-client-urls", "http://127.0.0.1:0"],
     ...[
       "--listen-peer-urls",
-      `http://127.0.0.1:${one}`,
+      `http://127.0.0.1:${firstPort}`,
       "--initial-cluster",
-      `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
+      `n1=http://127.0.0.1:${firstPort},n2=http://127.0.0.1:${secondPort}`,
     ],
   ]);
-  const [, address = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
-  const writing = at(address, "put", "a", "b", "--timeout", "1m");
+  const [, address = ""] = await program.waitForOutput(/clients(?: +|":")http:\/\/([^,\s"]+)/);
+  const writing = runAt(address, "put", "a", "b", "--timeout", "1m");
   while (
     (await get(address, "/metrics"))[1].includes(
       'grpc_server_started_total{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"} 0',
     )
   );
   program.child.kill("SIGTERM");
-  await program.said(/closing/);
+  await program.waitForOutput(/closing/);
   program.child.kill("SIGTERM");
-  assert.equal(await program.ended, 143);
+  assert.equal(await program.exited, 143);
   assert.doesNotMatch(program.stderr, /ready to serve client requests/, "the server is not ready without a quorum");
   assert.equal((await writing).code, EXIT.mayHaveApplied);
 });
@@ -202,32 +216,32 @@ test(
     const directory = temporaryDirectory(context);
     const [client = 0, metrics = 0, peer = 0] = await freePorts(3);
     const url = `http://127.0.0.1:${client}`;
-    const start = (waitFor: string): Program =>
-      new Program(context, [
+    const start = (waitFor: string): CliProcess =>
+      new CliProcess(context, [
         ...["serve", "--data-dir", path.join(directory, "data"), "--listen-client-urls", url, "--wait-for-dir", waitFor],
         ...["--listen-metrics-urls", `http://127.0.0.1:${metrics}`, "--listen-peer-urls", `http://127.0.0.1:${peer}`],
       ]);
-    const isReady = /ready to serve client requests/;
+    const READY = /ready to serve client requests/;
     let serving = start("1m");
-    await serving.said(isReady);
+    await serving.waitForOutput(READY);
     const impatient = start("300ms");
-    assert.equal(await impatient.ended, EXIT.refused);
+    assert.equal(await impatient.exited, EXIT.rejected);
     assert.match(impatient.stderr, /data is in use by process/);
     const stopped = start("1m");
-    await stopped.said(/waiting until it is free/);
+    await stopped.waitForOutput(/waiting until it is free/);
     stopped.child.kill("SIGTERM");
-    assert.equal(await stopped.ended, EXIT.done);
+    assert.equal(await stopped.exited, EXIT.ok);
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const next = start("1m");
       // oxlint-disable-next-line no-await-in-loop -- one process after the other
-      await next.said(/waiting until it is free/);
+      await next.waitForOutput(/waiting until it is free/);
       // oxlint-disable-next-line no-await-in-loop -- the same
-      assert.equal((await at(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.done);
+      assert.equal((await runAt(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.ok);
       serving.child.kill(signal);
       // oxlint-disable-next-line no-await-in-loop -- the same
-      await next.said(isReady);
+      await next.waitForOutput(READY);
       // oxlint-disable-next-line no-await-in-loop -- the same
-      assert.match((await at(`127.0.0.1:${client}`, "get", "k")).stdout, new RegExp(signal));
+      assert.match((await runAt(`127.0.0.1:${client}`, "get", "k")).stdout, new RegExp(signal));
       serving = next;
     }
   },
@@ -238,29 +252,34 @@ test(
   { timeout: 60_000 },
   async (context) => {
     const { address, directory } = await startServer(context);
-    const end = async (
+    const runToExit = async (
       args: readonly string[],
       environment: Readonly<Record<string, string>> = {},
     ): Promise<readonly [unknown, string]> => {
-      const program = new Program(context, ["serve", ...args], { environment });
-      return [await program.ended, program.stderr];
+      const program = new CliProcess(context, ["serve", ...args], { environment });
+      return [await program.exited, program.stderr];
     };
     const data = path.join(directory, "data");
-    const [locked, why] = await end(["--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
-    assert.deepEqual([locked, /"level":"error".*"msg":".*in use/.test(why)], [EXIT.refused, true], why);
-    const [taken, whyTaken] = await end([
+    const [locked, lockedError] = await runToExit(["--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
+    assert.deepEqual([locked, /"level":"error".*"msg":".*in use/.test(lockedError)], [EXIT.rejected, true], lockedError);
+    const [taken, takenError] = await runToExit([
       "--data-dir",
       path.join(directory, "other"),
       "--listen-client-urls",
       `http://${address}`,
     ]);
-    assert.equal(taken, EXIT.refused);
-    assert.match(whyTaken, /another process listens on/);
-    assert.deepEqual((await end(["--nmae", "x"]))[0], EXIT.usage);
-    assert.match((await end(["--heartbeat-interval", "900", "--data-dir", path.join(directory, "third")]))[1], /heartbeat/);
-    const [joined, whyNot] = await end(["--initial-cluster-state", "existing", "--data-dir", path.join(directory, "fourth")]);
-    assert.equal(joined, EXIT.refused);
-    assert.match(whyNot, /neither join nor initial-cluster names another member to join/);
+    assert.equal(taken, EXIT.rejected);
+    assert.match(takenError, /another process listens on/);
+    assert.deepEqual((await runToExit(["--nmae", "x"]))[0], EXIT.usage);
+    assert.match((await runToExit(["--heartbeat-interval", "900", "--data-dir", path.join(directory, "third")]))[1], /heartbeat/);
+    const [joined, joinError] = await runToExit([
+      "--initial-cluster-state",
+      "existing",
+      "--data-dir",
+      path.join(directory, "fourth"),
+    ]);
+    assert.equal(joined, EXIT.rejected);
+    assert.match(joinError, /neither join nor initial-cluster names another member to join/);
   },
 );
 
@@ -272,8 +291,8 @@ test(
     const file = path.join(directory, "etcd.yml");
     writeFileSync(file, `name: of-the-file\nlisten-client-urls: http://127.0.0.1:0\nlog-level: error\n`);
     const environment = { ETCD_DATA_DIR: path.join(directory, "data"), D_ENGINE_LOG_LEVEL: "info", ETCD_SNAPSHOT_COUNT: "10000" };
-    const program = new Program(context, ["--config-file", file, "--name", "of-the-flag"], { environment });
-    await program.said(/ready to serve client requests/);
+    const program = new CliProcess(context, ["--config-file", file, "--name", "of-the-flag"], { environment });
+    await program.waitForOutput(/ready to serve client requests/);
     assert.match(program.stderr, /"name":"of-the-flag"/);
     assert.match(program.stderr, /snapshot-count \(ETCD_SNAPSHOT_COUNT\) changes nothing/);
     assert.ok(readdirSync(path.join(directory, "data")).length > 0);
@@ -281,7 +300,7 @@ test(
 );
 
 /** Parses each line of a JSON log. */
-const parsed = (stderr: string): readonly Readonly<Record<string, unknown>>[] =>
+const parseLog = (stderr: string): readonly Readonly<Record<string, unknown>>[] =>
   stderr
     .trimEnd()
     .split("\n")
@@ -296,8 +315,8 @@ test("every line of a JSON log is JSON, even if startup fails", { timeout: 60_00
     "20000",
   ]);
   program.child.kill("SIGTERM");
-  assert.equal(await program.ended, EXIT.done);
-  const lines = parsed(program.stderr);
+  assert.equal(await program.exited, EXIT.ok);
+  const lines = parseLog(program.stderr);
   for (const { level, ts: time, msg: message } of lines)
     assert.ok(
       ["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "",
@@ -311,27 +330,27 @@ test("every line of a JSON log is JSON, even if startup fails", { timeout: 60_00
     ["--config-file", path.join(directory, "none")],
     ["one", "word"],
   ]) {
-    const failing = new Program(context, ["serve", ...args]);
-    assert.equal(await failing.ended, EXIT.usage);
+    const failing = new CliProcess(context, ["serve", ...args]);
+    assert.equal(await failing.exited, EXIT.usage);
     assert.deepEqual(
-      parsed(failing.stderr).map(({ level }) => level),
+      parseLog(failing.stderr).map(({ level }) => level),
       ["error"],
       failing.stderr,
     );
-    const inText = new Program(context, ["serve", "--log-format", "text", ...args]);
-    assert.equal(await inText.ended, EXIT.usage);
+    const inText = new CliProcess(context, ["serve", "--log-format", "text", ...args]);
+    assert.equal(await inText.exited, EXIT.usage);
     assert.match(inText.stderr, /^d-engine: /);
   }
 });
 
 const get = (
   address: string,
-  where: string,
+  urlPath: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<readonly [number | undefined, string]> =>
   new Promise((resolve, reject) => {
     const [host = "", port = ""] = address.split(":");
-    request({ host, port, path: where, headers }, (response) => {
+    request({ host, port, path: urlPath, headers }, (response) => {
       let text = "";
       response.on("data", (bytes: Buffer) => (text += String(bytes)));
       response.on("end", () => resolve([response.statusCode, text]));
@@ -342,29 +361,29 @@ const get = (
 
 test("--listen-metrics-urls serves only /metrics and the probes", { timeout: 60_000 }, async (context) => {
   const { program, address } = await startServer(context, ["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
-  const [, list = ""] = await program.said(/"metrics":"(.*?)"/);
-  const places = list.split(", ").map((url) => url.replace("http://", ""));
-  assert.equal(places.length, 2);
-  for (const place of places) {
-    const [status, text] = await get(place, "/metrics");
+  const [, list = ""] = await program.waitForOutput(/"metrics":"(.*?)"/);
+  const listeners = list.split(", ").map((url) => url.replace("http://", ""));
+  assert.equal(listeners.length, 2);
+  for (const listener of listeners) {
+    const [status, text] = await get(listener, "/metrics");
     assert.equal(status, 200);
     assert.match(text, /^etcd_server_has_leader 1$/m);
-    for (const probe of ["/health", "/livez", "/readyz"]) assert.equal((await get(place, probe))[0], 200, probe);
+    for (const probe of ["/health", "/livez", "/readyz"]) assert.equal((await get(listener, probe))[0], 200, probe);
     for (const other of ["/version", "/kv/a", "/v3/kv/range", "/", "/metrics/x"])
-      assert.equal((await get(place, other))[0], 404, other);
-    const closed = connect({ port: Number(place.split(":")[1]), allowHalfOpen: true }).end(
+      assert.equal((await get(listener, other))[0], 404, other);
+    const closed = connect({ port: Number(listener.split(":")[1]), allowHalfOpen: true }).end(
       "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n",
     );
     assert.match(String((await once(closed, "data"))[0]), / 200 /, "the client has closed its sending side");
-    assert.equal((await get(place, "/metrics", { host: "evil.example" }))[0], 421);
-    assert.equal((await get(place, "/metrics", { origin: "https://evil.example" }))[0], 403);
-    const grpc = await at(place, "get", "a", "--timeout", "2s");
+    assert.equal((await get(listener, "/metrics", { host: "evil.example" }))[0], 421);
+    assert.equal((await get(listener, "/metrics", { origin: "https://evil.example" }))[0], 403);
+    const grpc = await runAt(listener, "get", "a", "--timeout", "2s");
     assert.equal(grpc.code, EXIT.unavailable, "this listener has no gRPC");
   }
   assert.equal((await get(address, "/metrics"))[0], 200);
 });
 
-function certificateOf(address: string): Promise<string> {
+function fetchFingerprint(address: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const [host = "", port = ""] = address.split(":");
     const socket: TLSSocket = connectTls({ host, port: Number(port), rejectUnauthorized: false }, () => {
@@ -387,23 +406,32 @@ test(
       ...["--listen-client-urls", "https://127.0.0.1:0", "--cert-file", cert, "--key-file", key],
       ...["--trusted-ca-file", cert, "--client-cert-auth", "--log-format", "text"],
     ]);
-    const mine = ["--cert", cert, "--key", key];
-    assert.equal((await at(address, "put", "a", "b", "--cacert", cert, ...mine)).code, EXIT.done);
-    assert.equal((await at(address, "get", "a", "--insecure-skip-tls-verify", ...mine)).stdout, "a\nb\n");
-    assert.equal((await at(address.replace("127.0.0.1", "localhost"), "get", "a", "--cacert", cert, ...mine)).stdout, "a\nb\n");
+    const clientFlags = ["--cert", cert, "--key", key];
+    assert.equal((await runAt(address, "put", "a", "b", "--cacert", cert, ...clientFlags)).code, EXIT.ok);
+    assert.equal((await runAt(address, "get", "a", "--insecure-skip-tls-verify", ...clientFlags)).stdout, "a\nb\n");
     assert.equal(
-      (await at(address, "get", "a", "--cacert", cert)).code,
+      (await runAt(address.replace("127.0.0.1", "localhost"), "get", "a", "--cacert", cert, ...clientFlags)).stdout,
+      "a\nb\n",
+    );
+    assert.equal(
+      (await runAt(address, "get", "a", "--cacert", cert)).code,
       EXIT.unavailable,
       "a client without a certificate is rejected",
     );
-    assert.equal((await at(address, "get", "a", "--timeout", "2s")).code, EXIT.unavailable, "a client without TLS is rejected");
     assert.equal(
-      (await at(`https://${address}`, "get", "a", ...mine)).code,
+      (await runAt(address, "get", "a", "--timeout", "2s")).code,
+      EXIT.unavailable,
+      "a client without TLS is rejected",
+    );
+    assert.equal(
+      (await runAt(`https://${address}`, "get", "a", ...clientFlags)).code,
       EXIT.unavailable,
       "the client does not trust an unknown CA",
     );
-    const tries = /try, in another terminal:\n {2}\S+ \S+ put (--endpoints https:\/\/\S+ --cacert \S+)/.exec(program.stderr);
-    assert.ok(tries !== null, program.stderr);
+    const suggestions = /try, in another terminal:\n {2}\S+ \S+ put (--endpoints https:\/\/\S+ --cacert \S+)/.exec(
+      program.stderr,
+    );
+    assert.ok(suggestions !== null, program.stderr);
   },
 );
 
@@ -416,17 +444,17 @@ test("an https metrics URL is served with the server's certificate", { timeout: 
     ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-metrics-urls", "https://127.0.0.1:0,http://127.0.0.1:0"],
     ...["--cert-file", cert, "--key-file", key],
   ]);
-  const [, secure = "", clear = ""] = await program.said(/"metrics":"https:\/\/(\S+), http:\/\/(\S+?)"/);
-  assert.match(await certificateOf(secure), /^[0-9A-F:]+$/);
-  assert.equal((await get(clear, "/livez"))[0], 200);
+  const [, secure = "", plaintext = ""] = await program.waitForOutput(/"metrics":"https:\/\/(\S+), http:\/\/(\S+?)"/);
+  assert.match(await fetchFingerprint(secure), /^[0-9A-F:]+$/);
+  assert.equal((await get(plaintext, "/livez"))[0], 200);
 });
 
 test("members connect over Unix sockets and fall back to the second of two URLs", { timeout: 60_000 }, async (context) => {
   const cwd = temporaryDirectory(context);
   const [unused = 0] = await freePorts(1);
   const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
-  const start = (name: string, advertised: string): Program =>
-    new Program(
+  const start = (name: string, advertised: string): CliProcess =>
+    new CliProcess(
       context,
       [
         ...["serve", "--name", name, "--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `unix://${name}.sock`],
@@ -435,8 +463,8 @@ test("members connect over Unix sockets and fall back to the second of two URLs"
       { cwd },
     );
   const members = [start("n1", "unix://n1.sock"), start("n2", `http://127.0.0.1:${unused},unix://n2.sock`)];
-  await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
-  const [, address = ""] = await members[0]!.said(/"clients":"http:\/\/([^"]+)"/);
+  await Promise.all(members.map((member) => member.waitForOutput(/ready to serve client requests/)));
+  const [, address = ""] = await members[0]!.waitForOutput(/"clients":"http:\/\/([^"]+)"/);
   const response = await fetch(`http://${address}/v3/cluster/member/list`, { method: "POST", body: "{}" });
   const { members: listed } = (await response.json()) as {
     readonly members: readonly { readonly peerURLs: readonly string[] }[];
@@ -465,10 +493,10 @@ test("the server notifies systemd only once it is ready", { timeout: 60_000, ski
   const lines = createInterface(receiver.stdout)[Symbol.asyncIterator]();
   assert.equal((await lines.next()).value, "bound");
   const args = ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"];
-  const program = new Program(context, args, { environment: { NOTIFY_SOCKET: socket } });
+  const program = new CliProcess(context, args, { environment: { NOTIFY_SOCKET: socket } });
   assert.equal((await lines.next()).value, "READY=1");
   assert.match(program.stderr, /ready to serve client requests/);
-  await program.said(/systemd was told that this server is ready/);
+  await program.waitForOutput(/systemd was told that this server is ready/);
 });
 
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "openssl is not installed";
@@ -489,29 +517,29 @@ test(
       "--key-file",
       key,
     ]);
-    const first = await certificateOf(address);
+    const first = await fetchFingerprint(address);
     writeFileSync(cert, "nonsense");
     program.child.kill("SIGHUP");
-    await program.said(/certificates stay as they were/);
-    assert.equal(await certificateOf(address), first);
-    const made = spawnSync("openssl", [
+    await program.waitForOutput(/certificates stay as they were/);
+    assert.equal(await fetchFingerprint(address), first);
+    const generated = spawnSync("openssl", [
       ...["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"],
       ...["-subj", "/CN=second", "-keyout", key, "-out", cert],
     ]);
-    assert.equal(made.status, 0, String(made.stderr));
+    assert.equal(generated.status, 0, String(generated.stderr));
     program.child.kill("SIGHUP");
-    await program.said(/certificates were reread/);
-    assert.notEqual(await certificateOf(address), first);
+    await program.waitForOutput(/certificates were reread/);
+    assert.notEqual(await fetchFingerprint(address), first);
     program.child.kill("SIGTERM");
-    assert.equal(await program.ended, EXIT.done);
+    assert.equal(await program.exited, EXIT.ok);
   },
 );
 
 test("SIGHUP is a no-op without certificates", { timeout: 60_000 }, async (context) => {
   const { address, program } = await startServer(context);
   program.child.kill("SIGHUP");
-  await program.said(/there are no certificates to reread/);
-  assert.equal((await at(address, "put", "a", "b")).code, EXIT.done);
+  await program.waitForOutput(/there are no certificates to reread/);
+  assert.equal((await runAt(address, "put", "a", "b")).code, EXIT.ok);
 });
 
 /** etcd's own three-member Procfile, with different ports. */
@@ -541,52 +569,61 @@ test(
           .replaceAll("'", "")
           .split(" "),
       );
-    const start = (i: number, args: readonly string[] = commandLines[i] ?? []): Program =>
-      new Program(context, args, { environment, cwd: directory });
+    const start = (i: number, args: readonly string[] = commandLines[i] ?? []): CliProcess =>
+      new CliProcess(context, args, { environment, cwd: directory });
     const members = commandLines.map((_, i) => start(i));
-    await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
+    await Promise.all(members.map((member) => member.waitForOutput(/ready to serve client requests/)));
     assert.deepEqual(readdirSync(directory).toSorted(), ["data-infra1", "data-infra2", "data-infra3"]);
     const endpoints = ports.slice(0, 3).map((port) => `127.0.0.1:${port}`);
     const all = endpoints.join(",");
-    const listed = JSON.parse((await at(all, "member", "list", "-o", "json")).stdout) as readonly {
+    const listed = JSON.parse((await runAt(all, "member", "list", "-o", "json")).stdout) as readonly {
       readonly id: string;
       readonly name: string;
       readonly clientUrls: readonly string[];
     }[];
     assert.deepEqual(listed.map(({ name }) => name).toSorted(), ["infra1", "infra2", "infra3"]);
     for (const [i, endpoint] of endpoints.entries()) {
-      const own = JSON.parse((await at(endpoint, "member", "list", "-o", "json")).stdout) as typeof listed;
+      const own = JSON.parse((await runAt(endpoint, "member", "list", "-o", "json")).stdout) as typeof listed;
       assert.deepEqual(own.find(({ name }) => name === `infra${i + 1}`)?.clientUrls, [`http://${endpoint}`]);
     }
-    for (const [i, endpoint] of endpoints.entries()) assert.equal((await at(endpoint, "put", `k${i}`, "v")).code, EXIT.done);
-    assert.equal((await at(endpoints[2] ?? "", "get", "k", "--prefix", "--keys-only")).stdout, "k0\nk1\nk2\n");
-    const health = await at(all, "endpoint", "health");
+    for (const [i, endpoint] of endpoints.entries()) assert.equal((await runAt(endpoint, "put", `k${i}`, "v")).code, EXIT.ok);
+    assert.equal((await runAt(endpoints[2] ?? "", "get", "k", "--prefix", "--keys-only")).stdout, "k0\nk1\nk2\n");
+    const health = await runAt(all, "endpoint", "health");
     assert.equal(health.stdout.match(/is healthy/g)?.length, 3);
     // Only members that have published their client URLs are checked. The output lists the others.
-    const cluster = await at(all, "endpoint", "health", "--cluster");
+    const cluster = await runAt(all, "endpoint", "health", "--cluster");
     const [, silent = ""] = /not asked, .*: (.*)\n/.exec(cluster.stderr) ?? [];
     assert.equal((cluster.stdout.match(/is healthy/g)?.length ?? 0) + silent.split(", ").filter((name) => name !== "").length, 3);
 
-    const statuses = JSON.parse((await at(all, "endpoint", "status", "-o", "json")).stdout) as readonly {
+    const statuses = JSON.parse((await runAt(all, "endpoint", "status", "-o", "json")).stdout) as readonly {
       readonly role: string;
     }[];
     const target = statuses.findIndex(({ role }) => role === "leader");
 
     // The watch resumes on another member where it left off.
     const others = endpoints.filter((_, i) => i !== target);
-    const watching = at([endpoints[target] ?? "", ...others].join(","), "watch", "w", "--prefix", "--rev", "1", "--count", "2");
-    await at(all, "put", "w1", "before");
-    const told = members[target];
-    told?.child.kill("SIGTERM");
-    assert.equal(await told?.ended, EXIT.done);
-    const after = await at(others.join(","), "put", "w2", "after", "--timeout", "6s");
-    assert.equal(after.code, EXIT.done, `there is no leader yet: ${after.stderr}`);
+    const watching = runAt(
+      [endpoints[target] ?? "", ...others].join(","),
+      "watch",
+      "w",
+      "--prefix",
+      "--rev",
+      "1",
+      "--count",
+      "2",
+    );
+    await runAt(all, "put", "w1", "before");
+    const leader = members[target];
+    leader?.child.kill("SIGTERM");
+    assert.equal(await leader?.exited, EXIT.ok);
+    const after = await runAt(others.join(","), "put", "w2", "after", "--timeout", "6s");
+    assert.equal(after.code, EXIT.ok, `there is no leader yet: ${after.stderr}`);
     assert.equal((await watching).stdout, "PUT\nw1\nbefore\nPUT\nw2\nafter\n");
 
     const existing = (commandLines[target] ?? []).map((word) => (word === "new" ? "existing" : word));
-    const back = start(target, existing);
-    await back.said(/ready to serve client requests/);
-    assert.equal((await at(endpoints[target] ?? "", "get", "w2")).stdout, "w2\nafter\n");
+    const restarted = start(target, existing);
+    await restarted.waitForOutput(/ready to serve client requests/);
+    assert.equal((await runAt(endpoints[target] ?? "", "get", "w2")).stdout, "w2\nafter\n");
   },
 );
 
@@ -594,26 +631,26 @@ test("one server joins with --join, another the etcd way, and a removed one exit
   const directory = temporaryDirectory(context);
   const ports = await freePorts(6);
   const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
-  const start = (i: number, ...args: readonly string[]): Program => {
+  const start = (i: number, ...args: readonly string[]): CliProcess => {
     const name = "abc"[i]!;
     const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!.slice(2)];
-    return new Program(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
+    return new CliProcess(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
   };
-  const isReady = /ready to serve client requests/;
+  const READY = /ready to serve client requests/;
   const first = start(0);
-  await first.said(isReady);
+  await first.waitForOutput(READY);
   const second = start(1, "--join", peers[0]!.slice(2));
   const third = start(2, "--initial-cluster-state", "existing", "--initial-cluster", peers.join(","));
-  await Promise.all([second.said(isReady), third.said(isReady)]);
+  await Promise.all([second.waitForOutput(READY), third.waitForOutput(READY)]);
   const list = async (): Promise<readonly string[]> => {
-    const { stdout } = await at(`127.0.0.1:${ports[2]}`, "member", "list");
+    const { stdout } = await runAt(`127.0.0.1:${ports[2]}`, "member", "list");
     return stdout.trimEnd().split("\n").slice(1);
   };
   while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
   const id = (await list()).find((line) => / a +voter /.test(line))!.slice(0, 16);
-  const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
-  assert.equal(removed.code, EXIT.done);
-  assert.equal(await first.ended, EXIT.refused);
+  const removed = await runAt(`127.0.0.1:${ports[4]}`, "member", "remove", id);
+  assert.equal(removed.code, EXIT.ok);
+  assert.equal(await first.exited, EXIT.rejected);
   assert.match(first.stderr, /the member has been permanently removed from the cluster/);
   assert.equal((await list()).length, 2);
 });
@@ -625,43 +662,43 @@ test(
     const directory = temporaryDirectory(context);
     const ports = await freePorts(6);
     const peers = [0, 1, 2].map((i) => `http://127.0.0.1:${ports[2 * i + 1]}`) as [string, string, string];
-    const start = (i: number, ...args: readonly string[]): Program => {
+    const start = (i: number, ...args: readonly string[]): CliProcess => {
       const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!];
-      return new Program(context, ["serve", "--name", `n${i}`, "--data-dir", path.join(directory, `n${i}`), ...urls, ...args]);
+      return new CliProcess(context, ["serve", "--name", `n${i}`, "--data-dir", path.join(directory, `n${i}`), ...urls, ...args]);
     };
-    const end = async ({ child, ended }: Program, signal: "SIGKILL" | "SIGTERM"): Promise<void> => {
+    const stop = async ({ child, exited }: CliProcess, signal: "SIGKILL" | "SIGTERM"): Promise<void> => {
       child.kill(signal);
-      await ended;
+      await exited;
     };
-    const isReady = /ready to serve client requests/;
+    const READY = /ready to serve client requests/;
     const first = start(0);
-    await first.said(isReady);
-    const lonely = start(1, "--join", peers[2]);
-    await lonely.said(/has not joined its cluster yet/);
-    await end(lonely, "SIGKILL");
+    await first.waitForOutput(READY);
+    const unjoined = start(1, "--join", peers[2]);
+    await unjoined.waitForOutput(/has not joined its cluster yet/);
+    await stop(unjoined, "SIGKILL");
     const second = start(1, "--join", `${peers[2]},${peers[0]}`);
-    await second.said(isReady);
-    const healing = ["--join", peers[0], "--if-wiped", "replace", "--leave-on-stop"];
-    let third = start(2, ...healing);
-    await third.said(isReady);
+    await second.waitForOutput(READY);
+    const rejoinFlags = ["--join", peers[0], "--if-wiped", "replace", "--leave-on-stop"];
+    let third = start(2, ...rejoinFlags);
+    await third.waitForOutput(READY);
     const list = async (): Promise<readonly string[]> => {
-      const { stdout } = await at(`127.0.0.1:${ports[0]}`, "member", "list");
+      const { stdout } = await runAt(`127.0.0.1:${ports[0]}`, "member", "list");
       return stdout.trimEnd().split("\n").slice(1);
     };
     while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
     const before = await list();
-    await end(third, "SIGKILL");
+    await stop(third, "SIGKILL");
     rmSync(path.join(directory, "n2"), { recursive: true });
-    third = start(2, ...healing);
-    await third.said(isReady);
+    third = start(2, ...rejoinFlags);
+    await third.waitForOutput(READY);
     const after = await list();
     assert.equal(after.filter((line) => / voter /.test(line)).length, 3, after.join("\n"));
     assert.equal(after.filter((line) => before.includes(line)).length, 2, "n2 has a new member ID");
-    await end(third, "SIGTERM");
+    await stop(third, "SIGTERM");
     assert.equal((await list()).length, 2);
     // It restarts from the directory of a member that has left, which does not require --join.
     third = start(2, "--if-wiped", "replace");
-    await third.said(isReady);
+    await third.waitForOutput(READY);
     assert.equal((await list()).length, 3);
   },
 );

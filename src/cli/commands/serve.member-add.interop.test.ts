@@ -9,7 +9,7 @@ import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { etcdctl } from "../../server/test/etcdctl.ts";
 import { isInstalled } from "../../server/test/wire.ts";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
@@ -17,12 +17,12 @@ test("new members start with the variables that etcdctl member add prints", { sk
   const directory = temporaryDirectory(context);
   const ports = await freePorts(6);
   const peerUrl = (i: number): string => `http://127.0.0.1:${ports[2 * i + 1]}`;
-  const start = (i: number, environment: Readonly<Record<string, string>>): Program => {
+  const start = (i: number, environment: Readonly<Record<string, string>>): CliProcess => {
     const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peerUrl(i)];
-    return new Program(context, ["serve", "--data-dir", path.join(directory, String(i)), ...urls], { environment });
+    return new CliProcess(context, ["serve", "--data-dir", path.join(directory, String(i)), ...urls], { environment });
   };
-  const isReady = /ready to serve client requests/;
-  await start(0, { ETCD_NAME: "n0" }).said(isReady);
+  const READY = /ready to serve client requests/;
+  await start(0, { ETCD_NAME: "n0" }).waitForOutput(READY);
   const run = async (...args: readonly string[]): Promise<string> => {
     const { code, out } = await etcdctl(`127.0.0.1:${ports[0]}`, args);
     assert.equal(code, 0, out);
@@ -50,19 +50,19 @@ test("new members start with the variables that etcdctl member add prints", { sk
     "unstarted ",
     "unstarted ",
   ]);
-  for (const [at, out] of added.entries()) {
+  for (const [index, out] of added.entries()) {
     const environment = Object.fromEntries([...out.matchAll(/^(ETCD_\w+)="(.*)"$/gm)].map(([, name, value]) => [name!, value!]));
     assert.deepEqual(
       [environment["ETCD_NAME"], environment["ETCD_INITIAL_CLUSTER_STATE"]],
-      [`n${2 - at}`, "existing"],
+      [`n${2 - index}`, "existing"],
       "etcdctl prints the variables",
     );
-    await start(2 - at, environment).said(isReady);
+    await start(2 - index, environment).waitForOutput(READY);
     const [, id] = /^Member +([0-9a-f]+) added to cluster/.exec(out)!;
     const isVoter = async (): Promise<boolean> =>
       (await members()).some(
-        ([own, state, name, , , isLearner]) =>
-          own === id && state === "started" && name === `n${2 - at}` && isLearner === "false",
+        ([memberId, state, name, , , isLearner]) =>
+          memberId === id && state === "started" && name === `n${2 - index}` && isLearner === "false",
       );
     while (!(await isVoter())) await setTimeout(50);
   }

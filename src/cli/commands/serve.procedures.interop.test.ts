@@ -7,18 +7,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { etcdctl } from "../../server/test/etcdctl.ts";
 import { isInstalled } from "../../server/test/wire.ts";
-import { makeCertificate, makeKey } from "../certificates/x509.ts";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { createCertificate, generatePrivateKey } from "../certificates/x509.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 
 const OPTIONS = { skip: !isInstalled("etcdctl") && "etcdctl is not installed", timeout: 300_000 };
 const READY = /ready to serve client requests/;
 const ALL = [0, 1, 2];
 
 async function createCluster(context: TestContext) {
-  const running: Program[] = [];
+  const running: CliProcess[] = [];
   const stop = async (i: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> => {
     running[i]?.child.kill(signal);
-    await running[i]?.ended;
+    await running[i]?.exited;
   };
   context.after(() => Promise.all(ALL.map((i) => stop(i, "SIGKILL"))));
   const directory = temporaryDirectory(context);
@@ -26,8 +26,8 @@ async function createCluster(context: TestContext) {
   const endpoint = (i: number): string => `127.0.0.1:${ports[i]}`;
   const peerUrl = (i: number, scheme: string): string => `${scheme}://127.0.0.1:${ports[3 + i]}`;
   const dataDir = (i: number): string => path.join(directory, `n${i}`);
-  const start = (i: number, flags: readonly string[] = [], scheme = "http"): Program =>
-    (running[i] = new Program(context, [
+  const start = (i: number, flags: readonly string[] = [], scheme = "http"): CliProcess =>
+    (running[i] = new CliProcess(context, [
       ...["--name", `n${i}`, "--data-dir", dataDir(i), "--listen-client-urls", `http://${endpoint(i)}`],
       ...["--listen-peer-urls", peerUrl(i, scheme), "--initial-cluster", ALL.map((j) => `n${j}=${peerUrl(j, scheme)}`).join(",")],
       ...flags,
@@ -40,45 +40,45 @@ async function createCluster(context: TestContext) {
       await sleep(200, undefined, { signal: context.signal });
     }
   };
-  const idOf = async (i: number): Promise<string> =>
+  const getMemberId = async (i: number): Promise<string> =>
     new RegExp(`^(\\w+), started, n${i},`, "m").exec(await run(0, "member", "list"))![1]!;
   const startAll = (flags?: readonly string[], scheme?: string): Promise<unknown> =>
-    Promise.all(ALL.map((i) => start(i, flags, scheme).said(READY)));
+    Promise.all(ALL.map((i) => start(i, flags, scheme).waitForOutput(READY)));
   /** Returns the flags for a peer certificate with these names. */
   const certificate = (names: { readonly hosts: readonly string[]; readonly uris?: readonly string[] }): readonly string[] => {
-    const [key, keyFile, certFile] = [makeKey(), path.join(directory, "key.pem"), path.join(directory, "cert.pem")];
-    const caKey = makeKey();
-    const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 1e10 }, caKey);
+    const [key, keyFile, certFile] = [generatePrivateKey(), path.join(directory, "key.pem"), path.join(directory, "cert.pem")];
+    const caKey = generatePrivateKey();
+    const ca = createCertificate({ name: "ca", kind: "ca", hosts: [], validityMs: 1e10 }, caKey);
     writeFileSync(keyFile, key);
     writeFileSync(
       certFile,
-      makeCertificate({ name: "member", kind: "server", lifeMs: 1e10, ...names }, key, { cert: ca, key: caKey }),
+      createCertificate({ name: "member", kind: "server", validityMs: 1e10, ...names }, key, { cert: ca, key: caKey }),
     );
     writeFileSync(`${certFile}.ca`, ca);
     return ["--peer-cert-file", certFile, "--peer-key-file", keyFile, "--peer-trusted-ca-file", `${certFile}.ca`];
   };
-  return { running, start, startAll, stop, run, idOf, endpoint, peerUrl, dataDir, certificate };
+  return { running, start, startAll, stop, run, getMemberId, endpoint, peerUrl, dataDir, certificate };
 }
 
 void test(
   "peer TLS is enabled one member at a time, and every member accepts writes after each step",
   OPTIONS,
   async (context) => {
-    const { start, startAll, stop, run, idOf, peerUrl, certificate } = await createCluster(context);
+    const { start, startAll, stop, run, getMemberId, peerUrl, certificate } = await createCluster(context);
     const files = certificate({ hosts: ["127.0.0.1"] });
     await startAll();
     for (const scheme of ["http", "https"]) {
       for (const i of ALL) {
-        await run(i, "member", "update", await idOf(i), "--peer-urls", peerUrl(i, scheme));
+        await run(i, "member", "update", await getMemberId(i), "--peer-urls", peerUrl(i, scheme));
         await stop(i);
-        await start(i, files, scheme).said(READY);
+        await start(i, files, scheme).waitForOutput(READY);
         for (const j of ALL) await run(j, "put", "step", `${scheme} ${i}`);
       }
     }
     assert.equal((await run(0, "member", "list")).match(/https:/g)?.length, 3);
     // The port now requires TLS.
     await stop(2);
-    await start(2).said(/there is no connection to another member/);
+    await start(2).waitForOutput(/there is no connection to another member/);
   },
 );
 
@@ -102,22 +102,25 @@ void test(
       rmSync(dataDir(i), { recursive: true });
       const member = start(i, ["--initial-cluster-token", "new"]);
       if (i < 2)
-        await Promise.all([member.said(/runs with another initial-cluster-token/), member.said(/a majority is not enough/)]);
+        await Promise.all([
+          member.waitForOutput(/runs with another initial-cluster-token/),
+          member.waitForOutput(/a majority is not enough/),
+        ]);
     }
-    await Promise.all(running.map((member) => member.said(READY)));
+    await Promise.all(running.map((member) => member.waitForOutput(READY)));
     assert.equal(await run(0, "get", "k"), "");
   },
 );
 
 void test("the log has the lines that startup scripts wait for", OPTIONS, async (context) => {
-  const { start, startAll, running, run, idOf } = await createCluster(context);
+  const { start, startAll, running, run, getMemberId } = await createCluster(context);
   await startAll();
-  await running[2]!.said(/"msg":"established TCP streaming connection with remote peer"/);
-  await running[2]!.said(/"msg":"serving client traffic insecurely"/);
-  await run(0, "member", "remove", await idOf(2));
-  await running[2]!.said(/the member has been permanently removed from the cluster/);
-  await running[2]!.ended;
-  await start(2).said(/the member has been permanently removed from the cluster/);
+  await running[2]!.waitForOutput(/"msg":"established TCP streaming connection with remote peer"/);
+  await running[2]!.waitForOutput(/"msg":"serving client traffic insecurely"/);
+  await run(0, "member", "remove", await getMemberId(2));
+  await running[2]!.waitForOutput(/the member has been permanently removed from the cluster/);
+  await running[2]!.exited;
+  await start(2).waitForOutput(/the member has been permanently removed from the cluster/);
 });
 
 void test("etcd_server_proposals_failed_total counts each write that fails without a quorum", OPTIONS, async (context) => {

@@ -1,8 +1,8 @@
 /** `serve` as a regular CLI command. Its options are in serve-command.ts. */
-import type { ProgramCommand } from "../command.ts";
-import { serveOf } from "./serve-command.ts";
+import type { CliCommand } from "../command.ts";
+import { createServeCommand } from "./serve-command.ts";
 
-export const serve: ProgramCommand = serveOf({
-  run: async (line, world) => (await import("../serving/serving.ts")).runServe(line, world),
-  fail: async (message, args, world) => (await import("../serving/server-log.ts")).logFailure(message, args, world),
+export const serve: CliCommand = createServeCommand({
+  run: async (line, io) => (await import("../serving/serving.ts")).runServe(line, io),
+  fail: async (message, args, io) => (await import("../serving/server-log.ts")).logFailure(message, args, io),
 });

@@ -1,56 +1,56 @@
 /** Offline commands that operate on a backup file. */
 import { createReadStream, type ReadStream } from "node:fs";
-import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
-import { bootstrapOf } from "../config/peer-config.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
+import { parseBootstrapMembers } from "../config/peer-config.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { size, table } from "../output.ts";
+import { formatSize, formatTable } from "../output.ts";
 
-const READ_BYTES = 1 << 20;
+const BACKUP_FILE_READ_BYTES = 1 << 20;
 
 /** Rejects with an ExitError if the file cannot be read. */
-async function withFile<T>(file: string, use: (from: ReadStream) => Promise<T>): Promise<T> {
-  const from = createReadStream(file, { highWaterMark: READ_BYTES });
+async function withFile<T>(file: string, use: (stream: ReadStream) => Promise<T>): Promise<T> {
+  const stream = createReadStream(file, { highWaterMark: BACKUP_FILE_READ_BYTES });
   try {
-    return await use(from);
+    return await use(stream);
   } catch (error) {
     const { syscall, code } = error as NodeJS.ErrnoException;
     if (syscall === undefined) throw error;
     throw new ExitError(EXIT.usage, `failed to read ${file}: ${code ?? String(error)}`, { cause: error });
   } finally {
-    from.destroy();
+    stream.destroy();
   }
 }
 
-export const snapshotStatus: ProgramCommand = {
+export const snapshotStatus: CliCommand = {
   spec: {
     name: "snapshot status",
     summary: "Verify the backup in FILE and summarize its contents.",
-    words: [{ name: "file" }],
+    positionals: [{ name: "file" }],
     options: [OUTPUT_OPTION],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     // Loaded lazily, so that other commands start faster.
     const { inspectBackup } = await import("../../client/opening/restore.ts");
-    const found = await withFile(line.word("file"), (from) => inspectBackup(from, world.signal));
-    const { bytes, digest, keys } = found;
-    const { clusterId, revision } = found.description;
+    const backup = await withFile(line.positional("file"), (stream) => inspectBackup(stream, io.signal));
+    const { bytes, digest, keys } = backup;
+    const { clusterId, revision } = backup.description;
     const rows = [
       ["revision", String(revision)],
       ["keys", String(keys)],
-      ["size", size(bytes)],
+      ["size", formatSize(bytes)],
       ["cluster", clusterId],
       ["verified", "yes"],
     ];
-    await printAnswer(line, world, { revision, keys, bytes, clusterId, digest, verified: true }, table(rows));
-    return EXIT.done;
+    await printResult(line, io, { revision, keys, bytes, clusterId, digest, verified: true }, formatTable(rows));
+    return EXIT.ok;
   },
 };
 
-export const snapshotRestore: ProgramCommand = {
+export const snapshotRestore: CliCommand = {
   spec: {
     name: "snapshot restore",
     summary: "Restore the backup in FILE to a new data directory. Running serve on that directory bootstraps a new cluster.",
-    words: [{ name: "file" }],
+    positionals: [{ name: "file" }],
     options: [
       { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory to create. Must be empty or not exist" },
       { name: "name", kind: "text", help: "Name of this member. Default: default" },
@@ -81,28 +81,28 @@ export const snapshotRestore: ProgramCommand = {
       "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
     ],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const dataDir = line.text("data-dir");
     if (dataDir === undefined) throw usageError("--data-dir is required");
     const name = line.text("name") ?? "default";
-    const bootstrap = bootstrapOf(line.text("initial-cluster"), name);
+    const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
     const { Engine } = await import("../../index.ts");
-    const restored = await withFile(line.word("file"), (from) =>
+    const restored = await withFile(line.positional("file"), (from) =>
       Engine.restore({
         from,
         dataDir,
         name,
         bootstrap,
         bumpRevision: line.number("bump-revision"),
-        signal: world.signal,
+        signal: io.signal,
       }),
     );
-    await printAnswer(
+    await printResult(
       line,
-      world,
+      io,
       { dataDir, ...restored },
       `restored ${restored.keys} keys at revision ${restored.revision} to ${dataDir}\n`,
     );
-    return EXIT.done;
+    return EXIT.ok;
   },
 };

@@ -20,9 +20,9 @@ test("a backup file can be inspected and restored, and a server can start from i
   const { clusterId } = source;
   await source.close();
 
-  const shown = await run(["snapshot", "status", file, "-o", "json"]);
-  const { digest, ...found } = JSON.parse(shown.stdout) as Readonly<Record<string, unknown>>;
-  assert.deepEqual(found, { revision: 3, keys: 2, bytes: readFileSync(file).byteLength, clusterId, verified: true });
+  const status = await run(["snapshot", "status", file, "-o", "json"]);
+  const { digest, ...fields } = JSON.parse(status.stdout) as Readonly<Record<string, unknown>>;
+  assert.deepEqual(fields, { revision: 3, keys: 2, bytes: readFileSync(file).byteLength, clusterId, verified: true });
   assert.match(String(digest), /^[0-9a-f]{64}$/);
   assert.match(
     (await run(["snapshot", "status", file])).stdout,
@@ -32,7 +32,7 @@ test("a backup file can be inspected and restored, and a server can start from i
   const dataDir = path.join(directory, "data");
   assert.equal((await run(["snapshot", "restore", file])).code, EXIT.usage);
   const restored = await run(["snapshot", "restore", file, "--data-dir", dataDir, "--name", "n1", "--bump-revision", "10"]);
-  assert.deepEqual([restored.code, restored.stdout], [EXIT.done, `2 keys at revision 13 restored in ${dataDir}\n`]);
+  assert.deepEqual([restored.code, restored.stdout], [EXIT.ok, `2 keys at revision 13 restored in ${dataDir}\n`]);
   const engine = await Engine.open({ dataDir, name: "n1", thread: "inline" });
   assert.equal((await engine.get("b"))?.text(), "2");
   await engine.close();
@@ -48,7 +48,7 @@ test("a backup file can be inspected and restored, and a server can start from i
   );
   assert.equal(
     (await run(["snapshot", "restore", file, "--data-dir", other, "--name", "n2", "--initial-cluster", list])).code,
-    EXIT.done,
+    EXIT.ok,
   );
 
   assert.equal((await run(["snapshot", "status", path.join(directory, "none")])).code, EXIT.usage);
@@ -60,9 +60,9 @@ test("a backup file can be inspected and restored, and a server can start from i
     ["snapshot", "status", file],
     ["snapshot", "restore", file, "--data-dir", path.join(directory, "third")],
   ]) {
-    const refused = await run(args);
-    assert.deepEqual([refused.code, refused.stdout], [EXIT.refused, ""]);
-    assert.match(refused.stderr, /corrupt at byte \d+/);
+    const rejected = await run(args);
+    assert.deepEqual([rejected.code, rejected.stdout], [EXIT.rejected, ""]);
+    assert.match(rejected.stderr, /corrupt at byte \d+/);
   }
   assert.ok(!existsSync(path.join(directory, "third")));
 });

@@ -1,29 +1,29 @@
 /** `snapshot save` writes a server's backup to a file. */
-import { ASKING_OPTIONS, remoteOf } from "../remote.ts";
+import { REQUEST_OPTIONS, createRemote } from "../remote.ts";
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";
-import { printAnswer, type ProgramCommand } from "../command.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { size } from "../output.ts";
+import { formatSize } from "../output.ts";
 
-const TOLD_EVERY_MS = 1_000;
+const SNAPSHOT_SAVE_PROGRESS_MS = 1_000;
 
-export const snapshotSave: ProgramCommand = {
+export const snapshotSave: CliCommand = {
   spec: {
     name: "snapshot save",
     summary: "Save a backup of all data to FILE. FILE appears only once it is complete and synced to disk.",
-    words: [{ name: "file" }],
-    options: ASKING_OPTIONS,
+    positionals: [{ name: "file" }],
+    options: REQUEST_OPTIONS,
   },
-  run: async (line, world) => {
-    const file = line.word("file");
+  run: async (line, io) => {
+    const file = line.positional("file");
     const partial = `${file}.partial`;
-    const remote = remoteOf(line, world);
+    const remote = createRemote(line, io);
     let bytes = 0;
-    let toldAt = performance.now();
-    let descriptor: number;
+    let reportedAt = performance.now();
+    let fd: number;
     try {
-      descriptor = openSync(partial, "w", 0o600);
+      fd = openSync(partial, "w", 0o600);
     } catch (error) {
       await remote.close();
       throw new ExitError(EXIT.usage, `failed to write ${partial}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`, {
@@ -31,31 +31,31 @@ export const snapshotSave: ProgramCommand = {
       });
     }
     try {
-      for await (const { blob, remaining_bytes: left } of remote.stream(
+      for await (const { blob, remaining_bytes: remainingBytes } of remote.stream(
         "etcdserverpb.Maintenance",
         "Snapshot",
         {},
-        { signal: world.signal },
+        { signal: io.signal },
       )) {
-        for (let at = 0; at < blob.length;) at += writeSync(descriptor, blob, at);
+        for (let offset = 0; offset < blob.length;) offset += writeSync(fd, blob, offset);
         bytes += blob.length;
-        if (world.isTerminal.stderr && left > 0 && performance.now() - toldAt > TOLD_EVERY_MS) {
-          toldAt = performance.now();
-          world.say(`${size(bytes)} of ${size(bytes + left)}`);
+        if (io.isTerminal.stderr && remainingBytes > 0 && performance.now() - reportedAt > SNAPSHOT_SAVE_PROGRESS_MS) {
+          reportedAt = performance.now();
+          io.printStderr(`${formatSize(bytes)} of ${formatSize(bytes + remainingBytes)}`);
         }
       }
-      fsyncSync(descriptor);
+      fsyncSync(fd);
       renameSync(partial, file);
       syncDirectory(path.dirname(file));
     } catch (error) {
       rmSync(partial, { force: true });
       throw error;
     } finally {
-      closeSync(descriptor);
+      closeSync(fd);
       await remote.close();
     }
-    await printAnswer(line, world, { file, bytes }, `saved ${size(bytes)} to ${file}\n`);
-    return EXIT.done;
+    await printResult(line, io, { file, bytes }, `saved ${formatSize(bytes)} to ${file}\n`);
+    return EXIT.ok;
   },
 };
 
@@ -65,11 +65,11 @@ export const snapshotSave: ProgramCommand = {
  */
 function syncDirectory(directory: string): void {
   try {
-    const descriptor = openSync(directory, "r");
+    const fd = openSync(directory, "r");
     try {
-      fsyncSync(descriptor);
+      fsyncSync(fd);
     } finally {
-      closeSync(descriptor);
+      closeSync(fd);
     }
   } catch {
     // Windows cannot open directories.

@@ -1,22 +1,22 @@
 /** `status` shows an operator's summary of the cluster. */
-import { isDenied } from "../../api/refused-logins.ts";
+import { isPermissionDeniedError } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
-import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
-import { isJson, type ProgramCommand } from "../command.ts";
+import { isJson, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { size, table } from "../output.ts";
+import { formatSize, formatTable } from "../output.ts";
 import { limitRows, limitsJson, readLimits } from "./limit.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
-function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
+function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
   if (levels === undefined) return [];
   const level = ["level", `feature level ${levels.cluster}`];
   if (levels.cluster === levels.newest) return [level];
-  const older = levels.heldBackBy.join(", ");
+  const outdated = levels.heldBackBy.join(", ");
   return [
     level,
-    ["upgrade", older === "" ? "ready to finish: run d-engine upgrade finish" : `blocked by an older version on ${older}`],
+    ["upgrade", outdated === "" ? "ready to finish: run d-engine upgrade finish" : `blocked by an older version on ${outdated}`],
   ];
 }
 
@@ -26,44 +26,44 @@ async function countKeys(remote: Remote): Promise<number | undefined> {
   try {
     return (await remote.call("etcdserverpb.KV", "Range", request)).count;
   } catch (error) {
-    if (isDenied(error)) return undefined;
+    if (isPermissionDeniedError(error)) return undefined;
     throw error;
   }
 }
 
-export const status: ProgramCommand = {
+export const status: CliCommand = {
   spec: {
     name: "status",
     summary: "Show the cluster's members, leader, revision and size.",
-    words: [],
-    options: ASKING_OPTIONS,
+    positionals: [],
+    options: REQUEST_OPTIONS,
   },
-  run: async (line, world) => {
-    return withRemote(line, world, async (remote) => {
-      const answer = await remote.call("etcdserverpb.Maintenance", "Status", {});
+  run: async (line, io) => {
+    return withRemote(line, io, async (remote) => {
+      const response = await remote.call("etcdserverpb.Maintenance", "Status", {});
       // A node without a cluster has no members or keys, but can report what it is waiting for.
-      if (!/[^0]/.test(answer.header?.cluster_id ?? ""))
-        throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
+      if (!/[^0]/.test(response.header?.cluster_id ?? ""))
+        throw new ExitError(EXIT.unavailable, [...response.errors, ...response.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
-      const revision = answer.header?.revision ?? 0;
+      const revision = response.header?.revision ?? 0;
       // A member that has not caught up since it started reports no revision, and serves no reads.
       const unknown = revision === 0 ? "unknown until this member has caught up" : undefined;
       const count = unknown === undefined ? await countKeys(remote) : undefined;
       // A real etcd has neither feature levels nor limits.
-      const limits = unknown !== undefined || answer.featureLevels === undefined ? [] : await readLimits(remote, world);
-      const leader = members.find(({ ID }) => ID === answer.leader);
-      if (isJson(line, world)) {
-        const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;
-        await world.print(
+      const limits = unknown !== undefined || response.featureLevels === undefined ? [] : await readLimits(remote, io);
+      const leader = members.find(({ ID }) => ID === response.leader);
+      if (isJson(line, io)) {
+        const { endpoint: __, ...node } = statusJson({ endpoint: "", response }) as Record<string, unknown>;
+        await io.print(
           `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
         );
       } else {
-        const quota = answer.dbSizeQuota > 0 ? ` of ${size(answer.dbSizeQuota)}` : "";
-        await world.print(
-          table([
+        const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
+        await io.print(
+          formatTable([
             // The first write has revision 2.
-            ["cluster", `${answer.header?.cluster_id ?? ""}${Number(revision) === 1 ? ", new and empty" : ""}`],
-            ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${answer.raftTerm}`],
+            ["cluster", `${response.header?.cluster_id ?? ""}${Number(revision) === 1 ? ", new and empty" : ""}`],
+            ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],
             [
               "members",
               members
@@ -73,16 +73,16 @@ export const status: ProgramCommand = {
             ],
             ["revision", unknown ?? String(revision)],
             ["keys", String(count ?? unknown ?? "unknown (permission denied)")],
-            ["data", unknown ?? `${size(answer.dbSizeInUse)}${quota}`],
-            ["on disk", size(answer.diskBytes || answer.dbSize)],
-            ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],
-            ...levelRows(answer.featureLevels),
+            ["data", unknown ?? `${formatSize(response.dbSizeInUse)}${quota}`],
+            ["on disk", formatSize(response.diskBytes || response.dbSize)],
+            ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
+            ...featureLevelRows(response.featureLevels),
             ...limitRows(limits).map((row) => ["limit", row.join(": ")]),
-            ...answer.warnings.map((warning) => ["warning", warning]),
+            ...response.warnings.map((warning) => ["warning", warning]),
           ]),
         );
       }
-      return EXIT.done;
+      return EXIT.ok;
     });
   },
 };

@@ -1,21 +1,21 @@
 /** `upgrade finish` raises the feature level of a cluster. */
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
-import { printAnswer, type ProgramCommand } from "../command.ts";
+import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
+import { printResult, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 
-export const upgradeFinish: ProgramCommand = {
+export const upgradeFinish: CliCommand = {
   spec: {
     name: "upgrade finish",
     summary: "Enable the new features of the version that all members run. After this, no member can be downgraded.",
-    words: [],
-    options: ASKING_OPTIONS,
+    positionals: [],
+    options: REQUEST_OPTIONS,
   },
-  run: async (line, world) => {
-    return withRemote(line, world, async (remote) => {
-      const answer = await remote.call("d_engine.server.cluster.ClusterManagementService", "FinishUpgrade", {});
-      const { feature_level: featureLevel } = answer;
-      await printAnswer(line, world, { featureLevel }, `cluster is at feature level ${featureLevel}\n`);
-      return EXIT.done;
+  run: async (line, io) => {
+    return withRemote(line, io, async (remote) => {
+      const response = await remote.call("d_engine.server.cluster.ClusterManagementService", "FinishUpgrade", {});
+      const { feature_level: featureLevel } = response;
+      await printResult(line, io, { featureLevel }, `cluster is at feature level ${featureLevel}\n`);
+      return EXIT.ok;
     });
   },
 };

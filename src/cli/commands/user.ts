@@ -1,11 +1,11 @@
 /** The `user` commands show and change users, their passwords and their roles. */
 import type { CommandLine, OptionSpec } from "../command-line.ts";
-import { printAnswer, type ProgramCommand, type World } from "../command.ts";
+import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { splitUser } from "../login.ts";
 import { readPassword } from "../password-input.ts";
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
-import { accountsCommand, lines, nameOf, orNo, readRole } from "./role.ts";
+import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
+import { authChangeCommand, joinLines, requireName, exitIfNotFound, readRole } from "./role.ts";
 
 export const PASSWORD_OPTIONS: readonly OptionSpec[] = [
   { name: "new-user-password", kind: "text", value: "PASSWORD", help: "New password for the user" },
@@ -16,25 +16,25 @@ const PASSWORD_NOTES = [
   "If the --user password is also read from standard input, it comes first.",
 ];
 
-export async function newPassword(name: string, line: CommandLine, world: World): Promise<string> {
-  const given = line.text("new-user-password");
-  if (given !== undefined) return given;
-  const password = await readPassword(world, `new password for ${name}`);
-  const asksTwice = world.isTerminal.stdin && (line.flag("interactive") || !line.has("interactive"));
-  if (asksTwice && password !== (await readPassword(world, "confirm password"))) throw usageError("passwords do not match");
+export async function readNewPassword(name: string, line: CommandLine, io: ProcessIo): Promise<string> {
+  const fromOption = line.text("new-user-password");
+  if (fromOption !== undefined) return fromOption;
+  const password = await readPassword(io, `new password for ${name}`);
+  const needsConfirmation = io.isTerminal.stdin && (line.flag("interactive") || !line.has("interactive"));
+  if (needsConfirmation && password !== (await readPassword(io, "confirm password"))) throw usageError("passwords do not match");
   return password;
 }
 
-function checkedPassword(password: string): string {
+function requireNonEmptyPassword(password: string): string {
   if (password === "") throw usageError("password must not be empty; use --no-password to add a user without one");
   return password;
 }
 
-const userAdd = accountsCommand(
+const userAdd = authChangeCommand(
   {
     name: "user add",
     summary: "Add a user with no roles. NAME may be given as NAME:PASSWORD.",
-    words: [{ name: "name" }],
+    positionals: [{ name: "name" }],
     options: [
       ...PASSWORD_OPTIONS,
       {
@@ -45,97 +45,102 @@ const userAdd = accountsCommand(
     ],
     notes: PASSWORD_NOTES,
   },
-  async (remote, line, world) => {
-    const hasNone = line.flag("no-password");
-    const isApart = line.has("new-user-password");
-    if (hasNone && isApart) throw usageError("--no-password and --new-user-password are mutually exclusive");
+  async (remote, line, io) => {
+    const hasNoPassword = line.flag("no-password");
+    const hasPasswordOption = line.has("new-user-password");
+    if (hasNoPassword && hasPasswordOption) throw usageError("--no-password and --new-user-password are mutually exclusive");
     // As in etcdctl, a name may have a colon if an option says what its password is.
-    const word = nameOf(line, "name");
-    const { name, password: inline } = hasNone || isApart ? { name: word, password: undefined } : splitUser(word);
+    const argument = requireName(line, "name");
+    const { name, password: inline } =
+      hasNoPassword || hasPasswordOption ? { name: argument, password: undefined } : splitUser(argument);
     if (name === "") throw usageError("NAME must not be empty");
-    const password = hasNone ? "" : checkedPassword(inline ?? (await newPassword(name, line, world)));
-    await remote.call("etcdserverpb.Auth", "UserAdd", { name, password, options: { no_password: hasNone } });
+    const password = hasNoPassword ? "" : requireNonEmptyPassword(inline ?? (await readNewPassword(name, line, io)));
+    await remote.call("etcdserverpb.Auth", "UserAdd", { name, password, options: { no_password: hasNoPassword } });
     return { json: { user: name }, text: `user ${name} created` };
   },
 );
 
-const userDelete = accountsCommand(
-  { name: "user delete", summary: "Delete a user. Exits with status 1 if the user does not exist.", words: [{ name: "name" }] },
+const userDelete = authChangeCommand(
+  {
+    name: "user delete",
+    summary: "Delete a user. Exits with status 1 if the user does not exist.",
+    positionals: [{ name: "name" }],
+  },
   async (remote, line) => {
-    const name = nameOf(line, "name");
-    await orNo(remote.call("etcdserverpb.Auth", "UserDelete", { name }), `user ${name}`);
+    const name = requireName(line, "name");
+    await exitIfNotFound(remote.call("etcdserverpb.Auth", "UserDelete", { name }), `user ${name}`);
     return { json: { user: name }, text: `user ${name} deleted` };
   },
 );
 
-const userPasswd = accountsCommand(
+const userPasswd = authChangeCommand(
   {
     name: "user passwd",
     summary: "Change a user's password. The user's tokens are invalidated.",
-    words: [{ name: "name" }],
+    positionals: [{ name: "name" }],
     options: PASSWORD_OPTIONS,
     notes: PASSWORD_NOTES,
   },
-  async (remote, line, world) => {
-    const name = nameOf(line, "name");
-    const password = checkedPassword(await newPassword(name, line, world));
+  async (remote, line, io) => {
+    const name = requireName(line, "name");
+    const password = requireNonEmptyPassword(await readNewPassword(name, line, io));
     await remote.call("etcdserverpb.Auth", "UserChangePassword", { name, password });
     return { json: { user: name }, text: `password updated for user ${name}` };
   },
 );
 
-const userGet: ProgramCommand = {
+const userGet: CliCommand = {
   spec: {
     name: "user get",
     summary: "Show the roles of a user. Exits with status 1 if the user does not exist.",
-    words: [{ name: "name" }],
-    options: [{ name: "detail", kind: "flag", help: "Also show the permissions of each role" }, ...ASKING_OPTIONS],
+    positionals: [{ name: "name" }],
+    options: [{ name: "detail", kind: "flag", help: "Also show the permissions of each role" }, ...REQUEST_OPTIONS],
   },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
-      const name = nameOf(line, "name");
-      const { roles } = await orNo(remote.call("etcdserverpb.Auth", "UserGet", { name }), `user ${name}`);
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
+      const name = requireName(line, "name");
+      const { roles } = await exitIfNotFound(remote.call("etcdserverpb.Auth", "UserGet", { name }), `user ${name}`);
       if (!line.flag("detail")) {
-        await printAnswer(line, world, { user: name, roles }, lines(roles));
-        return EXIT.done;
+        await printResult(line, io, { user: name, roles }, joinLines(roles));
+        return EXIT.ok;
       }
       const details = [];
       for (const role of roles) details.push(await readRole(remote, role));
-      const text = details.flatMap(({ json, permissions }) => [json.role, ...permissions.map((each) => `  ${each}`)]);
-      await printAnswer(line, world, { user: name, roles: details.map(({ json }) => json) }, lines(text));
-      return EXIT.done;
+      const text = details.flatMap(({ json, permissions }) => [json.role, ...permissions.map((permission) => `  ${permission}`)]);
+      await printResult(line, io, { user: name, roles: details.map(({ json }) => json) }, joinLines(text));
+      return EXIT.ok;
     }),
 };
 
-const userList: ProgramCommand = {
-  spec: { name: "user list", summary: "List all users.", words: [], options: ASKING_OPTIONS },
-  run: (line, world) =>
-    withRemote(line, world, async (remote) => {
+const userList: CliCommand = {
+  spec: { name: "user list", summary: "List all users.", positionals: [], options: REQUEST_OPTIONS },
+  run: (line, io) =>
+    withRemote(line, io, async (remote) => {
       const { users } = await remote.call("etcdserverpb.Auth", "UserList", {});
-      await printAnswer(line, world, users, lines(users));
-      return EXIT.done;
+      await printResult(line, io, users, joinLines(users));
+      return EXIT.ok;
     }),
 };
 
-const userGrantRole = accountsCommand(
-  { name: "user grant-role", summary: "Grant a role to a user.", words: [{ name: "name" }, { name: "role" }] },
+const userGrantRole = authChangeCommand(
+  { name: "user grant-role", summary: "Grant a role to a user.", positionals: [{ name: "name" }, { name: "role" }] },
   async (remote, line) => {
-    const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
+    const [user, role] = [requireName(line, "name"), requireName(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserGrantRole", { user, role });
     return { json: { user, role }, text: `granted role ${role} to user ${user}` };
   },
 );
 
-const userRevokeRole = accountsCommand(
-  { name: "user revoke-role", summary: "Revoke a role from a user.", words: [{ name: "name" }, { name: "role" }] },
+const userRevokeRole = authChangeCommand(
+  { name: "user revoke-role", summary: "Revoke a role from a user.", positionals: [{ name: "name" }, { name: "role" }] },
   async (remote, line) => {
-    const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
+    const [user, role] = [requireName(line, "name"), requireName(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserRevokeRole", { name: user, role });
     return { json: { user, role }, text: `revoked role ${role} from user ${user}` };
   },
 );
 
-export const userCommands: readonly ProgramCommand[] = [
+export const userCommands: readonly CliCommand[] = [
   userAdd,
   userDelete,
   userGet,

@@ -1,20 +1,20 @@
 /** `version` prints the CLI's version. */
 import { ETCD_VERSION } from "../../api/versions.ts";
-import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
+import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 import { VERSION } from "../../version.ts";
 
-export const version: ProgramCommand = {
+export const version: CliCommand = {
   spec: {
     name: "version",
     summary: "Print the d-engine version and the etcd API version that it implements.",
-    words: [],
+    positionals: [],
     options: [OUTPUT_OPTION],
   },
-  run: async (line, world) => {
+  run: async (line, io) => {
     const versions = { version: VERSION, etcd: ETCD_VERSION, node: process.version };
-    await printAnswer(line, world, versions, versionText());
-    return EXIT.done;
+    await printResult(line, io, versions, versionText());
+    return EXIT.ok;
   },
 };
 

@@ -4,23 +4,23 @@ import { spawn } from "node:child_process";
 import type { WatchEvent } from "../../client/watch.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { toGrpcError, doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
-import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
+import { isJson, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { keyRangeOf, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
-import { jsonBytes, jsonKeyValue, shown } from "../output.ts";
+import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
+import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 
 /**
  * Operating systems limit the size of the environment, so a larger value is passed only on the
  * command's stdin.
  */
-const VARIABLE_BYTES_MAX = 65_536;
+const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
 
-export const watch: ProgramCommand = {
+export const watch: CliCommand = {
   spec: {
     name: "watch",
     summary: "Watch keys and print each event until interrupted. A command given after -- is run for each event.",
-    words: [
+    positionals: [
       { name: "key", optional: true },
       { name: "end", optional: true },
       { name: "command", optional: true, rest: "command" },
@@ -40,16 +40,16 @@ export const watch: ProgramCommand = {
       "endpoint, it waits up to 30 seconds for the same server.",
     ],
   },
-  run: async (line, world) => {
-    const target = clientTargetOf(keyRangeOf(line));
+  run: async (line, io) => {
+    const target = clientTargetOf(parseKeyRange(line));
     // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
     if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
-      throw new ExitError(EXIT.refused, "the watch was ended: mvcc: watcher range is empty");
+      throw new ExitError(EXIT.rejected, "the watch was ended: mvcc: watcher range is empty");
     const countMax = line.number("count") ?? Number.POSITIVE_INFINITY;
     if (countMax < 1) throw usageError("--count must be at least 1");
     const startRevision = line.number("rev") ?? 0;
     if (startRevision < 0) throw usageError("--rev cannot be negative");
-    const json = isJson(line, world);
+    const json = isJson(line, io);
     /** The first revision that has not been printed completely. 0 means now. */
     let next = startRevision;
     const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
@@ -60,9 +60,9 @@ export const watch: ProgramCommand = {
         for await (const batch of watching) {
           const { revision } = batch;
           for (const event of batch.kind === "events" ? batch.events : []) {
-            await world.print(json ? eventLine(event, revision) : eventText(event));
-            if (line.rest.length > 0) await runFor(event, revision, line.rest, world);
-            if (++count >= countMax) return EXIT.done;
+            await io.print(json ? eventLine(event, revision) : eventText(event));
+            if (line.rest.length > 0) await runCommandForEvent(event, revision, line.rest, io);
+            if (++count >= countMax) return EXIT.ok;
             signal.throwIfAborted();
           }
           next = "more" in batch ? revision : revision + 1;
@@ -71,11 +71,11 @@ export const watch: ProgramCommand = {
         throw explained(error);
       }
       signal.throwIfAborted();
-      return EXIT.done;
+      return EXIT.ok;
     };
     const onConnectionLost = (reason: string): void =>
-      world.say(`${reason}: the watch ${next === 0 ? "begins" : `goes on at revision ${next}`} when a server answers`);
-    return withClient(line, world, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, world));
+      io.printStderr(`${reason}: the watch ${next === 0 ? "begins" : `goes on at revision ${next}`} when a server answers`);
+    return withClient(line, io, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, io));
   },
 };
 
@@ -83,12 +83,12 @@ function explained(error: unknown): unknown {
   if (EngineError.is(error, "COMPACTED")) {
     const { compactRevision } = error.details;
     return new ExitError(
-      EXIT.refused,
+      EXIT.rejected,
       `history before revision ${compactRevision} is gone: begin with that revision, or without --rev`,
     );
   }
   if (!EngineError.is(error, "PERMISSION_DENIED")) return error;
-  return new ExitError(EXIT.refused, `the watch was ended: ${messageOf(toGrpcError(error))}`);
+  return new ExitError(EXIT.rejected, `the watch was ended: ${messageOf(toGrpcError(error))}`);
 }
 
 function pairOf(event: WatchEvent): { readonly keyBytes: Uint8Array; readonly value: Uint8Array } {
@@ -97,7 +97,7 @@ function pairOf(event: WatchEvent): { readonly keyBytes: Uint8Array; readonly va
 
 function eventText(event: WatchEvent): string {
   const pairs = event.prevKv === undefined ? [pairOf(event)] : [event.prevKv, pairOf(event)];
-  return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => `${shown(keyBytes)}\n${shown(value)}\n`).join("")}`;
+  return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => `${formatBytes(keyBytes)}\n${formatBytes(value)}\n`).join("")}`;
 }
 
 function eventLine(event: WatchEvent, revision: number): string {
@@ -107,25 +107,25 @@ function eventLine(event: WatchEvent, revision: number): string {
 }
 
 /** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
-async function runFor(event: WatchEvent, revision: number, command: readonly string[], world: World): Promise<void> {
+async function runCommandForEvent(event: WatchEvent, revision: number, command: readonly string[], io: ProcessIo): Promise<void> {
   const kv = pairOf(event);
   const [file = "", ...args] = command;
   const environment = {
-    ...world.environment,
+    ...io.environment,
     ETCD_WATCH_REVISION: String(revision),
     ETCD_WATCH_EVENT_TYPE: event.kind.toUpperCase(),
-    ETCD_WATCH_KEY: variable(kv.keyBytes),
-    ...(kv.value.length > VARIABLE_BYTES_MAX ? {} : { ETCD_WATCH_VALUE: variable(kv.value) }),
+    ETCD_WATCH_KEY: toEnvValue(kv.keyBytes),
+    ...(kv.value.length > WATCH_ENV_VALUE_BYTES_MAX ? {} : { ETCD_WATCH_VALUE: toEnvValue(kv.value) }),
   };
   await new Promise<void>((resolve) => {
     const child = spawn(file, args, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
-    const end = (): void => {
+    const terminate = (): void => {
       child.kill("SIGTERM");
     };
-    world.signal.addEventListener("abort", end, { once: true });
-    const settle = (told: string | undefined): void => {
-      world.signal.removeEventListener("abort", end);
-      if (told !== undefined) world.say(told);
+    io.signal.addEventListener("abort", terminate, { once: true });
+    const settle = (message: string | undefined): void => {
+      io.signal.removeEventListener("abort", terminate);
+      if (message !== undefined) io.printStderr(message);
       resolve();
     };
     child.once("error", (error) => settle(`${file}: ${error.message}`));
@@ -137,5 +137,5 @@ async function runFor(event: WatchEvent, revision: number, command: readonly str
 }
 
 /** An environment variable cannot contain a NUL byte. */
-const variable = (bytes: Uint8Array): string =>
-  bytes.includes(0) || decodeText(bytes) === undefined ? `0x${Buffer.from(bytes).toString("hex")}` : shown(bytes);
+const toEnvValue = (bytes: Uint8Array): string =>
+  bytes.includes(0) || decodeText(bytes) === undefined ? `0x${Buffer.from(bytes).toString("hex")}` : formatBytes(bytes);

@@ -5,7 +5,7 @@ import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 /** Maps each key in the setting to the rule list that it appends to. */
-const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
+const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
   ["user", "users"],
   ["operation", "operations"],
   ["prefix", "prefixes"],
@@ -13,27 +13,27 @@ const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
 ] as const);
 
 /** Returns undefined unless audit-log is set. Throws ExitError (usage). */
-export function auditOf(settings: SettingsReader): AuditOptions | undefined {
+export function parseAuditOptions(settings: SettingsReader): AuditOptions | undefined {
   const to = settings.text("audit-log");
-  const omit = settings.list("audit-omit")?.map(ruleOf);
+  const omit = settings.list("audit-omit")?.map(parseAuditRule);
   const bufferBytesMax = settings.number("audit-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
-  const refusalsPerSecondMax = settings.number("audit-refusals-per-second", { min: 1 });
-  if (to !== undefined) return { to, omit, bufferBytesMax, refusalsPerSecondMax };
+  const rejectionsPerSecondMax = settings.number("audit-rejections-per-second", { min: 1 });
+  if (to !== undefined) return { to, omit, bufferBytesMax, rejectionsPerSecondMax };
   // Otherwise an operator could assume that audit logging is on.
-  if ((omit ?? bufferBytesMax ?? refusalsPerSecondMax) !== undefined) throw usageError("audit log settings require audit-log");
+  if ((omit ?? bufferBytesMax ?? rejectionsPerSecondMax) !== undefined) throw usageError("audit log settings require audit-log");
   return undefined;
 }
 
 /** Parses a rule such as "user=a&user=b&prefix=/c/". "%26" escapes "&", and "%2C" escapes ",". */
-function ruleOf(text: string): AuditRule {
+function parseAuditRule(text: string): AuditRule {
   const rule: Record<string, string[]> = {};
-  for (const [word, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
-    const list = LISTS.get(word);
-    if (list === undefined || value === "")
+  for (const [key, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
+    const field = RULE_FIELDS.get(key);
+    if (field === undefined || value === "")
       throw usageError(
         `audit-omit: invalid rule ${JSON.stringify(text)}: expected only user=, operation=, prefix= and outcome=, each with a value`,
       );
-    (rule[list] ??= []).push(value);
+    (rule[field] ??= []).push(value);
   }
   return rule;
 }

@@ -13,27 +13,27 @@ test("auto-tls generates and reuses a certificate that clients can trust", { tim
   const data = path.join(directory, "data");
   const [cert, key] = ["cert.pem", "key.pem"].map((name) => path.join(data, "fixtures", "client", name)) as [string, string];
   const settings = ["--listen-client-urls", "https://127.0.0.1:0", "--auto-tls"];
-  assert.equal((await run(["config", "check", "--data-dir", data, ...settings])).code, EXIT.done);
+  assert.equal((await run(["config", "check", "--data-dir", data, ...settings])).code, EXIT.ok);
   assert.equal(existsSync(data), false, "config check creates no files");
   const existing = await run(["config", "check", "--data-dir", data, ...settings, "--initial-cluster-state", "existing"]);
-  assert.equal(existing.code, EXIT.refused);
+  assert.equal(existing.code, EXIT.rejected);
 
-  let made: string | undefined;
+  let generated: string | undefined;
   for (const value of ["1", "2"]) {
     const { program, address } = await startServer(context, settings, directory);
-    const at = ["--endpoints", `https://${address}`];
-    assert.equal((await run(["put", "a", value, ...at, "--cacert", cert])).code, EXIT.done);
-    assert.equal((await run(["get", "a", ...at, "--cacert", cert, "--print-value-only"])).stdout, `${value}\n`);
+    const endpoints = ["--endpoints", `https://${address}`];
+    assert.equal((await run(["put", "a", value, ...endpoints, "--cacert", cert])).code, EXIT.ok);
+    assert.equal((await run(["get", "a", ...endpoints, "--cacert", cert, "--print-value-only"])).stdout, `${value}\n`);
     assert.equal(
-      (await run(["get", "a", ...at, "--timeout", "2s"])).code,
+      (await run(["get", "a", ...endpoints, "--timeout", "2s"])).code,
       EXIT.unavailable,
       "a client does not trust the certificate by default",
     );
-    made ??= readFileSync(cert, "utf8");
-    assert.equal(readFileSync(cert, "utf8"), made);
+    generated ??= readFileSync(cert, "utf8");
+    assert.equal(readFileSync(cert, "utf8"), generated);
     if (process.platform !== "win32") assert.equal(statSync(key).mode & 0o777, 0o600);
     program.child.kill("SIGTERM");
-    assert.equal(await program.ended, EXIT.done);
+    assert.equal(await program.exited, EXIT.ok);
   }
 });
 
@@ -52,10 +52,10 @@ test("a setting combined with auto-tls either takes effect or is rejected", asyn
   const check = (...args: readonly string[]): ReturnType<typeof run> =>
     run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);
   const both = await check("--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "3");
-  assert.equal(both.code, EXIT.done, both.stderr);
-  const withAuthority = await check("--auto-tls", "--peer-auto-tls", "--peer-trusted-ca-file", "ca.pem");
-  assert.equal(withAuthority.code, EXIT.usage);
-  assert.match(withAuthority.stderr, /leave peer-trusted-ca-file out/);
+  assert.equal(both.code, EXIT.ok, both.stderr);
+  const withCa = await check("--auto-tls", "--peer-auto-tls", "--peer-trusted-ca-file", "ca.pem");
+  assert.equal(withCa.code, EXIT.usage);
+  assert.match(withCa.stderr, /leave peer-trusted-ca-file out/);
   const missing = await check("--auto-tls");
   assert.match(missing.stderr, /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/);
 });

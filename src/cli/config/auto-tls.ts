@@ -3,32 +3,32 @@
  * generates the certificates and fills their paths into the settings.
  */
 import { parseAddress } from "../../host/address.ts";
-import type { OwnCertificate } from "../certificates/own-certificate.ts";
+import type { SelfSignedCertificateRequest } from "../certificates/own-certificate.ts";
 import type { ListenUrl } from "./listen-urls.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 /** Placeholder for the path of a file that has yet to be generated. */
-export const TO_BE_MADE = "";
+export const PENDING_FILE = "";
 
 const YEAR_MS: number = 365 * 86_400_000;
-const YEARS_MAX = 100;
+const SELF_SIGNED_VALIDITY_YEARS_MAX = 100;
 
 /**
  * Returns whether the server must generate its own certificate. As in etcd, an explicit certificate
  * takes precedence.
  */
-export function isOwnWanted(settings: SettingsReader, setting: string, file: string): boolean {
+export function needsSelfSigned(settings: SettingsReader, setting: string, file: string): boolean {
   if (!settings.flag(setting)) return false;
   if (settings.text(file) === undefined) return true;
   settings.warn(`${setting} is ignored because ${file} is set`);
   return false;
 }
 
-export function ownCertificateOf(
+export function selfSignedRequest(
   settings: SettingsReader,
-  use: OwnCertificate["use"],
+  use: SelfSignedCertificateRequest["use"],
   urls: readonly ListenUrl[],
-): OwnCertificate {
-  const years = settings.number("self-signed-cert-validity", { min: 1, max: YEARS_MAX }) ?? 1;
-  return { use, hosts: urls.flatMap(({ place }) => parseAddress(place)?.host ?? []), lifeMs: years * YEAR_MS };
+): SelfSignedCertificateRequest {
+  const years = settings.number("self-signed-cert-validity", { min: 1, max: SELF_SIGNED_VALIDITY_YEARS_MAX }) ?? 1;
+  return { use, hosts: urls.flatMap(({ address }) => parseAddress(address)?.host ?? []), validityMs: years * YEAR_MS };
 }

@@ -4,28 +4,28 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EXIT } from "../exit.ts";
-import { startNameServer, type SrvRecords } from "../test/name-server.ts";
+import { startDnsServer, type SrvRecords } from "../test/name-server.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 
-const SOON = { timeout: 120_000 };
+const TIMEOUT = { timeout: 120_000 };
 
 /** Returns a function that runs the CLI against a DNS server with the given records. */
-async function programs(context: TestContext, records: SrvRecords): Promise<(...args: readonly string[]) => Program> {
-  const server = await startNameServer(context, records);
+async function createLauncher(context: TestContext, records: SrvRecords): Promise<(...args: readonly string[]) => CliProcess> {
+  const server = await startDnsServer(context, records);
   const directory = temporaryDirectory(context);
   const preloaded = path.join(directory, "names.cjs");
   writeFileSync(preloaded, `require("node:dns").setServers([${JSON.stringify(server)}]);`);
-  return (...args) => new Program(context, args, { cwd: directory, environment: { NODE_OPTIONS: `--require ${preloaded}` } });
+  return (...args) => new CliProcess(context, args, { cwd: directory, environment: { NODE_OPTIONS: `--require ${preloaded}` } });
 }
 
-test("three members bootstrap from a domain name alone, and a member restarts without querying DNS", SOON, async (context) => {
+test("three members bootstrap from a domain name alone, and a member restarts without querying DNS", TIMEOUT, async (context) => {
   const ports = await freePorts(3);
-  const known: Record<string, readonly (readonly [string, number])[]> = {
+  const records: Record<string, readonly (readonly [string, number])[]> = {
     "_etcd-server-blue._tcp.example.com": ports.map((port) => ["localhost", port]),
   };
-  const run = await programs(context, known);
-  const start = (port: number): Program =>
+  const run = await createLauncher(context, records);
+  const start = (port: number): CliProcess =>
     run(
       ...[
         "serve",
@@ -40,18 +40,18 @@ test("three members bootstrap from a domain name alone, and a member restarts wi
       ],
       ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
     );
-  const isReady = /ready to serve client requests/;
+  const READY = /ready to serve client requests/;
   const members = ports.map(start);
-  await Promise.all(members.map((member) => member.said(isReady)));
+  await Promise.all(members.map((member) => member.waitForOutput(READY)));
   assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
   members[0]!.child.kill("SIGKILL");
-  await members[0]!.ended;
-  delete known["_etcd-server-blue._tcp.example.com"];
-  await start(ports[0]!).said(isReady);
+  await members[0]!.exited;
+  delete records["_etcd-server-blue._tcp.example.com"];
+  await start(ports[0]!).waitForOutput(READY);
 });
 
-test("members are named after their hosts, and errors identify missing DNS records", SOON, async (context) => {
-  const run = await programs(context, {
+test("members are named after their hosts, and errors identify missing DNS records", TIMEOUT, async (context) => {
+  const run = await createLauncher(context, {
     "_etcd-server._tcp.example.com": [
       ["infra1.example.com", 2380],
       ["Infra0.example.com", 2380],
@@ -61,13 +61,13 @@ test("members are named after their hosts, and errors identify missing DNS recor
   const check = async (...args: readonly string[]): Promise<readonly [unknown, string]> => {
     const listen = ["--listen-peer-urls", "http://127.0.0.1:2380", "--insecure"];
     const program = run("config", "check", "--discovery-srv", "example.com", ...listen, ...args);
-    return [await program.ended, program.stderr];
+    return [await program.exited, program.stderr];
   };
-  const own = ["--initial-advertise-peer-urls", "http://infra0.example.com:2380"];
-  const [code, said] = await check("--name", "first", ...own);
-  assert.equal(code, EXIT.done, said);
-  assert.match(said, /names 2 members: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
-  assert.match(said, /this member is called infra0, after its host in the DNS, and not first/);
+  const advertiseFlags = ["--initial-advertise-peer-urls", "http://infra0.example.com:2380"];
+  const [code, stderr] = await check("--name", "first", ...advertiseFlags);
+  assert.equal(code, EXIT.ok, stderr);
+  assert.match(stderr, /names 2 members: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
+  assert.match(stderr, /this member is called infra0, after its host in the DNS, and not first/);
   for (const [args, expected, message] of [
     [
       ["--initial-advertise-peer-urls", "http://infra7.example.com:2380"],
@@ -75,14 +75,14 @@ test("members are named after their hosts, and errors identify missing DNS recor
       /does not name this member: none of http:\/\/infra0/,
     ],
     [
-      [...own, "--discovery-srv", "example.org"],
+      [...advertiseFlags, "--discovery-srv", "example.org"],
       EXIT.unavailable,
       /the SRV records of _etcd-server\._tcp\.example\.org cannot be read: ENOTFOUND/,
     ],
-    [[...own, "--initial-cluster", "a=http://a:1"], EXIT.usage, /initial-cluster and discovery-srv are given/],
+    [[...advertiseFlags, "--initial-cluster", "a=http://a:1"], EXIT.usage, /initial-cluster and discovery-srv are given/],
   ] as const) {
     // oxlint-disable-next-line no-await-in-loop -- one process after the other
-    const [refusal, why] = await check(...args);
-    assert.deepEqual([refusal, message.test(why)], [expected, true], why);
+    const [exitCode, errorText] = await check(...args);
+    assert.deepEqual([exitCode, message.test(errorText)], [expected, true], errorText);
   }
 });

@@ -9,22 +9,22 @@ import { lookup, resolveSrv } from "node:dns/promises";
 import { parseAddress } from "../../host/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { parseListenUrl } from "./listen-urls.ts";
-import type { Config, Given, Remark } from "./load-config.ts";
+import type { Config, ConfigEntry, Notice } from "./load-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
 
 /** An SRV record's target, without the trailing dot. */
-interface Target {
+interface SrvTarget {
   readonly host: string;
   readonly port: number;
 }
 
-export interface Discovered {
+export interface DiscoveryResult {
   readonly config: Config;
-  readonly remarks: readonly Remark[];
+  readonly notices: readonly Notice[];
 }
 
 /** The member that owns a data directory, and the member list that it was bootstrapped with. */
-export interface Founded {
+export interface ExistingMember {
   readonly phase: string;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
@@ -35,39 +35,39 @@ export interface Founded {
  * the data directory already belongs to a member, which keeps its identity. Rejects with an
  * ExitError.
  */
-export async function withDiscovered(config: Config, founded: Founded | undefined): Promise<Discovered> {
+export async function discoverMembers(config: Config, existing: ExistingMember | undefined): Promise<DiscoveryResult> {
   const settings = new SettingsReader(config);
   const domain = settings.text("discovery-srv");
-  if (domain === undefined) return { config, remarks: [] };
+  if (domain === undefined) return { config, notices: [] };
   if (settings.text("initial-cluster") !== undefined)
     throw usageError("initial-cluster and discovery-srv are mutually exclusive");
   const scheme = settings.list("listen-peer-urls")?.some((url) => url.startsWith("https")) === true ? "https" : "http";
-  if (founded !== undefined && founded.phase !== "founding") {
-    const { name, bootstrap } = founded;
+  if (existing !== undefined && existing.phase !== "bootstrapping") {
+    const { name, bootstrap } = existing;
     const address = bootstrap?.[name];
     const advertised = address === undefined ? {} : { "initial-advertise-peer-urls": [`${scheme}://${address}`] };
-    return { config: changed(config, { name, ...advertised }), remarks: [] };
+    return { config: withOverrides(config, { name, ...advertised }), notices: [] };
   }
   const suffix = settings.text("discovery-srv-name");
   const record = `_etcd-server${scheme === "https" ? "-ssl" : ""}${suffix === undefined ? "" : `-${suffix}`}._tcp.${domain}`;
-  const targets = await targetsOf(record);
-  const names = namesOf(targets);
+  const targets = await resolveTargets(record);
+  const names = deriveMemberNames(targets);
   const urls = targets.map(({ host, port }) => `${scheme}://${host}:${port}`);
-  const own = await ownPlace(settings, targets);
-  if (own === undefined) {
+  const selfIndex = await findSelfIndex(settings, targets);
+  if (selfIndex === undefined) {
     const reason = `none of ${urls.join(", ")} matches initial-advertise-peer-urls`;
     throw new ExitError(EXIT.usage, `discovery-srv: this member is not listed in ${record}: ${reason}`);
   }
-  const name = names[own]!;
-  const asked = config.get("name");
-  const isRenamed = asked !== undefined && asked.source !== "default" && asked.value !== name;
+  const name = names[selfIndex]!;
+  const configuredName = config.get("name");
+  const isRenamed = configuredName !== undefined && configuredName.source !== "default" && configuredName.value !== name;
   return {
-    config: changed(config, {
+    config: withOverrides(config, {
       name,
       "initial-cluster": urls.map((url, i) => `${names[i]}=${url}`).join(","),
-      "initial-advertise-peer-urls": [urls[own]!],
+      "initial-advertise-peer-urls": [urls[selfIndex]!],
     }),
-    remarks: [
+    notices: [
       {
         level: "info",
         text: `discovered ${names.length === 1 ? "1 member" : `${names.length} members`} in ${record}: ${urls.join(", ")}`,
@@ -76,7 +76,7 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
         ? [
             {
               level: "warn",
-              text: `using member name ${name} from DNS instead of the configured name ${String(asked.value)}`,
+              text: `using member name ${name} from DNS instead of the configured name ${String(configuredName.value)}`,
             } as const,
           ]
         : []),
@@ -84,7 +84,7 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
   };
 }
 
-function changed(config: Config, values: Readonly<Record<string, Given["value"]>>): Config {
+function withOverrides(config: Config, values: Readonly<Record<string, ConfigEntry["value"]>>): Config {
   return new Map([
     ...config,
     ...Object.entries(values).map(([name, value]) => [name, { value, source: "discovery-srv" }] as const),
@@ -92,14 +92,14 @@ function changed(config: Config, values: Readonly<Record<string, Given["value"]>
 }
 
 /** Returns the targets sorted, so that all members agree whatever order the name server uses. */
-async function targetsOf(record: string): Promise<readonly Target[]> {
+async function resolveTargets(record: string): Promise<readonly SrvTarget[]> {
   try {
-    const found = await resolveSrv(record);
-    const targets = found.map(({ name, port }) => ({ host: name.toLowerCase().replace(/\.$/, ""), port }));
-    const wrong = targets.find(({ host, port }) => parseAddress(`${host}:${port}`) === undefined);
-    if (wrong !== undefined) throw new Error(`invalid host ${JSON.stringify(wrong.host)}`);
-    const different = [...new Map(targets.map((target) => [`${target.host}:${target.port}`, target])).values()];
-    return different.toSorted((one, other) => (one.host < other.host ? -1 : one.host > other.host ? 1 : one.port - other.port));
+    const records = await resolveSrv(record);
+    const targets = records.map(({ name, port }) => ({ host: name.toLowerCase().replace(/\.$/, ""), port }));
+    const invalid = targets.find(({ host, port }) => parseAddress(`${host}:${port}`) === undefined);
+    if (invalid !== undefined) throw new Error(`invalid host ${JSON.stringify(invalid.host)}`);
+    const unique = [...new Map(targets.map((target) => [`${target.host}:${target.port}`, target])).values()];
+    return unique.toSorted((a, b) => (a.host < b.host ? -1 : a.host > b.host ? 1 : a.port - b.port));
   } catch (cause) {
     const reason = (cause as NodeJS.ErrnoException).code ?? (cause as Error).message;
     throw new ExitError(EXIT.unavailable, `discovery-srv: failed to resolve SRV records of ${record}: ${reason}`, { cause });
@@ -110,10 +110,10 @@ async function targetsOf(record: string): Promise<readonly Target[]> {
  * Names each target by its first label (infra0 for infra0.example.com) if those are unique, and
  * otherwise by its host, or host and port.
  */
-function namesOf(targets: readonly Target[]): readonly string[] {
-  const kinds: readonly ((target: Target) => string)[] = [({ host }) => host.split(".")[0]!, ({ host }) => host];
-  for (const kind of kinds) {
-    const names = targets.map(kind);
+function deriveMemberNames(targets: readonly SrvTarget[]): readonly string[] {
+  const strategies: readonly ((target: SrvTarget) => string)[] = [({ host }) => host.split(".")[0]!, ({ host }) => host];
+  for (const strategy of strategies) {
+    const names = targets.map(strategy);
     if (new Set(names).size === names.length) return names;
   }
   return targets.map(({ host, port }) => `${host}:${port}`);
@@ -123,21 +123,25 @@ function namesOf(targets: readonly Target[]): readonly string[] {
  * Returns this member's index among the targets, matched by host name and port or else by resolved
  * address.
  */
-async function ownPlace(settings: SettingsReader, targets: readonly Target[]): Promise<number | undefined> {
+async function findSelfIndex(settings: SettingsReader, targets: readonly SrvTarget[]): Promise<number | undefined> {
   const [setting, urls] = ["initial-advertise-peer-urls", "listen-peer-urls"]
     .map((name) => [name, settings.list(name) ?? []] as const)
-    .find(([, each]) => each.length > 0) ?? ["listen-peer-urls", []];
-  const own = urls.map((url) => parseAddress(parseListenUrl(url, setting).place)).filter((address) => address !== undefined);
-  const named = targets.findIndex(({ host, port }) => own.some((address) => address.host === host && address.port === port));
-  if (named >= 0) return named;
-  const addresses = new Set((await Promise.all(own.map(({ host, port }) => addressesOf({ host, port })))).flat());
-  const theirs = await Promise.all(targets.map(addressesOf));
-  const found = theirs.findIndex((each) => each.some((address) => addresses.has(address)));
-  return found < 0 ? undefined : found;
+    .find(([, values]) => values.length > 0) ?? ["listen-peer-urls", []];
+  const ownAddresses = urls
+    .map((url) => parseAddress(parseListenUrl(url, setting).address))
+    .filter((address) => address !== undefined);
+  const indexByName = targets.findIndex(({ host, port }) =>
+    ownAddresses.some((address) => address.host === host && address.port === port),
+  );
+  if (indexByName >= 0) return indexByName;
+  const addresses = new Set((await Promise.all(ownAddresses.map(({ host, port }) => resolveAddresses({ host, port })))).flat());
+  const targetAddresses = await Promise.all(targets.map(resolveAddresses));
+  const index = targetAddresses.findIndex((values) => values.some((address) => addresses.has(address)));
+  return index < 0 ? undefined : index;
 }
 
 /** Returns an empty list if the name does not resolve yet. */
-async function addressesOf({ host, port }: Target): Promise<readonly string[]> {
+async function resolveAddresses({ host, port }: SrvTarget): Promise<readonly string[]> {
   try {
     return (await lookup(host, { all: true })).map(({ address }) => `${address} ${port}`);
   } catch {

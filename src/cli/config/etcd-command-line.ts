@@ -5,9 +5,9 @@ import { SETTINGS } from "./settings.ts";
  * An etcd command line, such as `etcd --name n1`, has no subcommand. If the first option is a
  * server setting, `serve` is implied.
  */
-export function isEtcdsCommandLine(first: string): boolean {
-  const [, name] = /^--?([^=]+)/.exec(first) ?? [];
+export function isEtcdCommandLine(firstArg: string): boolean {
+  const [, name] = /^--?([^=]+)/.exec(firstArg) ?? [];
   return (
-    name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.also?.includes(name ?? "") === true)
+    name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.aliases?.includes(name ?? "") === true)
   );
 }

@@ -9,7 +9,7 @@ export interface ListenUrl {
   readonly url: string;
   readonly scheme: Scheme;
   /** "host:port", or the path of a Unix domain socket. */
-  readonly place: string;
+  readonly address: string;
   readonly isSecure: boolean;
 }
 
@@ -24,28 +24,28 @@ export function parseListenUrl(url: string, setting: string): ListenUrl {
   const isSecure = scheme.endsWith("s");
   if (scheme.startsWith("unix")) {
     if (rest === "") throw usageError(`${setting}: ${JSON.stringify(url)} has no socket path`);
-    return { url, scheme: scheme as Scheme, place: rest, isSecure };
+    return { url, scheme: scheme as Scheme, address: rest, isSecure };
   }
-  const place = rest.replace(/\/$/, "");
-  if (parseAddress(place) === undefined)
+  const address = rest.replace(/\/$/, "");
+  if (parseAddress(address) === undefined)
     throw usageError(`${setting}: ${JSON.stringify(url)} must have a host and a port, and no path`);
-  return { url, scheme: scheme as Scheme, place, isSecure };
+  return { url, scheme: scheme as Scheme, address, isSecure };
 }
 
 /** Returns whether other machines can reach the listener without TLS. */
-export function isOpen({ scheme, place }: ListenUrl): boolean {
-  return scheme === "http" && !isLoopback(parseAddress(place)?.host ?? "");
+export function isExposedPlaintext({ scheme, address }: ListenUrl): boolean {
+  return scheme === "http" && !isLoopback(parseAddress(address)?.host ?? "");
 }
 
 /**
  * Warns about listeners that give other machines unrestricted access. It is only a warning because
  * etcd's own examples use http://0.0.0.0.
  */
-export function warnOfOpen(settings: SettingsReader, setting: string, urls: readonly ListenUrl[]): void {
+export function warnIfExposed(settings: SettingsReader, setting: string, urls: readonly ListenUrl[]): void {
   if (settings.flag("insecure")) return;
-  const open = urls.filter(isOpen).map(({ url }) => url);
-  if (open.length > 0)
+  const exposed = urls.filter(isExposedPlaintext).map(({ url }) => url);
+  if (exposed.length > 0)
     settings.warn(
-      `${setting} exposes ${open.join(", ")} without TLS: any machine that can reach it can read and modify all data. Use https, or set insecure if this is intended`,
+      `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. Use https, or set insecure if this is intended`,
     );
 }

@@ -6,20 +6,20 @@ import path from "node:path";
 import { after, test } from "node:test";
 import { parseCommandLine } from "../command-line.ts";
 import { serve } from "../commands/serve.ts";
-import { durationMs } from "../duration.ts";
+import { parseDurationMs } from "../duration.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { ETCD_FLAGS, type EtcdFlag } from "../test/etcd-flags.ts";
 import { run } from "../test/world.ts";
 import { loadConfig } from "./load-config.ts";
-import { nodeConfig, type NodeConfig } from "./node-config.ts";
-import { environmentNames, settingNamed, SETTINGS } from "./settings.ts";
+import { buildNodeConfig, type NodeConfig } from "./node-config.ts";
+import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
 
 const directory = mkdtempSync(path.join(tmpdir(), "d-engine-config-"));
 after(() => rmSync(directory, { recursive: true, force: true }));
 
-let files = 0;
-function file(extension: string, text: string): string {
-  const name = path.join(directory, `c${(files += 1)}.${extension}`);
+let fileCount = 0;
+function writeConfigFile(extension: string, text: string): string {
+  const name = path.join(directory, `c${(fileCount += 1)}.${extension}`);
   writeFileSync(name, text);
   return name;
 }
@@ -28,14 +28,15 @@ type Environment = Readonly<Record<string, string>>;
 const load = (args: readonly string[], environment: Environment = {}): ReturnType<typeof loadConfig> =>
   loadConfig(parseCommandLine(serve.spec, args), environment);
 /** Drops undefined options, which are equivalent to absent ones. */
-const given = (options: unknown): unknown =>
+const omitUndefined = (options: unknown): unknown =>
   typeof options !== "object" || options === null || Array.isArray(options)
     ? options
     : Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 
-const node = (args: readonly string[], environment: Environment = {}): NodeConfig => nodeConfig(load(args, environment).config);
+const node = (args: readonly string[], environment: Environment = {}): NodeConfig =>
+  buildNodeConfig(load(args, environment).config);
 
-const refused = (args: readonly string[], message: RegExp, environment: Environment = {}): void =>
+const assertRejected = (args: readonly string[], message: RegExp, environment: Environment = {}): void =>
   assert.throws(
     () => node(args, environment),
     (error: unknown) => {
@@ -46,16 +47,16 @@ const refused = (args: readonly string[], message: RegExp, environment: Environm
   );
 
 test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ variables and flags", () => {
-  const yaml = file("yml", "name: from-file\ndata-dir: from-file\nmax-txn-ops: 200\nclient-cert-auth: true\n");
+  const yaml = writeConfigFile("yml", "name: from-file\ndata-dir: from-file\nmax-txn-ops: 200\nclient-cert-auth: true\n");
   const name = (args: readonly string[], environment?: Environment): unknown => load(args, environment).config.get("name");
-  const given = ["--config-file", yaml];
+  const fileArgs = ["--config-file", yaml];
   const etcd = { ETCD_NAME: "from-etcd" };
   assert.deepEqual(name([]), { value: "default", source: "default" });
-  assert.deepEqual(name(given), { value: "from-file", source: path.basename(yaml) });
-  assert.deepEqual(name(given, etcd), { value: "from-etcd", source: "ETCD_NAME" });
-  assert.deepEqual(name(given, { ...etcd, D_ENGINE_NAME: "ours" }), { value: "ours", source: "D_ENGINE_NAME" });
-  assert.deepEqual(name([...given, "--name", "flag"], { ...etcd, D_ENGINE_NAME: "ours" }), { value: "flag", source: "flag" });
-  const { config } = load([...given, "--client-cert-auth=false"], { ETCD_DATA_DIR: "" });
+  assert.deepEqual(name(fileArgs), { value: "from-file", source: path.basename(yaml) });
+  assert.deepEqual(name(fileArgs, etcd), { value: "from-etcd", source: "ETCD_NAME" });
+  assert.deepEqual(name(fileArgs, { ...etcd, D_ENGINE_NAME: "ours" }), { value: "ours", source: "D_ENGINE_NAME" });
+  assert.deepEqual(name([...fileArgs, "--name", "flag"], { ...etcd, D_ENGINE_NAME: "ours" }), { value: "flag", source: "flag" });
+  const { config } = load([...fileArgs, "--client-cert-auth=false"], { ETCD_DATA_DIR: "" });
   assert.equal(config.get("client-cert-auth")?.value, false, "a flag set to false also takes precedence");
   assert.equal(config.get("data-dir")?.value, "from-file", "an empty variable has no effect");
   assert.equal(config.get("max-txn-ops")?.value, 200);
@@ -63,10 +64,13 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
 });
 
 test("an unknown key in a file is rejected, but an unknown variable only warns because another program may own it", () => {
-  refused(["--config-file", file("yml", "nmae: n1\n")], /unknown setting nmae; did you mean name\?/);
-  refused(["--config-file", file("toml", 'dta-dir = "x"\n')], /unknown setting dta-dir; did you mean data-dir\?/);
-  refused(
-    ["--config-file", file("yml", "client-transport-security:\n  cert-fil: x\n")],
+  assertRejected(["--config-file", writeConfigFile("yml", "nmae: n1\n")], /unknown setting nmae; did you mean name\?/);
+  assertRejected(
+    ["--config-file", writeConfigFile("toml", 'dta-dir = "x"\n')],
+    /unknown setting dta-dir; did you mean data-dir\?/,
+  );
+  assertRejected(
+    ["--config-file", writeConfigFile("yml", "client-transport-security:\n  cert-fil: x\n")],
     /unknown setting cert-fil; did you mean cert-file\?/,
   );
   const others = {
@@ -76,35 +80,42 @@ test("an unknown key in a file is rejected, but an unknown variable only warns b
     ETCD_WATCH_KEY: "k",
     ETCD_UNSUPPORTED_ARCH: "arm",
   };
-  assert.deepEqual(load([], { ...others, ETCD_NMAE: "n" }).remarks, [
+  assert.deepEqual(load([], { ...others, ETCD_NMAE: "n" }).notices, [
     { level: "warn", text: "the environment's ETCD_NMAE is not a setting; did you mean ETCD_NAME?" },
   ]);
-  assert.deepEqual(load([], { ...others, D_ENGINE_DATA_DIRR: "x" }).remarks, [
+  assert.deepEqual(load([], { ...others, D_ENGINE_DATA_DIRR: "x" }).notices, [
     { level: "warn", text: "the environment's D_ENGINE_DATA_DIRR is not a setting; did you mean D_ENGINE_DATA_DIR?" },
   ]);
 });
 
 test("a missing or invalid file is rejected with its name in the error", () => {
-  refused(["--config-file", path.join(directory, "absent.yml")], /absent\.yml cannot be read: ENOENT/);
-  refused(["--config-file", file("yml", "a: b: c\n")], /c\d+\.yml/);
-  refused(["--config-file", file("yml", "- a\n- b\n")], /settings are needed/);
-  refused(["--config-file", file("toml", "name = \n")], /c\d+\.toml/);
-  refused(["--config-file", file("yml", "name: {a: 1}\n")], /name: .* makes no sense/);
-  refused(["--config-file", file("yml", "client-cert-auth: maybe\n")], /client-cert-auth must be true or false, not "maybe"/);
-  refused(["--config-file", file("yml", `# ${"x".repeat(1 << 20)}\n`)], /larger than 1 MiB/);
-  assert.equal(load(["--config-file", file("yml", "")]).config.get("name")?.value, "default", "an empty file has no effect");
+  assertRejected(["--config-file", path.join(directory, "absent.yml")], /absent\.yml cannot be read: ENOENT/);
+  assertRejected(["--config-file", writeConfigFile("yml", "a: b: c\n")], /c\d+\.yml/);
+  assertRejected(["--config-file", writeConfigFile("yml", "- a\n- b\n")], /settings are needed/);
+  assertRejected(["--config-file", writeConfigFile("toml", "name = \n")], /c\d+\.toml/);
+  assertRejected(["--config-file", writeConfigFile("yml", "name: {a: 1}\n")], /name: .* makes no sense/);
+  assertRejected(
+    ["--config-file", writeConfigFile("yml", "client-cert-auth: maybe\n")],
+    /client-cert-auth must be true or false, not "maybe"/,
+  );
+  assertRejected(["--config-file", writeConfigFile("yml", `# ${"x".repeat(1 << 20)}\n`)], /larger than 1 MiB/);
+  assert.equal(
+    load(["--config-file", writeConfigFile("yml", "")]).config.get("name")?.value,
+    "default",
+    "an empty file has no effect",
+  );
 });
 
 test("TOML and YAML files are equivalent", () => {
-  const toml = file(
+  const toml = writeConfigFile(
     "toml",
     'name = "n1"\nheartbeat-interval = "200ms"\nelection-timeout = 2000\nlisten-client-urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"]\n',
   );
-  const yaml = file(
+  const yaml = writeConfigFile(
     "yaml",
     "name: n1\nheartbeat-interval: 200ms\nelection-timeout: 2000\nlisten-client-urls: http://127.0.0.1:1, http://127.0.0.1:2\n",
   );
-  const [first, second] = [toml, yaml].map((each) => node(["--config-file", each]));
+  const [first, second] = [toml, yaml].map((configFile) => node(["--config-file", configFile]));
   assert.deepEqual(first, second);
   assert.deepEqual(first?.serve.listen, ["http://127.0.0.1:1", "http://127.0.0.1:2"]);
   assert.deepEqual([first.engine.heartbeatMs, first.engine.electionTimeoutMs], [200, 2000]);
@@ -112,15 +123,15 @@ test("TOML and YAML files are equivalent", () => {
 
 test("durations use Go syntax", () => {
   assert.deepEqual(
-    ["300ms", "5s", "1h30m", "1.5h", "0s", "250us", "250µs", "500000ns", "1s500ms"].map((text) => durationMs(text, "x")),
+    ["300ms", "5s", "1h30m", "1.5h", "0s", "250us", "250µs", "500000ns", "1s500ms"].map((text) => parseDurationMs(text, "x")),
     [300, 5_000, 5_400_000, 5_400_000, 0, 0.25, 0.25, 0.5, 1_500],
   );
   for (const text of ["", "5", "5x", "-5s", "5 s", "s", "99999999999999999999h"])
-    assert.throws(() => durationMs(text, "x"), /x needs a time such as/, text);
+    assert.throws(() => parseDurationMs(text, "x"), /x needs a time such as/, text);
 });
 
 /** The settings and values in etcd's sample configuration file (etcd.conf.yml.sample from 3.7). */
-const ETCDS_FILE = `
+const ETCD_SAMPLE_CONFIG = `
 name: 'default'
 data-dir:
 wal-dir:
@@ -169,10 +180,10 @@ tls-max-version: 'TLS1.3'
 const PEER_DEFAULTS = { replaceAfterMs: 600_000, removeAfterMs: 86_400_000, priority: 0 };
 
 test("a server starts with etcd's sample configuration file", () => {
-  const settings = node(["--config-file", file("yml", ETCDS_FILE)]);
+  const settings = node(["--config-file", writeConfigFile("yml", ETCD_SAMPLE_CONFIG)]);
   assert.equal(settings.engine.name, "default");
   assert.equal(settings.engine.dataDir, "data");
-  assert.deepEqual(given(settings.engine.peer), {
+  assert.deepEqual(omitUndefined(settings.engine.peer), {
     listen: "localhost:2380",
     advertise: "localhost:2380",
     insecure: true,
@@ -186,13 +197,16 @@ test("a server starts with etcd's sample configuration file", () => {
 
 test("a unitless duration means nanoseconds in a file, as in etcd, and is rejected on the command line", () => {
   const progressMs = (text: string): unknown =>
-    node(["--config-file", file("yml", `watch-progress-notify-interval: ${text}\n`)]).serve.watchProgressNotifyMs;
+    node(["--config-file", writeConfigFile("yml", `watch-progress-notify-interval: ${text}\n`)]).serve.watchProgressNotifyMs;
   assert.deepEqual(["5000000000", "5s", "5000ms", "0"].map(progressMs), [5_000, 5_000, 5_000, undefined]);
-  refused(["--config-file", file("yml", 'watch-progress-notify-interval: "5000000000"\n')], /needs a time such as/);
-  refused(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval needs a time such as 300ms/);
-  refused([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL needs a time/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
+  assertRejected(
+    ["--config-file", writeConfigFile("yml", 'watch-progress-notify-interval: "5000000000"\n')],
+    /needs a time such as/,
+  );
+  assertRejected(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval needs a time such as 300ms/);
+  assertRejected([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL needs a time/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
   // etcd's heartbeat interval and election timeout are in milliseconds in every source.
-  assert.equal(node(["--config-file", file("yml", "election-timeout: 2000\n")]).engine.electionTimeoutMs, 2_000);
+  assert.equal(node(["--config-file", writeConfigFile("yml", "election-timeout: 2000\n")]).engine.electionTimeoutMs, 2_000);
 });
 
 test("differently named members started in one directory get different data directories", () => {
@@ -207,7 +221,7 @@ test("allowed certificate names can be set as in etcd's configuration files", ()
   const text = `listen-client-urls: https://a:1\nlisten-peer-urls: https://a:2\nclient-transport-security:\n  ${tls}cn: [a, b]`;
   const { serve: options, engine } = node([
     "--config-file",
-    file("yml", `${text}\npeer-transport-security:\n  ${tls}hostname: [c]\n`),
+    writeConfigFile("yml", `${text}\npeer-transport-security:\n  ${tls}hostname: [c]\n`),
   ]);
   assert.deepEqual([options.tls?.certNames, engine.peer?.tls?.certHosts], [["a", "b"], ["c"]]);
 });
@@ -215,8 +229,8 @@ test("allowed certificate names can be set as in etcd's configuration files", ()
 test("Unix sockets use etcd's URL syntax, and only unixs requires certificates", () => {
   const urls = "unix:///run/d.sock,unix://d.sock:1,http://127.0.0.1:1";
   assert.deepEqual(node(["--listen-client-urls", urls]).serve.listen, urls.split(","));
-  refused(["--listen-client-urls", "unixs:///run/d.sock"], /unixs:\/\/\/run\/d.sock needs cert-file and key-file/);
-  refused(["--listen-client-urls", "unix://"], /listen-client-urls: "unix:\/\/" needs a path/);
+  assertRejected(["--listen-client-urls", "unixs:///run/d.sock"], /unixs:\/\/\/run\/d.sock needs cert-file and key-file/);
+  assertRejected(["--listen-client-urls", "unix://"], /listen-client-urls: "unix:\/\/" needs a path/);
   assert.deepEqual(node(["--advertise-client-urls", "unix:///run/d.sock"]).serve.advertise, ["unix:///run/d.sock"]);
 });
 
@@ -228,7 +242,7 @@ test("an unsupported etcd setting is rejected rather than ignored", () => {
     ],
     ["wal-dir: /fast", /wal-dir: "\/fast" is not possible here/],
   ] as const)
-    refused(["--config-file", file("yml", `${line}\n`)], message);
+    assertRejected(["--config-file", writeConfigFile("yml", `${line}\n`)], message);
 });
 
 const httpOf = ({ serve: { http } }: NodeConfig): unknown => http;
@@ -265,7 +279,7 @@ const EFFECTS: Readonly<
     { n1: "127.0.0.1:2", n2: "b:2" },
   ],
   "initial-cluster-token": [["--initial-cluster-token", "t"], ({ engine }) => engine.bootstrapToken, "t"],
-  "initial-cluster-state": [["--initial-cluster-state", "existing"], ({ wantsData }) => wantsData, true],
+  "initial-cluster-state": [["--initial-cluster-state", "existing"], ({ isExistingCluster }) => isExistingCluster, true],
   join: [
     ["--name", "n1", "--listen-peer-urls", "http://127.0.0.1:2", "--join", "http://a:3,http://b:4"],
     ({ engine }) => engine.join,
@@ -308,7 +322,7 @@ const EFFECTS: Readonly<
     { ms: Number.POSITIVE_INFINITY, revisionsMin: 500, revisionsMax: 500 },
   ],
   "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { ms: 1_800_000 }],
-  insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ remarks }) => remarks, []],
+  insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ notices }) => notices, []],
   "grpc-keepalive-interval": [["--grpc-keepalive-interval", "2h"], ({ serve: { keepaliveMs } }) => keepaliveMs, 7_200_000],
   "grpc-keepalive-timeout": [
     ["--grpc-keepalive-timeout", "5s"],
@@ -321,7 +335,7 @@ const EFFECTS: Readonly<
     ({ serve: { watchProgressNotifyMs } }) => watchProgressNotifyMs,
     5_000,
   ],
-  "front-ends": [["--front-ends", "3"], ({ serve: { frontEnds } }) => frontEnds, 3],
+  "server-threads": [["--server-threads", "3"], ({ serve: { serverThreads } }) => serverThreads, 3],
   "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true }],
   "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: false }],
   "allowed-origins": [
@@ -348,9 +362,9 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.audit?.bufferBytesMax,
     70_000,
   ],
-  "audit-refusals-per-second": [
-    ["--audit-log", "a", "--audit-refusals-per-second", "5"],
-    ({ engine }) => engine.audit?.refusalsPerSecondMax,
+  "audit-rejections-per-second": [
+    ["--audit-log", "a", "--audit-rejections-per-second", "5"],
+    ({ engine }) => engine.audit?.rejectionsPerSecondMax,
     5,
   ],
   "log-level": [["--log-level", "warn"], ({ logLevel }) => logLevel, "warn"],
@@ -396,8 +410,8 @@ const EFFECTS: Readonly<
           ...["--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "2"],
           ...["--listen-client-urls", "https://10.0.0.1:1", "--listen-peer-urls", "https://10.0.0.1:2"],
         ],
-        ({ ownCertificates }: NodeConfig) => ownCertificates,
-        ["client", "peer"].map((use) => ({ use, hosts: ["10.0.0.1"], lifeMs: 2 * 365 * 86_400_000 })),
+        ({ selfSignedCertificates }: NodeConfig) => selfSignedCertificates,
+        ["client", "peer"].map((use) => ({ use, hosts: ["10.0.0.1"], validityMs: 2 * 365 * 86_400_000 })),
       ],
     ]),
   ),
@@ -476,7 +490,7 @@ const EFFECTS: Readonly<
     ["a", "b"],
   ],
   "join-key-file": [
-    ["--listen-peer-urls", "https://10.0.0.1:2", "--join-key-file", file("key", "first\r\n\nsecond\n")],
+    ["--listen-peer-urls", "https://10.0.0.1:2", "--join-key-file", writeConfigFile("key", "first\r\n\nsecond\n")],
     ({ engine }) => engine.peer?.joinKey,
     ["first", "second"],
   ],
@@ -520,30 +534,30 @@ const EFFECTS: Readonly<
 /** Settings that depend on DNS, covered by discovery.integration.test.ts. */
 const WITH_DNS: ReadonlySet<string> = new Set(["discovery-srv", "discovery-srv-name"]);
 
-for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
-  const { name, kind, without, usual = [], isStrict } = setting;
-  if (without === undefined) {
+for (const setting of SETTINGS.filter((candidate) => !WITH_DNS.has(candidate.name))) {
+  const { name, kind, ignoredReason, equivalentValues = [], isStrict } = setting;
+  if (ignoredReason === undefined) {
     test(`${name} takes effect`, () => {
       const effect = EFFECTS[name];
       assert.ok(effect !== undefined, "the setting must have an entry in EFFECTS");
-      const [args, see, expected] = effect;
+      const [args, observe, expected] = effect;
       assert.ok(args.some((arg) => arg.split("=", 1)[0] === `--${name}`));
-      assert.deepEqual(given(see(node(args))), expected);
+      assert.deepEqual(omitUndefined(observe(node(args))), expected);
     });
   } else {
     test(`${name} is ignored or rejected`, () => {
       const variable = environmentNames(setting)[1] ?? "";
-      for (const value of usual)
-        assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} matches this server's behavior`);
-      const other = kind === "flag" ? String(!usual.includes("true")) : "5";
+      for (const value of equivalentValues)
+        assert.deepEqual(load([], { [variable]: value }).notices, [], `${value} matches this server's behavior`);
+      const other = kind === "flag" ? String(!equivalentValues.includes("true")) : "5";
       if (isStrict === true) {
-        refused([`--${name}=${other}`], /is not possible here/);
-        refused([], /is not possible here/, { [variable]: other });
-        return refused(["--config-file", file("yml", `${name}: ${other}\n`)], /is not possible here/);
+        assertRejected([`--${name}=${other}`], /is not possible here/);
+        assertRejected([], /is not possible here/, { [variable]: other });
+        return assertRejected(["--config-file", writeConfigFile("yml", `${name}: ${other}\n`)], /is not possible here/);
       }
-      const { config, remarks } = load([], { [variable]: other });
-      assert.deepEqual(remarks, [{ level: "info", text: `${name} (${variable}) changes nothing: ${without}` }]);
-      assert.deepEqual(nodeConfig(config), node([]));
+      const { config, notices } = load([], { [variable]: other });
+      assert.deepEqual(notices, [{ level: "info", text: `${name} (${variable}) changes nothing: ${ignoredReason}` }]);
+      assert.deepEqual(buildNodeConfig(config), node([]));
     });
   }
 }
@@ -561,14 +575,14 @@ test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does 
   assert.ok(ETCD_FLAGS.length > 160);
   for (const { name, kind, versions } of ETCD_FLAGS) {
     assert.ok(options.has(name), `--${name} (${versions})`);
-    const setting = settingNamed(name);
+    const setting = findSetting(name);
     if (setting !== undefined)
       assert.ok(kinds[kind].includes(setting.kind), `--${name} is a ${kind} in etcd, and a ${setting.kind} here`);
   }
 });
 
 /** Defaults that differ from the latest etcd, with reasons. */
-const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
+const DIFFERING_DEFAULTS: Readonly<Record<string, string>> = {
   "auto-compaction-retention": "history is bounded by default",
   "grpc-keepalive-interval": "a dead client is detected sooner",
   "host-whitelist": "prevents DNS rebinding",
@@ -588,61 +602,64 @@ const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
 
 test("all defaults match etcd's, apart from the listed exceptions", () => {
   const { config } = load([]);
-  const parsed = (name: string, text: string): unknown =>
-    load([`--${name}=${text}`]).config.get(settingNamed(name)?.name ?? name)?.value;
-  const other = ETCD_FLAGS.filter(({ name, versions, otherwise }) => {
-    const setting = settingNamed(name);
-    if (!versions.endsWith("3.7") || setting === undefined || setting.without !== undefined) return false;
+  const parseValue = (name: string, text: string): unknown =>
+    load([`--${name}=${text}`]).config.get(findSetting(name)?.name ?? name)?.value;
+  const differing = ETCD_FLAGS.filter(({ name, versions, defaultValue }) => {
+    const setting = findSetting(name);
+    if (!versions.endsWith("3.7") || setting === undefined || setting.ignoredReason !== undefined) return false;
     const value = config.get(setting.name)?.value;
-    return otherwise === "" || (otherwise === "false" && value === undefined)
+    return defaultValue === "" || (defaultValue === "false" && value === undefined)
       ? value !== undefined && name !== "data-dir"
-      : value !== parsed(name, otherwise);
+      : value !== parseValue(name, defaultValue);
   }).map(({ name }) => name);
-  assert.deepEqual(other.toSorted(), Object.keys(OTHER_DEFAULTS).toSorted());
+  assert.deepEqual(differing.toSorted(), Object.keys(DIFFERING_DEFAULTS).toSorted());
 });
 
 test("contradictory settings are rejected", () => {
-  refused(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
-  refused(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
-  refused(["--cert-file", "c"], /cert-file is given: key-file is needed too/);
-  refused(["--client-cert-auth"], /trusted-ca-file is needed too/);
-  refused(["--client-cert-auth", "--trusted-ca-file", "t"], /no URL of listen-client-urls says https/);
-  refused(["--client-cert-allowed-hostname", "a"], /client-cert-allowed-hostname is given: trusted-ca-file is needed too/);
-  refused(
+  assertRejected(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
+  assertRejected(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
+  assertRejected(["--cert-file", "c"], /cert-file is given: key-file is needed too/);
+  assertRejected(["--client-cert-auth"], /trusted-ca-file is needed too/);
+  assertRejected(["--client-cert-auth", "--trusted-ca-file", "t"], /no URL of listen-client-urls says https/);
+  assertRejected(["--client-cert-allowed-hostname", "a"], /client-cert-allowed-hostname is given: trusted-ca-file is needed too/);
+  assertRejected(
     ["--client-crl-file", "r", "--trusted-ca-file", "t"],
     /client-crl-file is given, and no URL of listen-client-urls says https/,
   );
-  refused(
+  assertRejected(
     ["--peer-cert-allowed-cn", "a", "--listen-peer-urls", "http://a:1"],
     /peer-cert-allowed-cn is given: listen-peer-urls with https/,
   );
-  refused(
+  assertRejected(
     ["--peer-crl-file", "r", "--listen-peer-urls", "https://a:1", "--peer-auto-tls"],
     /peer-crl-file is given: .* and peer-cert-file/,
   );
-  refused(
+  assertRejected(
     ["--peer-cert-allowed-cn", "a", "--peer-cert-allowed-hostname", "b", "--listen-peer-urls", "https://a:1"],
     /only one of them/,
   );
-  refused(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /peer-client-key-file is needed too/);
-  refused(
+  assertRejected(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /peer-client-key-file is needed too/);
+  assertRejected(
     ["--listen-peer-urls", "https://a:1", "--peer-auto-tls", "--peer-client-cert-file", "c", "--peer-client-key-file", "k"],
     /peer-client-cert-file is given: peer-cert-file is needed too/,
   );
-  refused(["--listen-client-urls", "127.0.0.1:1"], /is not a URL such as/);
-  refused(["--listen-client-urls", "http://127.0.0.1"], /needs a host and a port/);
-  refused(["--listen-client-urls", "http://127.0.0.1:1/path"], /nothing after them/);
-  refused(["--listen-client-urls", ","], /at least one URL is needed/);
-  refused(["--listen-peer-urls", "https://127.0.0.1:2"], /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/);
-  refused(["--listen-peer-urls", "http://127.0.0.1:2,https://127.0.0.1:3"], /use https for all of them, or for none/);
-  refused(["--initial-cluster", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /listen-peer-urls is needed/);
-  refused(["--initial-cluster", "n1=http://a:1", "--name", "n2"], /does not name this member, n2/);
-  refused(["--initial-cluster", "n1"], /is not NAME=URL/);
-  refused(["--auto-compaction-retention", "soon"], /needs a time/);
-  refused(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /needs a count of revisions/);
-  refused(["--initial-cluster-state", "old"], /must be one of new, existing/);
-  refused(["--front-ends", "0"], /front-ends must be at least 1, not 0/);
-  refused(
+  assertRejected(["--listen-client-urls", "127.0.0.1:1"], /is not a URL such as/);
+  assertRejected(["--listen-client-urls", "http://127.0.0.1"], /needs a host and a port/);
+  assertRejected(["--listen-client-urls", "http://127.0.0.1:1/path"], /nothing after them/);
+  assertRejected(["--listen-client-urls", ","], /at least one URL is needed/);
+  assertRejected(
+    ["--listen-peer-urls", "https://127.0.0.1:2"],
+    /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/,
+  );
+  assertRejected(["--listen-peer-urls", "http://127.0.0.1:2,https://127.0.0.1:3"], /use https for all of them, or for none/);
+  assertRejected(["--initial-cluster", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /listen-peer-urls is needed/);
+  assertRejected(["--initial-cluster", "n1=http://a:1", "--name", "n2"], /does not name this member, n2/);
+  assertRejected(["--initial-cluster", "n1"], /is not NAME=URL/);
+  assertRejected(["--auto-compaction-retention", "soon"], /needs a time/);
+  assertRejected(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /needs a count of revisions/);
+  assertRejected(["--initial-cluster-state", "old"], /must be one of new, existing/);
+  assertRejected(["--server-threads", "0"], /server-threads must be at least 1, not 0/);
+  assertRejected(
     ["--cipher-suites", "TLS_RSA", "--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:1"],
     /"TLS_RSA" is not a cipher/,
   );
@@ -650,20 +667,20 @@ test("contradictory settings are rejected", () => {
 
 const remarksOf = (...args: readonly string[]): string =>
   node(args)
-    .remarks.map(({ level, text }) => `${level} ${text}`)
+    .notices.map(({ level, text }) => `${level} ${text}`)
     .join("\n");
 
 test("limits above the supported maximum are clamped with a warning", () => {
-  for (const [name, asked, used] of [
+  for (const [name, requested, used] of [
     ["quota-backend-bytes", "8589934592", "4294967296"],
     ["max-txn-ops", "100000", "10000"],
     ["max-request-bytes", "52428800", "16777216"],
     ["max-concurrent-streams", "4294967295", "1000000"],
-    ["front-ends", "64", "32"],
+    ["server-threads", "64", "32"],
   ] as const)
     assert.equal(
-      remarksOf(`--${name}`, asked),
-      `warn ${name} is ${asked}, which is more than this server can do: it uses ${used}`,
+      remarksOf(`--${name}`, requested),
+      `warn ${name} is ${requested}, which is more than this server can do: it uses ${used}`,
     );
   assert.equal(
     node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax,
@@ -694,8 +711,17 @@ test("an unused certificate causes a warning", () => {
 });
 
 test("dialing peers with client certificates causes a warning if clients share the same CA", () => {
-  const own = ["--peer-cert-file", "c", "--peer-key-file", "k", "--peer-client-cert-file", "cc", "--peer-client-key-file", "ck"];
-  const args = ["--listen-peer-urls", "https://a:1", ...own, "--peer-trusted-ca-file", "members.pem", "--trusted-ca-file"];
+  const peerFlags = [
+    "--peer-cert-file",
+    "c",
+    "--peer-key-file",
+    "k",
+    "--peer-client-cert-file",
+    "cc",
+    "--peer-client-key-file",
+    "ck",
+  ];
+  const args = ["--listen-peer-urls", "https://a:1", ...peerFlags, "--peer-trusted-ca-file", "members.pem", "--trusted-ca-file"];
   const clients = ["--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:2"];
   assert.match(
     remarksOf(...args, "members.pem", ...clients),
@@ -724,7 +750,12 @@ test("the command from etcd's release pages starts a single, externally reachabl
     `s1=${url}`,
   ];
   const { engine } = node([...args, "--insecure"]);
-  assert.deepEqual(given(engine.peer), { listen: "0.0.0.0:2380", advertise: "127.0.0.1:2380", insecure: true, ...PEER_DEFAULTS });
+  assert.deepEqual(omitUndefined(engine.peer), {
+    listen: "0.0.0.0:2380",
+    advertise: "127.0.0.1:2380",
+    insecure: true,
+    ...PEER_DEFAULTS,
+  });
   assert.deepEqual(engine.bootstrap, { s1: "127.0.0.1:2380" });
 });
 
@@ -743,12 +774,12 @@ test("config print emits a configuration file that reproduces the settings", asy
     "http://127.0.0.1:1,http://127.0.0.1:2",
   ];
   const printed = await run(["config", "print", ...args], { environment: { ETCD_DATA_DIR: "/d", D_ENGINE_LOG_LEVEL: "warn" } });
-  assert.deepEqual([printed.code, printed.stderr], [EXIT.done, ""]);
+  assert.deepEqual([printed.code, printed.stderr], [EXIT.ok, ""]);
   assert.match(printed.stdout, /^name: "a: b" # flag$/m);
   assert.match(printed.stdout, /^data-dir: \/d # ETCD_DATA_DIR$/m);
   assert.match(printed.stdout, /^election-timeout: 1000 # default$/m);
-  const again = node(["--config-file", file("yml", printed.stdout)]);
-  assert.deepEqual(again, node(args, { ETCD_DATA_DIR: "/d", D_ENGINE_LOG_LEVEL: "warn" }));
+  const reloaded = node(["--config-file", writeConfigFile("yml", printed.stdout)]);
+  assert.deepEqual(reloaded, node(args, { ETCD_DATA_DIR: "/d", D_ENGINE_LOG_LEVEL: "warn" }));
   const json = await run(["config", "print", "-o", "json", ...args]);
   const parsed = JSON.parse(json.stdout) as Readonly<Record<string, unknown>>;
   assert.equal(parsed["name"], "a: b");
@@ -756,13 +787,13 @@ test("config print emits a configuration file that reproduces the settings", asy
 });
 
 test("config check prints ok or the error", async () => {
-  assert.deepEqual(await run(["config", "check"]).then(({ code, stdout }) => [code, stdout]), [EXIT.done, "ok\n"]);
-  const wrong = await run(["config", "check", "--cert-file", "c"]);
-  assert.equal(wrong.code, EXIT.usage);
-  assert.match(wrong.stderr, /^d-engine: cert-file is given: key-file is needed too\n/);
-  const told = await run(["config", "check", "--snapshot-count", "5"]);
+  assert.deepEqual(await run(["config", "check"]).then(({ code, stdout }) => [code, stdout]), [EXIT.ok, "ok\n"]);
+  const invalid = await run(["config", "check", "--cert-file", "c"]);
+  assert.equal(invalid.code, EXIT.usage);
+  assert.match(invalid.stderr, /^d-engine: cert-file is given: key-file is needed too\n/);
+  const ignored = await run(["config", "check", "--snapshot-count", "5"]);
   assert.match(
-    told.stderr,
+    ignored.stderr,
     /snapshot-count \(flag\) changes nothing: the log is part of the data directory, and its size decides when it is cut/,
   );
 });
@@ -773,6 +804,6 @@ test("with --if-wiped replace, an existing member can ask the peers in --initial
     "--listen-peer-urls=http://127.0.0.1:1",
     "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2",
   ];
-  assert.equal(nodeConfig(load(args).config, true).engine.join, undefined);
-  assert.deepEqual(nodeConfig(load([...args, "--if-wiped=replace"]).config, true).engine.join, ["127.0.0.1:2"]);
+  assert.equal(buildNodeConfig(load(args).config, true).engine.join, undefined);
+  assert.deepEqual(buildNodeConfig(load([...args, "--if-wiped=replace"]).config, true).engine.join, ["127.0.0.1:2"]);
 });

@@ -7,30 +7,30 @@ import { createRequire } from "node:module";
 import path from "node:path";
 import type * as Toml from "smol-toml";
 import type * as Yaml from "yaml";
-import { flagValue, nearest, type CommandLine } from "../command-line.ts";
-import { durationMs } from "../duration.ts";
+import { parseBooleanFlag, closestMatch, type CommandLine } from "../command-line.ts";
+import { parseDurationMs } from "../duration.ts";
 import { ExitError, usageError } from "../exit.ts";
-import { environmentNames, settingNamed, SETTINGS, type Setting } from "./settings.ts";
+import { environmentNames, findSetting, SETTINGS, type Setting } from "./settings.ts";
 
 export type SettingValue = string | number | boolean | readonly string[];
 
-export interface Given {
+export interface ConfigEntry {
   readonly value: SettingValue;
   /** For example "flag", "ETCD_NAME" or "etcd.yml". */
   readonly source: string;
 }
 
 /** Settings by name. An unset setting has its default or is absent. */
-export type Config = ReadonlyMap<string, Given>;
+export type Config = ReadonlyMap<string, ConfigEntry>;
 
 /** A notice about the settings, for the operator. */
-export interface Remark {
+export interface Notice {
   readonly level: "info" | "warn";
   readonly text: string;
 }
 
 /** Variables with our prefix or etcd's that are not server settings. */
-const OTHER_NAMES = new Set([
+const NON_SETTING_VARIABLES = new Set([
   "D_ENGINE_CONFIG_FILE",
   "D_ENGINE_ENDPOINTS",
   "D_ENGINE_OUTPUT",
@@ -42,8 +42,8 @@ const OTHER_NAMES = new Set([
   "ETCD_CONFIG_FILE",
   "ETCD_UNSUPPORTED_ARCH",
 ]);
-const FILE_BYTES_MAX = 1 << 20;
-export const DEFAULT = "default";
+const CONFIG_FILE_BYTES_MAX = 1 << 20;
+export const DEFAULT_SOURCE = "default";
 const NANOSECONDS_IN_MS = 1e6;
 
 /**
@@ -53,11 +53,14 @@ const NANOSECONDS_IN_MS = 1e6;
 export function loadConfig(
   line: CommandLine,
   environment: Readonly<Record<string, string | undefined>>,
-): { readonly config: Config; readonly remarks: readonly Remark[] } {
-  const config = new Map<string, Given>();
+): { readonly config: Config; readonly notices: readonly Notice[] } {
+  const config = new Map<string, ConfigEntry>();
   for (const setting of SETTINGS)
-    if (setting.otherwise !== undefined)
-      config.set(setting.name, { value: fromText(setting, String(setting.otherwise), setting.name), source: DEFAULT });
+    if (setting.defaultValue !== undefined)
+      config.set(setting.name, {
+        value: parseSettingValue(setting, String(setting.defaultValue), setting.name),
+        source: DEFAULT_SOURCE,
+      });
   const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
   if (file !== undefined) readConfigFile(file, config);
   // Our variables come last so that they override etcd's.
@@ -65,87 +68,92 @@ export function loadConfig(
     for (const setting of SETTINGS) {
       for (const name of environmentNames(setting)) {
         const text = name.startsWith(prefix) ? environment[name] : undefined;
-        if (text !== undefined && text !== "") config.set(setting.name, { value: fromText(setting, text, name), source: name });
+        if (text !== undefined && text !== "")
+          config.set(setting.name, { value: parseSettingValue(setting, text, name), source: name });
       }
     }
   }
   for (const setting of SETTINGS) {
-    for (const name of [setting.name, ...(setting.also ?? [])]) {
+    for (const name of [setting.name, ...(setting.aliases ?? [])]) {
       if (!line.has(name)) continue;
       const text = setting.kind === "flag" ? String(line.flag(name)) : (line.text(name) ?? "");
-      if (text !== "") config.set(setting.name, { value: fromText(setting, text, `--${name}`), source: "flag" });
+      if (text !== "") config.set(setting.name, { value: parseSettingValue(setting, text, `--${name}`), source: "flag" });
     }
   }
   if (!config.has("data-dir"))
-    config.set("data-dir", { value: ownDirectory(String(config.get("name")?.value)), source: DEFAULT });
-  return { config, remarks: [...unknownVariables(environment), ...idleSettings(config)] };
+    config.set("data-dir", { value: defaultDataDir(String(config.get("name")?.value)), source: DEFAULT_SOURCE });
+  return { config, notices: [...unknownVariables(environment), ...ignoredSettingNotices(config)] };
 }
 
 /**
  * Returns a per-member default directory, because setups such as etcd's Procfile start several
  * members in one working directory.
  */
-function ownDirectory(name: string): string {
-  return name === DEFAULT ? "data" : `data-${name.replaceAll(/[/\\]/g, "_")}`;
+function defaultDataDir(name: string): string {
+  return name === DEFAULT_SOURCE ? "data" : `data-${name.replaceAll(/[/\\]/g, "_")}`;
 }
 
-function unknownVariables(environment: Readonly<Record<string, string | undefined>>): readonly Remark[] {
+function unknownVariables(environment: Readonly<Record<string, string | undefined>>): readonly Notice[] {
   const known = SETTINGS.flatMap(environmentNames);
   return Object.keys(environment).flatMap((name) => {
-    const isOurs = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
-    if (!isOurs || OTHER_NAMES.has(name) || known.includes(name)) return [];
-    const near = nearest(name, known);
+    const hasKnownPrefix = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
+    if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name)) return [];
+    const suggestion = closestMatch(name, known);
     return [
-      { level: "warn", text: `unrecognized environment variable ${name}${near === undefined ? "" : `; did you mean ${near}?`}` },
+      {
+        level: "warn",
+        text: `unrecognized environment variable ${name}${suggestion === undefined ? "" : `; did you mean ${suggestion}?`}`,
+      },
     ];
   });
 }
 
 /** Returns notices about settings that have no effect, grouped by reason. */
-function idleSettings(config: Config): readonly Remark[] {
+function ignoredSettingNotices(config: Config): readonly Notice[] {
   const names = new Map<string, string[]>();
   for (const [name, { value, source }] of config) {
-    const setting = settingNamed(name);
-    if (setting?.without === undefined || isUsual(setting, String(value))) continue;
-    names.set(setting.without, [...(names.get(setting.without) ?? []), `${name} (${source})`]);
+    const setting = findSetting(name);
+    if (setting?.ignoredReason === undefined || matchesBuiltInBehavior(setting, String(value))) continue;
+    names.set(setting.ignoredReason, [...(names.get(setting.ignoredReason) ?? []), `${name} (${source})`]);
   }
-  return [...names].map(([without, which]) => ({
+  return [...names].map(([reason, settingNames]) => ({
     level: "info",
-    text: `${which.join(", ")} ${which.length === 1 ? "is" : "are"} ignored: ${without}`,
+    text: `${settingNames.join(", ")} ${settingNames.length === 1 ? "is" : "are"} ignored: ${reason}`,
   }));
 }
 
 /** Returns whether an ignored setting's value matches what this server does anyway. */
-function isUsual({ kind, usual = [] }: Setting, text: string): boolean {
-  return text === "" || usual.includes(kind === "flag" ? String(flagValue(text)) : text);
+function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting, text: string): boolean {
+  return text === "" || equivalentValues.includes(kind === "flag" ? String(parseBooleanFlag(text)) : text);
 }
 
-function readConfigFile(file: string, config: Map<string, Given>): void {
+function readConfigFile(file: string, config: Map<string, ConfigEntry>): void {
   const source = path.basename(file);
-  let found: unknown;
+  let parsed: unknown;
   try {
-    if (statSync(file).size > FILE_BYTES_MAX) throw usageError(`configuration file ${file} exceeds ${FILE_BYTES_MAX >> 20} MiB`);
+    if (statSync(file).size > CONFIG_FILE_BYTES_MAX)
+      throw usageError(`configuration file ${file} exceeds ${CONFIG_FILE_BYTES_MAX >> 20} MiB`);
     const text = readFileSync(file, "utf8");
-    found = parseFile(file, text);
+    parsed = parseFile(file, text);
   } catch (cause) {
     if (cause instanceof ExitError) throw cause;
     throw usageError(`failed to read configuration file ${file}: ${(cause as NodeJS.ErrnoException).code ?? String(cause)}`);
   }
-  if (found === null || found === undefined) return;
-  if (typeof found !== "object" || Array.isArray(found))
+  if (parsed === null || parsed === undefined) return;
+  if (typeof parsed !== "object" || Array.isArray(parsed))
     throw usageError(`${file}: expected a mapping of settings, as in "name: value"`);
-  for (const [name, value] of flattened(found as Record<string, unknown>)) {
-    const setting = settingNamed(name);
+  for (const [name, value] of flattenSections(parsed as Record<string, unknown>)) {
+    const setting = findSetting(name);
     if (setting === undefined) {
-      const near = nearest(
+      const suggestion = closestMatch(
         name,
-        SETTINGS.map((each) => each.name),
+        SETTINGS.map((item) => item.name),
       );
-      throw usageError(`${file}: unknown setting ${name}${near === undefined ? "" : `; did you mean ${near}?`}`);
+      throw usageError(`${file}: unknown setting ${name}${suggestion === undefined ? "" : `; did you mean ${suggestion}?`}`);
     }
     // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;
-    config.set(setting.name, { value: fromFile(setting, value, `${file}: ${name}`), source });
+    config.set(setting.name, { value: parseFileValue(setting, value, `${file}: ${name}`), source });
   }
 }
 
@@ -159,54 +167,54 @@ const SECTIONS: Readonly<Record<string, (name: string) => string>> = {
   "socket-options": (name) => `socket-${name}`,
 };
 
-function flattened(file: Record<string, unknown>): readonly (readonly [string, unknown])[] {
+function flattenSections(file: Record<string, unknown>): readonly (readonly [string, unknown])[] {
   return Object.entries(file).flatMap(([name, value]): (readonly [string, unknown])[] => {
-    const nameOf = Object.hasOwn(SECTIONS, name) ? SECTIONS[name] : undefined;
-    if (nameOf === undefined) return [[name, value]];
+    const toSettingName = Object.hasOwn(SECTIONS, name) ? SECTIONS[name] : undefined;
+    if (toSettingName === undefined) return [[name, value]];
     if (value === null) return [];
     if (typeof value !== "object" || Array.isArray(value)) throw usageError(`${name}: expected a mapping of nested settings`);
-    return Object.entries(value).map(([inner, its]) => [nameOf(inner), its] as const);
+    return Object.entries(value).map(([key, nestedValue]) => [toSettingName(key), nestedValue] as const);
   });
 }
 
-function fromFile(setting: Setting, value: unknown, where: string): SettingValue {
-  if (Array.isArray(value) && value.every((each) => typeof each === "string"))
-    return setting.kind === "list" ? value : fromText(setting, value.join(","), where);
+function parseFileValue(setting: Setting, value: unknown, origin: string): SettingValue {
+  if (Array.isArray(value) && value.every((item) => typeof item === "string"))
+    return setting.kind === "list" ? value : parseSettingValue(setting, value.join(","), origin);
   // Go reads a bare number as nanoseconds where it expects a duration.
   if (setting.kind === "duration" && typeof value === "number" && value >= 0) return value / NANOSECONDS_IN_MS;
   if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
-    return fromText(setting, String(value), where);
-  throw usageError(`${where}: invalid value ${JSON.stringify(value)}`);
+    return parseSettingValue(setting, String(value), origin);
+  throw usageError(`${origin}: invalid value ${JSON.stringify(value)}`);
 }
 
-function fromText(setting: Setting, given: string, where: string): SettingValue {
+function parseSettingValue(setting: Setting, input: string, origin: string): SettingValue {
   const { kind, choices, synonyms = {} } = setting;
-  const text = Object.hasOwn(synonyms, given) ? (synonyms[given] ?? "") : given;
-  if (setting.isStrict === true && !isUsual(setting, text))
-    throw usageError(`${where}: ${JSON.stringify(text)} is not supported: ${setting.without ?? ""}`);
+  const text = Object.hasOwn(synonyms, input) ? (synonyms[input] ?? "") : input;
+  if (setting.isStrict === true && !matchesBuiltInBehavior(setting, text))
+    throw usageError(`${origin}: ${JSON.stringify(text)} is not supported: ${setting.ignoredReason ?? ""}`);
   if (choices?.includes(text) === false)
-    throw usageError(`${where} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
+    throw usageError(`${origin} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
   switch (kind) {
     case "flag": {
-      const value = flagValue(text);
-      if (value === undefined) throw usageError(`${where} must be true or false, not ${JSON.stringify(text)}`);
+      const value = parseBooleanFlag(text);
+      if (value === undefined) throw usageError(`${origin} must be true or false, not ${JSON.stringify(text)}`);
       return value;
     }
     case "number": {
       const value = Number(text);
       if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(value))
-        throw usageError(`${where} must be an integer, not ${JSON.stringify(text)}`);
+        throw usageError(`${origin} must be an integer, not ${JSON.stringify(text)}`);
       return value;
     }
     case "milliseconds":
-      return /^\d{1,12}$/.test(text) ? Number(text) : durationMs(text, where);
+      return /^\d{1,12}$/.test(text) ? Number(text) : parseDurationMs(text, origin);
     case "duration":
-      return text === "0" ? 0 : durationMs(text, where);
+      return text === "0" ? 0 : parseDurationMs(text, origin);
     case "list":
       return text
         .split(",")
-        .map((each) => each.trim())
-        .filter((each) => each !== "");
+        .map((item) => item.trim())
+        .filter((item) => item !== "");
     default:
       return text;
   }
@@ -222,7 +230,7 @@ function parseFile(file: string, text: string): unknown {
   try {
     return (parser.parse as (text: string) => unknown)(text);
   } catch (cause) {
-    const isMistake = cause instanceof ("TomlError" in parser ? parser.TomlError : parser.YAMLParseError);
-    throw isMistake ? usageError(`${file}: ${cause.message}`) : cause;
+    const isSyntaxError = cause instanceof ("TomlError" in parser ? parser.TomlError : parser.YAMLParseError);
+    throw isSyntaxError ? usageError(`${file}: ${cause.message}`) : cause;
   }
 }

@@ -1,67 +1,69 @@
 /** Maps settings to the `auth` option of serve(): tokens, passwords and certificate users. */
-import { TOKEN_TTLS, type AuthOptions, type OidcOptions } from "../../api/logins/login-options.ts";
+import { TOKEN_TTL_MS_RANGE, type AuthOptions, type OidcOptions } from "../../api/logins/login-options.ts";
 import type { SignedTokenOptions } from "../../api/logins/token-keys.ts";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
-import { durationMs } from "../duration.ts";
+import { parseDurationMs } from "../duration.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
-const JWT_PARTS: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl"];
+const JWT_OPTION_NAMES: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl"];
 
 /** Throws ExitError (usage). */
-export function authOptionsOf(settings: SettingsReader): AuthOptions {
+export function parseAuthOptions(settings: SettingsReader): AuthOptions {
   const certificateUser = settings.text("client-cert-user") as AuthOptions["certificateUser"];
   if ((certificateUser ?? "none") !== "none" && settings.text("trusted-ca-file") === undefined)
     throw usageError("client-cert-user requires trusted-ca-file");
   return {
-    ...tokensOf(settings),
-    oidc: oidcOf(settings),
-    bcryptCost: costOf(settings),
+    ...parseTokenOptions(settings),
+    oidc: parseOidcOptions(settings),
+    bcryptCost: parseBcryptCost(settings),
     // As in etcd, trusted-ca-file alone admits client certificates but does not map them to users.
     certificateUser: certificateUser ?? (settings.flag("client-cert-auth") ? "cn" : "none"),
     endStreamsWithToken: settings.flag("auth-token-ends-streams"),
   };
 }
 
-function tokensOf(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | "tokenTtlMs"> {
+function parseTokenOptions(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | "tokenTtlMs"> {
   const [kind, ...pairs] = (settings.text("auth-token") ?? "simple").split(",");
   if (kind === "simple") {
     // As in etcd, 0 means the default.
-    const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTLS.max / 1_000 }) ?? 0;
+    const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTL_MS_RANGE.max / 1_000 }) ?? 0;
     return { tokenTtlMs: seconds === 0 ? undefined : seconds * 1_000 };
   }
   if (kind !== "jwt") throw usageError("auth-token must start with simple or jwt");
-  const parts = new Map<string, string>();
+  const jwtOptions = new Map<string, string>();
   for (const pair of pairs) {
     const [, name = "", value = ""] = /^([^=]*)=(.*)$/.exec(pair) ?? [];
-    if (!JWT_PARTS.includes(name) || parts.has(name))
-      throw usageError(`auth-token: jwt options must be NAME=VALUE pairs, with each of ${JWT_PARTS.join(", ")} at most once`);
-    if (value !== "") parts.set(name, value);
+    if (!JWT_OPTION_NAMES.includes(name) || jwtOptions.has(name))
+      throw usageError(
+        `auth-token: jwt options must be NAME=VALUE pairs, with each of ${JWT_OPTION_NAMES.join(", ")} at most once`,
+      );
+    if (value !== "") jwtOptions.set(name, value);
   }
-  const ttl = parts.get("ttl");
+  const ttl = jwtOptions.get("ttl");
   return {
-    tokenTtlMs: ttl === undefined ? undefined : Math.ceil(durationMs(ttl, "ttl of auth-token")),
+    tokenTtlMs: ttl === undefined ? undefined : Math.ceil(parseDurationMs(ttl, "ttl of auth-token")),
     signedTokens: {
-      algorithm: parts.get("sign-method") as SignedTokenOptions["algorithm"],
-      privateKey: parts.get("priv-key"),
-      publicKey: parts.get("pub-key"),
+      algorithm: jwtOptions.get("sign-method") as SignedTokenOptions["algorithm"],
+      privateKey: jwtOptions.get("priv-key"),
+      publicKey: jwtOptions.get("pub-key"),
     },
   };
 }
 
 /** As in etcd, an out-of-range cost falls back to the default. */
-function costOf(settings: SettingsReader): number {
-  const { min, max, usual } = BCRYPT_COSTS;
-  const cost = settings.number("bcrypt-cost") ?? usual;
+function parseBcryptCost(settings: SettingsReader): number {
+  const { min, max, default: defaultCost } = BCRYPT_COSTS;
+  const cost = settings.number("bcrypt-cost") ?? defaultCost;
   if (cost >= min && cost <= max) return cost;
-  settings.warn(`bcrypt-cost ${cost} is outside the range ${min} to ${max}; using ${usual}`);
-  return usual;
+  settings.warn(`bcrypt-cost ${cost} is outside the range ${min} to ${max}; using ${defaultCost}`);
+  return defaultCost;
 }
 
-function oidcOf(settings: SettingsReader): OidcOptions | undefined {
+function parseOidcOptions(settings: SettingsReader): OidcOptions | undefined {
   const issuer = settings.text("oidc-issuer");
   const audience = settings.list("oidc-audience");
-  const more = {
+  const optional = {
     userClaim: settings.text("oidc-user-claim"),
     rolesClaim: settings.text("oidc-roles-claim"),
     allowRoot: settings.flag("oidc-allow-root") || undefined,
@@ -72,7 +74,7 @@ function oidcOf(settings: SettingsReader): OidcOptions | undefined {
     bearerTokenFile: settings.text("oidc-bearer-token-file"),
     allowHttp: settings.flag("oidc-allow-http") || undefined,
   };
-  if (issuer !== undefined && audience !== undefined) return { issuer, audience, ...more };
-  if ([issuer, audience, ...Object.values(more)].every((value) => value === undefined)) return undefined;
+  if (issuer !== undefined && audience !== undefined) return { issuer, audience, ...optional };
+  if ([issuer, audience, ...Object.values(optional)].every((value) => value === undefined)) return undefined;
   throw usageError("OpenID Connect requires both oidc-issuer and oidc-audience");
 }

@@ -1,19 +1,26 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
-import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN } from "../../client/options/engine-options.ts";
+import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN_DEFAULT } from "../../client/options/engine-options.ts";
 import { WATCHERS_CEILING } from "../../client/options/memory-bounds.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
-import { FRONT_ENDS_MAX, STREAMS_CEILING } from "../../server/serve-options.ts";
-import { durationMs } from "../duration.ts";
-import { type OwnCertificate, ownCertificate } from "../certificates/own-certificate.ts";
+import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/serve-options.ts";
+import { parseDurationMs } from "../duration.ts";
+import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/own-certificate.ts";
 import { usageError } from "../exit.ts";
-import { auditOf } from "./audit-config.ts";
-import { clientListeners } from "./client-config.ts";
-import type { Config, Remark } from "./load-config.ts";
-import { authOptionsOf } from "./login-config.ts";
-import { bootstrapOf, joinOf, membersOf, peerOf, timeOrNever, type MemberAddressList } from "./peer-config.ts";
+import { parseAuditOptions } from "./audit-config.ts";
+import { parseClientListeners } from "./client-config.ts";
+import type { Config, Notice } from "./load-config.ts";
+import { parseAuthOptions } from "./login-config.ts";
+import {
+  parseBootstrapMembers,
+  parseJoinAddresses,
+  parseInitialCluster,
+  parsePeerOptions,
+  durationOrNever,
+  type MemberAddressList,
+} from "./peer-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
 
 export interface NodeConfig {
@@ -25,7 +32,7 @@ export interface NodeConfig {
   readonly logFormat: "text" | "json" | undefined;
   readonly logOutputs: readonly string[];
   /** Whether the member must already have data. */
-  readonly wantsData: boolean;
+  readonly isExistingCluster: boolean;
   /** Whether the member leaves its cluster when a signal stops it. */
   readonly leavesOnStop: boolean;
   /**
@@ -36,57 +43,58 @@ export interface NodeConfig {
   /** The members listed in initial-cluster. */
   readonly members: MemberAddressList | undefined;
   /** Certificates that have yet to be generated (config/auto-tls.ts). */
-  readonly ownCertificates: readonly OwnCertificate[];
-  readonly remarks: readonly Remark[];
+  readonly selfSignedCertificates: readonly SelfSignedCertificateRequest[];
+  readonly notices: readonly Notice[];
 }
 
 const HOUR_MS = 3_600_000;
 /** Allowed message overhead on top of the maximum request size, the same as in etcd. */
-const ENVELOPE_BYTES = 524_288;
+const GRPC_OVERHEAD_BYTES = 524_288;
 
 /**
- * Throws ExitError (usage) if settings conflict. `isFounded` means that the data directory already
+ * Throws ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already
  * belongs to a member, in which case initial-cluster is ignored, as in etcd.
  */
-export function nodeConfig(config: Config, isFounded = false): NodeConfig {
+export function buildNodeConfig(config: Config, isBootstrapped = false): NodeConfig {
   const settings = new SettingsReader(config);
   const name = settings.text("name") ?? "";
-  const wantsData = settings.text("initial-cluster-state") === "existing";
-  const listed = settings.text("initial-cluster");
+  const isExistingCluster = settings.text("initial-cluster-state") === "existing";
+  const initialCluster = settings.text("initial-cluster");
   // `etcdctl member add` also lists unstarted members, which have no name yet.
-  const list = isFounded || wantsData ? listed?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : listed;
-  const members = isFounded ? membersOf(list) : bootstrapOf(list, name);
-  const { peer, ownCertificate: ownOfPeer } = peerOf(settings, members);
-  const replaces = settings.text("if-wiped") === "replace";
+  const list =
+    isBootstrapped || isExistingCluster ? initialCluster?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : initialCluster;
+  const members = isBootstrapped ? parseInitialCluster(list) : parseBootstrapMembers(list, name);
+  const { peer, selfSignedCertificate: peerSelfSigned } = parsePeerOptions(settings, members);
+  const replacesIfWiped = settings.text("if-wiped") === "replace";
   // An existing member looks there for peers that have moved, and asks them for a replacement if it is corrupt.
   const join =
-    isFounded && peer === undefined
+    isBootstrapped && peer === undefined
       ? undefined
-      : joinOf(settings, (isFounded ? replaces : wantsData) ? members : undefined, name);
-  if (!isFounded && peer === undefined && members !== undefined && Object.keys(members).length > 1)
+      : parseJoinAddresses(settings, (isBootstrapped ? replacesIfWiped : isExistingCluster) ? members : undefined, name);
+  if (!isBootstrapped && peer === undefined && members !== undefined && Object.keys(members).length > 1)
     throw usageError("listen-peer-urls is required when initial-cluster lists other members");
   const requestBytesMax = settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }) ?? 0;
-  const { serve, metrics, ownCertificate } = clientListeners(settings);
+  const { serve, metrics, selfSignedCertificate: clientSelfSigned } = parseClientListeners(settings);
   return {
     engine: {
       dataDir: settings.text("data-dir") ?? "",
       name,
       peer,
       // A bootstrapped member uses its stored list, since the setting may have changed.
-      bootstrap: peer === undefined || isFounded || wantsData || join !== undefined ? undefined : members,
+      bootstrap: peer === undefined || isBootstrapped || isExistingCluster || join !== undefined ? undefined : members,
       bootstrapToken: settings.text("initial-cluster-token") || undefined,
       join,
       role: settings.flag("learner") ? "learner" : undefined,
-      ifWiped: replaces ? "replace" : undefined,
+      ifWiped: replacesIfWiped ? "replace" : undefined,
       heartbeatMs: settings.number("heartbeat-interval"),
       electionTimeoutMs: settings.number("election-timeout"),
-      history: historyOf(settings),
-      finishUpgradeAfterMs: timeOrNever(settings, "finish-upgrade-after"),
+      history: parseHistoryOptions(settings),
+      finishUpgradeAfterMs: durationOrNever(settings, "finish-upgrade-after"),
       waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
       unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
-      audit: auditOf(settings),
+      audit: parseAuditOptions(settings),
       limits: {
-        dataBytesMax: quotaOf(settings),
+        dataBytesMax: parseQuota(settings),
         txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
         requestBytesMax,
         watchersMax: settings.number("max-watches", { max: WATCHERS_CEILING }),
@@ -94,35 +102,35 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
     },
     serve: {
       ...serve,
-      auth: authOptionsOf(settings),
-      requestBytesMax: requestBytesMax + ENVELOPE_BYTES,
-      concurrentStreamsMax: settings.number("max-concurrent-streams", { max: STREAMS_CEILING }),
-      watchProgressNotifyMs: progressNotifyOf(settings),
+      auth: parseAuthOptions(settings),
+      requestBytesMax: requestBytesMax + GRPC_OVERHEAD_BYTES,
+      concurrentStreamsMax: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
+      watchProgressNotifyMs: parseProgressNotifyMs(settings),
       keepaliveMs: settings.number("grpc-keepalive-interval", { max: TIMER_MS_MAX }),
       keepaliveTimeoutMs: settings.number("grpc-keepalive-timeout", { min: 1, max: TIMER_MS_MAX }),
-      frontEnds: settings.number("front-ends", { min: 1, max: FRONT_ENDS_MAX }),
+      serverThreads: settings.number("server-threads", { min: 1, max: SERVER_THREADS_MAX }),
     },
     metrics,
     logLevel: settings.flag("debug") ? "debug" : ((settings.text("log-level") as NodeConfig["logLevel"] | undefined) ?? "info"),
     logFormat: settings.text("log-format") as NodeConfig["logFormat"],
     logOutputs: settings.list("log-outputs") ?? [],
-    wantsData,
+    isExistingCluster,
     leavesOnStop: settings.flag("leave-on-stop"),
     forcesNewCluster: settings.flag("force-new-cluster"),
     members,
-    ownCertificates: [ownCertificate, ownOfPeer].filter((each) => each !== undefined),
-    remarks: settings.remarks,
+    selfSignedCertificates: [clientSelfSigned, peerSelfSigned].filter((request) => request !== undefined),
+    notices: settings.notices,
   };
 }
 
 /** As in etcd, 0 means the default and a negative number disables the quota. */
-function quotaOf(settings: SettingsReader): number | undefined {
+function parseQuota(settings: SettingsReader): number | undefined {
   const quota = settings.number("quota-backend-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
   return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
 }
 
 /** As in etcd, 0 means the default. */
-function progressNotifyOf(settings: SettingsReader): number | undefined {
+function parseProgressNotifyMs(settings: SettingsReader): number | undefined {
   const ms = settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) ?? 0;
   return ms === 0 ? undefined : Math.max(1, Math.round(ms));
 }
@@ -131,7 +139,7 @@ function progressNotifyOf(settings: SettingsReader): number | undefined {
  * Maps etcd's auto-compaction settings to history retention. A bare number is hours, or revisions
  * if auto-compaction-mode says so.
  */
-function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undefined {
+function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
   const retention = settings.text("auto-compaction-retention");
   if (retention === undefined) return undefined;
   if (/^0[a-z]*$/.test(retention)) return "forever";
@@ -142,11 +150,11 @@ function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undef
     if (!Number.isSafeInteger(revisions)) throw usageError(`auto-compaction-retention ${retention} is too large`);
     return {
       ms: Number.POSITIVE_INFINITY,
-      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN),
+      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN_DEFAULT),
       revisionsMax: revisions,
     };
   }
-  const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : durationMs(retention, "auto-compaction-retention");
+  const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : parseDurationMs(retention, "auto-compaction-retention");
   return { ms };
 }
 
@@ -155,13 +163,13 @@ function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undef
  * `isKept`, they are stored in the data directory for reuse.
  */
 export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
-  const { engine, serve, ownCertificates } = settings;
+  const { engine, serve, selfSignedCertificates } = settings;
   const dataDir = isKept && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
   let { tls } = serve;
   let { peer } = engine;
-  for (const wanted of ownCertificates) {
+  for (const wanted of selfSignedCertificates) {
     // oxlint-disable-next-line no-await-in-loop -- two at most
-    const files = await ownCertificate(wanted, dataDir);
+    const files = await ensureSelfSignedCertificate(wanted, dataDir);
     if (wanted.use === "client") tls = { ...tls, ...files };
     else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };
   }

@@ -7,73 +7,73 @@
  */
 import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { foundedMember, hasJoined } from "../../client/opening/founded-member.ts";
+import { readMemberIdentity, hasJoined } from "../../client/opening/founded-member.ts";
 import { isRemoved } from "../../client/opening/removed-member.ts";
 import { resolveOptions } from "../../client/options/engine-options.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
-import { OWN_CERTIFICATES } from "../certificates/own-certificate.ts";
+import { SELF_SIGNED_DIRECTORY } from "../certificates/own-certificate.ts";
 import type { CommandLine } from "../command-line.ts";
-import type { World } from "../command.ts";
+import type { ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { startError } from "../serving/start-error.ts";
-import { withDiscovered } from "./discovery.ts";
-import { DEFAULT, loadConfig, type Config, type Remark } from "./load-config.ts";
-import { nodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
+import { toStartupError } from "../serving/start-error.ts";
+import { discoverMembers } from "./discovery.ts";
+import { DEFAULT_SOURCE, loadConfig, type Config, type Notice } from "./load-config.ts";
+import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 
-export interface ReadConfig {
+export interface ValidatedConfig {
   readonly config: Config;
   readonly settings: NodeConfig;
-  readonly remarks: readonly Remark[];
+  readonly notices: readonly Notice[];
 }
 
 /**
  * Rejects with the ExitError that `serve` would exit with. If `isServing`, auto-tls certificates
  * are generated and stored.
  */
-export async function readConfig(line: CommandLine, { environment }: World, isServing: boolean): Promise<ReadConfig> {
+export async function readConfig(line: CommandLine, { environment }: ProcessIo, isServing: boolean): Promise<ValidatedConfig> {
   const loaded = loadConfig(line, environment);
   const dataDir = String(loaded.config.get("data-dir")?.value);
-  const founded = foundedMember(dataDir);
-  const { remarks } = loaded;
-  const config = withFoundedName(loaded.config, founded?.name);
-  const discovered = await withDiscovered(config, founded);
+  const existing = readMemberIdentity(dataDir);
+  const { notices } = loaded;
+  const config = withStoredName(loaded.config, existing?.name);
+  const discovered = await discoverMembers(config, existing);
   // The peers' addresses are still needed by a node that has no cluster yet, and by a removed one
   // that may rejoin.
-  const comesBack = isRemoved(founded) && config.get("if-wiped")?.value === "replace";
-  const hasCluster = founded !== undefined && founded.phase !== "joining" && founded.phase !== "founding";
-  const asked = nodeConfig(discovered.config, hasCluster && !comesBack);
-  if (dataDir !== "memory:") checkDirectory(path.resolve(dataDir), asked);
-  const settings = await withOwnCertificates(asked, isServing);
+  const mayRejoin = isRemoved(existing) && config.get("if-wiped")?.value === "replace";
+  const hasCluster = existing !== undefined && existing.phase !== "joining" && existing.phase !== "bootstrapping";
+  const requested = buildNodeConfig(discovered.config, hasCluster && !mayRejoin);
+  if (dataDir !== "memory:") checkDirectory(path.resolve(dataDir), requested);
+  const settings = await withOwnCertificates(requested, isServing);
   try {
     resolveOptions(settings.engine);
     resolveServeOptions(settings.serve);
   } catch (error) {
-    throw startError(error);
+    throw toStartupError(error);
   }
-  const ignored = !hasCluster || hasJoined(founded) ? undefined : otherMembers(founded.bootstrap, settings);
+  const mismatch = !hasCluster || hasJoined(existing) ? undefined : checkInitialCluster(existing.bootstrap, settings);
   return {
     config,
     settings,
-    remarks: [...remarks, ...discovered.remarks, ...settings.remarks, ...(ignored === undefined ? [] : [ignored])],
+    notices: [...notices, ...discovered.notices, ...settings.notices, ...(mismatch === undefined ? [] : [mismatch])],
   };
 }
 
 /** An existing member keeps its name unless one is set explicitly. */
-function withFoundedName(config: Config, name: string | undefined): Config {
-  if (name === undefined || config.get("name")?.source !== DEFAULT) return config;
+function withStoredName(config: Config, name: string | undefined): Config {
+  if (name === undefined || config.get("name")?.source !== DEFAULT_SOURCE) return config;
   return new Map([...config, ["name", { value: name, source: "data-dir" }]]);
 }
 
-function checkDirectory(dataDir: string, { wantsData, engine }: NodeConfig): void {
-  if (wantsData && engine.join === undefined && !hasData(dataDir)) {
+function checkDirectory(dataDir: string, { isExistingCluster, engine }: NodeConfig): void {
+  if (isExistingCluster && engine.join === undefined && !hasData(dataDir)) {
     throw new ExitError(
-      EXIT.refused,
+      EXIT.rejected,
       `initial-cluster-state is existing, but ${dataDir} is empty and neither join nor initial-cluster lists another member to join`,
     );
   }
-  if (isEtcds(dataDir)) {
+  if (isEtcdDataDir(dataDir)) {
     throw new ExitError(
-      EXIT.refused,
+      EXIT.rejected,
       `${dataDir} contains etcd data, which d-engine cannot read, so it would start empty: use a separate data directory`,
     );
   }
@@ -81,7 +81,7 @@ function checkDirectory(dataDir: string, { wantsData, engine }: NodeConfig): voi
 
 function hasData(directory: string): boolean {
   try {
-    return readdirSync(directory).some((name) => name !== OWN_CERTIFICATES);
+    return readdirSync(directory).some((name) => name !== SELF_SIGNED_DIRECTORY);
   } catch {
     return false;
   }
@@ -91,7 +91,7 @@ function hasData(directory: string): boolean {
  * Returns whether a directory holds etcd data. If this server started there with an empty store,
  * the operator could think that the data was lost.
  */
-function isEtcds(directory: string): boolean {
+function isEtcdDataDir(directory: string): boolean {
   const has = (...names: readonly string[]): boolean => existsSync(path.join(directory, ...names));
   return !has("identity") && (has("member", "wal") || has("member", "snap"));
 }
@@ -100,26 +100,26 @@ function isEtcds(directory: string): boolean {
  * Warns if initial-cluster differs from the list that this member was bootstrapped with. As in
  * etcd, the stored list wins. Returns undefined if they match.
  */
-function otherMembers(
-  founded: Readonly<Record<string, string>> | undefined,
+function checkInitialCluster(
+  stored: Readonly<Record<string, string>> | undefined,
   { engine, members }: NodeConfig,
-): Remark | undefined {
+): Notice | undefined {
   if (members === undefined) return undefined;
-  const own = founded ?? { [engine.name ?? ""]: "" };
+  const storedMembers = stored ?? { [engine.name ?? ""]: "" };
   const names = Object.keys(members);
   // A member that was bootstrapped alone had no peer address.
   const isSame =
-    names.length === Object.keys(own).length &&
-    names.every((name) => (founded === undefined ? name in own : members[name] === own[name]));
+    names.length === Object.keys(storedMembers).length &&
+    names.every((name) => (stored === undefined ? name in storedMembers : members[name] === storedMembers[name]));
   if (isSame) return undefined;
-  const foundedWith = founded === undefined ? "this member alone" : listOf(founded);
+  const bootstrappedWith = stored === undefined ? "this member alone" : formatMembers(stored);
   return {
     level: "warn",
-    text: `initial-cluster ${listOf(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${foundedWith}`,
+    text: `initial-cluster ${formatMembers(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`,
   };
 }
 
-function listOf(members: Readonly<Record<string, string>>): string {
+function formatMembers(members: Readonly<Record<string, string>>): string {
   return Object.entries(members)
     .map(([name, address]) => `${name}=${address}`)
     .join(",");

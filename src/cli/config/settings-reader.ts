@@ -1,9 +1,9 @@
 /** Typed accessors for settings. Also collects notices about them. */
 import { usageError } from "../exit.ts";
-import type { Config, Remark } from "./load-config.ts";
+import type { Config, Notice } from "./load-config.ts";
 
 export class SettingsReader {
-  readonly remarks: Remark[] = [];
+  readonly notices: Notice[] = [];
   readonly #config: Config;
 
   constructor(config: Config) {
@@ -39,6 +39,6 @@ export class SettingsReader {
   }
 
   warn(text: string): void {
-    this.remarks.push({ level: "warn", text });
+    this.notices.push({ level: "warn", text });
   }
 }

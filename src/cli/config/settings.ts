@@ -4,12 +4,12 @@
  * `ETCD_DATA_DIR`). The table drives all three, and docs/cli.md is generated from it.
  *
  * It covers every flag of etcd 3.4 to 3.7. Flags that apply here are honored. Flags that have no
- * effect are accepted with a log message (`without`). Flags are rejected (`isStrict`) if the
+ * effect are accepted with a log message (`ignoredReason`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
 import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_DENIALS_PER_SECOND_DEFAULT } from "../../client/audit/audit-options.ts";
 import { TXN_OPS_CEILING } from "../../core/kv/limits.ts";
-import { STREAMS_CEILING } from "../../server/serve-options.ts";
+import { CONCURRENT_STREAMS_CEILING } from "../../server/serve-options.ts";
 import type { OptionKind } from "../command-line.ts";
 
 /**
@@ -28,19 +28,19 @@ export interface Setting {
   /** Other values that etcd accepts, each mapped to one of `choices`. */
   readonly synonyms?: Readonly<Record<string, string>>;
   /** The default value. */
-  readonly otherwise?: string | number | boolean;
+  readonly defaultValue?: string | number | boolean;
   /** Why the setting has no effect here. Included in the log message. */
-  readonly without?: string;
-  /** With `without`: values that match what this server does anyway, and are not logged. */
-  readonly usual?: readonly string[];
-  /** With `without`: only the usual values are accepted. */
+  readonly ignoredReason?: string;
+  /** With `ignoredReason`: values that match what this server does anyway, and are not logged. */
+  readonly equivalentValues?: readonly string[];
+  /** With `ignoredReason`: only the usual values are accepted. */
   readonly isStrict?: true;
   /** Aliases, for example from older versions of etcd. */
-  readonly also?: readonly string[];
+  readonly aliases?: readonly string[];
 }
 
-const ACTING: readonly Setting[] = [
-  { name: "name", kind: "text", value: "NAME", help: "Name of this member, stored with its data", otherwise: "default" },
+const SUPPORTED: readonly Setting[] = [
+  { name: "name", kind: "text", value: "NAME", help: "Name of this member, stored with its data", defaultValue: "default" },
   {
     name: "data-dir",
     kind: "text",
@@ -52,7 +52,7 @@ const ACTING: readonly Setting[] = [
     kind: "list",
     value: "URLS",
     help: "URLs to listen on for client traffic: http, https, or unix and unixs with a path",
-    otherwise: "http://127.0.0.1:2379",
+    defaultValue: "http://127.0.0.1:2379",
   },
   { name: "listen-client-http-urls", kind: "list", value: "URLS", help: "Additional URLs to listen on for client traffic" },
   {
@@ -108,43 +108,43 @@ const ACTING: readonly Setting[] = [
     kind: "text",
     choices: ["new", "existing"],
     help: "Initial cluster state. With existing, a member that has no data joins the existing cluster",
-    otherwise: "new",
+    defaultValue: "new",
   },
   { name: "learner", kind: "flag", help: "Remain a learner after joining, to serve as a read replica" },
   {
     name: "if-wiped",
     kind: "text",
-    choices: ["refuse", "replace"],
+    choices: ["fail", "replace"],
     help: "With replace, rejoin as a new member if this member's data is lost or corrupt, or it was removed",
-    otherwise: "refuse",
+    defaultValue: "fail",
   },
   {
     name: "replace-after",
     kind: "duration",
     value: "TIME",
     help: "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
-    otherwise: "10m",
+    defaultValue: "10m",
   },
   {
     name: "remove-after",
     kind: "duration",
     value: "TIME",
     help: "Remove a learner after it has been unreachable for this long (0s to disable)",
-    otherwise: "24h",
+    defaultValue: "24h",
   },
   {
     name: "finish-upgrade-after",
     kind: "duration",
     value: "TIME",
     help: "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
-    otherwise: "24h",
+    defaultValue: "24h",
   },
   {
     name: "priority",
     kind: "number",
     value: "NUMBER",
     help: "Leadership priority, 0 to 100. This member leads if no other voter has a higher one",
-    otherwise: 0,
+    defaultValue: 0,
   },
   {
     name: "leave-on-stop",
@@ -161,35 +161,35 @@ const ACTING: readonly Setting[] = [
     kind: "milliseconds",
     value: "MS",
     help: "Interval between leader heartbeats",
-    otherwise: 100,
+    defaultValue: 100,
   },
   {
     name: "election-timeout",
     kind: "milliseconds",
     value: "MS",
     help: "Time without a leader before starting an election",
-    otherwise: 1000,
+    defaultValue: 1000,
   },
   {
     name: "quota-backend-bytes",
     kind: "number",
     value: "BYTES",
     help: "Size quota for data and history, up to 4 GiB. 0 means a quarter of memory, capped at 2 GiB",
-    otherwise: 0,
+    defaultValue: 0,
   },
   {
     name: "max-request-bytes",
     kind: "number",
     value: "BYTES",
     help: "Maximum size of a request, up to 16 MiB",
-    otherwise: 1_572_864,
+    defaultValue: 1_572_864,
   },
   {
     name: "max-txn-ops",
     kind: "number",
     value: "COUNT",
     help: `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`,
-    otherwise: 128,
+    defaultValue: 128,
   },
   {
     name: "max-watches",
@@ -202,14 +202,14 @@ const ACTING: readonly Setting[] = [
     kind: "text",
     choices: ["periodic", "revision"],
     help: "Interpret auto-compaction-retention as a duration or as a number of revisions",
-    otherwise: "periodic",
+    defaultValue: "periodic",
   },
   {
     name: "auto-compaction-retention",
     kind: "text",
     value: "TIME|COUNT",
     help: "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
-    otherwise: "1h",
+    defaultValue: "1h",
   },
   { name: "cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to clients" },
   { name: "key-file", kind: "text", value: "FILE", help: "Private key for cert-file" },
@@ -260,14 +260,14 @@ const ACTING: readonly Setting[] = [
     kind: "text",
     value: "KIND",
     help: "Type of auth token to issue: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
-    otherwise: "simple",
+    defaultValue: "simple",
   },
   {
     name: "auth-token-ttl",
     kind: "number",
     value: "SECONDS",
     help: "Idle time after which a simple token expires",
-    otherwise: 300,
+    defaultValue: 300,
   },
   { name: "auth-token-ends-streams", kind: "flag", help: "Close a watch or other stream when its token expires" },
   {
@@ -275,7 +275,7 @@ const ACTING: readonly Setting[] = [
     kind: "number",
     value: "COST",
     help: "bcrypt cost factor for hashing new passwords, 4 to 31",
-    otherwise: 10,
+    defaultValue: 10,
   },
   { name: "oidc-issuer", kind: "text", value: "URL", help: "Also accept tokens from this OpenID Connect (OIDC) issuer" },
   {
@@ -319,14 +319,14 @@ const ACTING: readonly Setting[] = [
     kind: "text",
     choices: ["TLS1.2", "TLS1.3"],
     help: "Minimum TLS version for clients",
-    otherwise: "TLS1.2",
+    defaultValue: "TLS1.2",
   },
   {
     name: "tls-max-version",
     kind: "text",
     choices: ["TLS1.2", "TLS1.3"],
     help: "Maximum TLS version for clients",
-    otherwise: "TLS1.3",
+    defaultValue: "TLS1.3",
   },
   {
     name: "join-key-file",
@@ -383,7 +383,7 @@ const ACTING: readonly Setting[] = [
     kind: "number",
     value: "YEARS",
     help: "Validity period of self-signed certificates, up to 100 years. They are renewed before they expire",
-    otherwise: 1,
+    defaultValue: 1,
   },
   {
     name: "insecure",
@@ -394,22 +394,22 @@ const ACTING: readonly Setting[] = [
     name: "max-concurrent-streams",
     kind: "number",
     value: "COUNT",
-    help: `Maximum number of concurrent streams per connection, up to ${STREAMS_CEILING}`,
-    otherwise: 10_000,
+    help: `Maximum number of concurrent streams per connection, up to ${CONCURRENT_STREAMS_CEILING}`,
+    defaultValue: 10_000,
   },
   {
     name: "grpc-keepalive-interval",
     kind: "duration",
     value: "TIME",
     help: "Send a keepalive ping to a client that has been idle for this long (0s to disable)",
-    otherwise: "1m",
+    defaultValue: "1m",
   },
   {
     name: "grpc-keepalive-timeout",
     kind: "duration",
     value: "TIME",
     help: "Time to wait for a keepalive response before closing the connection",
-    otherwise: "20s",
+    defaultValue: "20s",
   },
   {
     name: "listen-metrics-urls",
@@ -428,11 +428,11 @@ const ACTING: readonly Setting[] = [
     kind: "duration",
     value: "TIME",
     help: "Interval between progress notifications for idle watches that request them",
-    also: ["experimental-watch-progress-notify-interval"],
-    otherwise: "10m",
+    aliases: ["experimental-watch-progress-notify-interval"],
+    defaultValue: "10m",
   },
   {
-    name: "front-ends",
+    name: "server-threads",
     kind: "number",
     value: "COUNT",
     help: "Number of server threads, 1 to 32. More than one requires Linux and Node 22.12. Default: cores minus two, 1 to 8",
@@ -442,23 +442,23 @@ const ACTING: readonly Setting[] = [
     kind: "list",
     value: "NAMES",
     help: "Additional host names that browsers may use without TLS. * allows any",
-    also: ["host-whitelist"],
+    aliases: ["host-whitelist"],
   },
   {
     name: "allowed-origins",
     kind: "list",
     value: "ORIGINS",
     help: "Origins allowed to make cross-origin (CORS) requests. * allows any",
-    also: ["cors"],
+    aliases: ["cors"],
   },
-  { name: "enable-grpc-gateway", kind: "flag", help: "Enable etcd's JSON gateway", otherwise: true },
+  { name: "enable-grpc-gateway", kind: "flag", help: "Enable etcd's JSON gateway", defaultValue: true },
   {
     name: "log-level",
     kind: "text",
     choices: ["debug", "info", "warn", "error"],
     synonyms: { dpanic: "error", panic: "error", fatal: "error" },
     help: "Minimum log level",
-    otherwise: "info",
+    defaultValue: "info",
   },
   { name: "debug", kind: "flag", help: "Same as --log-level debug" },
   {
@@ -473,8 +473,8 @@ const ACTING: readonly Setting[] = [
     kind: "list",
     value: "stderr|stdout|FILE,...",
     help: "Log destinations. Files are reopened on SIGHUP",
-    also: ["log-output"],
-    otherwise: "stderr",
+    aliases: ["log-output"],
+    defaultValue: "stderr",
   },
   {
     name: "audit-log",
@@ -495,7 +495,7 @@ const ACTING: readonly Setting[] = [
     help: `Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
   },
   {
-    name: "audit-refusals-per-second",
+    name: "audit-rejections-per-second",
     kind: "number",
     value: "COUNT",
     help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_DENIALS_PER_SECOND_DEFAULT}`,
@@ -505,7 +505,7 @@ const ACTING: readonly Setting[] = [
     kind: "duration",
     value: "TIME",
     help: "Time to wait for another process to release data-dir and the ports, up to 1h",
-    otherwise: "0s",
+    defaultValue: "0s",
   },
   {
     name: "unsafe-no-fsync",
@@ -515,30 +515,38 @@ const ACTING: readonly Setting[] = [
 ];
 
 /**
- * Defines etcd settings that are ignored for a common reason. `usual` lists the values that match
+ * Defines etcd settings that are ignored for a common reason. `equivalentValues` lists the values that match
  * what this server does anyway.
  */
-function idle(without: string, kind: SettingKind, names: Readonly<Record<string, readonly string[]>>): readonly Setting[] {
-  return Object.entries(names).map(([name, usual]) => ({
+function ignored(
+  ignoredReason: string,
+  kind: SettingKind,
+  names: Readonly<Record<string, readonly string[]>>,
+): readonly Setting[] {
+  return Object.entries(names).map(([name, equivalentValues]) => ({
     name,
     kind,
     help: "",
-    without,
-    ...(usual.length === 0 ? {} : { usual }),
+    ignoredReason,
+    ...(equivalentValues.length === 0 ? {} : { equivalentValues }),
   }));
 }
 
 /** Defines etcd settings that are rejected unless they have one of the listed values. */
-function strict(without: string, kind: SettingKind, names: Readonly<Record<string, readonly string[]>>): readonly Setting[] {
-  return idle(without, kind, names).map((setting) => ({ ...setting, isStrict: true }));
+function rejected(
+  ignoredReason: string,
+  kind: SettingKind,
+  names: Readonly<Record<string, readonly string[]>>,
+): readonly Setting[] {
+  return ignored(ignoredReason, kind, names).map((setting) => ({ ...setting, isStrict: true }));
 }
 
 const NONE: readonly string[] = [];
 const OFF: readonly string[] = ["false"];
 const ON: readonly string[] = ["true"];
 
-const IDLE: readonly Setting[] = [
-  ...idle("the WAL is stored in the data directory and truncated based on its size", "text", {
+const IGNORED: readonly Setting[] = [
+  ...ignored("the WAL is stored in the data directory and truncated based on its size", "text", {
     "snapshot-count": NONE,
     "snapshot-catchup-entries": NONE,
     "experimental-snapshot-catchup-entries": NONE,
@@ -546,7 +554,7 @@ const IDLE: readonly Setting[] = [
     "max-snapshots": NONE,
     "max-wals": NONE,
   }),
-  ...idle("d-engine does not use bbolt; its storage batches writes and reclaims space automatically", "text", {
+  ...ignored("d-engine does not use bbolt; its storage batches writes and reclaims space automatically", "text", {
     "backend-batch-interval": ["0s"],
     "backend-batch-limit": ["0"],
     "backend-bbolt-freelist-type": NONE,
@@ -554,70 +562,70 @@ const IDLE: readonly Setting[] = [
     "bootstrap-defrag-threshold-megabytes": ["0"],
     "experimental-bootstrap-defrag-threshold-megabytes": ["0"],
   }),
-  ...idle("d-engine does not use bbolt; its storage needs no defragmentation", "flag", {
+  ...ignored("d-engine does not use bbolt; its storage needs no defragmentation", "flag", {
     "experimental-stop-grpc-service-on-defrag": OFF,
     "experimental-txn-mode-write-with-shared-buffer": ON,
   }),
-  ...idle("compaction always runs incrementally, interleaved with other work", "text", {
+  ...ignored("compaction always runs incrementally, interleaved with other work", "text", {
     "compaction-batch-limit": ["0"],
     "experimental-compaction-batch-limit": ["0"],
     "compaction-sleep-interval": ["0s"],
     "experimental-compaction-sleep-interval": ["0s"],
   }),
-  ...idle("checksums are verified on every disk read, and members run a corruption check every ten minutes", "text", {
+  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "text", {
     "corrupt-check-time": ["0s"],
     "experimental-corrupt-check-time": ["0s"],
     "compact-hash-check-time": NONE,
     "experimental-compact-hash-check-time": NONE,
   }),
-  ...idle("checksums are verified on every disk read, and members run a corruption check every ten minutes", "flag", {
+  ...ignored("checksums are verified on every disk read, and members run a corruption check every ten minutes", "flag", {
     "experimental-initial-corrupt-check": OFF,
     "experimental-compact-hash-check-enabled": OFF,
   }),
-  ...idle("etcd's gated features are either always enabled or not implemented", "text", { "feature-gates": NONE }),
-  ...idle("leases always keep their remaining TTL across leader changes", "flag", {
+  ...ignored("etcd's gated features are either always enabled or not implemented", "text", { "feature-gates": NONE }),
+  ...ignored("leases always keep their remaining TTL across leader changes", "flag", {
     "experimental-enable-lease-checkpoint": ON,
     "experimental-enable-lease-checkpoint-persist": ON,
   }),
-  ...idle("pre-vote is always enabled", "flag", { "pre-vote": ON }),
-  ...idle("a starting member always waits a full election timeout for a leader", "flag", {
+  ...ignored("pre-vote is always enabled", "flag", { "pre-vote": ON }),
+  ...ignored("a starting member always waits a full election timeout for a leader", "flag", {
     "initial-election-tick-advance": OFF,
   }),
-  ...idle("membership changes that would cause quorum loss are always rejected", "flag", { "strict-reconfig-check": ON }),
-  ...idle("any of the up to 64 members may be learners", "text", { "max-learners": NONE }),
-  ...idle("peer TLS always uses mutual authentication", "flag", { "peer-client-cert-auth": ON }),
-  ...idle("a peer's certificate is not checked against its source address", "flag", {
+  ...ignored("membership changes that would cause quorum loss are always rejected", "flag", { "strict-reconfig-check": ON }),
+  ...ignored("any of the up to 64 members may be learners", "text", { "max-learners": NONE }),
+  ...ignored("peer TLS always uses mutual authentication", "flag", { "peer-client-cert-auth": ON }),
+  ...ignored("a peer's certificate is not checked against its source address", "flag", {
     "peer-skip-client-san-verification": NONE,
     "experimental-peer-skip-client-san-verification": NONE,
     "skip-client-san-verification": NONE,
   }),
-  ...idle("peer connections detect dead peers automatically", "text", {
+  ...ignored("peer connections detect dead peers automatically", "text", {
     "raft-read-timeout": NONE,
     "raft-write-timeout": NONE,
   }),
-  ...idle("client keepalive pings are not rate-limited", "text", { "grpc-keepalive-min-time": NONE }),
-  ...idle("a port can always be reused once its listener has closed, and is never shared with another process", "flag", {
+  ...ignored("client keepalive pings are not rate-limited", "text", { "grpc-keepalive-min-time": NONE }),
+  ...ignored("a port can always be reused once its listener has closed, and is never shared with another process", "flag", {
     "socket-reuse-address": NONE,
     "socket-reuse-port": OFF,
   }),
-  ...idle("the gateway runs inside the server and needs no client certificate", "text", {
+  ...ignored("the gateway runs inside the server and needs no client certificate", "text", {
     "client-cert-file": NONE,
     "client-key-file": NONE,
   }),
-  ...idle("there is a single logger, configured by log-format and log-level", "text", {
+  ...ignored("there is a single logger, configured by log-format and log-level", "text", {
     logger: ["zap", "capnslog"],
     "log-package-levels": NONE,
   }),
-  ...idle("it applies to enable-log-rotation, and d-engine does not rotate its log files", "text", {
+  ...ignored("it applies to enable-log-rotation, and d-engine does not rotate its log files", "text", {
     "log-rotation-config-json": NONE,
   }),
-  ...idle("the set of metrics is fixed", "text", { metrics: ["basic"] }),
-  ...idle("pprof is not available; use node --inspect to profile", "flag", { "enable-pprof": OFF }),
-  ...idle("distributed tracing is not supported", "flag", {
+  ...ignored("the set of metrics is fixed", "text", { metrics: ["basic"] }),
+  ...ignored("pprof is not available; use node --inspect to profile", "flag", { "enable-pprof": OFF }),
+  ...ignored("distributed tracing is not supported", "flag", {
     "enable-distributed-tracing": OFF,
     "experimental-enable-distributed-tracing": OFF,
   }),
-  ...idle("distributed tracing is not supported", "text", {
+  ...ignored("distributed tracing is not supported", "text", {
     "distributed-tracing-address": NONE,
     "distributed-tracing-instance-id": NONE,
     "distributed-tracing-sampling-rate": ["0"],
@@ -627,23 +635,23 @@ const IDLE: readonly Setting[] = [
     "experimental-distributed-tracing-sampling-rate": ["0"],
     "experimental-distributed-tracing-service-name": NONE,
   }),
-  ...idle("slow requests are reported in metrics, not logged", "text", {
+  ...ignored("slow requests are reported in metrics, not logged", "text", {
     "warning-apply-duration": NONE,
     "experimental-warning-apply-duration": NONE,
     "warning-unary-request-duration": NONE,
     "experimental-warning-unary-request-duration": NONE,
   }),
-  ...idle("memory is not locked, so swapping slows this member down", "flag", {
+  ...ignored("memory is not locked, so swapping slows this member down", "flag", {
     "memory-mlock": OFF,
     "experimental-memory-mlock": OFF,
   }),
-  ...idle("cluster downgrades are not supported", "text", {
+  ...ignored("cluster downgrades are not supported", "text", {
     "downgrade-check-time": NONE,
     "experimental-downgrade-check-time": NONE,
   }),
-  ...idle("only the etcd v3 API is supported", "text", { "v2-deprecation": NONE }),
-  ...idle("etcd also ignores it", "flag", { "next-cluster-version-compatible": OFF }),
-  ...idle("etcd also ignores it", "ignored", {
+  ...ignored("only the etcd v3 API is supported", "text", { "v2-deprecation": NONE }),
+  ...ignored("etcd also ignores it", "flag", { "next-cluster-version-compatible": OFF }),
+  ...ignored("etcd also ignores it", "ignored", {
     "cluster-active-size": NONE,
     "cluster-remove-delay": NONE,
     "cluster-sync-interval": NONE,
@@ -660,7 +668,7 @@ const IDLE: readonly Setting[] = [
     v: NONE,
     vv: NONE,
   }),
-  ...idle("d-engine has no proxy mode and does not use a discovery service", "text", {
+  ...ignored("d-engine has no proxy mode and does not use a discovery service", "text", {
     "discovery-fallback": NONE,
     "discovery-cacert": NONE,
     "discovery-cert": NONE,
@@ -677,14 +685,14 @@ const IDLE: readonly Setting[] = [
     "proxy-write-timeout": NONE,
     "proxy-read-timeout": NONE,
   }),
-  ...idle("d-engine has no proxy mode and does not use a discovery service", "flag", {
+  ...ignored("d-engine has no proxy mode and does not use a discovery service", "flag", {
     "discovery-insecure-transport": ON,
     "discovery-insecure-skip-tls-verify": OFF,
   }),
 ];
 
-const REFUSED: readonly Setting[] = [
-  ...strict(
+const REJECTED: readonly Setting[] = [
+  ...rejected(
     "d-engine does not use a discovery service. List the members in initial-cluster, or in DNS with discovery-srv",
     "text",
     {
@@ -694,15 +702,15 @@ const REFUSED: readonly Setting[] = [
       "discovery-token": NONE,
     },
   ),
-  ...strict("only the etcd v3 API is supported", "flag", { "enable-v2": OFF }),
-  ...strict("only the etcd v3 API is supported", "text", { "experimental-enable-v2v3": NONE }),
-  ...strict("d-engine has no proxy mode", "text", { proxy: ["off"] }),
-  ...strict(
+  ...rejected("only the etcd v3 API is supported", "flag", { "enable-v2": OFF }),
+  ...rejected("only the etcd v3 API is supported", "text", { "experimental-enable-v2v3": NONE }),
+  ...rejected("d-engine has no proxy mode", "text", { proxy: ["off"] }),
+  ...rejected(
     "the WAL and the data are stored and verified together, and take a few GiB at most. Remove wal-dir and put data-dir on the fast disk",
     "text",
     { "wal-dir": NONE },
   ),
-  ...strict(
+  ...rejected(
     "d-engine does not rotate its logs. Remove the setting, and have logrotate move the files and send SIGHUP to reopen them",
     "flag",
     {
@@ -711,17 +719,19 @@ const REFUSED: readonly Setting[] = [
   ),
 ];
 
-export const SETTINGS: readonly Setting[] = [...ACTING, ...IDLE, ...REFUSED];
+export const SETTINGS: readonly Setting[] = [...SUPPORTED, ...IGNORED, ...REJECTED];
 
-export const settingNamed = (name: string): Setting | undefined =>
-  SETTINGS.find((setting) => setting.name === name || setting.also?.includes(name) === true);
+export const findSetting = (name: string): Setting | undefined =>
+  SETTINGS.find((setting) => setting.name === name || setting.aliases?.includes(name) === true);
 
 /** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
-export const environmentNames = ({ name, also = [] }: Setting): readonly string[] =>
-  [name, ...also].flatMap((each) => ["D_ENGINE_", "ETCD_"].map((prefix) => prefix + each.toUpperCase().replaceAll("-", "_")));
+export const environmentNames = ({ name, aliases = [] }: Setting): readonly string[] =>
+  [name, ...aliases].flatMap((alias) =>
+    ["D_ENGINE_", "ETCD_"].map((prefix) => prefix + alias.toUpperCase().replaceAll("-", "_")),
+  );
 
 export const optionKind = (kind: SettingKind): OptionKind => (kind === "flag" || kind === "ignored" ? kind : "text");
 
 /** Returns the help text, including the default. */
-export const helpOfSetting = ({ help, otherwise }: Setting): string =>
-  otherwise === undefined ? help : `${help}. Default: ${String(otherwise)}`;
+export const formatSettingHelp = ({ help, defaultValue }: Setting): string =>
+  defaultValue === undefined ? help : `${help}. Default: ${String(defaultValue)}`;

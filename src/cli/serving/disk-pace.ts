@@ -6,28 +6,28 @@ import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 
-const BYTES = 512;
+const PROBE_BYTES = 512;
 
 /**
  * Returns the latency in milliseconds, creating the directory if needed. Returns undefined if the
  * directory is not writable; opening the engine then reports why.
  */
-export function syncTimeMs(directory: string): number | undefined {
+export function measureFsyncMs(directory: string): number | undefined {
   const file = path.join(directory, `.sync-time-${process.pid}`);
   try {
     createNodeFileSystem({ sync: true }).makeDirectory(directory);
-    const descriptor = openSync(file, "wx", 0o600);
+    const fd = openSync(file, "wx", 0o600);
     try {
-      const block = new Uint8Array(BYTES);
+      const block = new Uint8Array(PROBE_BYTES);
       // The first write also allocates space, so only the second is representative.
-      writeSync(descriptor, block, 0, BYTES, 0);
-      fdatasyncSync(descriptor);
-      const started = performance.now();
-      writeSync(descriptor, block, 0, BYTES, 0);
-      fdatasyncSync(descriptor);
-      return performance.now() - started;
+      writeSync(fd, block, 0, PROBE_BYTES, 0);
+      fdatasyncSync(fd);
+      const startedAt = performance.now();
+      writeSync(fd, block, 0, PROBE_BYTES, 0);
+      fdatasyncSync(fd);
+      return performance.now() - startedAt;
     } finally {
-      closeSync(descriptor);
+      closeSync(fd);
     }
   } catch {
     return undefined;

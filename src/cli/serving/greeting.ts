@@ -7,11 +7,11 @@ import { ETCD_VERSION } from "../../api/versions.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 import { VERSION } from "../../version.ts";
-import type { World } from "../command.ts";
+import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import type { ServerLog } from "./server-log.ts";
 
-interface Greeting {
+interface StartupInfo {
   readonly engine: Engine;
   readonly settings: NodeConfig;
   readonly dataDir: string;
@@ -23,14 +23,14 @@ interface Greeting {
 }
 
 /** Logged when several server threads are configured but only one can run. */
-const ONE_FRONT_END = "running a single server thread: more require Linux, Node 22.12 or later, and a TCP port";
+const SINGLE_THREAD_NOTICE = "running a single server thread: more require Linux, Node 22.12 or later, and a TCP port";
 
-export function greet(world: World, log: ServerLog, greeting: Greeting): void {
-  const { engine, settings, dataDir, syncMs, server, metrics } = greeting;
-  const clients = clientUrlsOf(settings, server);
+export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo): void {
+  const { engine, settings, dataDir, syncMs, server, metrics } = info;
+  const clients = resolveClientUrls(settings, server);
   const members = settings.engine.peer?.listen;
-  const { frontEnds } = server;
-  const isShort = (settings.serve.frontEnds ?? 1) > 1 && frontEnds === 1;
+  const { serverThreads } = server;
+  const hasFewerThreads = (settings.serve.serverThreads ?? 1) > 1 && serverThreads === 1;
   if (log.format === "json") {
     log.write("info", "serving", {
       version: VERSION,
@@ -41,62 +41,70 @@ export function greet(world: World, log: ServerLog, greeting: Greeting): void {
       data: dataDir,
       ...(syncMs === undefined ? {} : { syncMs: Math.round(syncMs * 100) / 100 }),
       clients: clients.join(", "),
-      frontEnds,
+      serverThreads,
       ...(members === undefined ? {} : { members }),
       ...(metrics.length === 0 ? {} : { metrics: metrics.join(", ") }),
     });
-    if (isShort) log.write("info", ONE_FRONT_END);
+    if (hasFewerThreads) log.write("info", SINGLE_THREAD_NOTICE);
     if (settings.engine.unsafeNoFsync === true)
       log.write("warn", "fsync is disabled: acknowledged writes are lost on power failure");
     return;
   }
   const sync = syncMs === undefined ? "" : ` (fsync latency ${syncMs.toFixed(syncMs < 10 ? 2 : 0)} ms)`;
-  world.say(
+  io.printStderr(
     [
       `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`}`,
       `  data     ${dataDir}${sync}`,
       `  clients  ${clients.join(", ")}`,
-      ...(isShort ? [`  threads  ${ONE_FRONT_END}`] : frontEnds === 1 ? [] : [`  threads  ${frontEnds} server threads`]),
+      ...(hasFewerThreads
+        ? [`  threads  ${SINGLE_THREAD_NOTICE}`]
+        : serverThreads === 1
+          ? []
+          : [`  threads  ${serverThreads} server threads`]),
       ...(members === undefined ? [] : [`  members  ${members}`]),
       ...(metrics.length === 0 ? [] : [`  metrics  ${metrics.join(", ")}`]),
       ...(settings.engine.unsafeNoFsync === true ? ["  FSYNC IS DISABLED: acknowledged writes are lost on power failure"] : []),
       "try, in another terminal:",
-      ...commandsToTry(world, clients, settings).map((command) => `  ${command}`),
+      ...commandsToTry(io, clients, settings).map((command) => `  ${command}`),
     ].join("\n"),
   );
 }
 
 /** Returns the client URLs in configuration order, with any OS-assigned ports filled in. */
-export function clientUrlsOf(settings: NodeConfig, server: Server): readonly string[] {
+export function resolveClientUrls(settings: NodeConfig, server: Server): readonly string[] {
   return server.addresses.map((address, i) => {
     const scheme = /^https?/.exec(settings.serve.listen?.[i] ?? "")?.[0];
     return scheme === undefined ? address : `${scheme}://${address}`;
   });
 }
 
-function commandsToTry(world: World, clients: readonly string[], { serve, ownCertificates }: NodeConfig): readonly string[] {
-  const url = clients.find((each) => !each.startsWith("unix")) ?? clients[0] ?? "";
+function commandsToTry(
+  io: ProcessIo,
+  clients: readonly string[],
+  { serve, selfSignedCertificates }: NodeConfig,
+): readonly string[] {
+  const url = clients.find((candidate) => !candidate.startsWith("unix")) ?? clients[0] ?? "";
   const [, socket] = /^unixs?:(.*)$/s.exec(url) ?? [];
   const hasTls = /^(?:https|unixs):/.test(url);
   const certificate = serve.tls?.requireClientCert === true ? " --cert CERT.pem --key KEY.pem" : "";
   // An auto-tls certificate is self-signed, so clients use the certificate itself as the CA.
-  const own = ownCertificates.some(({ use }) => use === "client") ? serve.tls?.cert : undefined;
-  const ca = typeof own === "string" && !own.includes("\n") ? path.relative(process.cwd(), own) : "CA.pem";
-  const secrets = hasTls ? ` --cacert ${ca}${certificate}` : "";
+  const selfSigned = selfSignedCertificates.some(({ use }) => use === "client") ? serve.tls?.cert : undefined;
+  const ca = typeof selfSigned === "string" && !selfSigned.includes("\n") ? path.relative(process.cwd(), selfSigned) : "CA.pem";
+  const tlsFlags = hasTls ? ` --cacert ${ca}${certificate}` : "";
   const endpoint = socket === undefined ? url.replace("http://", "") : `unix:${socket}`;
   const endpoints = endpoint === "127.0.0.1:2379" ? "" : ` --endpoints ${endpoint}`;
-  const program = programName(world);
+  const program = programName(io);
   return [
-    `${program} put${endpoints}${secrets} greeting hello`,
-    `${program} get${endpoints}${secrets} greeting`,
+    `${program} put${endpoints}${tlsFlags} greeting hello`,
+    `${program} get${endpoints}${tlsFlags} greeting`,
     socket === undefined
-      ? `curl${secrets} ${url}/kv/greeting`
-      : `curl${secrets} --unix-socket ${socket} ${hasTls ? "https" : "http"}://localhost/kv/greeting`,
+      ? `curl${tlsFlags} ${url}/kv/greeting`
+      : `curl${tlsFlags} --unix-socket ${socket} ${hasTls ? "https" : "http"}://localhost/kv/greeting`,
   ];
 }
 
 /** Returns the command that started this process, so that the examples work from the same directory. */
-function programName({ environment }: World): string {
+function programName({ environment }: ProcessIo): string {
   const [, file = ""] = process.argv;
   const name = path.basename(file);
   const relative = path.relative(process.cwd(), file);

@@ -1,13 +1,13 @@
 /** Runs `serve` without loading the CLI's other commands. */
-import { serveOf } from "../commands/serve-command.ts";
+import { createServeCommand } from "../commands/serve-command.ts";
 import { runInProcess } from "../process-world.ts";
 import { runCommand } from "../run-command.ts";
 import { logFailure } from "./server-log.ts";
 import { runServe } from "./serving.ts";
 
 export function serveMain(args: readonly string[]): Promise<void> {
-  const command = serveOf({ run: runServe, fail: (...failure) => Promise.resolve(logFailure(...failure)) });
+  const command = createServeCommand({ run: runServe, fail: (...failure) => Promise.resolve(logFailure(...failure)) });
   // An etcd-style command line has no subcommand.
   const rest = args.slice(args[0] === "serve" ? 1 : 0);
-  return runInProcess((world) => runCommand(command, rest, world));
+  return runInProcess((io) => runCommand(command, rest, io));
 }

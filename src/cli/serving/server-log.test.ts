@@ -4,16 +4,16 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import type { World } from "../command.ts";
+import type { ProcessIo } from "../command.ts";
 import { createServerLog } from "./server-log.ts";
 
-function logged(
+function captureLog(
   format: "text" | "json" | undefined,
   isTerminal: boolean,
   level: "debug" | "info" | "warn" | "error" = "info",
 ): readonly string[] {
   const lines: string[] = [];
-  const world: World = {
+  const world: ProcessIo = {
     environment: {},
     stdin: Readable.from([]),
     isTerminal: { stdin: false, stdout: false, stderr: isTerminal },
@@ -21,7 +21,7 @@ function logged(
     onHangup() {},
     onNodeMessage() {},
     print: () => Promise.resolve(),
-    say: (text) => void lines.push(text),
+    printStderr: (text) => void lines.push(text),
   };
   const log = createServerLog(world, { logLevel: level, logFormat: format, logOutputs: ["stderr"] });
   log.write("debug", "unseen");
@@ -31,11 +31,11 @@ function logged(
 }
 
 test("the log is text on a terminal and JSON elsewhere, unless a format is given", () => {
-  for (const lines of [logged(undefined, true), logged("text", false)]) {
+  for (const lines of [captureLog(undefined, true), captureLog("text", false)]) {
     assert.equal(lines.length, 2);
     assert.match(lines[0] ?? "", /^\d{4}-\d\d-\d\dT[\d:.]+Z info {2}opened name=n1 term=3$/);
   }
-  for (const lines of [logged(undefined, false), logged("json", true)]) {
+  for (const lines of [captureLog(undefined, false), captureLog("json", true)]) {
     const [first = {}, second = {}] = lines.map((line) => JSON.parse(line) as Readonly<Record<string, unknown>>);
     assert.deepEqual([first["level"], first["msg"], first["name"], first["term"]], ["info", "opened", "n1", 3]);
     assert.deepEqual(Object.keys(first), ["level", "ts", "caller", "name", "term", "msg"], "the keys of etcd's log");
@@ -45,14 +45,14 @@ test("the log is text on a terminal and JSON elsewhere, unless a format is given
 });
 
 test("messages below the level are not logged", () => {
-  assert.equal(logged("text", false, "debug").length, 3);
-  assert.equal(logged("json", false, "debug").length, 3);
-  assert.equal(logged("json", false, "warn").length, 1);
-  assert.equal(logged("text", false, "error").length, 0);
+  assert.equal(captureLog("text", false, "debug").length, 3);
+  assert.equal(captureLog("json", false, "debug").length, 3);
+  assert.equal(captureLog("json", false, "warn").length, 1);
+  assert.equal(captureLog("text", false, "error").length, 0);
 });
 
 test("a field value cannot forge another line or field", () => {
-  const [, odd = ""] = logged("text", false);
+  const [, odd = ""] = captureLog("text", false);
   assert.ok(odd.endsWith(String.raw`odd name="a b\n2026 error \"forged\"" ok=true`), odd);
 });
 
@@ -63,7 +63,7 @@ test("logging continues in a new file after rotation, and an unwritable file is 
   const world = {
     isTerminal: { stderr: false },
     say: () => assert.fail("the log must only be written to its file"),
-  } as unknown as World;
+  } as unknown as ProcessIo;
   const log = createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [file] });
   log.write("info", "one");
   renameSync(file, `${file}.1`);

@@ -4,7 +4,7 @@
  */
 import { messageOf } from "../../errors.ts";
 import { pino } from "pino";
-import type { World } from "../command.ts";
+import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
 
@@ -19,31 +19,31 @@ export interface ServerLog {
   reopen(): void;
 }
 
-const ORDER = ["debug", "info", "warn", "error"];
+const LEVELS = ["debug", "info", "warn", "error"];
 
 /** Quotes values that could pass for another line or field. Names and reasons may be untrusted input. */
-function fieldText(value: string | number | boolean): string {
+function formatFieldValue(value: string | number | boolean): string {
   const text = String(value);
   return /^[^\s"=\p{C}]+$/u.test(text) ? text : JSON.stringify(text);
 }
 
 /** Throws ExitError (refused) if a file is not writable. */
-export function createServerLog(world: World, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
-  const outputs = settings.logOutputs.map((output) => openOutput(output, world));
+export function createServerLog(io: ProcessIo, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
+  const outputs = settings.logOutputs.map((output) => openOutput(output, io));
   const writeLine = (line: string): void => {
     for (const output of outputs) output.write(line);
   };
   const reopen = (): void => {
     for (const output of outputs) output.reopen();
   };
-  const format = settings.logFormat ?? formatOf(world);
+  const format = settings.logFormat ?? defaultLogFormat(io);
   if (format === "text") {
-    const least = ORDER.indexOf(settings.logLevel);
+    const minLevel = LEVELS.indexOf(settings.logLevel);
     return {
       format,
       write: (level, message, fields = {}) => {
-        if (ORDER.indexOf(level) < least) return;
-        const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${fieldText(value)}`);
+        if (LEVELS.indexOf(level) < minLevel) return;
+        const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`);
         writeLine(`${new Date().toISOString()} ${level.padEnd(5)} ${message}${pairs.join("")}`);
       },
       reopen,
@@ -64,8 +64,8 @@ export function createServerLog(world: World, settings: Pick<NodeConfig, "logLev
 }
 
 /** The default format: text on a terminal, otherwise JSON. */
-function formatOf(world: World): LogFormat {
-  return world.isTerminal.stderr ? "text" : "json";
+function defaultLogFormat(io: ProcessIo): LogFormat {
+  return io.isTerminal.stderr ? "text" : "json";
 }
 
 interface LogOutput {
@@ -76,16 +76,16 @@ interface LogOutput {
 /** etcd's aliases for stderr. The systemd journal captures a service's stderr. */
 const STANDARD_ERROR: ReadonlySet<string> = new Set(["default", "stderr", "systemd/journal"]);
 
-function openOutput(output: string, world: World): LogOutput {
-  if (STANDARD_ERROR.has(output)) return { write: (line) => world.say(line), reopen: () => {} };
-  if (output === "stdout") return { write: (line) => void world.print(`${line}\n`), reopen: () => {} };
+function openOutput(output: string, io: ProcessIo): LogOutput {
+  if (STANDARD_ERROR.has(output)) return { write: (line) => io.printStderr(line), reopen: () => {} };
+  if (output === "stdout") return { write: (line) => void io.print(`${line}\n`), reopen: () => {} };
   try {
     const file = pino.destination({ dest: output, sync: true });
     // A full disk must not crash the server, so report the error on stderr.
-    file.on("error", (error: Error) => world.say(`failed to write log to ${output}: ${error.message}`));
+    file.on("error", (error: Error) => io.printStderr(`failed to write log to ${output}: ${error.message}`));
     return { write: (line) => void file.write(`${line}\n`), reopen: () => file.reopen() };
   } catch (error) {
-    throw new ExitError(EXIT.refused, `log-outputs: ${messageOf(error)}`, { cause: error });
+    throw new ExitError(EXIT.rejected, `log-outputs: ${messageOf(error)}`, { cause: error });
   }
 }
 
@@ -93,10 +93,10 @@ function openOutput(output: string, world: World): LogOutput {
  * Logs a startup failure that occurred before the settings were parsed, if the command line or
  * environment selects JSON. Otherwise returns false, and the CLI prints the error as text.
  */
-export function logFailure(message: string, args: readonly string[], world: World): boolean {
+export function logFailure(message: string, args: readonly string[], io: ProcessIo): boolean {
   const [, flag] = /(?:^| )--?log-format[= ](\S+)/.exec(args.join(" ")) ?? [];
-  const format = flag ?? world.environment["D_ENGINE_LOG_FORMAT"] ?? world.environment["ETCD_LOG_FORMAT"] ?? formatOf(world);
+  const format = flag ?? io.environment["D_ENGINE_LOG_FORMAT"] ?? io.environment["ETCD_LOG_FORMAT"] ?? defaultLogFormat(io);
   if (format !== "json") return false;
-  createServerLog(world, { logLevel: "error", logFormat: "json", logOutputs: ["stderr"] }).write("error", message);
+  createServerLog(io, { logLevel: "error", logFormat: "json", logOutputs: ["stderr"] }).write("error", message);
   return true;
 }

@@ -5,14 +5,17 @@ import path from "node:path";
 import { test } from "node:test";
 import { EngineError } from "../../errors.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { inSettings, startError } from "./start-error.ts";
+import { translateOptionNames, toStartupError } from "./start-error.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 
 test("errors name CLI settings instead of engine options", () => {
-  assert.equal(inSettings("a `bootstrap` list cannot change who is in it"), "a initial-cluster cannot change who is in it");
   assert.equal(
-    inSettings("electionTimeoutMs: at least three times heartbeatMs"),
+    translateOptionNames("a `bootstrap` list cannot change who is in it"),
+    "a initial-cluster cannot change who is in it",
+  );
+  assert.equal(
+    translateOptionNames("electionTimeoutMs: at least three times heartbeatMs"),
     "election-timeout: at least three times heartbeat-interval",
   );
 });
@@ -24,11 +27,11 @@ test("a startup error does not claim that something may have been applied", () =
     { operation: "write", path: "x", errno: "EIO" },
     { mayHaveApplied: true },
   );
-  const told = startError(failed);
-  assert.ok(told instanceof ExitError);
-  assert.deepEqual([told.code, told.message], [EXIT.refused, "the disk failed: x"]);
+  const reported = toStartupError(failed);
+  assert.ok(reported instanceof ExitError);
+  assert.deepEqual([reported.code, reported.message], [EXIT.rejected, "the disk failed: x"]);
   const other = new Error("no engine's");
-  assert.equal(startError(other), other);
+  assert.equal(toStartupError(other), other);
 });
 
 test("a server with an invalid certificate does not bootstrap a cluster", async (context) => {
@@ -46,7 +49,7 @@ test("an etcd data directory is rejected and left untouched", async (context) =>
   const dataDir = temporaryDirectory(context);
   mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
   const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
-  assert.equal(code, EXIT.refused);
+  assert.equal(code, EXIT.rejected);
   assert.match(stderr, /holds the data of an etcd/);
   assert.deepEqual(readdirSync(dataDir), ["member"]);
 });

@@ -1,8 +1,8 @@
 /** Translates engine errors for the operator of `serve`, replacing API option names with setting names. */
 import { EngineError } from "../../errors.ts";
-import { EXIT, ExitError, exitOf } from "../exit.ts";
+import { EXIT, ExitError, toExitError } from "../exit.ts";
 
-const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
+const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[] = [
   [/`bootstrap`( list)?/g, "initial-cluster"],
   [/(?<=\b(?:with|where|leave) )bootstrap\b|^bootstrap(?=:)/g, "initial-cluster"],
   [/`join`/g, "join"],
@@ -47,17 +47,21 @@ const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
 ];
 
 /** Replaces option names in `text` with the corresponding setting names. */
-export function inSettings(text: string): string {
-  return SETTING_OF.reduce((so, [option, setting]) => so.replace(option, setting), text);
+export function translateOptionNames(text: string): string {
+  return OPTION_TO_SETTING.reduce((result, [option, setting]) => result.replace(option, setting), text);
 }
 
 /**
  * Returns the error to exit with. No request has reached the engine yet, so nothing can have been
  * applied.
  */
-export function startError(error: unknown): unknown {
+export function toStartupError(error: unknown): unknown {
   if (!EngineError.is(error)) return error;
-  return new ExitError(error.mayHaveApplied ? EXIT.refused : exitOf(error, false).code, inSettings(error.message), {
-    cause: error,
-  });
+  return new ExitError(
+    error.mayHaveApplied ? EXIT.rejected : toExitError(error, false).code,
+    translateOptionNames(error.message),
+    {
+      cause: error,
+    },
+  );
 }

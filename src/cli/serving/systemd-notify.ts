@@ -4,29 +4,34 @@
  * ships with systemd.
  */
 import { execFile } from "node:child_process";
-import type { World } from "../command.ts";
+import type { ProcessIo } from "../command.ts";
 import type { ServerLog } from "./server-log.ts";
 
 /** Timeout for systemd-notify, which only has to send one datagram. */
-const TIMEOUT_MS = 10_000;
+const SYSTEMD_NOTIFY_TIMEOUT_MS = 10_000;
 
 /**
  * No-op unless NOTIFY_SOCKET is set. Failures are logged, because without the notification systemd
  * kills the server after TimeoutStartSec.
  */
-export function notifyReady({ environment }: World, log: ServerLog): void {
+export function notifyReady({ environment }: ProcessIo, log: ServerLog): void {
   const socket = environment["NOTIFY_SOCKET"];
   if (socket === undefined || socket === "") return;
   const { PATH = "" } = environment;
-  execFile("systemd-notify", ["--ready"], { env: { PATH, NOTIFY_SOCKET: socket }, timeout: TIMEOUT_MS }, (error) => {
-    if (error !== null) {
-      const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
-      log.write("error", "failed to notify systemd of readiness", { reason });
-    } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
-    else
-      log.write(
-        "info",
-        "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
-      );
-  });
+  execFile(
+    "systemd-notify",
+    ["--ready"],
+    { env: { PATH, NOTIFY_SOCKET: socket }, timeout: SYSTEMD_NOTIFY_TIMEOUT_MS },
+    (error) => {
+      if (error !== null) {
+        const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
+        log.write("error", "failed to notify systemd of readiness", { reason });
+      } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
+      else
+        log.write(
+          "info",
+          "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
+        );
+    },
+  );
 }

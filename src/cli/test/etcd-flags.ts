@@ -14,7 +14,7 @@ export interface EtcdFlag {
   readonly kind: EtcdFlagKind;
   /** A range such as "3.4-3.7", or one version. */
   readonly versions: string;
-  readonly otherwise: string;
+  readonly defaultValue: string;
 }
 
 /**
@@ -202,6 +202,6 @@ watch-progress-notify-interval duration 3.6-3.7 0s
 export const ETCD_FLAGS: readonly EtcdFlag[] = LINES.trim()
   .split("\n")
   .map((line) => {
-    const [name = "", kind = "", versions = "", ...otherwise] = line.split(" ");
-    return { name, kind: kind as EtcdFlagKind, versions, otherwise: otherwise.join(" ") };
+    const [name = "", kind = "", versions = "", ...defaultValue] = line.split(" ");
+    return { name, kind: kind as EtcdFlagKind, versions, defaultValue: defaultValue.join(" ") };
   });

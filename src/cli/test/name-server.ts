@@ -11,9 +11,9 @@ const SRV = 33;
 const NAME_ERROR = 3;
 
 /** Returns the server's address in the format of dns.setServers(). Names not in `records` get NXDOMAIN. */
-export async function startNameServer(context: Pick<TestContext, "after">, records: SrvRecords): Promise<string> {
+export async function startDnsServer(context: Pick<TestContext, "after">, records: SrvRecords): Promise<string> {
   const socket = createSocket("udp4");
-  socket.on("message", (query, { port, address }) => socket.send(answerTo(query, records), port, address));
+  socket.on("message", (query, { port, address }) => socket.send(buildResponse(query, records), port, address));
   socket.bind(0, "127.0.0.1");
   await once(socket, "listening");
   context.after(() => socket.close());
@@ -24,14 +24,14 @@ export async function startNameServer(context: Pick<TestContext, "after">, recor
  * Builds a response per RFC 1035 §4: the question, followed by one record per target whose name is
  * a pointer to the name in the question.
  */
-function answerTo(query: Buffer, records: SrvRecords): Buffer {
+function buildResponse(query: Buffer, records: SrvRecords): Buffer {
   const labels: string[] = [];
-  let at = HEADER_BYTES;
-  for (let length = query[at]!; length > 0; length = query[at]!) {
-    labels.push(query.toString("latin1", at + 1, at + 1 + length));
-    at += 1 + length;
+  let offset = HEADER_BYTES;
+  for (let length = query[offset]!; length > 0; length = query[offset]!) {
+    labels.push(query.toString("latin1", offset + 1, offset + 1 + length));
+    offset += 1 + length;
   }
-  const isSrv = query.readUInt16BE(at + 1) === SRV;
+  const isSrv = query.readUInt16BE(offset + 1) === SRV;
   const known = records[labels.join(".").toLowerCase()];
   const targets = isSrv ? (known ?? []) : [];
   const header = Buffer.alloc(HEADER_BYTES);
@@ -51,5 +51,5 @@ function answerTo(query: Buffer, records: SrvRecords): Buffer {
     fixed.writeUInt16BE(port, 16);
     return Buffer.concat([fixed, name]);
   });
-  return Buffer.concat([header, query.subarray(HEADER_BYTES, at + 5), ...answers]);
+  return Buffer.concat([header, query.subarray(HEADER_BYTES, offset + 5), ...answers]);
 }

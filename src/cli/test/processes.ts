@@ -6,19 +6,19 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import type { Ending } from "../../server/test/wire.ts";
+import type { CleanupScope } from "../../server/test/wire.ts";
 import { CLI } from "../../../test/support/paths.ts";
 
 const OUTPUT_TIMEOUT_MS = 100_000;
 
 /** Creates a directory that is removed when the test ends. */
-export function temporaryDirectory(context: Ending): string {
+export function temporaryDirectory(context: CleanupScope): string {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));
   context.after(() => rmSync(directory, { recursive: true, force: true }));
   return directory;
 }
 
-export interface ProgramOptions {
+export interface CliProcessOptions {
   /** A program to run instead of this CLI. */
   readonly command?: readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
@@ -28,20 +28,20 @@ export interface ProgramOptions {
 }
 
 /** A running CLI process. */
-export class Program {
+export class CliProcess {
   readonly child: ChildProcess;
   /** Resolves with the exit status, or with the signal that terminated the process. */
-  readonly ended: Promise<number | string>;
+  readonly exited: Promise<number | string>;
   #stdout = "";
   #stderr = "";
-  #isOver = false;
+  #hasExited = false;
   readonly #listeners = new Set<() => void>();
 
-  constructor(context: Ending, args: readonly string[], options: ProgramOptions = {}) {
+  constructor(context: CleanupScope, args: readonly string[], options: CliProcessOptions = {}) {
     // Pass only the required variables, because the developer's environment could contain settings.
     const { PATH = "", HOME = "" } = process.env;
-    const [file = "", ...first] = options.command ?? [process.execPath, CLI];
-    this.child = spawn(file, [...first, ...args], {
+    const [file = "", ...leadingArgs] = options.command ?? [process.execPath, CLI];
+    this.child = spawn(file, [...leadingArgs, ...args], {
       stdio: "pipe",
       env: { PATH, HOME, TMPDIR: tmpdir(), ...options.environment },
       detached: options.isGroupLeader === true,
@@ -51,23 +51,23 @@ export class Program {
     this.child.on("error", (error) => (this.#stderr += String(error)));
     this.child.stdout?.on("data", (bytes: Buffer) => {
       this.#stdout += String(bytes);
-      this.#tell();
+      this.#notify();
     });
     this.child.stderr?.on("data", (bytes: Buffer) => {
       this.#stderr += String(bytes);
-      this.#tell();
+      this.#notify();
     });
-    this.ended = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       this.child.once("close", (code, signal) => {
-        this.#isOver = true;
-        this.#tell();
+        this.#hasExited = true;
+        this.#notify();
         resolve(code ?? signal ?? -1);
       });
     });
     context.after(async () => {
       if (options.isGroupLeader === true) this.signalGroup("SIGKILL");
       else this.child.kill("SIGKILL");
-      await this.ended;
+      await this.exited;
     });
   }
 
@@ -82,13 +82,13 @@ export class Program {
   /** Signals a group leader and its descendants, unless they have all exited. */
   signalGroup(signal: NodeJS.Signals): void {
     try {
-      if (!this.#isOver) process.kill(-this.child.pid!, signal);
+      if (!this.#hasExited) process.kill(-this.child.pid!, signal);
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
     }
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener();
   }
 
@@ -96,43 +96,43 @@ export class Program {
    * Resolves when the output of the process matches, on either stream. Rejects with that output if
    * the process exits first, or after `timeoutMs`.
    */
-  said(pattern: RegExp, timeoutMs: number = OUTPUT_TIMEOUT_MS): Promise<RegExpExecArray> {
+  waitForOutput(pattern: RegExp, timeoutMs: number = OUTPUT_TIMEOUT_MS): Promise<RegExpExecArray> {
     return new Promise((resolve, reject) => {
       const fail = (reason: string): void => {
-        this.#listeners.delete(look);
+        this.#listeners.delete(check);
         reject(new Error(`${reason} ${String(pattern)}:\n${this.#stdout}\n${this.#stderr}`));
       };
       const timer = setTimeout(fail, timeoutMs, "timed out waiting for").unref();
-      const look = (): void => {
-        const found = pattern.exec(this.#stdout) ?? pattern.exec(this.#stderr);
-        if (found === null && !this.#isOver) return;
+      const check = (): void => {
+        const match = pattern.exec(this.#stdout) ?? pattern.exec(this.#stderr);
+        if (match === null && !this.#hasExited) return;
         clearTimeout(timer);
-        this.#listeners.delete(look);
-        if (found === null) fail("the process exited without printing");
-        else resolve(found);
+        this.#listeners.delete(check);
+        if (match === null) fail("the process exited without printing");
+        else resolve(match);
       };
-      this.#listeners.add(look);
-      look();
+      this.#listeners.add(check);
+      check();
     });
   }
 }
 
 /** A server with its own data directory, and its listen address. */
-export interface Served {
-  readonly program: Program;
+export interface ServerProcess {
+  readonly program: CliProcess;
   readonly address: string;
   readonly directory: string;
 }
 
 /** Starts `d-engine serve` and waits until it is ready. */
 export async function startServer(
-  context: Ending,
+  context: CleanupScope,
   args: readonly string[] = [],
   directory: string = temporaryDirectory(context),
-): Promise<Served> {
+): Promise<ServerProcess> {
   const listen = args.includes("--listen-client-urls") ? [] : ["--listen-client-urls", "http://127.0.0.1:0"];
-  const program = new Program(context, ["serve", "--data-dir", path.join(directory, "data"), ...listen, ...args]);
-  const [, address = ""] = await program.said(/clients(?: +|":")https?:\/\/([^,\s"]+)/);
-  await program.said(/ready to serve client requests/);
+  const program = new CliProcess(context, ["serve", "--data-dir", path.join(directory, "data"), ...listen, ...args]);
+  const [, address = ""] = await program.waitForOutput(/clients(?: +|":")https?:\/\/([^,\s"]+)/);
+  await program.waitForOutput(/ready to serve client requests/);
   return { program, address, directory };
 }

@@ -5,7 +5,7 @@ import path from "node:path";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Servers } from "../../server/test/servers.ts";
-import { run, type Ran } from "./world.ts";
+import { run, type CliResult } from "./world.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
@@ -44,14 +44,14 @@ export class SecureCluster {
   }
 
   /** Waits until every member has loaded the new peer and client certificates. */
-  async renewed(times: number): Promise<void> {
+  async waitForReloads(times: number): Promise<void> {
     const counts = (): number[] =>
       this.servers.programs().map(({ stderr }) => stderr.split("certificates were reread").length - 1);
     while (counts().some((count) => count < 2 * times)) await sleep(50);
   }
 
   /** Runs a command as the client `app`, over a new connection. */
-  call(...args: readonly string[]): Promise<Ran> {
+  call(...args: readonly string[]): Promise<CliResult> {
     return run([...args, ...this.#tls("cacert", "cert", "key"), "--endpoints", this.endpoints.join(",")]);
   }
 

@@ -7,9 +7,9 @@ import { decodeText } from "../../host/text.ts";
 import type { AuditOutcome, AuditRule } from "./audit-options.ts";
 
 /** Per-line limits: the number of keys, and the size in bytes of each key and name. */
-const KEYS_MAX = 16;
+const AUDIT_LINE_KEYS_MAX = 16;
 export const AUDIT_KEY_BYTES_MAX = 256;
-const NAME_LENGTH_MAX = 256;
+const AUDIT_NAME_LENGTH_MAX = 256;
 
 /**
  * A key, or the range from `key` up to `end`. An `end` of a single zero byte means unbounded. Both
@@ -38,14 +38,14 @@ export interface AuditEvent {
 }
 
 /**
- * Formats an event as a newline-terminated line. `head` comes from lineHeadOf(). The JSON is
+ * Formats an event as a newline-terminated line. `prefix` comes from formatAuditPrefix(). The JSON is
  * concatenated by hand because JSON.stringify() on a whole object is several times slower.
  */
-export function lineOf(head: string, event: AuditEvent): string {
+export function formatAuditLine(prefix: string, event: AuditEvent): string {
   const { user, address, operation, keys = [], about, revision, outcome, code } = event;
-  let line = head + textField("user", user) + textField("address", address) + textField("operation", operation);
-  if (keys.length > 0) line += `,"keys":[${keys.slice(0, KEYS_MAX).map(shownKey).join(",")}]`;
-  if (keys.length > KEYS_MAX) line += `,"moreKeys":${keys.length - KEYS_MAX}`;
+  let line = prefix + textField("user", user) + textField("address", address) + textField("operation", operation);
+  if (keys.length > 0) line += `,"keys":[${keys.slice(0, AUDIT_LINE_KEYS_MAX).map(formatKey).join(",")}]`;
+  if (keys.length > AUDIT_LINE_KEYS_MAX) line += `,"moreKeys":${keys.length - AUDIT_LINE_KEYS_MAX}`;
   if (about !== undefined) {
     const fields = Object.entries(about).map(([name, text]) => textField(name, text));
     line += `,"about":{${fields.join("").slice(1)}}`;
@@ -55,28 +55,28 @@ export function lineOf(head: string, event: AuditEvent): string {
 }
 
 /** Returns the prefix of every line: the opening brace, time and member. */
-export function lineHeadOf(wallMs: number, member: string): string {
+export function formatAuditPrefix(wallMs: number, member: string): string {
   return `{"time":"${dateOf(wallMs).toISOString()}"${textField("member", member)}`;
 }
 
 /** Formats a field with a leading comma. `name` must not need escaping. */
 function textField(name: string, text: string | undefined): string {
-  return text === undefined ? "" : `,"${name}":${JSON.stringify(text.slice(0, NAME_LENGTH_MAX))}`;
+  return text === undefined ? "" : `,"${name}":${JSON.stringify(text.slice(0, AUDIT_NAME_LENGTH_MAX))}`;
 }
 
-function shownKey({ key, end }: AuditKey): string {
-  const isCut = key.length > AUDIT_KEY_BYTES_MAX || (end?.length ?? 0) > AUDIT_KEY_BYTES_MAX;
-  return `{${shownPart("key", key)}${end === undefined ? "" : `,${shownPart("end", end)}`}${isCut ? ',"cut":true' : ""}}`;
+function formatKey({ key, end }: AuditKey): string {
+  const isTruncated = key.length > AUDIT_KEY_BYTES_MAX || (end?.length ?? 0) > AUDIT_KEY_BYTES_MAX;
+  return `{${formatKeyField("key", key)}${end === undefined ? "" : `,${formatKeyField("end", end)}`}${isTruncated ? ',"cut":true' : ""}}`;
 }
 
-function shownPart(name: string, whole: string): string {
-  const part = whole.slice(0, AUDIT_KEY_BYTES_MAX);
-  const text = /[\x80-\xff]/.test(part) ? decodeText(Buffer.from(part, "latin1")) : part;
-  return text === undefined ? `"${name}Base64":"${btoa(part)}"` : `"${name}":${JSON.stringify(text)}`;
+function formatKeyField(name: string, bytes: string): string {
+  const truncated = bytes.slice(0, AUDIT_KEY_BYTES_MAX);
+  const text = /[\x80-\xff]/.test(truncated) ? decodeText(Buffer.from(truncated, "latin1")) : truncated;
+  return text === undefined ? `"${name}Base64":"${btoa(truncated)}"` : `"${name}":${JSON.stringify(text)}`;
 }
 
 /** Returns a predicate for whether any of the rules omits an event. */
-export function createOmission(rules: readonly AuditRule[]): (event: AuditEvent) => boolean {
+export function createOmitFilter(rules: readonly AuditRule[]): (event: AuditEvent) => boolean {
   const prepared = rules.map((rule) => ({
     ...rule,
     prefixes: rule.prefixes?.map((prefix) => Buffer.from(prefix).toString("latin1")),

@@ -10,16 +10,16 @@ import { createNodeClock } from "../../host/node-clock.ts";
 import type { AuditEvent } from "./audit-line.ts";
 import type { AuditLog } from "./audit-log.ts";
 import { resolveAudit, type AuditOptions } from "./audit-options.ts";
-import { createAuditLog, linkAuditLog } from "./audit-writer.ts";
+import { createAuditLog, attachAuditLog } from "./audit-writer.ts";
 
 const LINUX = { skip: process.platform === "linux" ? false : "requires /dev/full and mkfifo", timeout: 20_000 };
 const clock = createNodeClock();
 
-function put(key: string, more: Partial<AuditEvent> = {}): AuditEvent {
-  return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key }], outcome: "ok", ...more };
+function put(key: string, overrides: Partial<AuditEvent> = {}): AuditEvent {
+  return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key }], outcome: "ok", ...overrides };
 }
 
-function opened(context: TestContext, options: Partial<AuditOptions> = {}) {
+function openLog(context: TestContext, options: Partial<AuditOptions> = {}) {
   const file = path.join(temporaryDirectory(context), "audit");
   const warnings: string[] = [];
   const warn = (message: string, fields: object): void => void warnings.push(`${message} ${JSON.stringify(fields)}`);
@@ -39,12 +39,12 @@ interface Line {
   readonly droppedLines?: number;
 }
 
-function parsed(text: string): Line[] {
+function parseLines(text: string): Line[] {
   return text.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
 }
 
-function linesIn(file: string): Line[] {
-  return fs.existsSync(file) ? parsed(fs.readFileSync(file, "utf8")) : [];
+function readLines(file: string): Line[] {
+  return fs.existsSync(file) ? parseLines(fs.readFileSync(file, "utf8")) : [];
 }
 
 async function until(isDone: () => boolean): Promise<void> {
@@ -52,12 +52,12 @@ async function until(isDone: () => boolean): Promise<void> {
 }
 
 test("a line records the whole call, truncating long keys, lists and names", async (context) => {
-  const { log, file } = opened(context);
+  const { log, file } = openLog(context);
   log.record(put(Buffer.from('ä\n"b').toString("latin1"), { revision: 7 }));
   const keys = [{ key: "\xff", end: "z".repeat(1 << 20) }, ...Array.from({ length: 99 }, () => ({ key: "k" }))];
   log.record(put("", { keys, user: "u".repeat(10_000), outcome: "denied", code: "PERMISSION_DENIED" }));
   await log.close(5_000);
-  const [{ time, ...first }, second] = linesIn(file) as [Line, Line];
+  const [{ time, ...first }, second] = readLines(file) as [Line, Line];
   assert.ok(Math.abs(Date.parse(time) - Date.now()) < 60_000);
   const call = { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: 'ä\n"b' }], revision: 7, outcome: "ok" };
   assert.deepEqual(first, { member: "n1", ...call });
@@ -67,7 +67,7 @@ test("a line records the whole call, truncating long keys, lists and names", asy
 });
 
 test("a rule omits only lines that match it fully, and never one with a key outside its prefixes", async (context) => {
-  const { log, file } = opened(context, {
+  const { log, file } = openLog(context, {
     omit: [{ users: ["ada"], prefixes: ["a/"], outcomes: ["ok"] }, { operations: ["X"] }],
   });
   const range = (end: string): Partial<AuditEvent> => ({ keys: [{ key: "a/", end }] });
@@ -85,7 +85,7 @@ test("a rule omits only lines that match it fully, and never one with a key outs
   for (const [revision, event] of kept.entries()) log.record({ ...event, revision });
   await log.close(5_000);
   assert.deepEqual(
-    linesIn(file).map(({ revision }) => revision),
+    readLines(file).map(({ revision }) => revision),
     [...kept.keys()],
   );
 });
@@ -106,44 +106,44 @@ test("options that are misspelled or would omit everything are rejected", () => 
 });
 
 test("after the file is moved, lines go to a new file without a signal", { timeout: 20_000 }, async (context) => {
-  const { log, file } = opened(context);
+  const { log, file } = openLog(context);
   log.record(put("one"));
-  await until(() => linesIn(file).length === 1);
+  await until(() => readLines(file).length === 1);
   fs.renameSync(file, `${file}.1`);
   log.record(put("two"));
   await log.close(5_000);
   assert.deepEqual(
-    [`${file}.1`, file].map((each) => linesIn(each).map(({ keys }) => keys[0].key)),
+    [`${file}.1`, file].map((name) => readLines(name).map(({ keys }) => keys[0].key)),
     [["one"], ["two"]],
   );
 });
 
 test("a flood of denials is counted and displaces no change, even from another thread's log", async (context) => {
-  const { log, file } = opened(context, { refusalsPerSecondMax: 10 });
-  const other = createAuditLog(linkAuditLog(log), { clock, member: "n1", warn: assert.fail });
+  const { log, file } = openLog(context, { rejectionsPerSecondMax: 10 });
+  const other = createAuditLog(attachAuditLog(log), { clock, member: "n1", warn: assert.fail });
   for (let i = 0; i < 1_000; i++) other.record(put("a", { outcome: "unauthenticated" }));
   other.record(put("change"));
   await other.close(0);
   await log.close(5_000);
-  const lines = linesIn(file);
-  const refusals = lines.filter(({ outcome }) => outcome === "unauthenticated").length;
+  const lines = readLines(file);
+  const denials = lines.filter(({ outcome }) => outcome === "unauthenticated").length;
   // The flood may spill into the next second.
-  assert.ok(refusals >= 10 && refusals <= 20, String(refusals));
-  assert.deepEqual([lines.at(-2)!.keys[0].key, lines.at(-1)!.droppedLines], ["change", 1_000 - refusals]);
+  assert.ok(denials >= 10 && denials <= 20, String(denials));
+  assert.deepEqual([lines.at(-2)!.keys[0].key, lines.at(-1)!.droppedLines], ["change", 1_000 - denials]);
 });
 
 test(
   "on a full disk, lines are buffered up to the limit, and drops are reported once space is available",
   LINUX,
   async (context) => {
-    const { log, file, warnings } = opened(context, { bufferBytesMax: 65_536 });
+    const { log, file, warnings } = openLog(context, { bufferBytesMax: 65_536 });
     fs.symlinkSync("/dev/full", file);
     for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
     await until(() => warnings.length > 0);
     assert.match(warnings[0]!, /cannot be written.*ENOSPC/);
     fs.unlinkSync(file);
-    await until(() => linesIn(file).at(-1)?.droppedLines !== undefined);
-    const lines = linesIn(file);
+    await until(() => readLines(file).at(-1)?.droppedLines !== undefined);
+    const lines = readLines(file);
     assert.ok(fs.statSync(file).size < 66_000);
     assert.equal(lines.length - 1 + lines.at(-1)!.droppedLines!, 2_000);
     assert.equal(log.droppedLines, lines.at(-1)!.droppedLines);
@@ -152,7 +152,7 @@ test(
 );
 
 test("an unread pipe loses no lines within the limit, and a closed one does not delay shutdown", LINUX, async (context) => {
-  const { log, file, warnings } = opened(context);
+  const { log, file, warnings } = openLog(context);
   execFileSync("mkfifo", [file]);
   const reader = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK);
   // Several times the pipe's capacity.
@@ -169,7 +169,7 @@ test("an unread pipe loses no lines within the limit, and a closed one does not 
     return text.includes('"1999"') && text.endsWith("\n");
   });
   assert.deepEqual(
-    parsed(text).map(({ keys }) => Number(keys[0].key)),
+    parseLines(text).map(({ keys }) => Number(keys[0].key)),
     [...Array(2_000).keys()],
   );
   fs.closeSync(reader);

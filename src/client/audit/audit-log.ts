@@ -7,11 +7,11 @@
  * the process is killed.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import { createOmission, lineHeadOf, lineOf, type AuditEvent } from "./audit-line.ts";
+import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
 /** Batching window before lines are forwarded. */
-const COLLECT_MS = 10;
+const AUDIT_BATCH_MS = 10;
 
 /** Slots of the counters shared by all threads: buffered bytes and dropped lines. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;
@@ -23,7 +23,7 @@ export interface SharedAudit {
 }
 
 /** The sink for one thread's lines. */
-export interface AuditOutlet {
+export interface AuditSink {
   /** Accepts complete lines, or an empty string if all lines were dropped. */
   add(lines: string): void;
   /** Resolves within `timeoutMs`. */
@@ -33,7 +33,7 @@ export interface AuditOutlet {
 /** One per thread of an engine opened with the `audit` option. */
 export class AuditLog {
   readonly shared: SharedAudit;
-  readonly #outlet: AuditOutlet;
+  readonly #sink: AuditSink;
   readonly #clock: Clock;
   readonly #member: string;
   readonly #isOmitted: (event: AuditEvent) => boolean;
@@ -42,17 +42,17 @@ export class AuditLog {
   #timer: Timer | undefined;
   /** The current second and its count of rejected calls. */
   #second = 0;
-  #refusals = 0;
+  #rejections = 0;
   /** Cached line prefix for the current millisecond. */
-  #head = { wallMs: Number.NaN, text: "" };
+  #prefix = { wallMs: Number.NaN, text: "" };
   #isClosed = false;
 
-  constructor(shared: SharedAudit, outlet: AuditOutlet, parts: { readonly clock: Clock; readonly member: string }) {
+  constructor(shared: SharedAudit, sink: AuditSink, deps: { readonly clock: Clock; readonly member: string }) {
     this.shared = shared;
-    this.#outlet = outlet;
-    this.#clock = parts.clock;
-    this.#member = parts.member;
-    this.#isOmitted = createOmission(shared.settings.omit);
+    this.#sink = sink;
+    this.#clock = deps.clock;
+    this.#member = deps.member;
+    this.#isOmitted = createOmitFilter(shared.settings.omit);
   }
 
   /** Lines dropped by all threads since the engine was opened. */
@@ -63,11 +63,11 @@ export class AuditLog {
   /** Records a call. The event is not retained. */
   record(event: AuditEvent): void {
     if (this.#isClosed || this.#isOmitted(event)) return;
-    this.#timer ??= this.#clock.setTimer(COLLECT_MS, () => this.#handOver());
-    const room = this.#roomFor(event);
-    const line = room > 0 ? lineOf(this.#currentHead(), event) : "";
+    this.#timer ??= this.#clock.setTimer(AUDIT_BATCH_MS, () => this.#flush());
+    const freeBytes = this.#freeBytesFor(event);
+    const line = freeBytes > 0 ? formatAuditLine(this.#currentPrefix(), event) : "";
     const bytes = Buffer.byteLength(line);
-    if (line === "" || bytes > room) {
+    if (line === "" || bytes > freeBytes) {
       Atomics.add(this.shared.counts, AUDIT_COUNT.droppedLines, 1n);
     } else {
       this.#lines += line;
@@ -75,28 +75,28 @@ export class AuditLog {
     }
   }
 
-  #currentHead(): string {
+  #currentPrefix(): string {
     const wallMs = this.#clock.wallNow();
-    if (wallMs !== this.#head.wallMs) this.#head = { wallMs, text: lineHeadOf(wallMs, this.#member) };
-    return this.#head.text;
+    if (wallMs !== this.#prefix.wallMs) this.#prefix = { wallMs, text: formatAuditPrefix(wallMs, this.#member) };
+    return this.#prefix.text;
   }
 
   /** Any client can trigger rejections, so they get only half the buffer, reserving the rest for changes. */
-  #roomFor({ outcome }: AuditEvent): number {
+  #freeBytesFor({ outcome }: AuditEvent): number {
     const { counts, settings } = this.shared;
     const used = Number(Atomics.load(counts, AUDIT_COUNT.waitingBytes)) + this.#bytes;
     if (outcome !== "denied" && outcome !== "unauthenticated") return settings.bufferBytesMax - used;
     const second = Math.floor(this.#clock.now() / 1_000);
-    this.#refusals = second === this.#second ? this.#refusals + 1 : 1;
+    this.#rejections = second === this.#second ? this.#rejections + 1 : 1;
     this.#second = second;
-    return this.#refusals > settings.refusalsPerSecondMax ? 0 : settings.bufferBytesMax / 2 - used;
+    return this.#rejections > settings.rejectionsPerSecondMax ? 0 : settings.bufferBytesMax / 2 - used;
   }
 
-  #handOver(): void {
+  #flush(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
     Atomics.add(this.shared.counts, AUDIT_COUNT.waitingBytes, BigInt(this.#bytes));
-    this.#outlet.add(this.#lines);
+    this.#sink.add(this.#lines);
     this.#lines = "";
     this.#bytes = 0;
   }
@@ -105,7 +105,7 @@ export class AuditLog {
   async close(timeoutMs: number): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#handOver();
-    await this.#outlet.close(timeoutMs);
+    this.#flush();
+    await this.#sink.close(timeoutMs);
   }
 }

@@ -49,42 +49,42 @@ export interface AuditOptions {
    * Maximum denied and unauthenticated calls logged per second, per thread. The rest are only
    * counted, so that an unauthenticated client cannot quickly fill the disk. Defaults to 1,000.
    */
-  readonly refusalsPerSecondMax?: number | undefined;
+  readonly rejectionsPerSecondMax?: number | undefined;
 }
 
 /** The option with defaults applied, as plain data. */
 export type AuditSettings = { readonly [Name in keyof AuditOptions]-?: NonNullable<AuditOptions[Name]> };
 
-const KNOWN: ReadonlySet<string> = new Set(["to", "omit", "bufferBytesMax", "refusalsPerSecondMax"]);
-const KNOWN_OF_RULE: ReadonlySet<string> = new Set(["users", "operations", "prefixes", "outcomes"]);
+const OPTION_NAMES: ReadonlySet<string> = new Set(["to", "omit", "bufferBytesMax", "rejectionsPerSecondMax"]);
+const RULE_OPTION_NAMES: ReadonlySet<string> = new Set(["users", "operations", "prefixes", "outcomes"]);
 const OUTCOMES: readonly AuditOutcome[] = ["ok", "denied", "unauthenticated", "failed", "unknown"];
-const RULES_MAX = 100;
+const AUDIT_OMIT_RULES_MAX = 100;
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveAudit(options: AuditOptions | undefined): AuditSettings | undefined {
   if (options === undefined) return undefined;
-  checkOptions(options, KNOWN, "audit");
+  checkOptions(options, OPTION_NAMES, "audit");
   const {
     to,
     omit = [],
     bufferBytesMax = AUDIT_BUFFER_BYTES_DEFAULT,
-    refusalsPerSecondMax = AUDIT_DENIALS_PER_SECOND_DEFAULT,
+    rejectionsPerSecondMax = AUDIT_DENIALS_PER_SECOND_DEFAULT,
   } = options;
   if (typeof to !== "string" || to === "")
     throw invalidArgument("audit.to", `must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
-  if (!Array.isArray(omit) || omit.length > RULES_MAX)
-    throw invalidArgument("audit.omit", `must be an array of at most ${RULES_MAX} rules`);
+  if (!Array.isArray(omit) || omit.length > AUDIT_OMIT_RULES_MAX)
+    throw invalidArgument("audit.omit", `must be an array of at most ${AUDIT_OMIT_RULES_MAX} rules`);
   checkNumber(bufferBytesMax, "audit.bufferBytesMax", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
-  checkNumber(refusalsPerSecondMax, "audit.refusalsPerSecondMax", { min: 1 });
-  return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(checkedRule), bufferBytesMax, refusalsPerSecondMax };
+  checkNumber(rejectionsPerSecondMax, "audit.rejectionsPerSecondMax", { min: 1 });
+  return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(validateRule), bufferBytesMax, rejectionsPerSecondMax };
 }
 
-function checkedRule(rule: AuditRule): AuditRule {
-  checkOptions(rule ?? null, KNOWN_OF_RULE, "audit.omit");
+function validateRule(rule: AuditRule): AuditRule {
+  checkOptions(rule ?? null, RULE_OPTION_NAMES, "audit.omit");
   const lists = Object.entries(rule).filter(([, list]) => list !== undefined);
   if (lists.length === 0) throw invalidArgument("audit.omit", "an empty rule would omit every line");
   for (const [name, list] of lists) {
-    if (!Array.isArray(list) || list.length === 0 || !list.every((each) => typeof each === "string"))
+    if (!Array.isArray(list) || list.length === 0 || !list.every((item) => typeof item === "string"))
       throw invalidArgument("audit.omit", `${name} must be a non-empty array of strings, not ${describeValue(list)}`);
   }
   for (const outcome of rule.outcomes ?? []) checkChoice(outcome, "audit.omit", OUTCOMES);

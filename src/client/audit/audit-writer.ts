@@ -7,25 +7,25 @@ import { MessageChannel, receiveMessageOnPort, type MessagePort } from "node:wor
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { LineOutput } from "../../host/node-line-output.ts";
-import { RareLines } from "../../host/rare-lines.ts";
-import { lineHeadOf } from "./audit-line.ts";
-import { AUDIT_COUNT, AuditLog, type AuditOutlet, type SharedAudit } from "./audit-log.ts";
+import { LogRateLimiter } from "../../host/rare-lines.ts";
+import { formatAuditPrefix } from "./audit-line.ts";
+import { AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
 /** Lines dropped within this window are reported together. */
-const TELL_MS = 1_000;
+const AUDIT_DROP_REPORT_MS = 1_000;
 
 /** Connects another thread to the writer. The port must be transferred. */
-export interface AuditLink {
+export interface AuditChannel {
   readonly counts: BigInt64Array;
   readonly port: MessagePort;
 }
 
 /** Per-thread settings. Only attached threads have a `link`. */
-export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
+export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditChannel };
 
 /** Dependencies that the engine provides to its audit log. */
-export interface AuditParts {
+export interface AuditDependencies {
   readonly clock: Clock;
   /** The name of this member. */
   readonly member: string;
@@ -35,100 +35,100 @@ export interface AuditParts {
 const writers = new WeakMap<AuditLog, AuditWriter>();
 
 /** Creates this thread's audit log. */
-export function createAuditLog({ link, ...settings }: ThreadAuditSettings, parts: AuditParts): AuditLog {
+export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps: AuditDependencies): AuditLog {
   if (link !== undefined) {
     const { counts, port } = link;
-    const outlet: AuditOutlet = { add: (lines) => port.postMessage(lines), close: () => Promise.resolve(port.close()) };
-    return new AuditLog({ settings, counts }, outlet, parts);
+    const outlet: AuditSink = { add: (lines) => port.postMessage(lines), close: () => Promise.resolve(port.close()) };
+    return new AuditLog({ settings, counts }, outlet, deps);
   }
   const counts = new BigInt64Array(new SharedArrayBuffer(Object.keys(AUDIT_COUNT).length * BigInt64Array.BYTES_PER_ELEMENT));
-  const writer = new AuditWriter({ settings, counts }, parts);
-  const log = new AuditLog({ settings, counts }, writer, parts);
+  const writer = new AuditWriter({ settings, counts }, deps);
+  const log = new AuditLog({ settings, counts }, writer, deps);
   writers.set(log, writer);
   return log;
 }
 
 /** Returns the settings for an additional thread. `log` must belong to the writer thread. */
-export function linkAuditLog(log: AuditLog): ThreadAuditSettings {
+export function attachAuditLog(log: AuditLog): ThreadAuditSettings {
   return { ...log.shared.settings, link: { counts: log.shared.counts, port: writers.get(log)!.openPort() } };
 }
 
-class AuditWriter implements AuditOutlet {
+class AuditWriter implements AuditSink {
   readonly #counts: BigInt64Array;
-  readonly #parts: AuditParts;
+  readonly #deps: AuditDependencies;
   readonly #output: LineOutput;
   readonly #ports = new Set<MessagePort>();
-  readonly #warnings = new RareLines();
+  readonly #warnings = new LogRateLimiter();
   /** Number of dropped lines already reported in the audit log. */
-  #told = 0;
+  #reportedDrops = 0;
   /** Whether the last dropped-lines report may still be buffered. Keeps such reports from piling up. */
-  #isTelling = false;
+  #isReportBuffered = false;
   #timer: Timer | undefined;
 
-  constructor({ settings, counts }: SharedAudit, parts: AuditParts) {
+  constructor({ settings, counts }: SharedAudit, deps: AuditDependencies) {
     this.#counts = counts;
-    this.#parts = parts;
+    this.#deps = deps;
     this.#output = new LineOutput(settings.to, {
       onWritten: (bytes) => {
         Atomics.sub(counts, AUDIT_COUNT.waitingBytes, BigInt(bytes));
-        this.#isTelling = false;
-        this.#tellSoon();
+        this.#isReportBuffered = false;
+        this.#scheduleDropReport();
       },
       onFailure: (error) => this.#warn("failed to write audit log; buffering lines", { reason: messageOf(error) }),
     });
   }
 
   openPort(): MessagePort {
-    const { port1: own, port2: other } = new MessageChannel();
-    this.#ports.add(own);
-    own.on("message", (lines: string) => this.add(lines)).on("close", () => this.#ports.delete(own));
-    own.unref();
-    return other;
+    const { port1: localPort, port2: remotePort } = new MessageChannel();
+    this.#ports.add(localPort);
+    localPort.on("message", (lines: string) => this.add(lines)).on("close", () => this.#ports.delete(localPort));
+    localPort.unref();
+    return remotePort;
   }
 
   add(lines: string): void {
     if (lines !== "") this.#output.add(lines);
-    this.#tellSoon();
+    this.#scheduleDropReport();
   }
 
   get #dropped(): number {
     return Number(Atomics.load(this.#counts, AUDIT_COUNT.droppedLines));
   }
 
-  #tellSoon(): void {
-    if (this.#timer !== undefined || this.#dropped === this.#told) return;
-    this.#timer = this.#parts.clock.setTimer(TELL_MS, () => {
+  #scheduleDropReport(): void {
+    if (this.#timer !== undefined || this.#dropped === this.#reportedDrops) return;
+    this.#timer = this.#deps.clock.setTimer(AUDIT_DROP_REPORT_MS, () => {
       this.#timer = undefined;
       this.#warn("dropped audit log lines", { droppedLines: this.#dropped });
-      if (!this.#isTelling) this.#tell();
+      if (!this.#isReportBuffered) this.#reportDrops();
     });
     this.#timer.unref?.();
   }
 
-  #tell(): void {
-    const droppedLines = this.#dropped - this.#told;
+  #reportDrops(): void {
+    const droppedLines = this.#dropped - this.#reportedDrops;
     if (droppedLines === 0) return;
-    this.#told += droppedLines;
-    this.#isTelling = true;
-    const line = `${lineHeadOf(this.#parts.clock.wallNow(), this.#parts.member)},"droppedLines":${droppedLines}}\n`;
+    this.#reportedDrops += droppedLines;
+    this.#isReportBuffered = true;
+    const line = `${formatAuditPrefix(this.#deps.clock.wallNow(), this.#deps.member)},"droppedLines":${droppedLines}}\n`;
     Atomics.add(this.#counts, AUDIT_COUNT.waitingBytes, BigInt(Buffer.byteLength(line)));
     this.#output.add(line);
   }
 
   #warn(message: string, fields: Readonly<Record<string, string | number>>): void {
-    if (this.#warnings.due(message, this.#parts.clock.now()) > 0) this.#parts.warn(message, fields);
+    if (this.#warnings.record(message, this.#deps.clock.now()) > 0) this.#deps.warn(message, fields);
   }
 
   async close(timeoutMs: number): Promise<void> {
     for (const port of this.#ports) {
-      for (let sent = receiveMessageOnPort(port); sent !== undefined; sent = receiveMessageOnPort(port))
-        this.add(sent.message as string);
+      for (let received = receiveMessageOnPort(port); received !== undefined; received = receiveMessageOnPort(port))
+        this.add(received.message as string);
       port.close();
     }
     this.#timer?.cancel();
-    this.#tell();
+    this.#reportDrops();
     const unwrittenLines = await this.#output.close(timeoutMs);
     if (unwrittenLines + this.#dropped > 0)
-      this.#parts.warn("audit log is incomplete", { droppedLines: this.#dropped, unwrittenLines });
+      this.#deps.warn("audit log is incomplete", { droppedLines: this.#dropped, unwrittenLines });
   }
 }

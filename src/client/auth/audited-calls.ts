@@ -4,12 +4,12 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { mapKey } from "../../core/bytes.ts";
-import { readAccountChange, type AccountChange } from "../../core/kv/accounts/account-change.ts";
-import { intervalOfPrefix } from "../../core/kv/accounts/account-limits.ts";
+import { readAuthChange, type AuthChange } from "../../core/kv/accounts/account-change.ts";
+import { prefixInterval } from "../../core/kv/accounts/account-limits.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import type { Need } from "../../core/kv/accounts/judge.ts";
+import type { RequiredPermission } from "../../core/kv/accounts/judge.ts";
 import * as command from "../../core/kv/commands/command.ts";
-import { needsOfCommand, needsOfTxn } from "../../core/kv/commands/command-needs.ts";
+import { commandPermissions, txnPermissions } from "../../core/kv/commands/command-needs.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
@@ -19,12 +19,12 @@ import type { FromNode, ToNode } from "../../node/context/boundary.ts";
 import { AUDIT_KEY_BYTES_MAX, type AuditEvent, type AuditKey } from "../audit/audit-line.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
-import { refusalError } from "../calls/refusal-errors.ts";
+import { rejectionError } from "../calls/refusal-errors.ts";
 
 /** Description of a call, captured before it completes. */
-interface Described extends Pick<AuditEvent, "operation" | "keys" | "about"> {
+interface CallDescription extends Pick<AuditEvent, "operation" | "keys" | "about"> {
   /** Keys written if the comparisons succeed or fail. An empty list means no change. */
-  readonly written?: { readonly success: readonly AuditKey[]; readonly failure: readonly AuditKey[] };
+  readonly writtenKeys?: { readonly success: readonly AuditKey[]; readonly failure: readonly AuditKey[] };
   /** The call changes neither keys nor the auth store, and is logged only if denied. */
   readonly isRoutine?: boolean;
 }
@@ -42,7 +42,7 @@ const COMMAND_NAMES: Readonly<Record<number, string>> = {
   [command.OP_LEASE_REVOKE]: "LeaseRevoke",
 };
 
-const ACCOUNT_NAMES: Readonly<Record<AccountChange["kind"], string>> = {
+const AUTH_CHANGE_NAMES: Readonly<Record<AuthChange["kind"], string>> = {
   enable: "AuthEnable",
   disable: "AuthDisable",
   addUser: "UserAdd",
@@ -72,7 +72,7 @@ const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
   finishUpgrade: "FinishUpgrade",
 };
 
-const QUESTION_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
+const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   read: "Range",
   range: "Range",
   readTxn: "Txn",
@@ -89,11 +89,11 @@ const QUESTION_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
 /** Records the error if it is a denial. Other errors are skipped because the call changed nothing. */
 export function auditDenial(
   audit: AuditLog | undefined,
-  call: { readonly caller: Caller; readonly operation: string; readonly needs: readonly Need[] },
+  call: { readonly caller: Caller; readonly operation: string; readonly required: readonly RequiredPermission[] },
   error: unknown,
 ): void {
   if (audit !== undefined && EngineError.is(error))
-    noteError(audit, call.caller, { operation: call.operation, keys: keysOf(call.needs), isRoutine: true }, error);
+    recordError(audit, call.caller, { operation: call.operation, keys: toAuditKeys(call.required), isRoutine: true }, error);
 }
 
 /**
@@ -101,19 +101,19 @@ export function auditDenial(
  * commands, only auth changes are recorded.
  */
 export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, waiter: WriteWaiter, caller?: Caller): WriteWaiter {
-  if (caller === undefined && batch.lastOp !== command.OP_ACCOUNTS) return waiter;
-  const [described] = describeCommands(batch.lastCommand());
-  let isNoted = false;
+  if (caller === undefined && batch.lastOp !== command.OP_AUTH) return waiter;
+  const [description] = describeCommands(batch.lastCommand());
+  let isRecorded = false;
   return {
     outlet: waiter.outlet,
-    take: (reader) => {
-      isNoted = true;
-      noteResult(audit, caller, described!, reader);
-      waiter.take(reader);
+    onResult: (reader) => {
+      isRecorded = true;
+      recordResult(audit, caller, description!, reader);
+      waiter.onResult(reader);
     },
     reject: (error) => {
-      // reject() is also called when take() throws, even though the command was applied.
-      if (!isNoted) noteError(audit, caller, described!, error);
+      // reject() is also called when onResult() throws, even though the command was applied.
+      if (!isRecorded) recordError(audit, caller, description!, error);
       waiter.reject(error);
     },
   };
@@ -123,22 +123,23 @@ export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, wait
 export class AuditedCall {
   readonly #audit: AuditLog;
   readonly #caller: Caller;
-  readonly #parts: readonly Described[];
+  readonly #descriptions: readonly CallDescription[];
 
   /** Must be constructed before the message is sent, which transfers its bytes to the node. */
-  constructor(audit: AuditLog, caller: Caller, message: ToNode, needs: readonly Need[]) {
+  constructor(audit: AuditLog, caller: Caller, message: ToNode, required: readonly RequiredPermission[]) {
     this.#audit = audit;
     this.#caller = caller;
-    this.#parts = describeCall(message, needs);
+    this.#descriptions = describeCall(message, required);
   }
 
-  onAnswer(answer: FromNode): void {
-    const reader = answer.kind === "written" ? new ResultReader(answer.results) : undefined;
-    for (const part of this.#parts) if (reader?.next() !== false) noteResult(this.#audit, this.#caller, part, reader);
+  onResponse(response: FromNode): void {
+    const reader = response.kind === "written" ? new ResultReader(response.results) : undefined;
+    for (const description of this.#descriptions)
+      if (reader?.next() !== false) recordResult(this.#audit, this.#caller, description, reader);
   }
 
   onError(error: EngineError): void {
-    for (const part of this.#parts) noteError(this.#audit, this.#caller, part, error);
+    for (const description of this.#descriptions) recordError(this.#audit, this.#caller, description, error);
   }
 
   /** The caller stopped waiting, which must not hide a change from the audit log. */
@@ -147,16 +148,26 @@ export class AuditedCall {
   }
 }
 
-function noteResult(audit: AuditLog, caller: Caller | undefined, call: Described, reader: ResultReader | undefined): void {
-  if (reader?.refusal !== undefined) return noteError(audit, caller, call, refusalError(reader.refusal));
-  const keys = call.written?.[reader?.succeeded === true ? "success" : "failure"];
+function recordResult(
+  audit: AuditLog,
+  caller: Caller | undefined,
+  call: CallDescription,
+  reader: ResultReader | undefined,
+): void {
+  if (reader?.rejection !== undefined) return recordError(audit, caller, call, rejectionError(reader.rejection));
+  const keys = call.writtenKeys?.[reader?.succeeded === true ? "success" : "failure"];
   if (call.isRoutine === true || keys?.length === 0) return;
   const { operation, about } = call;
   const [user, address] = [caller?.user || undefined, caller?.address];
   audit.record({ user, address, operation, keys: keys ?? call.keys, about, revision: reader?.revision, outcome: "ok" });
 }
 
-function noteError(audit: AuditLog, caller: Caller | undefined, call: Described, { code, mayHaveApplied }: EngineError): void {
+function recordError(
+  audit: AuditLog,
+  caller: Caller | undefined,
+  call: CallDescription,
+  { code, mayHaveApplied }: EngineError,
+): void {
   const denial = code === "PERMISSION_DENIED" ? "denied" : code === "UNAUTHENTICATED" ? "unauthenticated" : undefined;
   if (call.isRoutine === true && denial === undefined) return;
   const { operation, keys, about } = call;
@@ -164,12 +175,12 @@ function noteError(audit: AuditLog, caller: Caller | undefined, call: Described,
   audit.record({ user: caller?.user || undefined, address: caller?.address, operation, keys, about, outcome, code });
 }
 
-function describeCall(message: ToNode, needs: readonly Need[]): readonly Described[] {
+function describeCall(message: ToNode, required: readonly RequiredPermission[]): readonly CallDescription[] {
   if (message.kind === "write") return describeCommands(message.record.subarray(BATCH_PREFIX_BYTES));
   if (message.kind === "moveLeader")
     return [{ operation: "MoveLeader", about: message.to === undefined ? undefined : { member: message.to } }];
   if (message.kind !== "changeMember")
-    return [{ operation: QUESTION_NAMES[message.kind] ?? message.kind, keys: keysOf(needs), isRoutine: true }];
+    return [{ operation: REQUEST_NAMES[message.kind] ?? message.kind, keys: toAuditKeys(required), isRoutine: true }];
   const { change } = message;
   const about = {
     ...("id" in change ? { member: change.id } : {}),
@@ -183,16 +194,16 @@ function describeCall(message: ToNode, needs: readonly Need[]): readonly Describ
 const commandReader = new command.CommandReader();
 
 /** The commands were already validated when packed or received. */
-function describeCommands(commands: Uint8Array): readonly Described[] {
-  const described: Described[] = [];
+function describeCommands(commands: Uint8Array): readonly CallDescription[] {
+  const descriptions: CallDescription[] = [];
   commandReader.open(commands, FEATURE_LEVEL);
-  while (commandReader.next() !== "end") described.push(describeCommand(commandReader));
-  return described;
+  while (commandReader.next() !== "end") descriptions.push(describeCommand(commandReader));
+  return descriptions;
 }
 
-function describeCommand(reader: command.CommandReader): Described {
+function describeCommand(reader: command.CommandReader): CallDescription {
   const { op } = reader;
-  const change = op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
+  const change = op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   if (change !== undefined) return describeChange(change);
   const operation = COMMAND_NAMES[op];
   if (operation === undefined)
@@ -201,26 +212,26 @@ function describeCommand(reader: command.CommandReader): Described {
   const txn = op === command.OP_TXN ? readTxn(reader.value()) : undefined;
   if (typeof txn === "object") {
     const [success, failure] = [txn.success, txn.failure].map((ops) =>
-      keysOf(needsOfTxn({ ...txn, compare: [], success: ops, failure: [] }).filter(({ kind }) => kind === "write")),
+      toAuditKeys(txnPermissions({ ...txn, compare: [], success: ops, failure: [] }).filter(({ kind }) => kind === "write")),
     );
-    return { operation, keys: keysOf(needsOfTxn(txn)), written: { success: success!, failure: failure! } };
+    return { operation, keys: toAuditKeys(txnPermissions(txn)), writtenKeys: { success: success!, failure: failure! } };
   }
-  const keys = keysOf(needsOfCommand(reader));
+  const keys = toAuditKeys(commandPermissions(reader));
   const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
-  if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, written: { success: keys, failure: [] } };
+  if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, writtenKeys: { success: keys, failure: [] } };
   return { operation, keys, about };
 }
 
 /** Copies fields explicitly so that no hash or digest can leak. */
-function describeChange(change: AccountChange): Described {
+function describeChange(change: AuthChange): CallDescription {
   if (change.kind === "setLimits") {
     const { of } = change;
     const values = Object.fromEntries(Object.entries(change.values).map(([name, max]) => [name, String(max)]));
-    const keys = "prefix" in of ? keysOf([{ kind: "write", where: intervalOfPrefix(of.prefix) }]) : [];
-    return { operation: ACCOUNT_NAMES.setLimits, keys, about: { ...("user" in of ? of : {}), ...values } };
+    const keys = "prefix" in of ? toAuditKeys([{ kind: "write", where: prefixInterval(of.prefix) }]) : [];
+    return { operation: AUTH_CHANGE_NAMES.setLimits, keys, about: { ...("user" in of ? of : {}), ...values } };
   }
   const grants = "grant" in change ? [change.grant] : "grants" in change ? change.grants : [];
-  const bounds = "key" in change ? [[change.key, change.end] as const] : grants.map(([, key, end]) => [key, end] as const);
+  const ranges = "key" in change ? [[change.key, change.end] as const] : grants.map(([, key, end]) => [key, end] as const);
   const about = {
     ...("user" in change ? { user: change.user } : {}),
     ...("role" in change ? { role: change.role } : {}),
@@ -228,8 +239,8 @@ function describeChange(change: AccountChange): Described {
     ...(grants.length > 0 ? { access: grants.map(([access]) => access).join(",") } : {}),
   };
   return {
-    operation: ACCOUNT_NAMES[change.kind],
-    keys: bounds.map(([key, end]) => ({ key, end: end === "" ? undefined : end })),
+    operation: AUTH_CHANGE_NAMES[change.kind],
+    keys: ranges.map(([key, end]) => ({ key, end: end === "" ? undefined : end })),
     about: Object.keys(about).length === 0 ? undefined : about,
     // The authentication itself is recorded by the service that verified the password.
     isRoutine: change.kind === "logIn",
@@ -239,20 +250,20 @@ function describeChange(change: AccountChange): Described {
 const NO_END = Uint8Array.of(0);
 
 /** Copies the keys, because the required permissions hold views of bytes that are transferred to the node. */
-function keysOf(needs: readonly Need[]): readonly AuditKey[] {
+function toAuditKeys(required: readonly RequiredPermission[]): readonly AuditKey[] {
   const keys: AuditKey[] = [];
-  let last: unknown;
-  for (const need of needs) {
+  let lastTarget: unknown;
+  for (const permission of required) {
     // A write that also reads requires two permissions on the same key.
-    if (!("where" in need) || need.where === last) continue;
-    const { where } = need;
-    last = where;
-    keys.push("length" in where ? { key: copyOf(where) } : { key: copyOf(where.start), end: copyOf(where.end ?? NO_END) });
+    if (!("where" in permission) || permission.where === lastTarget) continue;
+    const { where } = permission;
+    lastTarget = where;
+    keys.push("length" in where ? { key: copyKey(where) } : { key: copyKey(where.start), end: copyKey(where.end ?? NO_END) });
   }
   return keys;
 }
 
 /** Keeps one byte more than a line shows, so that truncation is detectable. */
-function copyOf(key: Uint8Array): string {
+function copyKey(key: Uint8Array): string {
   return mapKey(key.length > AUDIT_KEY_BYTES_MAX ? key.subarray(0, AUDIT_KEY_BYTES_MAX + 1) : key);
 }

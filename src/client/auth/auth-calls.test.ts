@@ -51,7 +51,7 @@ test("a rejected change names the user or role and has no effect", async (t) => 
   await assert.rejects(auth.addUser({ name: "u" }), { code: "ALREADY_EXISTS", details: { what: "user", id: "u" } });
   await assert.rejects(auth.addUser({ name: "v", roles: ["r"] }), { code: "NOT_FOUND", details: { what: "role", id: "r" } });
   await assert.rejects(auth.grantRole("v", "root"), { code: "NOT_FOUND", details: { what: "user", id: "v" } });
-  await assert.rejects(auth.revokeRole("u", "root"), { code: "REFUSED" });
+  await assert.rejects(auth.revokeRole("u", "root"), { code: "REJECTED" });
   assert.equal((await auth.status()).revision, 2);
 });
 
@@ -78,13 +78,13 @@ test("invalid arguments are rejected, and no error reveals a password", async (t
 
 test("enabling auth requires a root user, who must remain while it is enabled", async (t) => {
   const { auth } = await open(t);
-  await assert.rejects(auth.enable(), { code: "REFUSED", message: /no user "root"/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /no user "root"/ });
   await auth.addUser({ name: "root" });
-  await assert.rejects(auth.enable(), { code: "REFUSED", message: /does not have the role/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /does not have the role/ });
   await auth.grantRole("root", "root");
   await auth.enable();
   for (const call of [() => auth.deleteUser("root"), () => auth.deleteRole("root"), () => auth.revokeRole("root", "root")])
-    await assert.rejects(call, { code: "REFUSED", message: /must stay/ });
+    await assert.rejects(call, { code: "REJECTED", message: /must stay/ });
   assert.deepEqual(await auth.status(), { enabled: true, revision: 3 });
   await auth.disable();
   await auth.deleteUser("root");

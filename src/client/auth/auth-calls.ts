@@ -1,43 +1,53 @@
 /** Implements the user and role management calls. Each change becomes one command. */
-import { bytesOfMapKey, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
-import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
-import { isAccountName } from "../../core/kv/accounts/caller.ts";
+import { mapKeyToBytes, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
+import type { AuthChange } from "../../core/kv/accounts/account-change.ts";
+import { isAuthName } from "../../core/kv/accounts/caller.ts";
 import { isGrant, type Grant } from "../../core/kv/accounts/grants.ts";
 import {
   KEY_BYTES_MAX,
-  LIMITED_PREFIX_BYTES_MAX,
-  NAME_LENGTH_MAX,
+  USAGE_LIMIT_PREFIX_BYTES_MAX,
+  AUTH_NAME_LENGTH_MAX,
   ROLE_GRANTS_MAX,
   USER_ROLES_MAX,
 } from "../../core/kv/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
-import type { Auth, AuthStatus, NewUser, Permission, AuthRole, AuthUser, LimitsOf, LimitStatus, UsageLimits } from "../auth.ts";
-import { namingAccount } from "../calls/account-errors.ts";
+import type {
+  Auth,
+  AuthStatus,
+  NewUser,
+  Permission,
+  AuthRole,
+  AuthUser,
+  LimitTarget,
+  LimitStatus,
+  UsageLimits,
+} from "../auth.ts";
+import { withUserOrRoleName } from "../calls/account-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/call-context.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../checks.ts";
 import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
 import { LIMIT_NAMES, USER_LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
-import { limitStatusesOf, shownKey } from "../calls/limit-errors.ts";
+import { toLimitStatuses, toDisplayKey } from "../calls/limit-errors.ts";
 
 const KNOWN_USER: ReadonlySet<string> = new Set(["name", "password", "roles"]);
 const KNOWN_ROLE: ReadonlySet<string> = new Set(["name", "permissions"]);
 const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
-const KNOWN_SUBJECT: ReadonlySet<string> = new Set(["user", "prefix"]);
+const KNOWN_LIMIT_TARGET: ReadonlySet<string> = new Set(["user", "prefix"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
 /** Sends one change to the auth store. */
-export function changeAccounts(context: SenderContext, change: AccountChange, call: CommandCall): Promise<void> {
-  return context.command({ ...call, isOfAccounts: true, explain: (error) => namingAccount(error, change) }, (batch) =>
-    batch.changeAccounts(change),
+export function sendAuthChange(context: SenderContext, change: AuthChange, call: CommandCall): Promise<void> {
+  return context.command({ ...call, isAuthChange: true, enrichError: (error) => withUserOrRoleName(error, change) }, (batch) =>
+    batch.changeAuth(change),
   );
 }
 
 /** Returns the change that enables auth. It carries a fresh secret, because the state machine has no randomness. */
-export function enablingChange(random: Random): AccountChange {
+export function createEnableChange(random: Random): AuthChange {
   return { kind: "enable", secret: randomId(random) + randomId(random) };
 }
 
@@ -55,7 +65,7 @@ export class AuthCalls implements Auth {
   }
 
   enable(options?: CallOptions): Promise<void> {
-    return this.#change(options, () => enablingChange(this.#random));
+    return this.#change(options, () => createEnableChange(this.#random));
   }
 
   disable(options?: CallOptions): Promise<void> {
@@ -70,13 +80,13 @@ export class AuthCalls implements Auth {
   addUser(user: NewUser, options?: CallOptions): Promise<void> {
     return this.#change(options, async () => {
       checkOptions(user ?? null, KNOWN_USER, "user");
-      const name = checkAccountName(user.name, "name");
-      const roles = listOf(user.roles, "roles", USER_ROLES_MAX).map((role) => checkAccountName(role, "roles"));
+      const name = checkUserOrRoleName(user.name, "name");
+      const roles = checkList(user.roles, "roles", USER_ROLES_MAX).map((role) => checkUserOrRoleName(role, "roles"));
       return {
         kind: "addUser",
         user: name,
         roles,
-        hash: user.password === undefined ? undefined : await this.#hash(checkedPassword(user.password)),
+        hash: user.password === undefined ? undefined : await this.#hash(checkPasswordArgument(user.password)),
       };
     });
   }
@@ -84,13 +94,13 @@ export class AuthCalls implements Auth {
   changePassword(name: string, password: string, options?: CallOptions): Promise<void> {
     return this.#change(options, async () => ({
       kind: "changePassword",
-      user: checkAccountName(name, "name"),
-      hash: await this.#hash(checkedPassword(password)),
+      user: checkUserOrRoleName(name, "name"),
+      hash: await this.#hash(checkPasswordArgument(password)),
     }));
   }
 
   deleteUser(name: string, options?: CallOptions): Promise<void> {
-    return this.#change(options, () => ({ kind: "deleteUser", user: checkAccountName(name, "name") }));
+    return this.#change(options, () => ({ kind: "deleteUser", user: checkUserOrRoleName(name, "name") }));
   }
 
   async users(options?: CallOptions): Promise<readonly AuthUser[]> {
@@ -110,113 +120,113 @@ export class AuthCalls implements Auth {
   addRole(role: Parameters<Auth["addRole"]>[0], options?: CallOptions): Promise<void> {
     return this.#change(options, () => {
       checkOptions(role ?? null, KNOWN_ROLE, "role");
-      const grants = listOf(role.permissions, "permissions", ROLE_GRANTS_MAX).map(grantOf);
-      return { kind: "addRole", role: checkAccountName(role.name, "name"), grants };
+      const grants = checkList(role.permissions, "permissions", ROLE_GRANTS_MAX).map(toGrant);
+      return { kind: "addRole", role: checkUserOrRoleName(role.name, "name"), grants };
     });
   }
 
   deleteRole(name: string, options?: CallOptions): Promise<void> {
-    return this.#change(options, () => ({ kind: "deleteRole", role: checkAccountName(name, "name") }));
+    return this.#change(options, () => ({ kind: "deleteRole", role: checkUserOrRoleName(name, "name") }));
   }
 
   async roles(options?: CallOptions): Promise<readonly AuthRole[]> {
     const { texts } = await this.#list("roles", options);
     const roles = texts.map((text) => JSON.parse(text) as { readonly role: string; readonly grants: readonly Grant[] });
-    return roles.map(({ role, grants }) => ({ name: role, permissions: grants.map(permissionOf) })).toSorted(byName);
+    return roles.map(({ role, grants }) => ({ name: role, permissions: grants.map(toPermission) })).toSorted(byName);
   }
 
   grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void> {
     return this.#change(options, () => ({
       kind: "grantPermission",
-      role: checkAccountName(role, "role"),
-      grant: grantOf(permission),
+      role: checkUserOrRoleName(role, "role"),
+      grant: toGrant(permission),
     }));
   }
 
   revokePermission(role: string, target: Target, options?: CallOptions): Promise<void> {
     return this.#change(options, () => {
-      const [, key, end] = grantOf({ access: "read", target });
-      return { kind: "revokePermission", role: checkAccountName(role, "role"), key, end };
+      const [, key, end] = toGrant({ access: "read", target });
+      return { kind: "revokePermission", role: checkUserOrRoleName(role, "role"), key, end };
     });
   }
 
-  setLimits(of: LimitsOf, limits: UsageLimits, options?: CallOptions): Promise<void> {
-    return this.#change(options, () => limitsChange(of, limits));
+  setLimits(target: LimitTarget, limits: UsageLimits, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => createLimitsChange(target, limits));
   }
 
   async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
     // After this linearizable read, the member knows all previously set limits.
     await this.#list("none", options);
-    const { signal, timeoutMs } = this.#call(options);
+    const { signal, timeoutMs } = this.#checkCallOptions(options);
     const { call, reply } = this.#context.calls.inspect(timeoutMs, "all");
-    return limitStatusesOf((await this.#context.cancellable(signal, call, reply)).inspection.limits);
+    return toLimitStatuses((await this.#context.cancellable(signal, call, reply)).inspection.limits);
   }
 
-  /** `make` validates the arguments. Changes that need no hashing are sent in call order. */
-  async #change(options: CallOptions | undefined, make: () => AccountChange | Promise<AccountChange>): Promise<void> {
-    const call = this.#call(options);
-    const made = make();
-    const change = made instanceof Promise ? await made : made;
+  /** `createChange` validates the arguments. Changes that need no hashing are sent in call order. */
+  async #change(options: CallOptions | undefined, createChange: () => AuthChange | Promise<AuthChange>): Promise<void> {
+    const call = this.#checkCallOptions(options);
+    const created = createChange();
+    const change = created instanceof Promise ? await created : created;
     // The signal may have aborted during hashing.
     this.#context.timeout(call.timeoutMs, call.signal);
-    await changeAccounts(this.#context, change, call);
+    await sendAuthChange(this.#context, change, call);
   }
 
-  #list(list: "none" | "users" | "roles", options: CallOptions | undefined): Promise<FromNode & { readonly kind: "accounts" }> {
-    const { signal, timeoutMs } = this.#call(options);
-    const { call, reply } = this.#context.calls.accounts(list, timeoutMs);
+  #list(list: "none" | "users" | "roles", options: CallOptions | undefined): Promise<FromNode & { readonly kind: "authInfo" }> {
+    const { signal, timeoutMs } = this.#checkCallOptions(options);
+    const { call, reply } = this.#context.calls.authInfo(list, timeoutMs);
     return this.#context.cancellable(signal, call, reply);
   }
 
-  #call(options: CallOptions = {}): CommandCall {
+  #checkCallOptions(options: CallOptions = {}): CommandCall {
     checkOptions(options, CALL_OPTIONS, "options");
     return { signal: options.signal, timeoutMs: this.#context.timeout(options.timeoutMs, options.signal) };
   }
 }
 
 /** Returns the name, or throws INVALID_ARGUMENT. */
-export function checkAccountName(name: unknown, argument: string): string {
-  if (isAccountName(name)) return name;
-  throw invalidArgument(argument, `must be a string of 1 to ${NAME_LENGTH_MAX} characters, got ${describeValue(name)}`);
+export function checkUserOrRoleName(name: unknown, argument: string): string {
+  if (isAuthName(name)) return name;
+  throw invalidArgument(argument, `must be a string of 1 to ${AUTH_NAME_LENGTH_MAX} characters, got ${describeValue(name)}`);
 }
 
 /** Builds the change that sets limits. Throws INVALID_ARGUMENT. */
-export function limitsChange(of: LimitsOf, limits: UsageLimits): AccountChange {
-  checkOptions(of ?? null, KNOWN_SUBJECT, "of");
+export function createLimitsChange(target: LimitTarget, limits: UsageLimits): AuthChange {
+  checkOptions(target ?? null, KNOWN_LIMIT_TARGET, "target");
   checkOptions(limits ?? null, KNOWN_LIMITS, "limits");
   for (const name of LIMIT_NAMES) checkNumber(limits[name], name, { min: name === "operationsPerSecondMax" ? 1 : 0 });
   const values = Object.fromEntries(LIMIT_NAMES.map((name) => [name, limits[name]]));
-  if ("user" in of === "prefix" in of) throw invalidArgument("of", "must have exactly one of user and prefix");
-  if ("user" in of) return { kind: "setLimits", of: { user: checkAccountName(of.user, "user") }, values };
-  const ofUsers = USER_LIMIT_NAMES.find((name) => limits[name] !== undefined);
-  if (ofUsers !== undefined) throw invalidArgument(ofUsers, "this limit applies only to users, not to prefixes");
-  const { start } = toInterval(of);
-  if (start.length > LIMITED_PREFIX_BYTES_MAX)
-    throw invalidArgument("prefix", `must be at most ${LIMITED_PREFIX_BYTES_MAX} bytes`);
+  if ("user" in target === "prefix" in target) throw invalidArgument("target", "must have exactly one of user and prefix");
+  if ("user" in target) return { kind: "setLimits", of: { user: checkUserOrRoleName(target.user, "user") }, values };
+  const userOnlyLimit = USER_LIMIT_NAMES.find((name) => limits[name] !== undefined);
+  if (userOnlyLimit !== undefined) throw invalidArgument(userOnlyLimit, "this limit applies only to users, not to prefixes");
+  const { start } = toInterval(target);
+  if (start.length > USAGE_LIMIT_PREFIX_BYTES_MAX)
+    throw invalidArgument("prefix", `must be at most ${USAGE_LIMIT_PREFIX_BYTES_MAX} bytes`);
   return { kind: "setLimits", of: { prefix: mapKey(start) }, values };
 }
 
 function userAndRole(user: string, role: string): { readonly user: string; readonly role: string } {
-  return { user: checkAccountName(user, "name"), role: checkAccountName(role, "role") };
+  return { user: checkUserOrRoleName(user, "name"), role: checkUserOrRoleName(role, "role") };
 }
 
-function checkedPassword(password: unknown): string {
+function checkPasswordArgument(password: unknown): string {
   // The error must not reveal the password.
   if (typeof password !== "string" || password === "") throw invalidArgument("password", "must be a non-empty string");
   return password;
 }
 
-function listOf<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {
+function checkList<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {
   if (list === undefined) return [];
   if (Array.isArray(list) && list.length <= lengthMax) return [...(list as readonly T[])];
   throw invalidArgument(argument, `must be an array of at most ${lengthMax} elements`);
 }
 
-function byName(one: { readonly name: string }, other: { readonly name: string }): number {
-  return one.name < other.name ? -1 : 1;
+function byName(a: { readonly name: string }, b: { readonly name: string }): number {
+  return a.name < b.name ? -1 : 1;
 }
 
-function grantOf(permission: Permission): Grant {
+function toGrant(permission: Permission): Grant {
   checkOptions(permission ?? null, KNOWN_PERMISSION, "permission");
   const { access, target } = permission;
   checkChoice(access ?? "", "access", ["read", "write", "readwrite"]);
@@ -228,13 +238,13 @@ function grantOf(permission: Permission): Grant {
   throw invalidArgument("target", `range end must be greater than its start, and each must be at most ${KEY_BYTES_MAX} bytes`);
 }
 
-function permissionOf([access, key, end]: Grant): Permission {
-  const start = bytesOfMapKey(key);
-  if (end === "") return { access, target: shownKey(start) };
-  if (end === "\0") return { access, target: key === "\0" ? { all: true } : { start: shownKey(start) } };
-  const isPrefix = equalBytes(prefixEnd(start) ?? start, bytesOfMapKey(end));
+function toPermission([access, key, end]: Grant): Permission {
+  const start = mapKeyToBytes(key);
+  if (end === "") return { access, target: toDisplayKey(start) };
+  if (end === "\0") return { access, target: key === "\0" ? { all: true } : { start: toDisplayKey(start) } };
+  const isPrefix = equalBytes(prefixEnd(start) ?? start, mapKeyToBytes(end));
   return {
     access,
-    target: isPrefix ? { prefix: shownKey(start) } : { start: shownKey(start), end: shownKey(bytesOfMapKey(end)) },
+    target: isPrefix ? { prefix: toDisplayKey(start) } : { start: toDisplayKey(start), end: toDisplayKey(mapKeyToBytes(end)) },
   };
 }

@@ -2,62 +2,62 @@
  * Maps each kind of node call to the permissions it requires. Both engine.as() and the connect()
  * protocol are expressed in these calls. A new kind of call does not compile without an entry here.
  */
-import { NEEDS_ADMIN, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
-import { needsOfTxn } from "../../core/kv/commands/command-needs.ts";
+import { REQUIRES_ADMIN, REQUIRES_USER, type RequiredPermission } from "../../core/kv/accounts/judge.ts";
+import { txnPermissions } from "../../core/kv/commands/command-needs.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
-import { ReadReader } from "../../core/kv/reads/point-reads.ts";
+import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import type { FromNode, ToNode } from "../../node/context/boundary.ts";
 import type { Call, CallKind } from "../../node/context/call-table.ts";
 
-const user = (): readonly Need[] => NEEDS_USER;
-const admin = (): readonly Need[] => NEEDS_ADMIN;
+const requiresUser = (): readonly RequiredPermission[] => REQUIRES_USER;
+const requiresAdmin = (): readonly RequiredPermission[] => REQUIRES_ADMIN;
 
-const NEEDS: { readonly [K in CallKind]: (call: Call<K>) => readonly Need[] } = {
+const PERMISSIONS_BY_CALL: { readonly [K in CallKind]: (call: Call<K>) => readonly RequiredPermission[] } = {
   // Each command is authorized at apply time, so that a denied one does not fail its batch.
-  write: user,
+  write: requiresUser,
   // Copy the bytes, since they are transferred to the node's thread before the response is
   // authorized.
-  read: ({ reads }) => needsOfKeys(new Uint8Array(reads)),
+  read: ({ reads }) => permissionsForKeys(new Uint8Array(reads)),
   readTxn: ({ txn }) => {
-    const read = readTxn(txn);
-    return typeof read === "string" ? NEEDS_ADMIN : [...NEEDS_USER, ...needsOfTxn(read)];
+    const parsed = readTxn(txn);
+    return typeof parsed === "string" ? REQUIRES_ADMIN : [...REQUIRES_USER, ...txnPermissions(parsed)];
   },
   range: ({ request }) => [{ kind: "read", where: request.interval }],
   watch: ({ interval }) => [{ kind: "read", where: interval }],
-  lease: user,
-  members: user,
-  inspect: user,
-  accounts: ({ list }) => (list === "none" ? NEEDS_USER : NEEDS_ADMIN),
-  leases: admin,
-  hash: admin,
-  backup: admin,
-  authors: admin,
-  moveLeader: admin,
-  changeMember: admin,
+  lease: requiresUser,
+  members: requiresUser,
+  inspect: requiresUser,
+  authInfo: ({ list }) => (list === "none" ? REQUIRES_USER : REQUIRES_ADMIN),
+  leases: requiresAdmin,
+  hash: requiresAdmin,
+  backup: requiresAdmin,
+  authors: requiresAdmin,
+  moveLeader: requiresAdmin,
+  changeMember: requiresAdmin,
   // A user's client never sends the following calls.
-  query: admin,
-  keep: admin,
-  followAccounts: admin,
-  watchCredit: admin,
-  watchProgress: admin,
-  taken: admin,
-  cancel: admin,
-  announce: admin,
-  renewLinks: admin,
-  certificates: admin,
-  attach: admin,
-  close: admin,
+  query: requiresAdmin,
+  keepAlive: requiresAdmin,
+  subscribeAuth: requiresAdmin,
+  watchCredit: requiresAdmin,
+  watchProgress: requiresAdmin,
+  consumed: requiresAdmin,
+  cancel: requiresAdmin,
+  announce: requiresAdmin,
+  reloadPeerTls: requiresAdmin,
+  certificates: requiresAdmin,
+  attach: requiresAdmin,
+  close: requiresAdmin,
 };
 
-export function needsOfCall(call: ToNode): readonly Need[] {
-  return (NEEDS[call.kind] as (call: ToNode) => readonly Need[])(call);
+export function permissionsForCall(call: ToNode): readonly RequiredPermission[] {
+  return (PERMISSIONS_BY_CALL[call.kind] as (call: ToNode) => readonly RequiredPermission[])(call);
 }
 
 /** Returns the permissions required to see a response, beyond those of its call. */
-export function needsOfAnswer(answer: FromNode): readonly Need[] {
-  if (answer.kind !== "lease" || answer.found === undefined) return [];
-  return unpackLeaseKeys(answer.found.keys, answer.found.count).map((where) => ({ kind: "read", where }));
+export function permissionsForResponse(response: FromNode): readonly RequiredPermission[] {
+  if (response.kind !== "lease" || response.info === undefined) return [];
+  return unpackLeaseKeys(response.info.keys, response.info.count).map((where) => ({ kind: "read", where }));
 }
 
 /**
@@ -65,14 +65,14 @@ export function needsOfAnswer(answer: FromNode): readonly Need[] {
  * calls change the cluster, and no member authorizes them again. Update and repair are exempt,
  * because a member that has moved or diverged cannot reach a leader until that call completes.
  */
-export function mustCatchUpFor(call: ToNode): boolean {
+export function requiresCatchUp(call: ToNode): boolean {
   if (call.kind === "changeMember") return call.change.what !== "repair" && call.change.what !== "update";
   return call.kind === "moveLeader";
 }
 
-function needsOfKeys(packed: Uint8Array): readonly Need[] {
-  const reader = new ReadReader(packed);
-  const needs = [...NEEDS_USER];
-  for (let key = reader.next(); key !== undefined; key = reader.next()) needs.push({ kind: "read", where: key });
-  return needs;
+function permissionsForKeys(packed: Uint8Array): readonly RequiredPermission[] {
+  const reader = new PointReadDecoder(packed);
+  const required = [...REQUIRES_USER];
+  for (let key = reader.next(); key !== undefined; key = reader.next()) required.push({ kind: "read", where: key });
+  return required;
 }

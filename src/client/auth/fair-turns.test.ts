@@ -1,21 +1,21 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { EngineError } from "../../errors.ts";
-import { FairTurns } from "./fair-turns.ts";
+import { FairQueue } from "./fair-turns.ts";
 
 /** Submits one task per name. The first letter of the name is its source. */
 async function outcomes(names: readonly string[], waitingMax: number, abandoned?: string): Promise<readonly string[]> {
-  const turns = new FairTurns({ limit: "pieces", runningMax: 1, waitingMax });
+  const queue = new FairQueue({ limit: "pieces", runningMax: 1, waitingMax });
   const controller = new AbortController();
   const seen: string[] = [];
-  const all = names.map((name) =>
-    turns
+  const tasks = names.map((name) =>
+    queue
       .run({ source: name[0]!, signal: name === abandoned ? controller.signal : undefined }, async () => void seen.push(name))
       .catch((error: EngineError) => error.code + " " + name),
   );
   controller.abort();
-  const refused = (await Promise.all(all)).filter((each) => each !== undefined);
-  return [...seen, ...refused];
+  const rejected = (await Promise.all(tasks)).filter((outcome) => outcome !== undefined);
+  return [...seen, ...rejected];
 }
 
 test("sources are served round-robin, however much one has queued", async () => {

@@ -6,13 +6,13 @@
 import { EngineError } from "../../errors.ts";
 
 /** The requester of a job. */
-export interface Asker {
+export interface Requester {
   readonly source: string;
   /** Removes the job from its queue. A job that has started runs to completion. */
   readonly signal?: AbortSignal | undefined;
 }
 
-export interface FairTurnsOptions {
+export interface FairQueueOptions {
   /** Name of the limit reported in OVERLOADED errors. */
   readonly limit: string;
   readonly runningMax: number;
@@ -21,20 +21,20 @@ export interface FairTurnsOptions {
 }
 
 interface Waiter {
-  begin(): void;
-  refuse(error: EngineError): void;
+  start(): void;
+  reject(error: EngineError): void;
 }
 
-const RETRY_AFTER_MS = 1_000;
+const FAIR_QUEUE_RETRY_AFTER_MS = 1_000;
 
-export class FairTurns {
-  readonly #options: FairTurnsOptions;
+export class FairQueue {
+  readonly #options: FairQueueOptions;
   /** Non-empty queues in round-robin order, next source first. */
   readonly #queues = new Map<string, Waiter[]>();
   #running = 0;
   #waiting = 0;
 
-  constructor(options: FairTurnsOptions) {
+  constructor(options: FairQueueOptions) {
     this.#options = options;
   }
 
@@ -42,33 +42,33 @@ export class FairTurns {
    * Runs `work` once it is scheduled. Rejects with ABORTED if the signal aborts first. On overflow,
    * the newest job in the longest queue is rejected with OVERLOADED.
    */
-  async run<T>(asker: Asker, work: () => Promise<T>): Promise<T> {
-    if (asker.signal?.aborted === true) throw abandoned(asker.signal);
+  async run<T>(requester: Requester, work: () => Promise<T>): Promise<T> {
+    if (requester.signal?.aborted === true) throw cancelledError(requester.signal);
     if (this.#running < this.#options.runningMax) this.#running++;
-    else await this.#wait(asker);
+    else await this.#wait(requester);
     try {
       return await work();
     } finally {
-      this.#passOn();
+      this.#startNext();
     }
   }
 
-  #wait({ source, signal }: Asker): Promise<void> {
+  #wait({ source, signal }: Requester): Promise<void> {
     return new Promise((resolve, reject) => {
-      const onAbort = (): void => waiter.refuse(abandoned(signal!));
-      const leave = (): void => {
+      const onAbort = (): void => waiter.reject(cancelledError(signal!));
+      const dequeue = (): void => {
         signal?.removeEventListener("abort", onAbort);
         queue.splice(queue.indexOf(waiter), 1);
         if (queue.length === 0) this.#queues.delete(source);
         this.#waiting--;
       };
       const waiter: Waiter = {
-        begin: () => {
-          leave();
+        start: () => {
+          dequeue();
           resolve();
         },
-        refuse: (error) => {
-          leave();
+        reject: (error) => {
+          dequeue();
           reject(error);
         },
       };
@@ -76,17 +76,17 @@ export class FairTurns {
       this.#queues.set(source, queue);
       queue.push(waiter);
       signal?.addEventListener("abort", onAbort);
-      if (++this.#waiting > this.#options.waitingMax) this.#shorten(queue);
+      if (++this.#waiting > this.#options.waitingMax) this.#shedLoad(queue);
     });
   }
 
-  #shorten(newest: readonly Waiter[]): void {
+  #shedLoad(newest: readonly Waiter[]): void {
     let longest = newest;
     for (const queue of this.#queues.values()) if (queue.length > longest.length) longest = queue;
-    longest.at(-1)!.refuse(tooMany(this.#options.limit, this.#options.waitingMax));
+    longest.at(-1)!.reject(limitReachedError(this.#options.limit, this.#options.waitingMax));
   }
 
-  #passOn(): void {
+  #startNext(): void {
     const [next] = this.#queues;
     if (next === undefined) {
       this.#running--;
@@ -95,15 +95,19 @@ export class FairTurns {
     const [source, queue] = next;
     this.#queues.delete(source);
     this.#queues.set(source, queue);
-    queue[0]!.begin();
+    queue[0]!.start();
   }
 }
 
 /** Creates the error for work rejected by the named limit. */
-export function tooMany(limit: string, max: number): EngineError<"OVERLOADED"> {
-  return new EngineError("OVERLOADED", `limit ${limit} reached (${max})`, { limit, max, retryAfterMs: RETRY_AFTER_MS });
+export function limitReachedError(limit: string, max: number): EngineError<"OVERLOADED"> {
+  return new EngineError("OVERLOADED", `limit ${limit} reached (${max})`, {
+    limit,
+    max,
+    retryAfterMs: FAIR_QUEUE_RETRY_AFTER_MS,
+  });
 }
 
-function abandoned({ reason }: AbortSignal): EngineError<"ABORTED"> {
+function cancelledError({ reason }: AbortSignal): EngineError<"ABORTED"> {
   return new EngineError("ABORTED", "request was cancelled while queued", { reason });
 }

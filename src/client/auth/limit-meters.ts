@@ -9,95 +9,95 @@
  * Each thread counts its watches in its own row. A thread that replaces a dead one clears the row,
  * so the dead thread's watches do not count forever.
  */
-import type { AccountLimit } from "../../core/kv/accounts/account-limits.ts";
-import { LIMITED_MAX } from "../../core/kv/limits.ts";
-import type { LimitUse } from "../../node/context/boundary.ts";
+import type { UsageLimit } from "../../core/kv/accounts/account-limits.ts";
+import { USAGE_LIMITS_MAX } from "../../core/kv/limits.ts";
+import type { LimitUsage } from "../../node/context/boundary.ts";
 import { ATTACHMENTS_MAX } from "../../node/context/call-ids.ts";
 
 /** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
-const [SINCE, PAID_AT_NS, OPERATIONS, REFUSED, WORDS] = [0, 1, 2, 3, 4];
+const [SINCE, PAID_AT_NS, OPERATIONS, REJECTED, WORDS] = [0, 1, 2, 3, 4];
 const ROWS = ATTACHMENTS_MAX + 1;
-const WORDS_BYTES = 8 * WORDS * LIMITED_MAX;
+const WORDS_BYTES = 8 * WORDS * USAGE_LIMITS_MAX;
 /** Burst window: after this much idle time, a full second's worth of operations may arrive together. */
-const BURST_MS = 1_000;
+const RATE_LIMIT_BURST_MS = 1_000;
 
 /** Allocates one member's meter memory (292 KiB). */
 export function createMeterMemory(): SharedArrayBuffer {
-  return new SharedArrayBuffer(WORDS_BYTES + 4 * ROWS * LIMITED_MAX);
+  return new SharedArrayBuffer(WORDS_BYTES + 4 * ROWS * USAGE_LIMITS_MAX);
 }
 
 /** One per thread. All times come from the monotonic clock, which threads share. */
-export class LimitMeters {
+export class UsageMeters {
   readonly memory: SharedArrayBuffer;
   readonly #words: BigInt64Array;
   readonly #watches: Int32Array;
-  readonly #rowAt: number;
+  readonly #rowOffset: number;
 
   /** `thread` is 0 for the thread that opened the node, and otherwise the attachment number. */
   constructor(memory: SharedArrayBuffer, thread: number) {
     this.memory = memory;
-    this.#words = new BigInt64Array(memory, 0, WORDS * LIMITED_MAX);
+    this.#words = new BigInt64Array(memory, 0, WORDS * USAGE_LIMITS_MAX);
     this.#watches = new Int32Array(memory, WORDS_BYTES);
-    this.#rowAt = thread * LIMITED_MAX;
-    this.setWatches(new Int32Array(LIMITED_MAX));
+    this.#rowOffset = thread * USAGE_LIMITS_MAX;
+    this.setWatches(new Int32Array(USAGE_LIMITS_MAX));
   }
 
   /** Returns the milliseconds until the limit allows another operation, or 0 if it does now. */
-  waitMs(limit: AccountLimit, nowMs: number): number {
+  waitMs(limit: UsageLimit, nowMs: number): number {
     const rate = limit.values.operationsPerSecondMax;
     if (rate === undefined) return 0;
     const aheadMs = Number(Atomics.load(this.#words, this.#claim(limit) + PAID_AT_NS)) / 1e6 - nowMs;
     // Subtract a microsecond so that rounding never rejects the last operation of a burst.
-    return Math.max(0, Math.ceil(aheadMs + 1_000 / rate - BURST_MS - 0.001));
+    return Math.max(0, Math.ceil(aheadMs + 1_000 / rate - RATE_LIMIT_BURST_MS - 0.001));
   }
 
   /** Charges for completed operations. Any overdraft delays later ones. */
-  charge(limit: AccountLimit, operations: number, nowMs: number): void {
+  charge(limit: UsageLimit, operations: number, nowMs: number): void {
     const words = this.#words;
-    const at = this.#claim(limit);
-    Atomics.add(words, at + OPERATIONS, BigInt(operations));
+    const offset = this.#claim(limit);
+    Atomics.add(words, offset + OPERATIONS, BigInt(operations));
     const rate = limit.values.operationsPerSecondMax;
     if (rate === undefined) return;
     const nowNs = BigInt(Math.floor(nowMs * 1e6));
-    const paidAtNs = Atomics.load(words, at + PAID_AT_NS);
+    const paidAtNs = Atomics.load(words, offset + PAID_AT_NS);
     // If another thread wins the race, it has already advanced the time to now.
-    if (paidAtNs < nowNs) Atomics.compareExchange(words, at + PAID_AT_NS, paidAtNs, nowNs);
-    Atomics.add(words, at + PAID_AT_NS, BigInt(Math.floor((operations * 1e9) / rate)));
+    if (paidAtNs < nowNs) Atomics.compareExchange(words, offset + PAID_AT_NS, paidAtNs, nowNs);
+    Atomics.add(words, offset + PAID_AT_NS, BigInt(Math.floor((operations * 1e9) / rate)));
   }
 
-  noteRefused(limit: AccountLimit, operations: number): void {
-    Atomics.add(this.#words, this.#claim(limit) + REFUSED, BigInt(operations));
+  recordRejected(limit: UsageLimit, operations: number): void {
+    Atomics.add(this.#words, this.#claim(limit) + REJECTED, BigInt(operations));
   }
 
   /** Returns the offset of the limit's words. The first thread to see a new limit clears them. */
-  #claim({ slot, since }: Pick<AccountLimit, "slot" | "since">): number {
+  #claim({ slot, since }: Pick<UsageLimit, "slot" | "since">): number {
     const words = this.#words;
-    const at = slot * WORDS;
-    const found = Atomics.load(words, at + SINCE);
-    if (found < since && Atomics.compareExchange(words, at + SINCE, found, BigInt(since)) === found)
-      for (let word = PAID_AT_NS; word < WORDS; word++) Atomics.store(words, at + word, 0n);
-    return at;
+    const offset = slot * WORDS;
+    const storedSince = Atomics.load(words, offset + SINCE);
+    if (storedSince < since && Atomics.compareExchange(words, offset + SINCE, storedSince, BigInt(since)) === storedSince)
+      for (let word = PAID_AT_NS; word < WORDS; word++) Atomics.store(words, offset + word, 0n);
+    return offset;
   }
 
-  addWatches({ slot }: AccountLimit, change: 1 | -1): void {
-    Atomics.add(this.#watches, this.#rowAt + slot, change);
+  addWatches({ slot }: UsageLimit, delta: 1 | -1): void {
+    Atomics.add(this.#watches, this.#rowOffset + slot, delta);
   }
 
   /** Replaces this thread's counts, indexed by slot. */
   setWatches(counts: Int32Array): void {
-    counts.forEach((count, slot) => Atomics.store(this.#watches, this.#rowAt + slot, count));
+    counts.forEach((count, slot) => Atomics.store(this.#watches, this.#rowOffset + slot, count));
   }
 
   /** Returns the watch count across all threads. */
-  watches({ slot }: Pick<AccountLimit, "slot">): number {
+  watches({ slot }: Pick<UsageLimit, "slot">): number {
     let sum = 0;
-    for (let at = slot; at < this.#watches.length; at += LIMITED_MAX) sum += Atomics.load(this.#watches, at);
+    for (let offset = slot; offset < this.#watches.length; offset += USAGE_LIMITS_MAX) sum += Atomics.load(this.#watches, offset);
     return sum;
   }
 
-  useOf(limit: AccountLimit): LimitUse {
-    const at = this.#claim(limit);
-    const read = (word: number): number => Number(Atomics.load(this.#words, at + word));
-    return { watches: this.watches(limit), operations: read(OPERATIONS), refusedOperations: read(REFUSED) };
+  getUsage(limit: UsageLimit): LimitUsage {
+    const offset = this.#claim(limit);
+    const read = (word: number): number => Number(Atomics.load(this.#words, offset + word));
+    return { watches: this.watches(limit), operations: read(OPERATIONS), rejectedOperations: read(REJECTED) };
   }
 }

@@ -6,44 +6,44 @@ import { bcrypt, bcryptVerify } from "hash-wasm";
 import { asEngineError, toWire, type WireError } from "../../errors.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
-export type PasswordOrder =
+export type PasswordRequest =
   | { readonly kind: "hash"; readonly password: string; readonly cost: number }
   | { readonly kind: "check"; readonly password: string; readonly hash: string };
 
-export type PasswordAnswer = { readonly result: string | boolean } | { readonly error: WireError };
+export type PasswordResponse = { readonly result: string | boolean } | { readonly error: WireError };
 
 const SALT_BYTES = 16;
 /**
  * Niceness relative to the process. On a contended core the thread gets about a tenth of the CPU
  * time, so writes take priority but authentication still completes on a busy machine.
  */
-const NICER_BY = 10;
-const NICEST = 19;
+const PASSWORD_THREAD_NICE_INCREMENT = 10;
+const NICE_MAX = 19;
 
 const port = parentPort;
 if (port !== null) {
   lowerPriority();
-  const answer = (said: PasswordAnswer): void => port.postMessage(said);
-  port.on("message", (order: PasswordOrder) => {
-    perform(order).then(
-      (result) => answer({ result }),
-      (error: unknown) => answer({ error: toWire(asEngineError(error)) }),
+  const respond = (response: PasswordResponse): void => port.postMessage(response);
+  port.on("message", (request: PasswordRequest) => {
+    handleRequest(request).then(
+      (result) => respond({ result }),
+      (error: unknown) => respond({ error: toWire(asEngineError(error)) }),
     );
   });
 }
 
-async function perform(order: PasswordOrder): Promise<string | boolean> {
+async function handleRequest(request: PasswordRequest): Promise<string | boolean> {
   checkThreadVersion(workerData as string);
-  const { password } = order;
-  if (order.kind === "check") return bcryptVerify({ password, hash: order.hash });
-  return bcrypt({ password, salt: randomBytes(SALT_BYTES), costFactor: order.cost, outputType: "encoded" });
+  const { password } = request;
+  if (request.kind === "check") return bcryptVerify({ password, hash: request.hash });
+  return bcrypt({ password, salt: randomBytes(SALT_BYTES), costFactor: request.cost, outputType: "encoded" });
 }
 
 /** Only Linux has per-thread priorities. Elsewhere this would slow down the whole process. */
 function lowerPriority(): void {
   if (process.platform !== "linux") return;
   try {
-    setPriority(Math.min(NICEST, getPriority() + NICER_BY));
+    setPriority(Math.min(NICE_MAX, getPriority() + PASSWORD_THREAD_NICE_INCREMENT));
   } catch {
     // A sandbox may forbid this, leaving the thread at the process's priority.
   }

@@ -7,80 +7,81 @@
  * charged to any prefix, so that an unauthenticated client cannot exhaust the budget of others.
  */
 import { compareBytes, type KeyInterval } from "../../core/bytes.ts";
-import { intervalOfPrefix, type AccountLimit } from "../../core/kv/accounts/account-limits.ts";
-import type { Accounts } from "../../core/kv/accounts/accounts.ts";
-import { accountOf, type Caller } from "../../core/kv/accounts/caller.ts";
-import { judge, type Need } from "../../core/kv/accounts/judge.ts";
-import { LIMITED_MAX } from "../../core/kv/limits.ts";
+import { prefixInterval, type UsageLimit } from "../../core/kv/accounts/account-limits.ts";
+import type { AuthStore } from "../../core/kv/accounts/accounts.ts";
+import { localUserOf, type Caller } from "../../core/kv/accounts/caller.ts";
+import { authorize, type RequiredPermission } from "../../core/kv/accounts/judge.ts";
+import { USAGE_LIMITS_MAX } from "../../core/kv/limits.ts";
 import type { LimitExcess } from "../../core/kv/refusals.ts";
 import { IntervalIndex } from "../../core/kv/table/interval-index.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { LimitInspection } from "../../node/context/boundary.ts";
 import { watchLimitError } from "../calls/limit-errors.ts";
-import { createMeterMemory, LimitMeters } from "./limit-meters.ts";
+import { createMeterMemory, UsageMeters } from "./limit-meters.ts";
 
 interface LimitedPrefix {
-  readonly limit: AccountLimit;
+  readonly limit: UsageLimit;
   readonly end: Uint8Array | undefined;
 }
 
 interface CountedWatch {
   readonly caller: Caller;
-  readonly needs: readonly Need[];
-  limits: readonly AccountLimit[];
+  readonly required: readonly RequiredPermission[];
+  limits: readonly UsageLimit[];
 }
 
-const NO_LIMITS: readonly AccountLimit[] = [];
+const NO_LIMITS: readonly UsageLimit[] = [];
 
 /** One per auth cache. */
-export class Throttle {
-  readonly #gate: { readonly accounts: Accounts };
+export class RateLimiter {
+  readonly #authCache: { readonly authStore: AuthStore };
   readonly #clock: Clock;
-  #meters: LimitMeters | undefined;
+  #meters: UsageMeters | undefined;
   /** All callers' watches, tracked because a limit may be set while they are open. */
   readonly #watches = new Set<CountedWatch>();
   #prefixes = new IntervalIndex<LimitedPrefix>();
   /** The limits from which #prefixes and the watch counts were built. */
-  #followed: Accounts["limits"] | undefined;
-  #changes = 0;
+  #syncedLimits: AuthStore["limits"] | undefined;
+  #syncedChanges = 0;
 
   /** `meters` is undefined on the thread that opened the node, which creates them lazily. */
-  constructor(gate: { readonly accounts: Accounts }, clock: Clock, meters: LimitMeters | undefined) {
-    this.#gate = gate;
+  constructor(authCache: { readonly authStore: AuthStore }, clock: Clock, meters: UsageMeters | undefined) {
+    this.#authCache = authCache;
     this.#clock = clock;
     this.#meters = meters;
   }
 
-  /** While false, take() can be skipped. */
+  /** While false, charge() can be skipped. */
   get isActive(): boolean {
-    return this.#gate.accounts.limits.size > 0;
+    return this.#authCache.authStore.limits.size > 0;
   }
 
-  get meters(): LimitMeters {
-    return (this.#meters ??= new LimitMeters(createMeterMemory(), 0));
+  get meters(): UsageMeters {
+    return (this.#meters ??= new UsageMeters(createMeterMemory(), 0));
   }
 
   /** Charges one operation, or returns why it is rejected, in which case nothing is charged. */
-  take(caller: Caller, needs: readonly Need[]): LimitExcess | undefined {
-    return this.#take(this.#limitsOf(caller, needs), () => 1);
+  charge(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
+    return this.#charge(this.#findLimits(caller, required), () => 1);
   }
 
-  /** Like take(), for a batch of reads with one operation per key. All or none are rejected. */
-  takeEach(caller: Caller, needs: readonly Need[]): LimitExcess | undefined {
-    const counts = new Map<AccountLimit, number>();
-    for (const need of needs)
-      if ("where" in need) for (const limit of this.#limitsOf(caller, [need])) counts.set(limit, (counts.get(limit) ?? 0) + 1);
-    return this.#take([...counts.keys()], (limit) => counts.get(limit)!);
+  /** Like charge(), for a batch of reads with one operation per key. All or none are rejected. */
+  chargeEach(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
+    const counts = new Map<UsageLimit, number>();
+    for (const permission of required)
+      if ("where" in permission)
+        for (const limit of this.#findLimits(caller, [permission])) counts.set(limit, (counts.get(limit) ?? 0) + 1);
+    return this.#charge([...counts.keys()], (limit) => counts.get(limit)!);
   }
 
-  #take(limits: readonly AccountLimit[], countOf: (limit: AccountLimit) => number): LimitExcess | undefined {
+  #charge(limits: readonly UsageLimit[], countOf: (limit: UsageLimit) => number): LimitExcess | undefined {
     if (limits.length === 0) return undefined;
     const { meters } = this;
     const nowMs = this.#clock.now();
     for (const limit of limits) {
       const waitMs = meters.waitMs(limit, nowMs);
       if (waitMs === 0) continue;
-      meters.noteRefused(limit, countOf(limit));
+      meters.recordRejected(limit, countOf(limit));
       return { code: "operationsLimit", used: waitMs, max: limit.values.operationsPerSecondMax!, of: limit.of };
     }
     for (const limit of limits) meters.charge(limit, countOf(limit), nowMs);
@@ -88,64 +89,65 @@ export class Throttle {
   }
 
   /** Counts a watch, or throws OVERLOADED. Returns a function that must be called when the watch ends. */
-  countWatch(caller: Caller, needs: readonly Need[]): () => void {
-    this.follow();
-    const watch = { caller, needs, limits: this.isActive ? this.#limitsOf(caller, needs) : NO_LIMITS };
+  countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
+    this.syncLimits();
+    const watch = { caller, required, limits: this.isActive ? this.#findLimits(caller, required) : NO_LIMITS };
     const release = (): void => {
       if (this.#watches.delete(watch)) for (const limit of watch.limits) this.meters.addWatches(limit, -1);
     };
     // Increment before checking, so that two threads cannot both take the last slot.
     this.#watches.add(watch);
     for (const limit of watch.limits) this.meters.addWatches(limit, 1);
-    const full = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.watchesMax ?? Infinity));
-    if (full === undefined) return release;
+    const exceeded = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.watchesMax ?? Infinity));
+    if (exceeded === undefined) return release;
     release();
-    throw watchLimitError(full.of, full.values.watchesMax!);
+    throw watchLimitError(exceeded.of, exceeded.values.watchesMax!);
   }
 
   /** Adds this member's usage counts. For a remote client, limits arrive with their usage or not at all. */
-  withUse(limits: readonly LimitInspection[] = []): readonly LimitInspection[] {
-    return limits.map((limit) => ({ ...limit, use: limit.use ?? this.meters.useOf(limit) }));
+  withUsage(limits: readonly LimitInspection[] = []): readonly LimitInspection[] {
+    return limits.map((limit) => ({ ...limit, usage: limit.usage ?? this.meters.getUsage(limit) }));
   }
 
   /** Recounts open watches if the limits changed. Lowering a limit does not cancel any. */
-  follow(): void {
-    const { limits } = this.#gate.accounts;
-    if (limits === this.#followed && limits.changes === this.#changes) return;
-    this.#followed = limits;
-    this.#changes = limits.changes;
+  syncLimits(): void {
+    const { limits } = this.#authCache.authStore;
+    if (limits === this.#syncedLimits && limits.changeCount === this.#syncedChanges) return;
+    this.#syncedLimits = limits;
+    this.#syncedChanges = limits.changeCount;
     if (limits.size === 0 && this.#meters === undefined) return;
     this.#prefixes = new IntervalIndex();
     for (const limit of limits.all()) {
       if (!("prefix" in limit.of)) continue;
-      const interval = intervalOfPrefix(limit.of.prefix);
+      const interval = prefixInterval(limit.of.prefix);
       this.#prefixes.add(interval, { limit, end: interval.end });
     }
-    const counts = new Int32Array(LIMITED_MAX);
+    const counts = new Int32Array(USAGE_LIMITS_MAX);
     const { meters } = this;
     for (const watch of this.#watches) {
-      watch.limits = this.#limitsOf(watch.caller, watch.needs);
+      watch.limits = this.#findLimits(watch.caller, watch.required);
       for (const { slot } of watch.limits) counts[slot]!++;
     }
     meters.setWatches(counts);
   }
 
-  #limitsOf(caller: Caller, needs: readonly Need[]): readonly AccountLimit[] {
-    this.follow();
-    const { accounts } = this.#gate;
-    const user = accountOf(caller);
-    const own = user === undefined ? undefined : accounts.limits.get({ user });
-    const prefixes = new Set<AccountLimit>();
-    if (this.#prefixes.size > 0) for (const need of needs) if ("where" in need) this.#addPrefixes(need.where, prefixes);
-    const limits = prefixes.size > 0 && judge(accounts, caller, needs) === undefined ? [...prefixes] : [];
-    if (own !== undefined) limits.push(own);
+  #findLimits(caller: Caller, required: readonly RequiredPermission[]): readonly UsageLimit[] {
+    this.syncLimits();
+    const { authStore } = this.#authCache;
+    const user = localUserOf(caller);
+    const userLimit = user === undefined ? undefined : authStore.limits.get({ user });
+    const prefixes = new Set<UsageLimit>();
+    if (this.#prefixes.size > 0)
+      for (const permission of required) if ("where" in permission) this.#addPrefixes(permission.where, prefixes);
+    const limits = prefixes.size > 0 && authorize(authStore, caller, required) === undefined ? [...prefixes] : [];
+    if (userLimit !== undefined) limits.push(userLimit);
     return limits;
   }
 
-  #addPrefixes(where: Uint8Array | KeyInterval, into: Set<AccountLimit>): void {
-    const found: LimitedPrefix[] = [];
-    this.#prefixes.collect("length" in where ? where : where.start, found);
-    for (const { limit, end } of found)
+  #addPrefixes(where: Uint8Array | KeyInterval, into: Set<UsageLimit>): void {
+    const matches: LimitedPrefix[] = [];
+    this.#prefixes.collect("length" in where ? where : where.start, matches);
+    for (const { limit, end } of matches)
       if ("length" in where || end === undefined || (where.end !== undefined && compareBytes(where.end, end) <= 0))
         into.add(limit);
   }

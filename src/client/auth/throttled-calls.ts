@@ -5,23 +5,25 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import type { Need } from "../../core/kv/accounts/judge.ts";
-import { isOperation, needsOfCommand } from "../../core/kv/commands/command-needs.ts";
+import type { RequiredPermission } from "../../core/kv/accounts/judge.ts";
+import { isRateLimitedCommand, commandPermissions } from "../../core/kv/commands/command-needs.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
-import { withRefusals } from "../../core/kv/commands/no-space.ts";
+import { withRejections } from "../../core/kv/commands/no-space.ts";
 import type { LimitExcess } from "../../core/kv/refusals.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import type { ToNode } from "../../node/context/boundary.ts";
 import { limitError } from "../calls/limit-errors.ts";
-import type { Throttle } from "./throttle.ts";
+import type { RateLimiter } from "./throttle.ts";
 
 /** Returns, for each packed command, the limit it exceeds, or undefined. */
-export function takeCommands(throttle: Throttle, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
+export function chargeCommands(rateLimiter: RateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
   const reader = new CommandReader();
   reader.open(commands, FEATURE_LEVEL);
   const excesses = [];
   for (let fault = reader.next(); fault !== "end"; fault = reader.next())
-    excesses.push(fault === undefined && isOperation(reader) ? throttle.take(caller, needsOfCommand(reader)) : undefined);
+    excesses.push(
+      fault === undefined && isRateLimitedCommand(reader) ? rateLimiter.charge(caller, commandPermissions(reader)) : undefined,
+    );
   return excesses;
 }
 
@@ -29,21 +31,26 @@ export function takeCommands(throttle: Throttle, caller: Caller, commands: Uint8
  * Returns the call to send, or throws OVERLOADED. If only some commands in a batch are rejected,
  * they are replaced by their rejections and the rest proceed.
  */
-export function throttled(throttle: Throttle, caller: Caller, call: ToNode, needs: readonly Need[]): ToNode {
+export function applyRateLimits(
+  rateLimiter: RateLimiter,
+  caller: Caller,
+  call: ToNode,
+  required: readonly RequiredPermission[],
+): ToNode {
   let excess: LimitExcess | undefined;
   if (call.kind === "write") {
-    const excesses = takeCommands(throttle, caller, call.record.subarray(BATCH_PREFIX_BYTES));
-    if (excesses.every((one) => one === undefined)) return call;
-    if (excesses.includes(undefined)) return { ...call, record: withRefusals(call.record, excesses) };
+    const excesses = chargeCommands(rateLimiter, caller, call.record.subarray(BATCH_PREFIX_BYTES));
+    if (excesses.every((commandExcess) => commandExcess === undefined)) return call;
+    if (excesses.includes(undefined)) return { ...call, record: withRejections(call.record, excesses) };
     // Logging a rejection would cost the cluster as much as the write, so fail the whole batch with
     // one error.
     excess = excesses[0];
   }
   // Fetching the values of a write's result costs one operation, like a range.
   else if (call.kind === "read")
-    excess = call.modRevisions === undefined ? throttle.takeEach(caller, needs) : throttle.take(caller, needs);
+    excess = call.modRevisions === undefined ? rateLimiter.chargeEach(caller, required) : rateLimiter.charge(caller, required);
   // Later pages of a scan are part of the operation that started it.
-  else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = throttle.take(caller, needs);
+  else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = rateLimiter.charge(caller, required);
   if (excess !== undefined) throw limitError(excess);
   return call;
 }

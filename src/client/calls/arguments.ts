@@ -2,7 +2,7 @@
  * Validates caller arguments before anything is sent: wrong types, unknown options and strings that
  * are not valid keys.
  */
-import { intervalOf, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
+import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import { describeValue, isKey } from "../checks.ts";
 import { types } from "node:util";
 import { KEY_BYTES_MAX } from "../../core/kv/limits.ts";
@@ -12,10 +12,10 @@ import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 
 const EMPTY = new Uint8Array(0);
-const SHORT_KEY_MAX = 64;
+const SHORT_KEY_LENGTH_MAX = 64;
 const keyScratch = Buffer.allocUnsafeSlow(4096);
 /** Cached views of `keyScratch` for short keys, by length. Creating one costs as much as packing a put. */
-const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_MAX + 1 });
+const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_LENGTH_MAX + 1 });
 const valueScratch = Buffer.allocUnsafeSlow(4096);
 
 /**
@@ -65,24 +65,24 @@ export function toValue(value: Value): Uint8Array {
   return toTransientBytes(value, "value", valueScratch);
 }
 
-/** The output buffer of writeKey(). */
-export const writtenKey: Uint8Array = keyScratch;
+/** The output buffer of encodeShortKey(). */
+export const shortKeyBuffer: Uint8Array = keyScratch;
 
-/** Fast path: writes a short ASCII key to `writtenKey` and returns its length, or 0 if toKey() is needed. */
-export function writeKey(key: Key): number {
-  if (typeof key !== "string" || key.length > SHORT_KEY_MAX) return 0;
+/** Fast path: writes a short ASCII key to `shortKeyBuffer` and returns its length, or 0 if toKey() is needed. */
+export function encodeShortKey(key: Key): number {
+  if (typeof key !== "string" || key.length > SHORT_KEY_LENGTH_MAX) return 0;
   for (let i = 0; i < key.length; i++) {
     const unit = key.charCodeAt(i);
     if (unit > 0x7f) return 0;
-    writtenKey[i] = unit;
+    shortKeyBuffer[i] = unit;
   }
   return key.length;
 }
 
 /** The result is valid only until the next call. */
 export function toKey(key: Key): Uint8Array {
-  const written = writeKey(key);
-  if (written > 0) return (keyViews[written] ??= keyScratch.subarray(0, written));
+  const length = encodeShortKey(key);
+  if (length > 0) return (keyViews[length] ??= keyScratch.subarray(0, length));
   // A string has at least as many UTF-8 bytes as UTF-16 units, so an oversized one can be rejected
   // without encoding it.
   const bytes = typeof key === "string" && key.length > KEY_BYTES_MAX ? undefined : toTransientBytes(key, "key", keyScratch);
@@ -92,9 +92,9 @@ export function toKey(key: Key): Uint8Array {
 }
 
 /** Returns the lease ID, given an ID or a lease handle. Throws INVALID_ARGUMENT for anything else. */
-export function leaseIdOf(lease: LeaseId | Lease): string;
-export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefined;
-export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefined {
+export function toLeaseId(lease: LeaseId | Lease): string;
+export function toLeaseId(lease: LeaseId | Lease | undefined): string | undefined;
+export function toLeaseId(lease: LeaseId | Lease | undefined): string | undefined {
   if (lease === undefined) return undefined;
   const id: unknown = typeof lease === "object" && lease !== null ? lease.id : lease;
   const canonical = typeof id === "string" ? canonicalLease(id) : undefined;
@@ -110,41 +110,41 @@ export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefine
 export function toInterval(range: KeyRange): KeyInterval {
   if (typeof range !== "object" || range === null)
     throw invalidArgument("range", `must be { prefix }, { start, end? } or { all: true }, got ${describeValue(range)}`);
-  const given = range as { prefix?: Key; start?: Key; end?: Key; all?: boolean };
-  const has = (name: string): boolean => Object.hasOwn(given, name);
-  for (const name of Object.keys(given)) {
+  const fields = range as { prefix?: Key; start?: Key; end?: Key; all?: boolean };
+  const has = (name: string): boolean => Object.hasOwn(fields, name);
+  for (const name of Object.keys(fields)) {
     if (!["prefix", "start", "end", "all"].includes(name)) throw invalidArgument("range", `unknown property ${name}`);
   }
   if (Number(has("prefix")) + Number(has("start")) + Number(has("all")) !== 1) {
     throw invalidArgument("range", "must have exactly one of prefix, start and all; use { all: true } to select all keys");
   }
   if (has("all")) {
-    if (given.all !== true || has("end"))
+    if (fields.all !== true || has("end"))
       throw invalidArgument("range", "all must be true and cannot be combined with other properties");
     return { start: EMPTY, end: undefined };
   }
   if (has("prefix")) {
-    if (given.prefix === undefined)
+    if (fields.prefix === undefined)
       throw invalidArgument("prefix", "must not be undefined; use { all: true } to select all keys");
     if (has("end")) throw invalidArgument("range", "prefix cannot be combined with end");
-    const start = new Uint8Array(toBytes(given.prefix, "prefix"));
+    const start = new Uint8Array(toBytes(fields.prefix, "prefix"));
     if (start.byteLength === 0) throw invalidArgument("prefix", "must not be empty; use { all: true } to select all keys");
     return { start, end: prefixEnd(start) };
   }
-  if (given.start === undefined) throw invalidArgument("start", "must not be undefined; use { all: true } to select all keys");
-  if (has("end") && given.end === undefined)
+  if (fields.start === undefined) throw invalidArgument("start", "must not be undefined; use { all: true } to select all keys");
+  if (has("end") && fields.end === undefined)
     throw invalidArgument("end", "must not be undefined; omit it for an open-ended range");
-  const start = new Uint8Array(toBytes(given.start, "start"));
-  return { start, end: given.end === undefined ? undefined : new Uint8Array(toBytes(given.end, "end")) };
+  const start = new Uint8Array(toBytes(fields.start, "start"));
+  return { start, end: fields.end === undefined ? undefined : new Uint8Array(toBytes(fields.end, "end")) };
 }
 
 export function toTargetInterval(target: Target): KeyInterval {
   if (!isKey(target)) return toInterval(target);
-  return intervalOf(toKey(target));
+  return singleKeyInterval(toKey(target));
 }
 
 /** Adds the key to the error of a single-key call, since members omit it from rejections. */
-export function namingKey<E>(error: E, key: Key): E | EngineError {
+export function withKeyName<E>(error: E, key: Key): E | EngineError {
   const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
   if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
   if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;

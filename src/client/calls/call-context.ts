@@ -6,12 +6,12 @@
 import { ANY_STALENESS, type Consistency } from "../../node/context/boundary.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
+import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import { forgetAbort, onAbortOf } from "./abort-listeners.ts";
-import { failure } from "../caller-stack.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "./abort-listeners.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../checks.ts";
-import { packingError, refusalError } from "./refusal-errors.ts";
+import { packingError, rejectionError } from "./refusal-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { ReadOptions } from "../kv.ts";
 import type { CallSender } from "./call-sender.ts";
@@ -37,16 +37,16 @@ export interface CommandCall {
   /** The command must not queue behind others. */
   readonly isUrgent?: boolean;
   /** The command changes the auth store. Administrators get reserved capacity for it. */
-  readonly isOfAccounts?: boolean;
+  readonly isAuthChange?: boolean;
   /** Enriches the members' error with context that only the caller has. */
-  readonly explain?: (error: EngineError) => EngineError;
+  readonly enrichError?: (error: EngineError) => EngineError;
 }
 
 /** Context for calls made by either the application or a user. */
-export type SenderContext = EngineContext<CallSender>;
+export type SenderContext = ClientContext<CallSender>;
 
 /** One per client, including each client returned by `engine.as()`. */
-export class EngineContext<Sender extends CallSender = Calls> {
+export class ClientContext<Sender extends CallSender = Calls> {
   readonly calls: Sender;
   readonly clock: Clock;
   readonly settings: ClientSettings;
@@ -54,12 +54,12 @@ export class EngineContext<Sender extends CallSender = Calls> {
    * Set once the client starts closing or its node is gone. Nothing may be served from shared
    * memory after that.
    */
-  ended = false;
+  isClosed = false;
 
-  constructor(parts: { readonly calls: Sender; readonly clock: Clock; readonly settings: ClientSettings }) {
-    this.calls = parts.calls;
-    this.clock = parts.clock;
-    this.settings = parts.settings;
+  constructor(deps: { readonly calls: Sender; readonly clock: Clock; readonly settings: ClientSettings }) {
+    this.calls = deps.calls;
+    this.clock = deps.clock;
+    this.settings = deps.settings;
   }
 
   /**
@@ -69,9 +69,9 @@ export class EngineContext<Sender extends CallSender = Calls> {
   timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): number {
     checkTimeout(timeoutMs);
     checkSignal(signal);
-    if (signal?.aborted === true) throw aborted(signal, false);
-    const chosen = timeoutMs ?? this.settings.timeoutMs;
-    return chosen === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : chosen;
+    if (signal?.aborted === true) throw abortedError(signal, false);
+    const effectiveMs = timeoutMs ?? this.settings.timeoutMs;
+    return effectiveMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : effectiveMs;
   }
 
   /** Throws INVALID_ARGUMENT for an invalid value or an option not in `known`. */
@@ -104,16 +104,16 @@ export class EngineContext<Sender extends CallSender = Calls> {
     add: (batch: CommandBatch) => void,
     read: (result: ResultReader) => T = () => undefined as T,
   ): Promise<T> {
-    const { signal, timeoutMs, isUrgent, isOfAccounts, explain } = call;
+    const { signal, timeoutMs, isUrgent, isAuthChange, enrichError } = call;
     return this.abortable<T>(signal, true, (resolve, reject) => {
       try {
-        add(this.calls.writes(timeoutMs, isUrgent, isOfAccounts));
+        add(this.calls.beginWrite(timeoutMs, isUrgent, isAuthChange));
       } catch (error) {
         throw packingError(error);
       }
-      this.calls.wrote({
-        take: (result) => resolve(read(result)),
-        reject: explain === undefined ? reject : (error) => reject(explain(error)),
+      this.calls.finishWrite({
+        onResult: (result) => resolve(read(result)),
+        reject: enrichError === undefined ? reject : (error) => reject(enrichError(error)),
       });
     });
   }
@@ -123,17 +123,21 @@ export class EngineContext<Sender extends CallSender = Calls> {
    * node may not know the level yet, so it is first fetched with a linearizable read. If it is too
    * low, the call rejects with UNSUPPORTED and nothing reaches the log.
    */
-  async atLevel<T>(level: number, { signal, timeoutMs }: CommandCall, send: (leftMs: number) => Promise<T>): Promise<T> {
+  async withFeatureLevel<T>(
+    level: number,
+    { signal, timeoutMs }: CommandCall,
+    send: (remainingMs: number) => Promise<T>,
+  ): Promise<T> {
     const { calls, clock } = this;
-    const begunAt = clock.now();
+    const startedAt = clock.now();
     const { call, reply } = calls.members(timeoutMs);
     const { members } = await this.cancellable(signal, call, reply);
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
-    if (calls.featureLevel < level) throw refusalError({ code: "unsupported", max: 0, lease: undefined });
+    if (calls.featureLevel < level) throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
     try {
-      return await send(Math.max(0, Math.ceil(timeoutMs - (clock.now() - begunAt))));
+      return await send(Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt))));
     } catch (error) {
-      throw namingLimit(error, timeoutMs);
+      throw withOverallTimeout(error, timeoutMs);
     }
   }
 
@@ -146,21 +150,22 @@ export class EngineContext<Sender extends CallSender = Calls> {
     isWrite: boolean,
     start: (resolve: (value: T) => void, reject: (error: EngineError) => void) => void,
   ): Promise<T> {
-    if (signal === undefined) return new Promise<T>((resolve) => start(resolve, (error) => resolve(failure(error))));
+    if (signal === undefined)
+      return new Promise<T>((resolve) => start(resolve, (error) => resolve(rejectWithCallerStack(error))));
     return new Promise<T>((resolve) => {
-      const onAbort = (): void => resolve(failure(aborted(signal, isWrite)));
-      const settle = (): void => forgetAbort(signal, onAbort);
+      const onAbort = (): void => resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
+      const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
       start(
         (value) => {
-          settle();
+          removeListener();
           resolve(value);
         },
         (error) => {
-          settle();
-          resolve(failure(error));
+          removeListener();
+          resolve(rejectWithCallerStack(error));
         },
       );
-      onAbortOf(signal, onAbort);
+      addSharedAbortListener(signal, onAbort);
     });
   }
 
@@ -170,17 +175,17 @@ export class EngineContext<Sender extends CallSender = Calls> {
     return new Promise<T>((resolve, reject) => {
       const onAbort = (): void => {
         this.calls.cancel(call);
-        resolve(failure(aborted(signal, isWrite)));
+        resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
       };
-      const settle = (): void => forgetAbort(signal, onAbort);
-      reply.then(resolve, reject).finally(settle);
-      onAbortOf(signal, onAbort);
+      const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
+      reply.then(resolve, reject).finally(removeListener);
+      addSharedAbortListener(signal, onAbort);
     });
   }
 }
 
 /** Creates the error for an aborted call. */
-export function aborted(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
+export function abortedError(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
   const reason: unknown = signal.reason;
   return new EngineError(
     "ABORTED",

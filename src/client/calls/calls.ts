@@ -4,26 +4,26 @@
  * one response. Every promise settles exactly once, whatever the node does.
  */
 import { RETRY_AFTER_CALLS_MS } from "../../host/backoff.ts";
-import { failure } from "../caller-stack.ts";
-import { refusalError } from "./refusal-errors.ts";
-import { ANSWER_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limits.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { rejectionError } from "./refusal-errors.ts";
+import { RESULT_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { AnswerReader, ReadBatch, READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { PointResultReader, ReadBatch, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError, fromWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
-import { unreadBytesOf } from "../../node/context/call-table.ts";
-import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
-import { reserveOf, reserveOfWrite } from "./reserves.ts";
+import { getUnreadBytes } from "../../node/context/call-table.ts";
+import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
+import { reserveForCall, reserveForWrite } from "./reserves.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
 
-interface Call {
+interface PendingCall {
   readonly isWrite: boolean;
   readonly timeoutMs: number;
-  /** When to abandon the call, on the #livedMs clock. The node should have responded well before. */
-  readonly giveUpAt: number;
+  /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
+  readonly deadline: number;
   fail(error: EngineError): void;
   succeed(message: FromNode): void;
 }
@@ -39,16 +39,16 @@ export interface CallsOptions {
   post(messages: readonly ToNode[]): void;
 }
 
-interface OpenWrites {
+interface OpenWriteBatch {
   readonly batch: CommandBatch;
   readonly waiters: WriteWaiter[];
   /** For each waiter, whether its command has a caller. */
   readonly hasCaller: boolean[];
   readonly timeoutMs: number;
-  readonly isOfAccounts: boolean;
+  readonly isAuthChange: boolean;
 }
 
-interface OpenReads {
+interface OpenReadBatch {
   readonly batch: ReadBatch;
   readonly waiters: ReadWaiter[];
   readonly consistency: Consistency;
@@ -61,59 +61,59 @@ interface OpenReads {
  * A batch is sealed once it exceeds this size. A larger entry would stall a peer connection or the
  * disk for too long.
  */
-export const BATCH_BYTES_MAX: number = 256 << 10;
+export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
 /** The node responds to every call by its deadline, so silence this long past it means its thread is hung. */
-const GRACE_MS = 2_000;
+const CALL_TIMEOUT_GRACE_MS = 2_000;
 /**
  * Consumed response bytes are acknowledged to the node in units of this size. The node's
  * backpressure limit is several times larger.
  */
-const TAKEN_BYTES: number = 1 << 20;
-const SWEEP_MS = 500;
+const RESPONSE_ACK_BYTES: number = 1 << 20;
+const CALL_SWEEP_INTERVAL_MS = 500;
 
 export class Calls extends CallSender {
-  readonly resultBytesMax: number = ANSWER_BYTES_MAX;
+  readonly resultBytesMax: number = RESULT_BYTES_MAX;
   readonly #options: CallsOptions;
-  readonly #values: ValueFetcher;
-  readonly #calls = new Map<CallId, Call>();
+  readonly #valueFetcher: ValueFetcher;
+  readonly #calls = new Map<CallId, PendingCall>();
   #outbox: ToNode[] = [];
-  #writes: OpenWrites | undefined;
+  #writes: OpenWriteBatch | undefined;
   /** A separate batch for writes that must not queue behind others, such as lease keep-alives. */
-  #urgentWrites: OpenWrites | undefined;
+  #urgentWrites: OpenWriteBatch | undefined;
   /** Whichever of the two batches the caller is packing into. */
-  #packed: OpenWrites | undefined;
-  #reads: OpenReads | undefined;
-  #batchCallsMax = Math.min(COMMANDS_MAX, READS_MAX);
-  #batchBytesMax = BATCH_BYTES_MAX;
-  #sharedBytesMax = Number.POSITIVE_INFINITY;
+  #currentWrites: OpenWriteBatch | undefined;
+  #reads: OpenReadBatch | undefined;
+  #batchCallsMax = Math.min(COMMANDS_MAX, POINT_READS_MAX);
+  #batchBytesMax = CALL_BATCH_BYTES_MAX;
+  #isolateAboveBytes = Number.POSITIVE_INFINITY;
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
-  #scheduled = false;
+  #isFlushScheduled = false;
   #nextCall: CallId;
   #pending = 0;
   /** Response bytes consumed since the last acknowledgment to the node. */
-  #takenBytes = 0;
-  #sweep: Timer | undefined;
+  #unackedBytes = 0;
+  #sweepTimer: Timer | undefined;
   #sweptAt = 0;
   /**
    * Time for which this thread has been responsive. A blocked period counts as at most two sweeps;
    * otherwise the timer, which fires before queued responses are read, would abandon their calls.
    */
-  #livedMs = 0;
+  #responsiveMs = 0;
   featureLevel = 1;
-  #ended: EngineError | undefined;
-  #refusal: EngineError | undefined;
+  #closeError: EngineError | undefined;
+  #rejection: EngineError | undefined;
 
   constructor(options: CallsOptions) {
     super();
     this.#options = options;
     this.#nextCall = options.firstCall ?? 1;
-    this.#values = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
+    this.#valueFetcher = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
       const call = this.#nextCall++;
       this.#addBatch(call, timeoutMs, 0, {
         isWrite: false,
         fail: done,
-        succeed: (message) => done((message as FromNode & { readonly kind: "read" }).answers),
+        succeed: (message) => done((message as FromNode & { readonly kind: "read" }).results),
       });
       // Sent at once, so that a client that is closing does not look idle in between.
       options.post([read(call)]);
@@ -127,32 +127,32 @@ export class Calls extends CallSender {
   limitBatches({ calls, bytes }: { readonly calls: number; readonly bytes: number }): void {
     this.#batchCallsMax = calls;
     this.#batchBytesMax = bytes;
-    this.#sharedBytesMax = 2 * bytes;
+    this.#isolateAboveBytes = 2 * bytes;
   }
 
-  writes(timeoutMs: number, isUrgent = false, isOfAccounts = false): CommandBatch {
-    this.#admit(reserveOfWrite(isUrgent, isOfAccounts));
+  beginWrite(timeoutMs: number, isUrgent = false, isAuthChange = false): CommandBatch {
+    this.#admit(reserveForWrite(isUrgent, isAuthChange));
     let writes = isUrgent ? this.#urgentWrites : this.#writes;
     if (
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
-      writes.isOfAccounts !== isOfAccounts ||
+      writes.isAuthChange !== isAuthChange ||
       writes.batch.isWide ||
       writes.batch.bytes > this.#batchBytesMax ||
       writes.waiters.length >= this.#batchCallsMax
     ) {
-      this.#closeWrites();
+      this.#sealWrites();
       writes = {
         batch: new CommandBatch(this.#capacityBytes, this.#options.requestBytesMax, this.featureLevel),
         waiters: [],
         hasCaller: [],
         timeoutMs,
-        isOfAccounts,
+        isAuthChange,
       };
       if (isUrgent) this.#urgentWrites = writes;
       else this.#writes = writes;
     }
-    this.#packed = writes;
+    this.#currentWrites = writes;
     return writes.batch;
   }
 
@@ -160,22 +160,22 @@ export class Calls extends CallSender {
   observeWrite: ((batch: CommandBatch, waiter: WriteWaiter, caller: Caller | undefined) => WriteWaiter) | undefined;
 
   /** Without `caller`, the command runs as the application. */
-  wrote(waiter: WriteWaiter, caller?: Caller): void {
-    if (this.#packed!.batch.bytes > this.#sharedBytesMax && this.#packed === this.#writes) this.#isolateLast();
-    const { batch, waiters, hasCaller } = this.#packed!;
+  finishWrite(waiter: WriteWaiter, caller?: Caller): void {
+    if (this.#currentWrites!.batch.bytes > this.#isolateAboveBytes && this.#currentWrites === this.#writes) this.#isolateLast();
+    const { batch, waiters, hasCaller } = this.#currentWrites!;
     hasCaller.push(caller !== undefined);
-    if (caller !== undefined) batch.calledBy(caller);
+    if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pending++;
-    this.#schedule();
+    this.#scheduleFlush();
   }
 
   #isolateLast(): void {
     const writes = this.#writes!;
     if (writes.waiters.length === 0) return;
     const batch = writes.batch.splitLast();
-    this.#closeWrites();
-    this.#packed = this.#writes = { ...writes, batch, waiters: [], hasCaller: [] };
+    this.#sealWrites();
+    this.#currentWrites = this.#writes = { ...writes, batch, waiters: [], hasCaller: [] };
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
@@ -191,55 +191,59 @@ export class Calls extends CallSender {
       reads.batch.bytes > this.#batchBytesMax ||
       reads.waiters.length >= this.#batchCallsMax
     ) {
-      this.#closeReads();
+      this.#sealReads();
       reads = { batch: new ReadBatch(), waiters: [], consistency, minRevision, stalenessMsMax, timeoutMs };
       this.#reads = reads;
     }
     reads.batch.get(key);
     reads.waiters.push(waiter);
     this.#pending++;
-    this.#schedule();
+    this.#scheduleFlush();
   }
 
-  ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
-    return this.askAs(this.#nextCall++, timeoutMs, question, isWrite);
+  request<K extends FromNode["kind"]>(
+    timeoutMs: number,
+    createRequest: (call: CallId) => ToNode,
+    isWrite = false,
+  ): InFlightCall<K> {
+    return this.requestWithId(this.#nextCall++, timeoutMs, createRequest, isWrite);
   }
 
-  /** Like ask(), with an ID from newId(). `reserve` overrides the default for the call's kind. */
-  askAs<K extends FromNode["kind"]>(
+  /** Like request(), with an ID from newId(). `reserve` overrides the default for the call's kind. */
+  requestWithId<K extends FromNode["kind"]>(
     call: CallId,
     timeoutMs: number,
-    question: (call: CallId) => ToNode,
+    createRequest: (call: CallId) => ToNode,
     isWrite: boolean,
     reserve?: number,
-  ): Asked<K> {
-    const asked = question(call);
-    this.#admit(reserve ?? reserveOf(asked));
+  ): InFlightCall<K> {
+    const request = createRequest(call);
+    this.#admit(reserve ?? reserveForCall(request));
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
       this.#pending++;
       this.#addBatch(call, timeoutMs, 1, {
         isWrite,
-        fail: (error) => resolve(failure(error)),
+        fail: (error) => resolve(rejectWithCallerStack(error)),
         succeed: (message) => resolve(message as FromNode & { readonly kind: K }),
       });
     });
-    this.#post(asked);
+    this.#post(request);
     return { call, reply };
   }
 
   /** Rejects all later calls with this error. In-flight calls continue. */
-  refuse(refusal: EngineError): void {
-    this.#refusal ??= refusal;
+  rejectNewCalls(rejection: EngineError): void {
+    this.#rejection ??= rejection;
   }
 
-  tell(message: ToNode): void {
-    if (this.#ended === undefined) this.#post(message);
+  send(message: ToNode): void {
+    if (this.#closeError === undefined) this.#post(message);
   }
 
   cancel(call: CallId): void {
     if (this.#remove(call) === undefined) return;
     this.#pending--;
-    this.tell({ kind: "cancel", call });
+    this.send({ kind: "cancel", call });
   }
 
   newId(): number {
@@ -256,7 +260,7 @@ export class Calls extends CallSender {
     }
     if (!("call" in message)) return false;
     const call = this.#remove(message.call);
-    this.#take(message);
+    this.#acknowledge(message);
     call?.succeed(message);
     return true;
   }
@@ -265,28 +269,28 @@ export class Calls extends CallSender {
    * Accounts for consumed response bytes. The node sends responses only as fast as this thread
    * consumes them.
    */
-  #take(message: FromNode & { readonly call: CallId }): void {
-    this.#takenBytes += unreadBytesOf(message);
-    if (this.#takenBytes < TAKEN_BYTES) return;
-    this.tell({ kind: "taken", reader: message.call, bytes: this.#takenBytes });
-    this.#takenBytes = 0;
-    this.onTaken?.();
+  #acknowledge(message: FromNode & { readonly call: CallId }): void {
+    this.#unackedBytes += getUnreadBytes(message);
+    if (this.#unackedBytes < RESPONSE_ACK_BYTES) return;
+    this.send({ kind: "consumed", reader: message.call, bytes: this.#unackedBytes });
+    this.#unackedBytes = 0;
+    this.onAcknowledged?.();
   }
 
   /** Called after roughly every megabyte of responses. */
-  onTaken: (() => void) | undefined;
+  onAcknowledged: (() => void) | undefined;
 
   /** Shuts down after the client or its node has stopped. Fails in-flight calls and rejects later ones. */
-  end(make: (mayHaveApplied: boolean) => EngineError): void {
-    if (this.#ended !== undefined) return;
+  close(createError: (mayHaveApplied: boolean) => EngineError): void {
+    if (this.#closeError !== undefined) return;
     this.flush();
-    this.#ended = make(false);
-    this.#refusal ??= this.#ended;
-    this.#sweep?.cancel();
-    this.#values.end();
+    this.#closeError = createError(false);
+    this.#rejection ??= this.#closeError;
+    this.#sweepTimer?.cancel();
+    this.#valueFetcher.close();
     const calls = [...this.#calls.values()];
     this.#calls.clear();
-    for (const call of calls) call.fail(make(call.isWrite));
+    for (const call of calls) call.fail(createError(call.isWrite));
     this.#pending = 0;
   }
 
@@ -295,26 +299,26 @@ export class Calls extends CallSender {
 
   /** Schedules a flush at the end of the tick, even if only onFlush has something to send. */
   flushSoon(): void {
-    this.#schedule();
+    this.#scheduleFlush();
   }
 
   /** Called at the start of each flush to send batches collected elsewhere during this tick (sendBatch). */
-  gather: (() => void) | undefined;
+  collectBatches: (() => void) | undefined;
 
   /** Admits a caller whose batch is collected elsewhere. Throws if the call must be rejected. */
   admit(): void {
     this.#admit();
     this.#pending++;
-    this.#schedule();
+    this.#scheduleFlush();
   }
 
-  /** Sends a batch from within gather(). `count` admitted callers await its single response. */
+  /** Sends a batch from within collectBatches(). `count` admitted callers await its single response. */
   sendBatch(batch: {
     readonly timeoutMs: number;
     readonly count: number;
     readonly isWrite: boolean;
     readonly message: (call: CallId) => ToNode;
-    /** Called once. Each caller needs its own error (copyOf). */
+    /** Called once. Each caller needs its own error (cloneError). */
     readonly fail: (error: EngineError) => void;
     readonly succeed: (message: FromNode) => void;
   }): void {
@@ -324,10 +328,10 @@ export class Calls extends CallSender {
   }
 
   flush(): void {
-    this.gather?.();
-    this.#closeWrites();
-    this.#closeReads();
-    const last = this.#ended === undefined ? this.onFlush?.() : undefined;
+    this.collectBatches?.();
+    this.#sealWrites();
+    this.#sealReads();
+    const last = this.#closeError === undefined ? this.onFlush?.() : undefined;
     if (last !== undefined) this.#outbox.push(last);
     if (this.#outbox.length === 0) return;
     const messages = this.#outbox;
@@ -336,7 +340,7 @@ export class Calls extends CallSender {
   }
 
   #admit(reserve = 0): void {
-    if (this.#refusal !== undefined) throw copyOf(this.#refusal);
+    if (this.#rejection !== undefined) throw cloneError(this.#rejection);
     const { pendingCallsMax } = this.#options;
     if (this.#pending >= pendingCallsMax + reserve) {
       throw new EngineError("OVERLOADED", `too many pending calls (limit ${pendingCallsMax})`, {
@@ -351,23 +355,23 @@ export class Calls extends CallSender {
     // Seal the open batches first to preserve ordering. A cancellation never refers to an open
     // batch, so it may overtake them; otherwise every lock release would become its own log entry.
     if (message.kind !== "cancel") {
-      this.#closeWrites();
-      this.#closeReads();
+      this.#sealWrites();
+      this.#sealReads();
     }
     this.#outbox.push(message);
-    this.#schedule();
+    this.#scheduleFlush();
   }
 
-  #schedule(): void {
-    if (this.#scheduled) return;
-    this.#scheduled = true;
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
     this.#options.clock.defer(() => {
-      this.#scheduled = false;
+      this.#isFlushScheduled = false;
       this.flush();
     });
   }
 
-  #closeWrites(): void {
+  #sealWrites(): void {
     const urgent = this.#urgentWrites;
     const writes = this.#writes;
     this.#urgentWrites = undefined;
@@ -376,49 +380,49 @@ export class Calls extends CallSender {
     if (writes !== undefined) this.#sendWrites(writes, false);
   }
 
-  #sendWrites({ batch, waiters, hasCaller, timeoutMs, isOfAccounts }: OpenWrites, isUrgent: boolean): void {
+  #sendWrites({ batch, waiters, hasCaller, timeoutMs, isAuthChange }: OpenWriteBatch, isUrgent: boolean): void {
     if (waiters.length === 0) return;
     const call = this.#nextCall++;
     this.#addBatch(call, timeoutMs, waiters.length, {
       isWrite: true,
       fail: (error) => {
-        for (const waiter of waiters) waiter.reject(waiters.length === 1 ? error : copyOf(error));
+        for (const waiter of waiters) waiter.reject(waiters.length === 1 ? error : cloneError(error));
       },
       succeed: (message) => {
         const reader = new ResultReader((message as FromNode & { readonly kind: "written" }).results);
         // The node keeps the omitted values of the batch until its call is cancelled.
         let incomplete = 1;
         let omitsValues = false;
-        const onComplete = (): void => void (--incomplete === 0 && this.tell({ kind: "cancel", call }));
-        for (let at = 0; at < waiters.length; at++) {
-          const waiter = waiters[at]!;
+        const onComplete = (): void => void (--incomplete === 0 && this.send({ kind: "cancel", call }));
+        for (let i = 0; i < waiters.length; i++) {
+          const waiter = waiters[i]!;
           if (!reader.next())
             waiter.reject(
               new EngineError("INTERNAL", "cluster returned no result for the command", {
                 invariant: "every command in a batch has a result",
               }),
             );
-          else if (reader.refusal !== undefined) waiter.reject(refusalError(reader.refusal));
+          else if (reader.rejection !== undefined) waiter.reject(rejectionError(reader.rejection));
           else if (reader.omitsValues) {
             incomplete++;
             omitsValues = true;
-            this.#complete(reader, waiter, { timeoutMs, hasCaller: hasCaller[at]!, onComplete });
+            this.#fetchOmittedValues(reader, waiter, { timeoutMs, hasCaller: hasCaller[i]!, onComplete });
           } else deliver(reader, waiter);
         }
-        forget(waiters);
+        clearWaiters(waiters);
         if (!omitsValues) return;
-        this.#values.pump();
+        this.#valueFetcher.pump();
         onComplete();
       },
     });
     const { isWide } = batch;
     const record = batch.finish();
-    this.#capacityBytes = Math.min(record.length + (record.length >>> 3), BATCH_BYTES_MAX + (BATCH_BYTES_MAX >>> 3));
-    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isOfAccounts, isWide });
+    this.#capacityBytes = Math.min(record.length + (record.length >>> 3), CALL_BATCH_BYTES_MAX + (CALL_BATCH_BYTES_MAX >>> 3));
+    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isAuthChange, isWide });
   }
 
   /** Settles a write when the omitted values of its result have been read. It counts as pending until then. */
-  #complete(
+  #fetchOmittedValues(
     reader: ResultReader,
     waiter: WriteWaiter,
     {
@@ -428,7 +432,7 @@ export class Calls extends CallSender {
     }: { readonly timeoutMs: number; readonly hasCaller: boolean; readonly onComplete: () => void },
   ): void {
     this.#pending++;
-    this.#values.add({
+    this.#valueFetcher.add({
       result: reader.bytes(),
       revision: reader.revision,
       timeoutMs,
@@ -436,15 +440,15 @@ export class Calls extends CallSender {
       isCongested: () => waiter.outlet?.isCongested === true,
       done: (result) => {
         this.#pending--;
-        const complete = new ResultReader(result);
-        complete.next();
-        deliver(complete, waiter);
+        const completeReader = new ResultReader(result);
+        completeReader.next();
+        deliver(completeReader, waiter);
         onComplete();
       },
     });
   }
 
-  #closeReads(): void {
+  #sealReads(): void {
     const reads = this.#reads;
     if (reads === undefined) return;
     this.#reads = undefined;
@@ -457,30 +461,30 @@ export class Calls extends CallSender {
     this.#addBatch(call, options.timeoutMs, count, {
       isWrite: false,
       fail: (error) => {
-        for (const waiter of waiters) waiter.reject(count === 1 ? error : copyOf(error));
+        for (const waiter of waiters) waiter.reject(count === 1 ? error : cloneError(error));
       },
       succeed: (message) => {
-        const { answers, leftOut } = message as FromNode & { readonly kind: "read" };
-        const reader = new AnswerReader(answers);
-        const left: ReadWaiter[] = [];
+        const { results, omitted } = message as FromNode & { readonly kind: "read" };
+        const reader = new PointResultReader(results);
+        const retryWaiters: ReadWaiter[] = [];
         for (const waiter of waiters) {
-          const answer = reader.next();
-          if (answer === "leftOut") left.push(waiter);
+          const kv = reader.next();
+          if (kv === "omitted") retryWaiters.push(waiter);
           else {
             try {
-              waiter.take(answer, reader.revision);
+              waiter.onResult(kv, reader.revision);
             } catch (error) {
-              waiter.reject(notTaken(error, false));
+              waiter.reject(unreadableResponseError(error, false));
             }
           }
         }
-        forget(waiters);
-        if (left.length === 0) return;
+        clearWaiters(waiters);
+        if (retryWaiters.length === 0) return;
         // The values are large, so the node sent only as many as this thread has budget for.
         // Request the rest again.
-        this.#pending += left.length;
-        this.#sendReads(left, leftOut ?? new Uint8Array(0), options);
-        this.#schedule();
+        this.#pending += retryWaiters.length;
+        this.#sendReads(retryWaiters, omitted ?? new Uint8Array(0), options);
+        this.#scheduleFlush();
       },
     });
     const { consistency, minRevision, stalenessMsMax, timeoutMs } = options;
@@ -488,13 +492,13 @@ export class Calls extends CallSender {
   }
 
   /** Registers a call whose response `count` callers await. */
-  #addBatch(call: CallId, timeoutMs: number, count: number, handlers: Pick<Call, "isWrite" | "fail" | "succeed">): void {
+  #addBatch(call: CallId, timeoutMs: number, count: number, handlers: Pick<PendingCall, "isWrite" | "fail" | "succeed">): void {
     const { isWrite, fail, succeed } = handlers;
-    if (this.#sweep === undefined) this.#armSweep();
+    if (this.#sweepTimer === undefined) this.#armSweep();
     this.#calls.set(call, {
       isWrite,
       timeoutMs,
-      giveUpAt: this.#livedMs + timeoutMs + GRACE_MS,
+      deadline: this.#responsiveMs + timeoutMs + CALL_TIMEOUT_GRACE_MS,
       fail: (error) => {
         this.#pending -= count;
         fail(error);
@@ -505,7 +509,7 @@ export class Calls extends CallSender {
           succeed(message);
         } catch (error) {
           // A response received over the network may be malformed.
-          fail(notTaken(error, isWrite));
+          fail(unreadableResponseError(error, isWrite));
         }
       },
     });
@@ -513,21 +517,21 @@ export class Calls extends CallSender {
 
   #armSweep(): void {
     this.#sweptAt = this.#options.clock.now();
-    this.#sweep = this.#options.clock.setTimer(SWEEP_MS, () => this.#giveUp());
+    this.#sweepTimer = this.#options.clock.setTimer(CALL_SWEEP_INTERVAL_MS, () => this.#failOverdueCalls());
   }
 
-  #remove(id: CallId): Call | undefined {
+  #remove(id: CallId): PendingCall | undefined {
     const call = this.#calls.get(id);
     if (call !== undefined) this.#calls.delete(id);
     return call;
   }
 
   /** Fails overdue calls, so that callers do not wait on a hung node thread. */
-  #giveUp(): void {
-    this.#sweep = undefined;
-    this.#livedMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * SWEEP_MS);
+  #failOverdueCalls(): void {
+    this.#sweepTimer = undefined;
+    this.#responsiveMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * CALL_SWEEP_INTERVAL_MS);
     for (const [id, call] of this.#calls) {
-      if (call.giveUpAt > this.#livedMs) continue;
+      if (call.deadline > this.#responsiveMs) continue;
       this.#calls.delete(id);
       const { timeoutMs, isWrite } = call;
       call.fail(
@@ -545,9 +549,9 @@ export class Calls extends CallSender {
 
 function deliver(reader: ResultReader, waiter: WriteWaiter): void {
   try {
-    waiter.take(reader);
+    waiter.onResult(reader);
   } catch (error) {
-    waiter.reject(EngineError.is(error) ? error : notTaken(error, true));
+    waiter.reject(EngineError.is(error) ? error : unreadableResponseError(error, true));
   }
 }
 
@@ -555,12 +559,12 @@ function deliver(reader: ResultReader, waiter: WriteWaiter): void {
  * Clears a completed batch's waiters. After a burst of calls, V8 may allocate new batches in the
  * old generation, where a dead batch would retain all its results until a full GC.
  */
-function forget(waiters: unknown[]): void {
+function clearWaiters(waiters: unknown[]): void {
   waiters.length = 0;
 }
 
 /** Copies an error. Each caller gets its own, because its stack may be rewritten. */
-export function copyOf(error: EngineError): EngineError {
+export function cloneError(error: EngineError): EngineError {
   const { code, message, details, mayHaveApplied, cause } = error;
   return new EngineError(code, message, details, cause === undefined ? { mayHaveApplied } : { mayHaveApplied, cause });
 }
@@ -569,7 +573,7 @@ export function copyOf(error: EngineError): EngineError {
  * Creates the error for a response that could not be read, for example because a copy ran out of
  * memory. The other calls in the batch still get their results.
  */
-function notTaken(cause: unknown, mayHaveApplied: boolean): EngineError {
+function unreadableResponseError(cause: unknown, mayHaveApplied: boolean): EngineError {
   return new EngineError(
     "INTERNAL",
     "failed to read the response",

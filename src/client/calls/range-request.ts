@@ -5,7 +5,7 @@ import { checkChoice, checkFlag, checkNumber } from "../checks.ts";
 import type { RangeOptions } from "../kv.ts";
 
 /** Throws INVALID_ARGUMENT. The caller must already have validated `revision`. */
-export function rangeRequest(interval: KeyInterval, options: RangeOptions, countOnly: boolean): RangeRequest {
+export function createRangeRequest(interval: KeyInterval, options: RangeOptions, countOnly: boolean): RangeRequest {
   const { limit, order, sortBy, keysOnly, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } =
     options;
   checkNumber(limit, "limit", { min: 0 });

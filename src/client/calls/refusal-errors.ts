@@ -1,33 +1,33 @@
 /** Maps command rejections to the errors and messages that callers see. */
 import { userQuotaError } from "../../node/context/user-quota-error.ts";
-import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
-import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
-import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
+import { RESULT_BYTES_MAX } from "../../core/kv/limits.ts";
+import { CommandError, type Rejection } from "../../core/kv/refusals.ts";
+import { EngineError, invalidArgument, invalidValue, noSpaceError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import { sessionError } from "./session-errors.ts";
-import { accountError, isAccountRefusal } from "./account-errors.ts";
+import { authError, isAuthRejection } from "./account-errors.ts";
 import { limitError } from "./limit-errors.ts";
 
 /** Translates an error thrown while packing a command. */
 export function packingError(error: unknown): unknown {
-  return error instanceof CommandError ? refusalError(error.refusal) : error;
+  return error instanceof CommandError ? rejectionError(error.rejection) : error;
 }
 
 /**
  * Returns the error of a write whose outcome is known, but whose values cannot be returned. `outcome`
  * says what happened, and names the values.
  */
-export function answerTooLong(outcome: string, max: number, hasWritten = true): EngineError {
-  const limits = { limit: "answerBytes", max, retryAfterMs: 0 };
+export function writeResultTooLargeError(outcome: string, max: number, hasWritten = true): EngineError {
+  const details = { limit: "responseBytes", max, retryAfterMs: 0 };
   const message = `${outcome} cannot be returned: they exceed ${max} bytes or are no longer available; read them separately`;
-  return new EngineError("OVERLOADED", message, limits, { mayHaveApplied: hasWritten });
+  return new EngineError("OVERLOADED", message, details, { mayHaveApplied: hasWritten });
 }
 
 /** Creates the error for reads whose combined results exceed the response size limit. */
-export function tooMuch(): EngineError {
+export function readResultsTooLargeError(): EngineError {
   return new EngineError("OVERLOADED", "response is too large: read fewer or smaller values at a time", {
-    limit: "answerBytes",
-    max: ANSWER_BYTES_MAX,
+    limit: "responseBytes",
+    max: RESULT_BYTES_MAX,
     retryAfterMs: 0,
   });
 }
@@ -36,9 +36,9 @@ export function tooMuch(): EngineError {
  * Returns the error for a rejected command. The command changed nothing, unless its session may
  * have seen it before, in which case the outcome is unknown.
  */
-export function refusalError(refusal: Refusal): EngineError {
-  const { code, max, lease } = refusal;
-  if (isAccountRefusal(code)) return accountError(code);
+export function rejectionError(rejection: Rejection): EngineError {
+  const { code, max, lease } = rejection;
+  if (isAuthRejection(code)) return authError(code);
   switch (code) {
     case "keyBytes":
       return invalidArgument("key", `must be 1 to ${max} bytes`);
@@ -108,24 +108,24 @@ export function refusalError(refusal: Refusal): EngineError {
     case "duplicateKey":
       return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
     case "quotaFull":
-      return noSpace("quota", refusal.used ?? max, max);
+      return noSpaceError("quota", rejection.used ?? max, max);
     case "keysFull":
-      return noSpace("keys", refusal.used ?? max, max);
+      return noSpaceError("keys", rejection.used ?? max, max);
     case "diskFull":
-      return noSpace("disk", refusal.used ?? max, max);
+      return noSpaceError("disk", rejection.used ?? max, max);
     case "keysLimit":
     case "bytesLimit":
     case "operationsLimit":
-      return limitError({ code, max, used: refusal.used ?? max, of: refusal.of });
+      return limitError({ code, max, used: rejection.used ?? max, of: rejection.of });
     case "compacted":
-      return compacted(max);
+      return compactedError(max);
     case "future":
       return new EngineError("FUTURE_REVISION", `requested revision is a future revision: the current revision is ${max}`, {
         currentRevision: max,
       });
-    case "sessionGone":
+    case "sessionNotFound":
     case "sessionWindow":
-    case "answerNotKept":
+    case "resultNotCached":
     case "sessionsMax":
     case "sessionSlotsMax":
       return sessionError(code, max);
@@ -141,7 +141,7 @@ export function refusalError(refusal: Refusal): EngineError {
 }
 
 /** `compactRevision` is the oldest readable revision. */
-export function compacted(compactRevision: number): EngineError {
+export function compactedError(compactRevision: number): EngineError {
   return new EngineError(
     "COMPACTED",
     `requested revision has been compacted: the oldest available revision is ${compactRevision}`,

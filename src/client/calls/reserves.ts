@@ -5,26 +5,26 @@
  */
 import type { ToNode } from "../../node/context/boundary.ts";
 
-const RANK_CALLS = 1_024;
+const RESERVED_CALLS_PER_PRIORITY = 1_024;
 
 /** Number of calls allowed beyond `pendingCallsMax`, by class. */
-export const RESERVE: Readonly<Record<"none" | "status" | "renewal" | "admin" | "gate", number>> = {
+export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {
   none: 0,
-  status: RANK_CALLS,
-  renewal: 2 * RANK_CALLS,
-  admin: 3 * RANK_CALLS,
+  status: RESERVED_CALLS_PER_PRIORITY,
+  renewal: 2 * RESERVED_CALLS_PER_PRIORITY,
+  admin: 3 * RESERVED_CALLS_PER_PRIORITY,
   // The auth cache limits its own requests. If they were blocked, it would reject all users after
   // ten seconds.
-  gate: Number.POSITIVE_INFINITY,
+  authCache: Number.POSITIVE_INFINITY,
 };
 
-export function reserveOfWrite(isUrgent: boolean | undefined, isOfAccounts: boolean | undefined): number {
-  return isOfAccounts === true ? RESERVE.admin : isUrgent === true ? RESERVE.renewal : RESERVE.none;
+export function reserveForWrite(isUrgent: boolean | undefined, isAuthChange: boolean | undefined): number {
+  return isAuthChange === true ? RESERVED_CALLS.admin : isUrgent === true ? RESERVED_CALLS.renewal : RESERVED_CALLS.none;
 }
 
-export function reserveOf(call: ToNode): number {
+export function reserveForCall(call: ToNode): number {
   const { kind } = call;
-  if (kind === "write") return reserveOfWrite(call.isUrgent, call.isOfAccounts);
-  if (kind === "inspect" || kind === "members" || kind === "accounts") return RESERVE.status;
-  return kind === "changeMember" || kind === "moveLeader" ? RESERVE.admin : RESERVE.none;
+  if (kind === "write") return reserveForWrite(call.isUrgent, call.isAuthChange);
+  if (kind === "inspect" || kind === "members" || kind === "authInfo") return RESERVED_CALLS.status;
+  return kind === "changeMember" || kind === "moveLeader" ? RESERVED_CALLS.admin : RESERVED_CALLS.none;
 }

@@ -1,25 +1,28 @@
 /** Errors for commands rejected because of their session. */
-import { ANSWER_BYTES_KEPT_MAX } from "../../core/kv/limits.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../core/kv/limits.ts";
 import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 
 export function sessionError(
-  code: "sessionGone" | "sessionWindow" | "answerNotKept" | "sessionsMax" | "sessionSlotsMax",
+  code: "sessionNotFound" | "sessionWindow" | "resultNotCached" | "sessionsMax" | "sessionSlotsMax",
   max: number,
 ): EngineError {
   switch (code) {
-    case "sessionGone":
-      return unsettled(code, "session expired: this attempt of the write was not applied, but an earlier one may have been");
+    case "sessionNotFound":
+      return unknownOutcomeError(
+        code,
+        "session expired: this attempt of the write was not applied, but an earlier one may have been",
+      );
     case "sessionWindow":
-      return unsettled(
+      return unknownOutcomeError(
         code,
         "write is outside its session's deduplication window: this attempt was not applied, but an earlier one may have been",
       );
-    case "answerNotKept":
+    case "resultNotCached":
       return new EngineError(
         "OVERLOADED",
         `write was applied at revision ${max}, but its result was too large to retain`,
-        { limit: "answerBytes", max: ANSWER_BYTES_KEPT_MAX, retryAfterMs: 0 },
+        { limit: "responseBytes", max: CACHED_RESULT_BYTES_MAX, retryAfterMs: 0 },
         { mayHaveApplied: true },
       );
     case "sessionsMax":
@@ -32,6 +35,6 @@ export function sessionError(
   }
 }
 
-function unsettled(reason: string, message: string): EngineError<"REFUSED"> {
-  return new EngineError("REFUSED", message, { reason }, { mayHaveApplied: true });
+function unknownOutcomeError(reason: string, message: string): EngineError<"REJECTED"> {
+  return new EngineError("REJECTED", message, { reason }, { mayHaveApplied: true });
 }

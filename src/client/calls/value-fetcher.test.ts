@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../core/bytes.ts";
 import { OP_PUT } from "../../core/kv/commands/command.ts";
-import { FLAG_RESULT_CUT, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES } from "../../core/kv/results/result.ts";
+import { FLAG_RESULT_TRUNCATED, FLAG_RESULT_OMITS, RESULT_HEADER_BYTES } from "../../core/kv/results/result.ts";
 import { writeUnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { EngineError } from "../../errors.ts";
 import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
@@ -39,6 +39,6 @@ test("a read of omitted values that times out is retried, but not forever", asyn
   await scheduler.advance(60_000);
   assert.deepEqual(
     results.map((result) => result[6]),
-    [FLAG_RESULT_CUT],
+    [FLAG_RESULT_TRUNCATED],
   );
 });

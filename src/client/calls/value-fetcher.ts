@@ -2,27 +2,27 @@
  * Reads the values that the results of writes have omitted (core/kv/results/omitted-values.ts), and
  * then settles the writes. One read is in flight at a time, so only one result is ever incomplete.
  */
-import { RESULT_BYTES_GRANTED } from "../../core/kv/limits.ts";
-import { AnswerReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
-import { omittedValuesOf, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
+import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limits.ts";
+import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
+import { listOmittedValues, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../node/context/boundary.ts";
 
 /** The limits of one read. Its request must fit into the smallest message that a server accepts. */
-const KEYS_MAX = 256;
-const KEY_BYTES_MAX = 16_384;
+const VALUE_FETCH_KEYS_MAX = 256;
+const VALUE_FETCH_KEY_BYTES_MAX = 16_384;
 /** The write has been applied, so its values get at least this long, whatever its own timeout was. */
-const TIMEOUT_MS_MIN = 5_000;
+const VALUE_FETCH_TIMEOUT_MS_MIN = 5_000;
 /** How often, and for how long, a congested consumer is polled before its result is completed anyway. */
-const CONGESTED_POLL_MS = 10;
-const CONGESTED_MS_MAX = 30_000;
+const VALUE_FETCH_CONGESTION_POLL_MS = 10;
+const VALUE_FETCH_CONGESTION_MS_MAX = 30_000;
 /** A read that times out or is throttled is retried for this long. The node keeps the values for a minute. */
-const RETRY_MS_MAX = 30_000;
-const RETRY_PAUSE_MS = 100;
+const VALUE_FETCH_RETRY_MS_MAX = 30_000;
+const VALUE_FETCH_RETRY_DELAY_MS = 100;
 
 /** The keys of the results that wait may take this many times the limit of one result. Further results are cut. */
-const WIDE_RESULTS_MAX = 2;
+const VALUE_FETCH_LARGE_RESULTS_MAX = 2;
 
 /** The result of an applied write. */
 export interface IncompleteResult {
@@ -45,13 +45,13 @@ interface Fetch extends IncompleteResult {
 }
 
 /** Sends a read, and calls back once with its answers, or with its error. */
-type SendRead = (read: (call: CallId) => ToNode, timeoutMs: number, done: (answers: Uint8Array | EngineError) => void) => void;
+type SendRead = (read: (call: CallId) => ToNode, timeoutMs: number, done: (response: Uint8Array | EngineError) => void) => void;
 
 export class ValueFetcher {
   readonly #clock: Clock;
   readonly #send: SendRead;
   readonly #fetches = new Set<Fetch>();
-  #wideBytes = 0;
+  #largeResultBytes = 0;
   #isBusy = false;
 
   constructor(clock: Clock, send: SendRead) {
@@ -64,12 +64,13 @@ export class ValueFetcher {
     const { result, bytesMax } = incomplete;
     const fetch = { ...incomplete, addedAt: this.#clock.now(), omitted: undefined, values: [], bytes: result.length };
     this.#fetches.add(fetch);
-    this.#wideBytes += wideBytesOf(result);
-    if (wideBytesOf(result) > 0 && this.#wideBytes > WIDE_RESULTS_MAX * bytesMax) this.#finish(fetch, withoutKvs(result));
+    this.#largeResultBytes += largeResultBytes(result);
+    if (largeResultBytes(result) > 0 && this.#largeResultBytes > VALUE_FETCH_LARGE_RESULTS_MAX * bytesMax)
+      this.#finish(fetch, withoutKvs(result));
   }
 
   /** Settles all writes without their values. */
-  end(): void {
+  close(): void {
     for (const fetch of this.#fetches) this.#finish(fetch, withoutKvs(fetch.result));
   }
 
@@ -82,47 +83,49 @@ export class ValueFetcher {
     };
     const batch = new ReadBatch();
     const modRevisions: number[] = [];
-    const askers: Fetch[] = [];
-    const isFull = (): boolean => batch.count >= KEYS_MAX || batch.bytes >= KEY_BYTES_MAX;
+    const requesters: Fetch[] = [];
+    const isFull = (): boolean => batch.count >= VALUE_FETCH_KEYS_MAX || batch.bytes >= VALUE_FETCH_KEY_BYTES_MAX;
     const now = this.#clock.now();
     for (const fetch of this.#fetches) {
       if (isFull()) break;
-      if (fetch.values.length === 0 && now - fetch.addedAt < CONGESTED_MS_MAX && fetch.isCongested()) continue;
+      if (fetch.values.length === 0 && now - fetch.addedAt < VALUE_FETCH_CONGESTION_MS_MAX && fetch.isCongested()) continue;
       fetch.omitted ??= listOmitted(fetch.result);
       if (fetch.omitted.length === 0) this.#finish(fetch, withoutKvs(fetch.result));
-      for (let at = fetch.values.length; at < fetch.omitted.length && !isFull(); at++) {
-        const { key, modRevision } = fetch.omitted[at]!.kv;
+      for (let i = fetch.values.length; i < fetch.omitted.length && !isFull(); i++) {
+        const { key, modRevision } = fetch.omitted[i]!.kv;
         batch.get(key);
         modRevisions.push(modRevision);
-        askers.push(fetch);
+        requesters.push(fetch);
       }
     }
-    if (askers.length === 0) return void this.#clock.setTimer(CONGESTED_POLL_MS, resume);
-    const timeoutMs = Math.max(TIMEOUT_MS_MIN, ...askers.map((fetch) => fetch.timeoutMs));
-    const minRevision = Math.max(...askers.map((fetch) => fetch.revision));
+    if (requesters.length === 0) return void this.#clock.setTimer(VALUE_FETCH_CONGESTION_POLL_MS, resume);
+    const timeoutMs = Math.max(VALUE_FETCH_TIMEOUT_MS_MIN, ...requesters.map((fetch) => fetch.timeoutMs));
+    const minRevision = Math.max(...requesters.map((fetch) => fetch.revision));
     const read = { count: batch.count, reads: batch.finish(), modRevisions, revision: 0, minRevision, timeoutMs };
     this.#send(
       (call) => ({ kind: "read", call, consistency: "eventual", ...read }),
       timeoutMs,
-      (answers) => {
-        if (answers instanceof Uint8Array) {
-          this.#take(askers, answers);
+      (response) => {
+        if (response instanceof Uint8Array) {
+          this.#onValues(requesters, response);
           return resume();
         }
-        const isTransient = answers.code === "TIMEOUT" || answers.code === "OVERLOADED";
-        const failed = askers.filter(({ addedAt }) => !isTransient || this.#clock.now() - addedAt >= RETRY_MS_MAX);
-        this.#take(failed, undefined);
-        if (isTransient) this.#clock.setTimer(RETRY_PAUSE_MS, resume);
+        const isTransient = response.code === "TIMEOUT" || response.code === "OVERLOADED";
+        const failed = requesters.filter(
+          ({ addedAt }) => !isTransient || this.#clock.now() - addedAt >= VALUE_FETCH_RETRY_MS_MAX,
+        );
+        this.#onValues(failed, undefined);
+        if (isTransient) this.#clock.setTimer(VALUE_FETCH_RETRY_DELAY_MS, resume);
         else resume();
       },
     );
   }
 
-  #take(askers: readonly Fetch[], answers: Uint8Array | undefined): void {
-    const reader = answers && new AnswerReader(answers);
-    for (const fetch of askers) {
+  #onValues(requesters: readonly Fetch[], response: Uint8Array | undefined): void {
+    const reader = response && new PointResultReader(response);
+    for (const fetch of requesters) {
       const kv = reader?.next();
-      if (kv === "leftOut") return;
+      if (kv === "omitted") return;
       if (!this.#fetches.has(fetch)) continue;
       const { result, omitted, values } = fetch;
       if (kv === undefined || (fetch.bytes += kv.value.length) > fetch.bytesMax) this.#finish(fetch, withoutKvs(result));
@@ -132,20 +135,20 @@ export class ValueFetcher {
 
   #finish(fetch: Fetch, result: Uint8Array): void {
     if (!this.#fetches.delete(fetch)) return;
-    this.#wideBytes -= wideBytesOf(fetch.result);
+    this.#largeResultBytes -= largeResultBytes(fetch.result);
     fetch.done(result);
   }
 }
 
 /** Shorter results are limited by the number of pending calls. */
-function wideBytesOf({ length }: Uint8Array): number {
-  return length > RESULT_BYTES_GRANTED ? length : 0;
+function largeResultBytes({ length }: Uint8Array): number {
+  return length > RESULT_BYTES_GUARANTEED ? length : 0;
 }
 
 /** A result from the network may be malformed. It then lists nothing. */
 function listOmitted(result: Uint8Array): readonly OmittedValue[] {
   try {
-    return omittedValuesOf(result);
+    return listOmittedValues(result);
   } catch {
     return [];
   }

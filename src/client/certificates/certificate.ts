@@ -6,7 +6,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import { createSecureContext } from "node:tls";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import { revokedSerials } from "./revocations.ts";
+import { parseRevokedSerials } from "./revocations.ts";
 import { readPem } from "../../host/node-pem.ts";
 
 /** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
@@ -27,7 +27,7 @@ export interface CertificateSource {
    */
   readonly crl?: string | Uint8Array | undefined;
   /** Whether the certificate must chain to `ca`, as is required for members. */
-  readonly isOfOwnAuthority: boolean;
+  readonly mustChainToCa: boolean;
   /** "server" for accepting connections, "client" for initiating them. */
   readonly uses: readonly CertificatePurpose[];
   /**
@@ -38,7 +38,7 @@ export interface CertificateSource {
 }
 
 /** The PEM text of each part. */
-export interface CertificateTexts {
+export interface CertificatePems {
   readonly cert: string;
   readonly key: string;
   readonly ca: string | undefined;
@@ -46,26 +46,26 @@ export interface CertificateTexts {
 }
 
 /** A validated set of parts and its derived properties. Times are in milliseconds since the Unix epoch. */
-export interface Certificate extends CertificateTexts {
-  readonly beginsAtMs: number;
+export interface Certificate extends CertificatePems {
+  readonly validFromMs: number;
   /** The earliest expiry in the chain, whether of the leaf or of a CA. */
   readonly expiresAtMs: number;
   /** Time-independent reasons why others would reject the certificate. Normally empty. */
-  readonly refusals: readonly string[];
+  readonly problems: readonly string[];
   /** The serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
 }
 
 /** Maximum certificate chain length. */
-const CHAIN_MAX = 10;
+const CERTIFICATE_CHAIN_LENGTH_MAX = 10;
 
 /** Reads and validates all parts. Throws INVALID_ARGUMENT naming the invalid part. */
 export function readCertificate(source: CertificateSource): Certificate {
-  return checkCertificate(readTexts(source), source);
+  return checkCertificate(readCertificatePems(source), source);
 }
 
 /** Reads the parts without validating them. Throws INVALID_ARGUMENT. */
-export function readTexts({ option, cert, key, ca, crl }: CertificateSource): CertificateTexts {
+export function readCertificatePems({ option, cert, key, ca, crl }: CertificateSource): CertificatePems {
   return {
     cert: readPem(cert, `${option}.cert`),
     key: readPem(key, `${option}.key`),
@@ -78,53 +78,53 @@ export function readTexts({ option, cert, key, ca, crl }: CertificateSource): Ce
  * Throws INVALID_ARGUMENT if a part is not a certificate or key, is truncated, or does not match
  * the others.
  */
-export function checkCertificate(texts: CertificateTexts, source: CertificateSource): Certificate {
-  const { option, host, isOfOwnAuthority, uses } = source;
-  const [leaf, ...rest] = certificatesOf(texts.cert, `${option}.cert`);
-  const authorities = texts.ca === undefined ? [] : certificatesOf(texts.ca, `${option}.ca`);
-  checkKey(leaf!, texts.key, option);
+export function checkCertificate(pems: CertificatePems, source: CertificateSource): Certificate {
+  const { option, host, mustChainToCa, uses } = source;
+  const [leaf, ...intermediates] = parseCertificates(pems.cert, `${option}.cert`);
+  const cas = pems.ca === undefined ? [] : parseCertificates(pems.ca, `${option}.ca`);
+  checkKey(leaf!, pems.key, option);
   try {
     // Also validate with the TLS library that will use the parts.
-    createSecureContext({ cert: texts.cert, key: texts.key, ca: texts.ca });
+    createSecureContext({ cert: pems.cert, key: pems.key, ca: pems.ca });
   } catch (cause) {
     throw invalidArgument(option, messageOf(cause));
   }
   const revoked =
-    texts.crl === undefined ? new Set<string>() : revokedSerials(texts.crl, texts.ca ?? texts.cert, `${option}.crl`);
-  const chain = chainOf(leaf!, [...rest, ...authorities]);
+    pems.crl === undefined ? new Set<string>() : parseRevokedSerials(pems.crl, pems.ca ?? pems.cert, `${option}.crl`);
+  const chain = buildChain(leaf!, [...intermediates, ...cas]);
   const root = chain.at(-1)!;
-  const isKnown = authorities.some(({ fingerprint256 }) => fingerprint256 === root.fingerprint256) && isSelfSigned(root);
-  const beginsAtMs = Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom)));
+  const isTrusted = cas.some(({ fingerprint256 }) => fingerprint256 === root.fingerprint256) && isSelfSigned(root);
+  const validFromMs = Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom)));
   const expiresAtMs = Math.min(...chain.map(({ validTo }) => Date.parse(validTo)));
-  if (!Number.isFinite(beginsAtMs + expiresAtMs)) throw invalidArgument(`${option}.cert`, "cannot parse the validity period");
+  if (!Number.isFinite(validFromMs + expiresAtMs)) throw invalidArgument(`${option}.cert`, "cannot parse the validity period");
   return {
-    ...texts,
-    beginsAtMs,
+    ...pems,
+    validFromMs,
     expiresAtMs,
     revoked,
-    refusals: [
-      ...(isOfOwnAuthority && !isKnown ? [`certificate is not signed by a CA in ${option}.ca`] : []),
-      ...uses.filter((use) => !isFor(leaf!, use)).map((use) => `certificate is not valid for ${use} authentication`),
-      ...(host === undefined || isNamed(leaf!, host) ? [] : [`certificate is not valid for host ${host}`]),
+    problems: [
+      ...(mustChainToCa && !isTrusted ? [`certificate is not signed by a CA in ${option}.ca`] : []),
+      ...uses.filter((use) => !allowsPurpose(leaf!, use)).map((use) => `certificate is not valid for ${use} authentication`),
+      ...(host === undefined || coversHost(leaf!, host) ? [] : [`certificate is not valid for host ${host}`]),
     ],
   };
 }
 
 /** Returns the reasons why others would reject the certificate at `wallMs`. */
-export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, wallMs: number): readonly string[] {
+export function certificateProblemsAt({ validFromMs, expiresAtMs, problems }: Certificate, wallMs: number): readonly string[] {
   return [
-    ...refusals,
-    ...(wallMs < beginsAtMs ? ["certificate is not yet valid"] : []),
+    ...problems,
+    ...(wallMs < validFromMs ? ["certificate is not yet valid"] : []),
     ...(wallMs >= expiresAtMs ? ["certificate has expired"] : []),
   ];
 }
 
 /** Parses all certificates in a PEM string, ignoring text between them. At least one is required. */
-export function certificatesOf(pem: string, argument: string): readonly X509Certificate[] {
+export function parseCertificates(pem: string, argument: string): readonly X509Certificate[] {
   const blocks = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----/g) ?? [];
-  const begun = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
-  if (begun === 0) throw invalidArgument(argument, "no certificate found");
-  if (blocks.length < begun) throw invalidArgument(argument, "certificate is truncated");
+  const headerCount = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
+  if (headerCount === 0) throw invalidArgument(argument, "no certificate found");
+  if (blocks.length < headerCount) throw invalidArgument(argument, "certificate is truncated");
   return blocks.map((block, i) => {
     try {
       return new X509Certificate(block);
@@ -135,25 +135,25 @@ export function certificatesOf(pem: string, argument: string): readonly X509Cert
 }
 
 function checkKey(leaf: X509Certificate, key: string, option: string): void {
-  let fits: boolean;
+  let matches: boolean;
   try {
-    fits = leaf.checkPrivateKey(createPrivateKey(key));
+    matches = leaf.checkPrivateKey(createPrivateKey(key));
   } catch (cause) {
     throw invalidArgument(`${option}.key`, `cannot parse private key: ${messageOf(cause)}`);
   }
-  if (!fits) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
+  if (!matches) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
 }
 
 /**
  * Returns the chain from the leaf up through the known CAs. During CA rotation several issuers may
  * match, in which case the one that expires last is used.
  */
-function chainOf(leaf: X509Certificate, others: readonly X509Certificate[]): readonly X509Certificate[] {
+function buildChain(leaf: X509Certificate, candidates: readonly X509Certificate[]): readonly X509Certificate[] {
   const chain = [leaf];
-  for (let last = leaf; !isSelfSigned(last) && chain.length < CHAIN_MAX; chain.push(last)) {
+  for (let last = leaf; !isSelfSigned(last) && chain.length < CERTIFICATE_CHAIN_LENGTH_MAX; chain.push(last)) {
     const issued = last;
-    const issuers = others.filter((other) => issued.checkIssued(other) && issued.verify(other.publicKey));
-    const [issuer] = issuers.toSorted((one, other) => Date.parse(other.validTo) - Date.parse(one.validTo));
+    const issuers = candidates.filter((candidate) => issued.checkIssued(candidate) && issued.verify(candidate.publicKey));
+    const [issuer] = issuers.toSorted((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo));
     if (issuer === undefined) break;
     last = issuer;
   }
@@ -164,10 +164,10 @@ function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.checkIssued(certificate);
 }
 
-function isFor({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }, use: CertificatePurpose): boolean {
+function allowsPurpose({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }, use: CertificatePurpose): boolean {
   return keyUsage === undefined || keyUsage.includes(USAGES[use]) || keyUsage.includes(ANY_USAGE);
 }
 
-function isNamed(certificate: X509Certificate, host: string): boolean {
+function coversHost(certificate: X509Certificate, host: string): boolean {
   return (isIP(host) === 0 ? certificate.checkHost(host.replace(/\.$/, "")) : certificate.checkIP(host)) !== undefined;
 }

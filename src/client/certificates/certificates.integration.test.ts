@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { makeCertificate, makeKey, type KeyPair } from "../../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/certificates/x509.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine, type LogRecord } from "../../index.ts";
 
@@ -20,18 +20,18 @@ test(
   { timeout: 120_000 },
   async (context) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-renewal-"));
-    const authorityKey = makeKey();
-    const authority: KeyPair = {
-      key: authorityKey,
-      cert: makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, authorityKey),
+    const caKey = generatePrivateKey();
+    const ca: KeyPair = {
+      key: caKey,
+      cert: createCertificate({ name: "ca", kind: "ca", hosts: [], validityMs: 3_600_000 }, caKey),
     };
     /** Writes the files one at a time, as an operator would copy them. */
-    const issue = async (name: string, lifeMs: number): Promise<void> => {
-      const [key, clientKey] = [makeKey(), makeKey()];
-      const cert = makeCertificate({ name, kind: "server", hosts: ["127.0.0.1"], lifeMs }, key, authority);
-      const clientCert = makeCertificate({ name, kind: "client", hosts: [], lifeMs }, clientKey, authority);
+    const issue = async (name: string, validityMs: number): Promise<void> => {
+      const [key, clientKey] = [generatePrivateKey(), generatePrivateKey()];
+      const cert = createCertificate({ name, kind: "server", hosts: ["127.0.0.1"], validityMs }, key, ca);
+      const clientCert = createCertificate({ name, kind: "client", hosts: [], validityMs }, clientKey, ca);
       mkdirSync(path.join(directory, name), { recursive: true });
-      for (const [file, text] of Object.entries({ key, cert, clientKey, clientCert, ca: authority.cert })) {
+      for (const [file, text] of Object.entries({ key, cert, clientKey, clientCert, ca: ca.cert })) {
         writeFileSync(path.join(directory, name, `${file}.pem`), text);
         // oxlint-disable-next-line no-await-in-loop -- one after another
         await sleep(20);
@@ -62,9 +62,9 @@ test(
     const { term } = await engines[0]!.waitReady({ timeoutMs: 30_000 });
 
     let written = 0;
-    let isOver = false;
+    let isDone = false;
     const writing = (async () => {
-      for (; !isOver; written += 1) {
+      for (; !isDone; written += 1) {
         // oxlint-disable-next-line no-await-in-loop -- what is looked for is one that fails
         await engines[0]!.put(`k${written}`, "v");
         // oxlint-disable-next-line no-await-in-loop -- the same
@@ -79,7 +79,7 @@ test(
     await engines[last]!.close();
     engines[last] = await open(NAMES[last]!);
     await engines[last].waitReady({ timeoutMs: 20_000 });
-    isOver = true;
+    isDone = true;
     await writing;
 
     assert.equal((await engines[0]!.waitReady()).term, term, "the leader has not changed");

@@ -7,53 +7,53 @@
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CertificateStatus, ToNode } from "../../node/context/boundary.ts";
-import { peerPortWarningOf, type PeerAdmission } from "./peer-port.ts";
+import { getPeerPortWarning, type PeerAdmission } from "./peer-port.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
 
 /** File polling interval. */
-const LOOK_MS = 5_000;
+const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
 /** Shorter polling interval used after a change is detected. */
-const SETTLE_MS = 1_000;
+const CERTIFICATE_SETTLE_MS = 1_000;
 
-export interface CertificatesOptions {
+export interface CertificateManagerOptions {
   readonly clock: Clock;
   readonly peerAdmission: PeerAdmission;
-  readonly tell: (message: ToNode) => void;
+  readonly send: (message: ToNode) => void;
   readonly log: (level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string>>) => void;
 }
 
 /** Handle for one of the engine's certificates. */
-export interface CertificateUse {
+export interface CertificateHandle {
   /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
-  reread(): void;
+  reload(): void;
   /** Stops watching a certificate that is no longer in use. */
-  end(): void;
+  close(): void;
 }
 
 /** One per engine. */
-export class Certificates {
-  readonly #options: CertificatesOptions;
+export class CertificateManager {
+  readonly #options: CertificateManagerOptions;
   /** Maps each certificate to the last warning logged for it. */
   readonly #watched = new Map<WatchedCertificate, string | undefined>();
-  #told = JSON.stringify({ certificates: [] });
+  #lastReport = JSON.stringify({ certificates: [] });
   #isAuthEnabled = false;
   /** The cached peer port warning and the CAs it was computed for. */
-  #peerPort: { readonly authorities: string; readonly warning: string | undefined } | undefined;
+  #peerPort: { readonly caPems: string; readonly warning: string | undefined } | undefined;
   #timer: Timer | undefined;
 
-  constructor(options: CertificatesOptions) {
+  constructor(options: CertificateManagerOptions) {
     this.#options = options;
   }
 
-  add(options: WatchedCertificateOptions): CertificateUse {
+  add(options: WatchedCertificateOptions): CertificateHandle {
     const watched = new WatchedCertificate(options);
     this.#watched.set(watched, undefined);
-    this.#tell();
-    this.#arm(LOOK_MS);
+    this.#report();
+    this.#schedulePoll(CERTIFICATE_POLL_INTERVAL_MS);
     return {
-      reread: () => this.#reread(watched),
-      end: () => {
-        if (this.#watched.delete(watched)) this.#tell();
+      reload: () => this.#reload(watched),
+      close: () => {
+        if (this.#watched.delete(watched)) this.#report();
       },
     };
   }
@@ -62,10 +62,10 @@ export class Certificates {
    * Reloads all certificates now. If one fails, logs the error and keeps the old certificate.
    * Returns the number of certificates.
    */
-  reread(): number {
+  reload(): number {
     for (const watched of this.#watched.keys()) {
       try {
-        this.#reread(watched);
+        this.#reload(watched);
       } catch (error) {
         const reason = messageOf(error);
         this.#options.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
@@ -79,31 +79,31 @@ export class Certificates {
     if (isEnabled === this.#isAuthEnabled) return;
     this.#isAuthEnabled = isEnabled;
     this.#peerPort = undefined;
-    this.#tell();
+    this.#report();
   }
 
   /** Stops watching the files when the engine closes. */
-  end(): void {
+  close(): void {
     this.#watched.clear();
     this.#timer?.cancel();
   }
 
-  #reread(watched: WatchedCertificate): void {
-    watched.reread(this.#options.clock.wallNow());
+  #reload(watched: WatchedCertificate): void {
+    watched.reload(this.#options.clock.wallNow());
     this.#logRenewed(watched);
-    this.#tell();
+    this.#report();
   }
 
-  #look(): void {
+  #poll(): void {
     const wallMs = this.#options.clock.wallNow();
     let isChanging = false;
     for (const watched of this.#watched.keys()) {
-      const found = watched.look(wallMs);
-      if (found === "renewed") this.#logRenewed(watched);
-      isChanging ||= found === "changed";
+      const outcome = watched.poll(wallMs);
+      if (outcome === "renewed") this.#logRenewed(watched);
+      isChanging ||= outcome === "changed";
     }
-    this.#tell();
-    this.#arm(isChanging ? SETTLE_MS : LOOK_MS);
+    this.#report();
+    this.#schedulePoll(isChanging ? CERTIFICATE_SETTLE_MS : CERTIFICATE_POLL_INTERVAL_MS);
   }
 
   #logRenewed(watched: WatchedCertificate): void {
@@ -112,45 +112,45 @@ export class Certificates {
   }
 
   /** Reports any changes to the node and the log. */
-  #tell(): void {
+  #report(): void {
     const wallMs = this.#options.clock.wallNow();
     const certificates: CertificateStatus[] = [];
-    for (const [watched, logged] of this.#watched) {
+    for (const [watched, lastWarning] of this.#watched) {
       const status = watched.status(wallMs);
       certificates.push(status);
-      if (status.warning === logged) continue;
+      if (status.warning === lastWarning) continue;
       this.#watched.set(watched, status.warning);
       if (status.warning === undefined) continue;
       const expires = new Date(status.expiresAtMs).toISOString();
       this.#options.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
     }
     const peerPortWarning = this.#isAuthEnabled ? this.#checkPeerPort() : undefined;
-    const told = JSON.stringify({ certificates, peerPortWarning });
-    if (told === this.#told) return;
-    this.#told = told;
-    this.#options.tell({ kind: "certificates", certificates, peerPortWarning });
+    const report = JSON.stringify({ certificates, peerPortWarning });
+    if (report === this.#lastReport) return;
+    this.#lastReport = report;
+    this.#options.send({ kind: "certificates", certificates, peerPortWarning });
   }
 
   /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */
   #checkPeerPort(): string | undefined {
-    const textOf = (use: CertificateStatus["use"]): string =>
+    const joinCaPems = (use: CertificateStatus["use"]): string =>
       [...this.#watched.keys()]
-        .map((watched) => (watched.use === use ? watched.authorities : ""))
+        .map((watched) => (watched.use === use ? watched.caPems : ""))
         .join("\n")
         .trim();
-    const accepted = { members: textOf("members"), clients: textOf("clients") };
-    const authorities = JSON.stringify(accepted);
-    if (authorities === this.#peerPort?.authorities) return this.#peerPort.warning;
-    const warning = peerPortWarningOf(this.#options.peerAdmission, accepted);
+    const trusted = { members: joinCaPems("members"), clients: joinCaPems("clients") };
+    const caPems = JSON.stringify(trusted);
+    if (caPems === this.#peerPort?.caPems) return this.#peerPort.warning;
+    const warning = getPeerPortWarning(this.#options.peerAdmission, trusted);
     if (warning !== undefined && warning !== this.#peerPort?.warning) this.#options.log("warn", warning, {});
-    this.#peerPort = { authorities, warning };
+    this.#peerPort = { caPems, warning };
     return warning;
   }
 
-  #arm(delayMs: number): void {
+  #schedulePoll(delayMs: number): void {
     this.#timer?.cancel();
     if (this.#watched.size === 0) return;
-    this.#timer = this.#options.clock.setTimer(delayMs, () => this.#look());
+    this.#timer = this.#options.clock.setTimer(delayMs, () => this.#poll());
     this.#timer.unref?.();
   }
 }

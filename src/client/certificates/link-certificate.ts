@@ -8,7 +8,7 @@ import type { TlsConfig } from "../../transport/peer-tls.ts";
 import { checkFlag, checkOptions, describeValue } from "../checks.ts";
 import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
 
-const KNOWN: ReadonlySet<string> = new Set([
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "cert",
   "key",
   "ca",
@@ -21,10 +21,10 @@ const KNOWN: ReadonlySet<string> = new Set([
   "serverName",
   "rejectUnauthorized",
 ]);
-const KNOWN_OF_CLIENT: ReadonlySet<string> = new Set(["cert", "key"]);
+const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
 
 /** The `peer.tls` option. */
-export interface TlsOptions {
+export interface PeerTlsOptions {
   /**
    * Paths or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
    * restart.
@@ -77,7 +77,7 @@ export interface TlsOptions {
 }
 
 /** The validated option with its files loaded, as plain data. */
-export interface LinkCertificate {
+export interface PeerCertificateConfig {
   readonly source: CertificateSource;
   readonly current: Certificate;
   /** The certificate for outgoing peer connections, if it is a separate one. */
@@ -91,8 +91,8 @@ export interface LinkCertificate {
 }
 
 /** `host` is the host at which peers reach this member. Throws INVALID_ARGUMENT. */
-export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertificate {
-  checkOptions(tls, KNOWN, "peer.tls");
+export function readPeerCertificate(tls: PeerTlsOptions, host: string): PeerCertificateConfig {
+  checkOptions(tls, KNOWN_OPTIONS, "peer.tls");
   const {
     cert,
     key,
@@ -124,14 +124,14 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
     key,
     ca: ca ?? cert,
     crl,
-    isOfOwnAuthority: rejectUnauthorized,
+    mustChainToCa: rejectUnauthorized,
     uses: !rejectUnauthorized ? [] : client === undefined ? ["server", "client"] : ["server"],
     host: rejectUnauthorized ? (serverName ?? (certUris === undefined ? host : undefined)) : undefined,
   };
   return {
     source,
     current: readCertificate(source),
-    client: client === undefined ? undefined : readClient(client, source),
+    client: client === undefined ? undefined : readClientCertificate(client, source),
     serverName,
     certNames,
     certHosts,
@@ -141,11 +141,11 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
   };
 }
 
-function readClient(
-  client: NonNullable<TlsOptions["client"]>,
-  { ca, isOfOwnAuthority }: CertificateSource,
-): LinkCertificate["client"] {
-  checkOptions(client, KNOWN_OF_CLIENT, "peer.tls.client");
+function readClientCertificate(
+  client: NonNullable<PeerTlsOptions["client"]>,
+  { ca, mustChainToCa }: CertificateSource,
+): PeerCertificateConfig["client"] {
+  checkOptions(client, KNOWN_CLIENT_OPTIONS, "peer.tls.client");
   const { cert, key } = client;
   // Used only for outgoing connections, so it need not cover this host.
   const source: CertificateSource = {
@@ -153,8 +153,8 @@ function readClient(
     cert,
     key,
     ca,
-    isOfOwnAuthority,
-    uses: isOfOwnAuthority ? ["client"] : [],
+    mustChainToCa,
+    uses: mustChainToCa ? ["client"] : [],
     host: undefined,
   };
   return { source, current: readCertificate(source) };
@@ -179,7 +179,7 @@ export function checkCertUris(uris: readonly string[] | undefined, argument: str
 }
 
 /** Returns the TLS configuration for the transport. */
-export function linkTls({
+export function toPeerTlsConfig({
   current,
   client,
   serverName,
@@ -188,7 +188,7 @@ export function linkTls({
   certUris: uris,
   optional,
   rejectUnauthorized,
-}: LinkCertificate): TlsConfig {
+}: PeerCertificateConfig): TlsConfig {
   const { cert, key, ca, revoked } = current;
   const rules = certificateRules({ names, hosts, uris, revoked });
   return {

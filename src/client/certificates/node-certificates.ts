@@ -1,23 +1,27 @@
 /** Connects an in-process node to the watcher that reloads its certificates. */
 import type { ToNode } from "../../node/context/boundary.ts";
-import type { EngineContext } from "../calls/call-context.ts";
-import type { EngineStatus } from "../cluster/state-and-members.ts";
+import type { ClientContext } from "../calls/call-context.ts";
+import type { StatusTracker } from "../cluster/state-and-members.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
-import { Certificates } from "./certificates.ts";
-import { linkTls, type LinkCertificate } from "./link-certificate.ts";
+import { CertificateManager } from "./certificates.ts";
+import { toPeerTlsConfig, type PeerCertificateConfig } from "./link-certificate.ts";
 
 /** Watches the peer certificates, if there are any, and sends renewed ones to the node. */
-export function watchCertificates(settings: EngineSettings, { calls, clock }: EngineContext, status: EngineStatus): Certificates {
-  const tell = (message: ToNode): void => calls.tell(message);
-  const { linkCertificate, peerAdmission = "members" } = settings;
-  const certificates = new Certificates({ clock, peerAdmission, tell, log: (...record) => status.log(...record) });
-  if (linkCertificate !== undefined) {
-    let presented = linkCertificate;
-    const present = (renewed: Partial<LinkCertificate>): void => {
+export function watchCertificates(
+  settings: EngineSettings,
+  { calls, clock }: ClientContext,
+  status: StatusTracker,
+): CertificateManager {
+  const send = (message: ToNode): void => calls.send(message);
+  const { peerCertificate, peerAdmission = "members" } = settings;
+  const certificates = new CertificateManager({ clock, peerAdmission, send, log: (...record) => status.log(...record) });
+  if (peerCertificate !== undefined) {
+    let presented = peerCertificate;
+    const present = (renewed: Partial<PeerCertificateConfig>): void => {
       presented = { ...presented, ...renewed };
-      tell({ kind: "renewLinks", tls: linkTls(presented) });
+      send({ kind: "reloadPeerTls", tls: toPeerTlsConfig(presented) });
     };
-    const { source, current, client } = linkCertificate;
+    const { source, current, client } = peerCertificate;
     certificates.add({ use: "members", source, current, onRenewed: (renewed) => present({ current: renewed }) });
     if (client !== undefined)
       certificates.add({

@@ -5,22 +5,22 @@ import { Engine, type PeerOptions } from "../../index.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { serve } from "../../server/index.ts";
 import { certificateFor } from "../../server/test/http-users.ts";
-import { peerPortWarningOf } from "./peer-port.ts";
+import { getPeerPortWarning } from "./peer-port.ts";
 
-const ONE = certificateFor("one", "authority");
-const OTHER = certificateFor("other", "authority");
-const MEMBER = { ...certificateFor("member", "server", ONE), ca: ONE.cert };
+const PEER_CA = certificateFor("one", "ca");
+const OTHER_CA = certificateFor("other", "ca");
+const MEMBER = { ...certificateFor("member", "server", PEER_CA), ca: PEER_CA.cert };
 
 const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefined, RegExp | undefined])[] = [
   ["plaintext", {}, undefined, /checks no certificates/],
   ["TLS without verification", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /checks no/],
-  ["the client CA", { tls: MEMBER }, ONE.cert, /authority of clients/],
-  ["the client CA and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, ONE.cert, undefined],
-  ["its own CA", { tls: MEMBER }, OTHER.cert, undefined],
-  ["a join key", { joinKey: "0123456789abcdef".repeat(2) }, ONE.cert, undefined],
+  ["the client CA", { tls: MEMBER }, PEER_CA.cert, /authority of clients/],
+  ["the client CA and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, PEER_CA.cert, undefined],
+  ["its own CA", { tls: MEMBER }, OTHER_CA.cert, undefined],
+  ["a join key", { joinKey: "0123456789abcdef".repeat(2) }, PEER_CA.cert, undefined],
 ];
 
-for (const [name, peer, clientAuthority, expected] of CASES) {
+for (const [name, peer, clientCa, expected] of CASES) {
   test(`with auth enabled, a peer port with ${name} gets ${expected === undefined ? "no" : "a"} warning`, async () => {
     const logged: string[] = [];
     await using engine = await Engine.open({
@@ -30,9 +30,7 @@ for (const [name, peer, clientAuthority, expected] of CASES) {
       log: ({ level, message }) => void (level === "warn" && message.includes("peer port") && logged.push(message)),
     });
     await using _server =
-      clientAuthority === undefined
-        ? undefined
-        : await serve(engine, { listen: "127.0.0.1:0", tls: { ...MEMBER, ca: clientAuthority } });
+      clientCa === undefined ? undefined : await serve(engine, { listen: "127.0.0.1:0", tls: { ...MEMBER, ca: clientCa } });
     await engine.auth.addUser({ name: "root", roles: ["root"] });
     const warnings = async (): Promise<readonly string[]> => (await engine.maintenance.status()).warnings;
     assert.deepEqual(await warnings(), []);
@@ -46,6 +44,6 @@ for (const [name, peer, clientAuthority, expected] of CASES) {
 }
 
 test("an intermediate of the peer CA counts as the peer CA", () => {
-  const clients = OTHER.cert + certificateFor("below", "authority", ONE).cert;
-  assert.match(peerPortWarningOf("authority", { members: ONE.cert, clients })!, /authority of clients/);
+  const clients = OTHER_CA.cert + certificateFor("below", "ca", PEER_CA).cert;
+  assert.match(getPeerPortWarning("ca", { members: PEER_CA.cert, clients })!, /authority of clients/);
 });

@@ -3,7 +3,7 @@
  * the log, regardless of permissions.
  */
 import type { X509Certificate } from "node:crypto";
-import { certificatesOf } from "./certificate.ts";
+import { parseCertificates } from "./certificate.ts";
 
 /**
  * Who is admitted on the peer port:
@@ -13,38 +13,38 @@ import { certificatesOf } from "./certificate.ts";
  *   - "members": only holders of an allowed name or the join key. Also used for a node without a
  *     peer port.
  */
-export type PeerAdmission = "anybody" | "authority" | "members";
+export type PeerAdmission = "anyone" | "ca" | "members";
 
 /** The CAs trusted for peers and for clients, as PEM. */
-export interface AcceptedAuthorities {
+export interface TrustedCas {
   readonly members: string;
   readonly clients: string;
 }
 
-const ABOVE = "access to it bypasses all permissions";
+const BYPASS_WARNING = "access to it bypasses all permissions";
 
 /** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
-export function peerPortWarningOf(admission: PeerAdmission, authorities: AcceptedAuthorities): string | undefined {
-  if (admission === "anybody")
-    return `authentication is enabled, but the peer port does not verify certificates, and ${ABOVE}. Configure peer certificates or a join key`;
-  if (admission === "authority" && areRelated(authorities))
-    return `authentication is enabled, but the peer port also trusts the client CA, and ${ABOVE}. Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)`;
+export function getPeerPortWarning(admission: PeerAdmission, cas: TrustedCas): string | undefined {
+  if (admission === "anyone")
+    return `authentication is enabled, but the peer port does not verify certificates, and ${BYPASS_WARNING}. Configure peer certificates or a join key`;
+  if (admission === "ca" && areCasRelated(cas))
+    return `authentication is enabled, but the peer port also trusts the client CA, and ${BYPASS_WARNING}. Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)`;
   return undefined;
 }
 
 /** Returns whether the two sides share a CA, or one side's CA signed the other's. */
-function areRelated(authorities: AcceptedAuthorities): boolean {
-  const members = certificatesIn(authorities.members);
-  return certificatesIn(authorities.clients).some((client) =>
+function areCasRelated(cas: TrustedCas): boolean {
+  const members = parseCas(cas.members);
+  return parseCas(cas.clients).some((client) =>
     members.some((member) => member.publicKey.equals(client.publicKey) || hasSigned(member, client) || hasSigned(client, member)),
   );
 }
 
-function hasSigned(authority: X509Certificate, other: X509Certificate): boolean {
-  return other.checkIssued(authority) && other.verify(authority.publicKey);
+function hasSigned(ca: X509Certificate, certificate: X509Certificate): boolean {
+  return certificate.checkIssued(ca) && certificate.verify(ca.publicKey);
 }
 
 /** The PEM was validated when it was read. */
-function certificatesIn(text: string): readonly X509Certificate[] {
-  return text === "" ? [] : certificatesOf(text, "ca");
+function parseCas(pem: string): readonly X509Certificate[] {
+  return pem === "" ? [] : parseCertificates(pem, "ca");
 }

@@ -13,7 +13,7 @@ const SEQUENCE = 0x30;
 const PEM = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
 
 /** A DER value: its tag and contents. */
-interface Value {
+interface DerValue {
   readonly tag: number;
   readonly body: Buffer;
 }
@@ -22,48 +22,48 @@ interface Value {
  * Returns the serial numbers from all CRLs in `pem`, formatted as in X509Certificate. `ca` holds
  * the issuing CAs. Throws INVALID_ARGUMENT if the input is not a CRL or is truncated.
  */
-export function revokedSerials(pem: string, ca: string, argument: string): ReadonlySet<string> {
+export function parseRevokedSerials(pem: string, ca: string, argument: string): ReadonlySet<string> {
   const lists = [...pem.matchAll(PEM)].map(([text, body = ""]) => ({ text, der: Buffer.from(body, "base64") }));
   if (lists.length === 0 || lists.length < (pem.match(/-----BEGIN/g)?.length ?? 0))
     throw invalidArgument(argument, "not a certificate revocation list, or truncated");
   try {
     // Let the TLS library validate each CRL; the code below only extracts serial numbers.
     for (const { text } of lists) createSecureContext({ ca, crl: text });
-    return new Set(lists.flatMap(({ der }) => serialsOf(der)));
+    return new Set(lists.flatMap(({ der }) => readSerials(der)));
   } catch (cause) {
     throw invalidArgument(argument, `cannot parse certificate revocation list: ${(cause as Error).message}`);
   }
 }
 
-function serialsOf(der: Buffer): readonly string[] {
-  const [list] = valuesOf(der);
-  const [signed] = valuesOf(list!.body);
-  const parts = valuesOf(signed!.body);
+function readSerials(der: Buffer): readonly string[] {
+  const [list] = parseDerValues(der);
+  const [tbsCertList] = parseDerValues(list!.body);
+  const parts = parseDerValues(tbsCertList!.body);
   // The fields are: optional version, algorithm, issuer, one or two dates, and the revoked
   // certificates, if any.
   const entries = parts.slice(parts[0]!.tag === INTEGER ? 4 : 3).find(({ tag }) => tag === SEQUENCE);
-  return entries === undefined ? [] : valuesOf(entries.body).map(({ body }) => serialText(valuesOf(body)[0]!.body));
+  return entries === undefined ? [] : parseDerValues(entries.body).map(({ body }) => formatSerial(parseDerValues(body)[0]!.body));
 }
 
 /** Formats as whole hex bytes without leading zero bytes. For example, 0x00C3 becomes "C3". */
-function serialText(body: Buffer): string {
+function formatSerial(body: Buffer): string {
   return body
     .toString("hex")
     .toUpperCase()
     .replace(/^(?:00)+(?=..)/, "");
 }
 
-function valuesOf(der: Buffer): readonly Value[] {
-  const values: Value[] = [];
-  for (let at = 0; at < der.length;) {
-    const tag = der.readUInt8(at);
-    const first = der.readUInt8(at + 1);
+function parseDerValues(der: Buffer): readonly DerValue[] {
+  const values: DerValue[] = [];
+  for (let offset = 0; offset < der.length;) {
+    const tag = der.readUInt8(offset);
+    const first = der.readUInt8(offset + 1);
     const lengthBytes = first < 0x80 ? 0 : first - 0x80;
-    const length = lengthBytes === 0 ? first : der.readUIntBE(at + 2, lengthBytes);
-    const begin = at + 2 + lengthBytes;
-    if (first === 0x80 || begin + length > der.length) throw new RangeError("DER value is truncated");
-    values.push({ tag, body: der.subarray(begin, begin + length) });
-    at = begin + length;
+    const length = lengthBytes === 0 ? first : der.readUIntBE(offset + 2, lengthBytes);
+    const start = offset + 2 + lengthBytes;
+    if (first === 0x80 || start + length > der.length) throw new RangeError("DER value is truncated");
+    values.push({ tag, body: der.subarray(start, start + length) });
+    offset = start + length;
   }
   return values;
 }

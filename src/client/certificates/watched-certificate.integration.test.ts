@@ -4,25 +4,25 @@ import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync 
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { makeCertificate, makeKey, type KeyPair } from "../../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../cli/certificates/x509.ts";
 import { EngineError } from "../../errors.ts";
 import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
 import { WatchedCertificate } from "./watched-certificate.ts";
 
 const DAY_MS = 86_400_000;
 
-function authority(name: string): KeyPair {
-  const key = makeKey();
-  return { key, cert: makeCertificate({ name, kind: "authority", hosts: [], lifeMs: 1000 * DAY_MS }, key) };
+function createCa(name: string): KeyPair {
+  const key = generatePrivateKey();
+  return { key, cert: createCertificate({ name, kind: "ca", hosts: [], validityMs: 1000 * DAY_MS }, key) };
 }
 
-function member(issuer: KeyPair, lifeMs: number = 100 * DAY_MS, host = "db-1.test"): KeyPair {
-  const key = makeKey();
-  return { key, cert: makeCertificate({ name: "db-1", kind: "server", hosts: [host], lifeMs }, key, issuer) };
+function issueMemberCert(issuer: KeyPair, validityMs: number = 100 * DAY_MS, host = "db-1.test"): KeyPair {
+  const key = generatePrivateKey();
+  return { key, cert: createCertificate({ name: "db-1", kind: "server", hosts: [host], validityMs }, key, issuer) };
 }
 
 /** One member's files and its active certificate. */
-class Files {
+class CertificateFiles {
   readonly source: CertificateSource;
   readonly renewed: Certificate[] = [];
   readonly watched: WatchedCertificate;
@@ -37,7 +37,7 @@ class Files {
       cert: file("cert.pem"),
       key: file("key.pem"),
       ca: file("ca.pem"),
-      isOfOwnAuthority: true,
+      mustChainToCa: true,
       uses: ["server", "client"],
       host: "db-1.test",
     };
@@ -61,22 +61,22 @@ class Files {
 
   /** Polls the files, as the timer does, until they stop changing. */
   settle(wallMs: number = Date.now()): string | undefined {
-    while (this.watched.look(wallMs) !== "same");
+    while (this.watched.poll(wallMs) !== "same");
     return this.watched.status(wallMs).warning;
   }
 }
 
 test("new certificate files are loaded once two consecutive polls see the same contents", (context) => {
-  const ca = authority("ca");
-  const files = new Files(context, member(ca), ca.cert);
-  assert.equal(files.watched.look(Date.now()), "same");
-  const next = member(ca);
+  const ca = createCa("ca");
+  const files = new CertificateFiles(context, issueMemberCert(ca), ca.cert);
+  assert.equal(files.watched.poll(Date.now()), "same");
+  const next = issueMemberCert(ca);
   files.write({ cert: next.cert });
-  assert.equal(files.watched.look(Date.now()), "changed");
+  assert.equal(files.watched.poll(Date.now()), "changed");
   files.write({ key: next.key });
-  assert.equal(files.watched.look(Date.now()), "changed", "the key is a second change");
+  assert.equal(files.watched.poll(Date.now()), "changed", "the key is a second change");
   assert.deepEqual(files.renewed, []);
-  assert.equal(files.watched.look(Date.now()), "renewed");
+  assert.equal(files.watched.poll(Date.now()), "renewed");
   assert.deepEqual(
     files.renewed.map(({ cert, key }) => ({ cert, key })),
     [next],
@@ -85,10 +85,10 @@ test("new certificate files are loaded once two consecutive polls see the same c
 });
 
 test("while new certificate files are corrupt or incomplete, the old certificate stays active and the status says why", (context) => {
-  const ca = authority("ca");
-  const first = member(ca);
-  const next = member(ca);
-  const cases: readonly (readonly [broken: Parameters<Files["write"]>[0], reason: RegExp])[] = [
+  const ca = createCa("ca");
+  const first = issueMemberCert(ca);
+  const next = issueMemberCert(ca);
+  const cases: readonly (readonly [broken: Parameters<CertificateFiles["write"]>[0], reason: RegExp])[] = [
     [{ cert: next.cert }, /peer\.tls\.key: it does not belong to the certificate/],
     [{ ...next, cert: next.cert.slice(0, 300) }, /peer\.tls\.cert: a certificate in it is cut off/],
     [{ ...next, cert: "" }, /peer\.tls\.cert: there is no certificate in it/],
@@ -100,11 +100,11 @@ test("while new certificate files are corrupt or incomplete, the old certificate
     [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: a certificate in it is cut off/],
   ];
   for (const [broken, reason] of cases) {
-    const files = new Files(context, first, ca.cert);
+    const files = new CertificateFiles(context, first, ca.cert);
     files.write(broken);
     assert.match(files.settle() ?? "", reason);
     assert.throws(
-      () => files.watched.reread(Date.now()),
+      () => files.watched.reload(Date.now()),
       (error) => EngineError.is(error, "INVALID_ARGUMENT") && reason.test(error.message),
     );
     assert.deepEqual(files.renewed, []);
@@ -112,7 +112,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
     assert.equal(files.settle(), undefined);
     assert.equal(files.renewed.length, 1);
   }
-  const files = new Files(context, first, ca.cert);
+  const files = new CertificateFiles(context, first, ca.cert);
   files.remove("key");
   assert.match(files.settle() ?? "", /peer\.tls\.key: neither PEM nor a file that can be read: ENOENT/);
   files.write(next);
@@ -121,31 +121,31 @@ test("while new certificate files are corrupt or incomplete, the old certificate
 });
 
 test("a certificate that peers would reject does not replace one that they accept", (context) => {
-  const [ca, other] = [authority("ca"), authority("other")];
-  const strangers: readonly (readonly [next: KeyPair, reason: RegExp])[] = [
-    [member(other), /no authority in peer\.tls\.ca has signed it/],
-    [member(ca, DAY_MS, "db-2.test"), /it does not name db-1\.test/],
-    [member(ca, -1000), /it has expired/],
+  const [ca, other] = [createCa("ca"), createCa("other")];
+  const unacceptable: readonly (readonly [next: KeyPair, reason: RegExp])[] = [
+    [issueMemberCert(other), /no authority in peer\.tls\.ca has signed it/],
+    [issueMemberCert(ca, DAY_MS, "db-2.test"), /it does not name db-1\.test/],
+    [issueMemberCert(ca, -1000), /it has expired/],
   ];
-  for (const [next, reason] of strangers) {
-    const files = new Files(context, member(ca), ca.cert);
+  for (const [next, reason] of unacceptable) {
+    const files = new CertificateFiles(context, issueMemberCert(ca), ca.cert);
     files.write(next);
     assert.match(files.settle() ?? "", reason);
     assert.deepEqual(files.renewed, []);
   }
   // Any certificate may replace an expired one.
-  const files = new Files(context, member(ca, 1000), ca.cert);
-  files.write(member(ca, 2000));
+  const files = new CertificateFiles(context, issueMemberCert(ca, 1000), ca.cert);
+  files.write(issueMemberCert(ca, 2000));
   files.settle(Date.now() + DAY_MS);
   assert.equal(files.renewed.length, 1);
 });
 
 test("a CA can be rotated in three steps, with each step's files arriving in any order", (context) => {
-  const [before, after] = [authority("before"), authority("after")];
-  const files = new Files(context, member(before), before.cert);
+  const [before, after] = [createCa("before"), createCa("after")];
+  const files = new CertificateFiles(context, issueMemberCert(before), before.cert);
   files.write({ ca: before.cert + after.cert });
   assert.equal(files.settle(), undefined);
-  const next = member(after);
+  const next = issueMemberCert(after);
   files.write({ ca: after.cert });
   assert.match(files.settle() ?? "", /no authority in peer\.tls\.ca has signed it/, "it is too early to trust only the new CA");
   assert.equal(files.renewed.length, 1);
@@ -155,24 +155,24 @@ test("a CA can be rotated in three steps, with each step's files arriving in any
 });
 
 test("warnings start three weeks before a certificate or its CA expires, or in the last quarter of a short lifetime", (context) => {
-  const ca = authority("ca");
+  const ca = createCa("ca");
   const now = Date.now();
-  const year = new Files(context, member(ca, 365 * DAY_MS), ca.cert).watched;
+  const year = new CertificateFiles(context, issueMemberCert(ca, 365 * DAY_MS), ca.cert).watched;
   assert.equal(year.status(now + 343 * DAY_MS).warning, undefined);
   assert.match(year.status(now + 345.5 * DAY_MS).warning ?? "", /^it expires in 19 days$/);
   assert.match(year.status(now + 364.9 * DAY_MS).warning ?? "", /^it expires in 2 hours$/);
   assert.match(year.status(now + 366 * DAY_MS).warning ?? "", /^others refuse it: it has expired$/);
-  const day = new Files(context, member(ca, DAY_MS), ca.cert).watched;
+  const day = new CertificateFiles(context, issueMemberCert(ca, DAY_MS), ca.cert).watched;
   assert.equal(day.status(now + DAY_MS / 2).warning, undefined);
   assert.match(day.status(now + 0.8 * DAY_MS).warning ?? "", /^it expires in 4 hours$/);
-  const long = new Files(context, member(ca, 2000 * DAY_MS), ca.cert).watched;
+  const long = new CertificateFiles(context, issueMemberCert(ca, 2000 * DAY_MS), ca.cert).watched;
   assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^it expires in 9 days$/);
 });
 
 test("certificates are reloaded when a directory symlink is swapped, as Kubernetes does with secrets", (context) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-certificates-"));
   context.after(() => rmSync(directory, { recursive: true, force: true }));
-  const ca = authority("ca");
+  const ca = createCa("ca");
   const put = (version: string, { cert, key }: KeyPair): void => {
     mkdirSync(path.join(directory, version));
     for (const [name, text] of Object.entries({ cert, key, ca: ca.cert }))
@@ -180,23 +180,23 @@ test("certificates are reloaded when a directory symlink is swapped, as Kubernet
     symlinkSync(version, path.join(directory, "next"));
     renameSync(path.join(directory, "next"), path.join(directory, "data"));
   };
-  put("1", member(ca));
+  put("1", issueMemberCert(ca));
   const file = (name: string): string => path.join(directory, "data", name);
   const source = {
     option: "tls",
     cert: file("cert"),
     key: file("key"),
     ca: file("ca"),
-    isOfOwnAuthority: false,
+    mustChainToCa: false,
     uses: [],
     host: undefined,
   } as const;
   let renewed: Certificate | undefined;
   const onRenewed = (certificate: Certificate): void => void (renewed = certificate);
   const watched = new WatchedCertificate({ use: "clients", source, current: readCertificate(source), onRenewed });
-  const next = member(ca);
+  const next = issueMemberCert(ca);
   put("2", next);
-  assert.equal(watched.look(Date.now()), "changed");
-  assert.equal(watched.look(Date.now()), "renewed");
+  assert.equal(watched.poll(Date.now()), "changed");
+  assert.equal(watched.poll(Date.now()), "renewed");
   assert.equal(renewed?.cert, next.cert);
 });

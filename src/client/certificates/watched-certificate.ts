@@ -11,11 +11,11 @@ import { invalidArgument, messageOf } from "../../errors.ts";
 import type { CertificateStatus } from "../../node/context/boundary.ts";
 import {
   checkCertificate,
-  readTexts,
-  refusalsAt,
+  readCertificatePems,
+  certificateProblemsAt,
   type Certificate,
   type CertificateSource,
-  type CertificateTexts,
+  type CertificatePems,
 } from "./certificate.ts";
 import { isPem } from "../../host/node-pem.ts";
 
@@ -25,8 +25,8 @@ const DAY_MS: number = 24 * HOUR_MS;
  * Warnings start three weeks before expiry, or in the last quarter of a lifetime shorter than
  * twelve weeks.
  */
-const WARNING_MS: number = 21 * DAY_MS;
-const WARNING_SHARE = 0.25;
+const CERTIFICATE_EXPIRY_WARNING_MS: number = 21 * DAY_MS;
+const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
 
 export interface WatchedCertificateOptions {
   readonly use: CertificateStatus["use"];
@@ -45,7 +45,7 @@ export class WatchedCertificate {
   readonly #options: WatchedCertificateOptions;
   #current: Certificate;
   /** The contents seen by the last poll, if they differ from those in use. */
-  #found: string | undefined;
+  #lastSeen: string | undefined;
   /** Why those contents were not loaded. */
   #problem: string | undefined;
 
@@ -59,35 +59,35 @@ export class WatchedCertificate {
   }
 
   /** The trusted CAs, as PEM. */
-  get authorities(): string {
+  get caPems(): string {
     return this.#current.ca ?? "";
   }
 
   /** Polls the files. Returns "changed" if they changed, in which case the next poll may load them. */
-  look(wallMs: number): "same" | "changed" | "renewed" {
-    let texts: CertificateTexts | undefined;
-    let found: string;
+  poll(wallMs: number): "same" | "changed" | "renewed" {
+    let pems: CertificatePems | undefined;
+    let contents: string;
     try {
-      texts = this.#read();
-      found = textOf(texts);
+      pems = this.#read();
+      contents = joinPems(pems);
     } catch (error) {
-      found = messageOf(error);
+      contents = messageOf(error);
     }
-    if (found === textOf(this.#current)) {
-      this.#found = undefined;
+    if (contents === joinPems(this.#current)) {
+      this.#lastSeen = undefined;
       this.#problem = undefined;
       return "same";
     }
-    if (found !== this.#found) {
-      this.#found = found;
+    if (contents !== this.#lastSeen) {
+      this.#lastSeen = contents;
       return "changed";
     }
-    if (texts === undefined) {
-      this.#problem = found;
+    if (pems === undefined) {
+      this.#problem = contents;
       return "same";
     }
     try {
-      this.#take(texts, wallMs);
+      this.#load(pems, wallMs);
       return "renewed";
     } catch (error) {
       this.#problem = messageOf(error);
@@ -96,8 +96,8 @@ export class WatchedCertificate {
   }
 
   /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
-  reread(wallMs: number): void {
-    this.#take(this.#read(), wallMs);
+  reload(wallMs: number): void {
+    this.#load(this.#read(), wallMs);
   }
 
   status(wallMs: number): CertificateStatus {
@@ -110,36 +110,37 @@ export class WatchedCertificate {
    * until shortly before expiry.
    */
   #warning(wallMs: number): string | undefined {
-    const { beginsAtMs, expiresAtMs } = this.#current;
+    const { validFromMs, expiresAtMs } = this.#current;
     if (this.#problem !== undefined) return `failed to load new certificate files: ${this.#problem}`;
-    const [refusal] = refusalsAt(this.#current, wallMs);
-    if (refusal !== undefined) return `connections will be rejected: ${refusal}`;
-    const leftMs = expiresAtMs - wallMs;
-    return leftMs < Math.min(WARNING_MS, (expiresAtMs - beginsAtMs) * WARNING_SHARE)
-      ? `certificate expires ${inTime(leftMs)}`
+    const [problem] = certificateProblemsAt(this.#current, wallMs);
+    if (problem !== undefined) return `connections will be rejected: ${problem}`;
+    const remainingMs = expiresAtMs - wallMs;
+    return remainingMs <
+      Math.min(CERTIFICATE_EXPIRY_WARNING_MS, (expiresAtMs - validFromMs) * CERTIFICATE_EXPIRY_WARNING_FRACTION)
+      ? `certificate expires ${formatTimeUntil(remainingMs)}`
       : undefined;
   }
 
-  #read(): CertificateTexts {
+  #read(): CertificatePems {
     const { source } = this.#options;
-    return isOfFiles(source) ? readTexts(source) : this.#current;
+    return isReloadable(source) ? readCertificatePems(source) : this.#current;
   }
 
-  #take(texts: CertificateTexts, wallMs: number): void {
+  #load(pems: CertificatePems, wallMs: number): void {
     const { source, onRenewed } = this.#options;
-    const renewed = checkCertificate(texts, source);
-    const refusals = refusalsAt(this.#current, wallMs);
-    const worse = refusalsAt(renewed, wallMs).find((refusal) => !refusals.includes(refusal));
-    if (worse !== undefined) throw invalidArgument(source.option, `new certificate would be rejected: ${worse}`);
+    const renewed = checkCertificate(pems, source);
+    const currentProblems = certificateProblemsAt(this.#current, wallMs);
+    const newProblem = certificateProblemsAt(renewed, wallMs).find((problem) => !currentProblems.includes(problem));
+    if (newProblem !== undefined) throw invalidArgument(source.option, `new certificate would be rejected: ${newProblem}`);
     onRenewed(renewed);
     this.#current = renewed;
-    this.#found = undefined;
+    this.#lastSeen = undefined;
     this.#problem = undefined;
   }
 }
 
 /** Returns whether the source can be reloaded. Inline PEM never changes. */
-function isOfFiles({ cert, key, ca, crl }: CertificateSource): boolean {
+function isReloadable({ cert, key, ca, crl }: CertificateSource): boolean {
   const paths = [cert, key, ca, crl].filter((part) => typeof part === "string").filter((part) => !isPem(part));
   return paths.length > 0 && !paths.some(isStream);
 }
@@ -150,18 +151,18 @@ function isOfFiles({ cert, key, ca, crl }: CertificateSource): boolean {
  */
 function isStream(path: string): boolean {
   try {
-    const found = statSync(path);
-    return found.isFIFO() || found.isSocket() || found.isCharacterDevice();
+    const stats = statSync(path);
+    return stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice();
   } catch {
     return false; // Reading the file will report the error.
   }
 }
 
-function textOf({ cert, key, ca = "", crl = "" }: CertificateTexts): string {
+function joinPems({ cert, key, ca = "", crl = "" }: CertificatePems): string {
   return `${cert}\n${key}\n${ca}\n${crl}`;
 }
 
-function inTime(ms: number): string {
+function formatTimeUntil(ms: number): string {
   if (ms >= 2 * DAY_MS) return `in ${Math.floor(ms / DAY_MS)} days`;
   return ms >= 2 * HOUR_MS ? `in ${Math.floor(ms / HOUR_MS)} hours` : "within two hours";
 }

@@ -10,7 +10,7 @@ import type { Cluster, Member, Members, NewMember } from "../cluster.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { ClusterChange, MemberChange } from "../../core/raft/membership.ts";
 
-const KNOWN_NEW: ReadonlySet<string> = new Set(["peerAddress", "role"]);
+const KNOWN_NEW_MEMBER: ReadonlySet<string> = new Set(["peerAddress", "role"]);
 
 /** One per engine. */
 export class ClusterCalls implements Cluster {
@@ -37,57 +37,57 @@ export class ClusterCalls implements Cluster {
   }
 
   async add(member: NewMember, options?: CallOptions): Promise<Member> {
-    checkOptions(member, KNOWN_NEW, "member");
+    checkOptions(member, KNOWN_NEW_MEMBER, "member");
     const { peerAddress, role = "voter" } = member;
     checkAddress(peerAddress, "member.peerAddress");
     if (role !== "voter" && role !== "learner")
       throw invalidArgument("member.role", `must be "voter" or "learner", got ${describeValue(role)}`);
     const id = randomId(this.#random);
     const added: Member = { id, name: "", peerAddress, clientAddresses: [], role: "learner", promotable: role === "voter" };
-    const { members } = await this.#change({ what: "add", id, peerAddress, promotable: added.promotable }, options);
+    const { members } = await this.#changeMember({ what: "add", id, peerAddress, promotable: added.promotable }, options);
     // An earlier attempt may have added it under a different ID.
     return members.find((other) => other.id === id) ?? members.find((other) => other.peerAddress === peerAddress) ?? added;
   }
 
   remove(id: MemberId, options?: CallOptions): Promise<Members> {
-    return this.#change({ what: "remove", id }, options);
+    return this.#changeMember({ what: "remove", id }, options);
   }
 
   promote(id: MemberId, options?: CallOptions): Promise<Members> {
-    return this.#change({ what: "promote", id }, options);
+    return this.#changeMember({ what: "promote", id }, options);
   }
 
   demote(id: MemberId, options?: CallOptions): Promise<Members> {
-    return this.#change({ what: "demote", id }, options);
+    return this.#changeMember({ what: "demote", id }, options);
   }
 
   async replace(id: MemberId, by: MemberId, options?: CallOptions): Promise<Members> {
     checkId(by, "by");
-    return this.#change({ what: "replace", id, by }, options);
+    return this.#changeMember({ what: "replace", id, by }, options);
   }
 
   repair(id: MemberId, options?: CallOptions): Promise<Members> {
-    return this.#change({ what: "repair", id }, options);
+    return this.#changeMember({ what: "repair", id }, options);
   }
 
   // oxlint-disable-next-line require-await -- what it throws rejects
   async updateAddress(id: MemberId, peerAddress: string, options?: CallOptions): Promise<Members> {
     checkAddress(peerAddress, "peerAddress");
-    return this.#change({ what: "update", id, peerAddress }, options);
+    return this.#changeMember({ what: "update", id, peerAddress }, options);
   }
 
   async finishUpgrade(options?: CallOptions): Promise<number> {
-    await this.#ask({ what: "finishUpgrade", featureLevel: 0 }, options);
+    await this.#sendChange({ what: "finishUpgrade", featureLevel: 0 }, options);
     return this.#context.calls.featureLevel;
   }
 
-  async #change(change: MemberChange, options?: CallOptions): Promise<Members> {
+  async #changeMember(change: MemberChange, options?: CallOptions): Promise<Members> {
     checkId(change.id, "id");
-    await this.#ask(change, options);
+    await this.#sendChange(change, options);
     return this.#members();
   }
 
-  async #ask(change: ClusterChange, options: CallOptions = {}): Promise<void> {
+  async #sendChange(change: ClusterChange, options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
     const { call, reply } = this.#context.calls.changeMember(change, this.#context.timeout(options.timeoutMs, signal));

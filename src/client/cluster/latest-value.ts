@@ -2,13 +2,13 @@
  * An observable value. Each subscriber sees the current value first and then the latest one,
  * possibly skipping intermediate values.
  */
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
 
 export class LatestValue<T> {
   #value: T;
   #version = 0;
-  #ended = false;
-  readonly #waiting = new Set<() => void>();
+  #isClosed = false;
+  readonly #waiters = new Set<() => void>();
 
   constructor(value: T) {
     this.#value = value;
@@ -25,51 +25,51 @@ export class LatestValue<T> {
   }
 
   /** Updates the value without notifying current subscribers. */
-  correct(value: T): void {
+  setSilently(value: T): void {
     this.#value = value;
   }
 
-  end(): void {
-    this.#ended = true;
+  close(): void {
+    this.#isClosed = true;
     this.#wake();
   }
 
   #wake(): void {
-    const waiting = [...this.#waiting];
-    this.#waiting.clear();
-    for (const wake of waiting) wake();
+    const waiters = [...this.#waiters];
+    this.#waiters.clear();
+    for (const wake of waiters) wake();
   }
 
-  /** Finishes without an error on end() or when the signal aborts. */
-  follow(signal: AbortSignal | undefined): AsyncIterableIterator<T> {
-    let seen = -1;
+  /** Finishes without an error on close() or when the signal aborts. */
+  subscribe(signal: AbortSignal | undefined): AsyncIterableIterator<T> {
+    let seenVersion = -1;
     let done = false;
-    const waits = new Set<() => void>();
+    const ownWaiters = new Set<() => void>();
     const finish = (): void => {
       done = true;
-      if (signal !== undefined) forgetAbort(signal, finish);
-      for (const wake of [...waits]) wake();
+      if (signal !== undefined) removeSharedAbortListener(signal, finish);
+      for (const wake of [...ownWaiters]) wake();
     };
-    if (signal?.aborted === false) onAbortOf(signal, finish);
+    if (signal?.aborted === false) addSharedAbortListener(signal, finish);
     const next = async (): Promise<IteratorResult<T>> => {
       for (;;) {
         if (done || signal?.aborted === true) return { done: true, value: undefined };
-        if (this.#version !== seen) {
-          seen = this.#version;
+        if (this.#version !== seenVersion) {
+          seenVersion = this.#version;
           return { done: false, value: this.#value };
         }
-        if (this.#ended) {
+        if (this.#isClosed) {
           finish();
           return { done: true, value: undefined };
         }
         await new Promise<void>((resolve) => {
           const wake = (): void => {
-            waits.delete(wake);
-            this.#waiting.delete(wake);
+            ownWaiters.delete(wake);
+            this.#waiters.delete(wake);
             resolve();
           };
-          waits.add(wake);
-          this.#waiting.add(wake);
+          ownWaiters.add(wake);
+          this.#waiters.add(wake);
         });
       }
     };

@@ -6,14 +6,14 @@ import { checkNumber, checkOptions, describeValue } from "../checks.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
-import type { EngineStatus } from "./state-and-members.ts";
+import type { StatusTracker } from "./state-and-members.ts";
 import { LocalBackup } from "../data/backup.ts";
-import { limitStatusesOf } from "../calls/limit-errors.ts";
+import { toLimitStatuses } from "../calls/limit-errors.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
 const NO_SPACE_ALARM = "NOSPACE";
 const CORRUPT_ALARM = "CORRUPT";
-const CURES: Readonly<Record<string, string>> = {
+const ALARM_REMEDIES: Readonly<Record<string, string>> = {
   [NO_SPACE_ALARM]: "delete keys, compact history or free disk space, and the alarm clears automatically",
   [CORRUPT_ALARM]: "repair the member (cluster.repair), and the alarm clears automatically",
 };
@@ -21,9 +21,9 @@ const CURES: Readonly<Record<string, string>> = {
 /** One per engine. */
 export class LocalMaintenance implements Maintenance {
   readonly #context: SenderContext;
-  readonly #status: EngineStatus;
+  readonly #status: StatusTracker;
 
-  constructor(context: SenderContext, status: EngineStatus) {
+  constructor(context: SenderContext, status: StatusTracker) {
     this.#context = context;
     this.#status = status;
   }
@@ -39,9 +39,9 @@ export class LocalMaintenance implements Maintenance {
   async readStatus(options: CallOptions, limitsOf?: "all"): Promise<Status> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
-    const asked = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsOf);
-    const { inspection } = await this.#context.cancellable(signal, asked.call, asked.reply);
-    const { clusterId, memberId, role, leader, durable, linkProblems } = this.#status.node;
+    const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsOf);
+    const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
+    const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } =
       inspection;
     return {
@@ -61,11 +61,11 @@ export class LocalMaintenance implements Maintenance {
       diskBytes,
       durable,
       alarms: [...(isFull ? [NO_SPACE_ALARM] : []), ...(this.#status.node.state.kind === "corrupt" ? [CORRUPT_ALARM] : [])],
-      linkProblems,
-      warnings: warningsOf(this.#status.node, inspection),
+      peerProblems,
+      warnings: collectWarnings(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
       certificates: inspection.certificates,
-      limits: limitStatusesOf(inspection.limits),
+      limits: toLimitStatuses(inspection.limits),
     };
   }
 
@@ -93,29 +93,29 @@ export class LocalMaintenance implements Maintenance {
     checkOptions(options, KNOWN_HASH, "options");
     const { signal, revision } = options;
     checkNumber(revision, "revision", { min: 1 });
-    const asked = this.#context.calls.hash(revision ?? 0, this.#context.timeout(options.timeoutMs, signal));
-    const answer = await this.#context.cancellable(signal, asked.call, asked.reply);
-    return { hash: answer.hash, revision: answer.revision, compactRevision: answer.compactRevision };
+    const request = this.#context.calls.hash(revision ?? 0, this.#context.timeout(options.timeoutMs, signal));
+    const response = await this.#context.cancellable(signal, request.call, request.reply);
+    return { hash: response.hash, revision: response.revision, compactRevision: response.compactRevision };
   }
 
   async disarm(alarm: string, options: CallOptions = {}): Promise<void> {
-    const cure = Object.hasOwn(CURES, alarm) ? CURES[alarm] : undefined;
-    if (cure === undefined)
+    const remedy = Object.hasOwn(ALARM_REMEDIES, alarm) ? ALARM_REMEDIES[alarm] : undefined;
+    if (remedy === undefined)
       throw invalidArgument("alarm", `must be "${NO_SPACE_ALARM}" or "${CORRUPT_ALARM}", got ${describeValue(alarm)}`);
     const { alarms } = await this.status(options);
     if (!alarms.includes(alarm)) return;
-    const reason = `its cause persists; ${cure}`;
-    throw new EngineError("REFUSED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
+    const reason = `its cause persists; ${remedy}`;
+    throw new EngineError("REJECTED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
   }
 }
 
-function warningsOf(
+function collectWarnings(
   { state, members: { members } }: NodeStatus,
   { laggingLearners, peerPortWarning }: NodeInspection,
 ): readonly string[] {
   const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
-  const [voter, second] = members.filter(({ role }) => role === "voter");
-  if (voter !== undefined && second === undefined && members.length > 1)
+  const [voter, secondVoter] = members.filter(({ role }) => role === "voter");
+  if (voter !== undefined && secondVoter === undefined && members.length > 1)
     warnings.push(
       `durability depends on a single disk because ${voter.name} is the only voter; three voters tolerate one failure`,
     );

@@ -32,8 +32,8 @@ async function open(context: TestContext, port: number, options: Partial<EngineO
   return engine;
 }
 
-async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (let tries = 0; !(await holds()); tries++) {
+async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
+  for (let tries = 0; !(await condition()); tries++) {
     assert.ok(tries < 1_500, "timed out waiting for the condition");
     await setTimeout(20);
   }
@@ -49,10 +49,10 @@ test("one node grows to three under write load, and the cluster continues withou
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
-  let isOver = false;
+  let isDone = false;
   let written = 0;
   const writing = (async () => {
-    while (!isOver) await first.put(`k${written}`, String(written++));
+    while (!isDone) await first.put(`k${written}`, String(written++));
   })();
   const join = [`127.0.0.1:${p1}`];
   const second = await open(context, p2, { join });
@@ -60,7 +60,7 @@ test("one node grows to three under write load, and the cluster continues withou
   assert.equal(await roles(first), "learner voter", "two voters would tolerate no more failures than one");
   const third = await open(context, p3, { join: [`127.0.0.1:1`, ...join] });
   await until(async () => (await roles(first)) === "voter voter voter");
-  isOver = true;
+  isDone = true;
   await writing;
   for (const engine of [second, third]) {
     assert.equal(engine.clusterId, first.clusterId);
@@ -77,13 +77,13 @@ test("one node grows to three under write load, and the cluster continues withou
 test("an initial member opens with a bootstrap list that grew with its cluster, but not with an unrelated one", async (context) => {
   const ports = await freePorts(2);
   const [a, b] = ports.map((port) => `127.0.0.1:${port}`) as [string, string];
-  const own = { name: "a", dataDir: path.join(root, "grown") };
-  const first = await open(context, ports[0]!, { ...own, bootstrap: { a } });
+  const identity = { name: "a", dataDir: path.join(root, "grown") };
+  const first = await open(context, ports[0]!, { ...identity, bootstrap: { a } });
   await (await open(context, ports[1]!, { name: "b", join: [a] })).put("k", "v", { timeoutMs: 20_000 });
   await first.close();
-  await assert.rejects(open(context, ports[0]!, { ...own, bootstrap: { a, stranger: b } }), { code: "INCOMPATIBLE" });
-  const again = await open(context, ports[0]!, { ...own, bootstrap: { a, b } });
-  assert.equal((await again.get("k"))?.text(), "v");
+  await assert.rejects(open(context, ports[0]!, { ...identity, bootstrap: { a, stranger: b } }), { code: "INCOMPATIBLE" });
+  const reopened = await open(context, ports[0]!, { ...identity, bootstrap: { a, b } });
+  assert.equal((await reopened.get("k"))?.text(), "v");
 });
 
 test("a node that has not joined yet still needs join addresses when it reopens", async (context) => {
@@ -93,9 +93,9 @@ test("a node that has not joined yet still needs join addresses when it reopens"
   await engine.close();
   for (const bootstrap of [undefined, { alone: `127.0.0.1:${port}` }])
     await assert.rejects(Engine.open({ ...options, bootstrap }), { code: "INVALID_ARGUMENT" });
-  const again = await Engine.open({ ...options, join: ["127.0.0.1:1"] });
-  context.after(() => again.close());
-  assert.equal(again.state.kind, "starting");
+  const reopened = await Engine.open({ ...options, join: ["127.0.0.1:1"] });
+  context.after(() => reopened.close());
+  assert.equal(reopened.state.kind, "starting");
 });
 
 test("a learner serves reads, writes, watches and leases through the leader, and can opt to stay a learner", async (context) => {
@@ -137,19 +137,19 @@ test("a change that risks quorum loss is rejected and has no effect", async (con
   await c.close();
   await until(() => a.leader() !== undefined && b.leader() !== undefined && a.leader()!.id !== c.memberId);
   await setTimeout(600);
-  const refused = { code: "REFUSED", details: { reason: "only 1 of the 2 voters that would remain can be reached" } };
+  const rejected = { code: "REJECTED", details: { reason: "only 1 of the 2 voters that would remain can be reached" } };
   const problem = `c at ${addresses.c}: nobody listens there (ECONNREFUSED)`;
-  await until(async () => (await a.maintenance.status()).linkProblems[0] === problem);
+  await until(async () => (await a.maintenance.status()).peerProblems[0] === problem);
   assert.deepEqual(a.health(), { live: true, ready: true, reasons: [problem] });
-  await assert.rejects(a.cluster.remove(b.memberId), refused);
-  await assert.rejects(b.cluster.remove(a.memberId), refused);
-  await assert.rejects(a.cluster.promote("0123456789abcdef"), { code: "REFUSED" });
+  await assert.rejects(a.cluster.remove(b.memberId), rejected);
+  await assert.rejects(b.cluster.remove(a.memberId), rejected);
+  await assert.rejects(a.cluster.promote("0123456789abcdef"), { code: "REJECTED" });
   await assert.rejects(a.cluster.remove("nobody"), { code: "INVALID_ARGUMENT" });
   assert.equal(await roles(a), "voter voter voter");
   await a.cluster.remove(c.memberId);
   await a.cluster.remove(c.memberId);
   assert.equal(await roles(b), "voter voter");
-  await until(async () => (await a.maintenance.status()).linkProblems.length === 0);
+  await until(async () => (await a.maintenance.status()).peerProblems.length === 0);
 
   // The other member is the cause of the quorum loss, and every error names it.
   const records: string[] = [];
@@ -161,9 +161,9 @@ test("a change that risks quorum loss is rejected and has no effect", async (con
     log: ({ message, fields }) => records.push(`${message} ${fields["problem"]}`),
   });
   const lost = `b at ${addresses.b}: nobody listens there (ECONNREFUSED)`;
-  const message = (said: string): RegExp =>
-    new RegExp(`^${said} \\d+ ms.*\\. There is no connection to b at ${addresses.b}: nobody listens`);
-  const timedOut = (said: string): object => ({ code: "TIMEOUT", message: message(`${said} within`) });
+  const message = (prefix: string): RegExp =>
+    new RegExp(`^${prefix} \\d+ ms.*\\. There is no connection to b at ${addresses.b}: nobody listens`);
+  const timedOut = (prefix: string): object => ({ code: "TIMEOUT", message: message(`${prefix} within`) });
   await Promise.all([
     assert.rejects(alone.waitReady({ timeoutMs: 2_000 }), timedOut("no leader was ready")),
     assert.rejects(alone.put("k", "v", { timeoutMs: 2_000 }), timedOut("no leader took the write")),
@@ -212,9 +212,9 @@ test("a new node can join from the address of a dead member", async (context) =>
   const [p1, p2] = (await freePorts(2)) as [number, number];
   const first = await open(context, p1);
   const join = [`127.0.0.1:${p1}`];
-  const gone = await open(context, p2, { join });
-  await gone.waitReady();
-  await gone.close();
+  const dead = await open(context, p2, { join });
+  await dead.waitReady();
+  await dead.close();
   const next = await open(context, p2, { join });
   await next.waitReady({ timeoutMs: 20_000 });
   await first.put("k", "v");
@@ -228,19 +228,19 @@ test("a new node can join from the address of a dead member", async (context) =>
 test("members that lose their disks one after another rejoin automatically with no data loss", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
-  const openOne = (at: number): Promise<Engine> => open(context, ports[at]!, { name: names[at]!, bootstrap, ifWiped: "replace" });
-  const engines = await Promise.all(names.map((_, at) => openOne(at)));
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
+  const openMember = (i: number): Promise<Engine> => open(context, ports[i]!, { name: names[i]!, bootstrap, ifWiped: "replace" });
+  const engines = await Promise.all(names.map((_, i) => openMember(i)));
   await Promise.all(engines.map((engine) => engine.waitReady()));
   const ids = engines.map(({ memberId }) => memberId);
   await engines[0]!.put("k", "v");
   // Each member gets a new, empty directory. The second round replaces members that have joined.
-  for (const at of [0, 1, 2, 0]) {
-    await engines[at]!.close();
-    engines[at] = await openOne(at);
-    await engines[at].waitReady({ timeoutMs: 20_000 });
-    assert.equal(await roles(engines[at]), "voter voter voter");
-    assert.equal((await engines[at].get("k"))?.text(), "v");
+  for (const i of [0, 1, 2, 0]) {
+    await engines[i]!.close();
+    engines[i] = await openMember(i);
+    await engines[i].waitReady({ timeoutMs: 20_000 });
+    assert.equal(await roles(engines[i]), "voter voter voter");
+    assert.equal((await engines[i].get("k"))?.text(), "v");
   }
   assert.ok(
     engines.every(({ memberId }) => !ids.includes(memberId)),
@@ -251,17 +251,17 @@ test("members that lose their disks one after another rejoin automatically with 
 test("a member that lost its disk rejoins even if half of the bootstrap list is gone", async (context) => {
   const names = ["a", "b", "c", "d"];
   const ports = await freePorts(names.length);
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
-  const openOne = (at: number): Promise<Engine> => open(context, ports[at]!, { name: names[at]!, bootstrap, ifWiped: "replace" });
-  const engines = await Promise.all(names.map((_, at) => openOne(at)));
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
+  const openMember = (i: number): Promise<Engine> => open(context, ports[i]!, { name: names[i]!, bootstrap, ifWiped: "replace" });
+  const engines = await Promise.all(names.map((_, i) => openMember(i)));
   await Promise.all(engines.map((engine) => engine.waitReady()));
   await engines[0]!.put("k", "v");
   await engines[3]!.close({ leave: true });
   assert.equal(await roles(engines[0]!), "voter voter voter");
   await engines[2]!.close();
-  const back = await openOne(2);
-  await back.waitReady({ timeoutMs: 20_000 });
-  assert.equal((await back.get("k"))?.text(), "v");
+  const rejoined = await openMember(2);
+  await rejoined.waitReady({ timeoutMs: 20_000 });
+  assert.equal((await rejoined.get("k"))?.text(), "v");
 });
 
 test("a learner replaces a voter in one step, and a member can leave on close", async (context) => {
@@ -297,10 +297,10 @@ test("an added member is claimed by the first node to join from its address, and
     { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true },
   );
   assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call is idempotent");
-  const taken = { code: "REFUSED", details: { reason: `there is a member ${added.id} at ${peerAddress}` } };
+  const taken = { code: "REJECTED", details: { reason: `there is a member ${added.id} at ${peerAddress}` } };
   await assert.rejects(first.cluster.add({ peerAddress, role: "learner" }), taken);
-  await assert.rejects(first.cluster.add({ peerAddress: `127.0.0.1:${p1}` }), { code: "REFUSED" });
-  await assert.rejects(first.cluster.promote(added.id), { code: "REFUSED" });
+  await assert.rejects(first.cluster.add({ peerAddress: `127.0.0.1:${p1}` }), { code: "REJECTED" });
+  await assert.rejects(first.cluster.promote(added.id), { code: "REJECTED" });
   await assert.rejects(first.cluster.add({ peerAddress: "nowhere" }), { code: "INVALID_ARGUMENT" });
   await first.put("k", "v");
 
@@ -323,24 +323,24 @@ test("an added member is claimed by the first node to join from its address, and
 test("a member that moves announces its new address, and an operator can also update it", async (context) => {
   const ports = (await freePorts(5)) as [number, number, number, number, number];
   const names = ["a", "b", "c"];
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
   const dataDirs = names.map((name) => path.join(root, `moving-${name}`));
-  const openOne = (at: number, port: number, options: Partial<EngineOptions> = {}): Promise<Engine> =>
-    open(context, port, { name: names[at]!, dataDir: dataDirs[at]!, ...options });
-  const [a, b, c] = (await Promise.all(names.map((_, at) => openOne(at, ports[at]!, { bootstrap })))) as [Engine, Engine, Engine];
+  const openMember = (i: number, port: number, options: Partial<EngineOptions> = {}): Promise<Engine> =>
+    open(context, port, { name: names[i]!, dataDir: dataDirs[i]!, ...options });
+  const [a, b, c] = (await Promise.all(names.map((_, i) => openMember(i, ports[i]!, { bootstrap })))) as [Engine, Engine, Engine];
   await Promise.all([a, b, c].map((engine) => engine.waitReady()));
   const addressOf = async (name: string): Promise<string> =>
     (await a.members()).members.find((member) => member.name === name)!.peerAddress;
   // Two of the three move, so only the third is reachable at its recorded address.
   await Promise.all([b.close(), c.close()]);
-  const [b2, c2] = await Promise.all([openOne(1, ports[3]), openOne(2, ports[4])]);
+  const [b2, c2] = await Promise.all([openMember(1, ports[3]), openMember(2, ports[4])]);
   await Promise.all([b2, c2].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
   await until(
     async () => (await addressOf("b")) === `127.0.0.1:${ports[3]}` && (await addressOf("c")) === `127.0.0.1:${ports[4]}`,
   );
 
   await assert.rejects(a.cluster.updateAddress(b.memberId, `127.0.0.1:${ports[4]},127.0.0.1:1`), {
-    code: "REFUSED",
+    code: "REJECTED",
     details: { reason: `there is a member c at 127.0.0.1:${ports[4]}` },
   });
   await assert.rejects(a.cluster.updateAddress(b.memberId, "nowhere"), { code: "INVALID_ARGUMENT" });
@@ -352,7 +352,7 @@ test("a member that moves announces its new address, and an operator can also up
   await a.close();
   await c2.put("k", "v");
   await b2.close();
-  const b3 = await openOne(1, ports[3]);
+  const b3 = await openMember(1, ports[3]);
   await b3.waitReady({ timeoutMs: 20_000 });
   assert.equal(
     (await b3.members()).members.find(({ name }) => name === "b")?.peerAddress,
@@ -364,33 +364,31 @@ test("a member that moves announces its new address, and an operator can also up
 test("members that all move simultaneously find each other given one new address", async (context) => {
   const ports = (await freePorts(6)) as [number, number, number, number, number, number];
   const names = ["a", "b", "c"];
-  const addressOf = (at: number): string => `127.0.0.1:${ports[at]}`;
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, addressOf(at)]));
-  const openOne = (at: number, port: number, options: Partial<EngineOptions>): Promise<Engine> =>
-    open(context, port, { name: names[at]!, dataDir: path.join(root, `all-moved-${names[at]}`), ...options });
-  const before = await Promise.all(names.map((_, at) => openOne(at, ports[at]!, { bootstrap })));
+  const addressOf = (i: number): string => `127.0.0.1:${ports[i]}`;
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, addressOf(i)]));
+  const openMember = (i: number, port: number, options: Partial<EngineOptions>): Promise<Engine> =>
+    open(context, port, { name: names[i]!, dataDir: path.join(root, `all-moved-${names[i]}`), ...options });
+  const before = await Promise.all(names.map((_, i) => openMember(i, ports[i]!, { bootstrap })));
   await Promise.all(before.map((engine) => engine.waitReady()));
   await before[0]!.put("k", "v");
   await Promise.all(before.map((engine) => engine.close()));
-  const after = await Promise.all(names.map((_, at) => openOne(at, ports[3 + at]!, { join: [addressOf(at === 0 ? 4 : 3)] })));
+  const after = await Promise.all(names.map((_, i) => openMember(i, ports[3 + i]!, { join: [addressOf(i === 0 ? 4 : 3)] })));
   await Promise.all(after.map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
   assert.equal((await after[2]!.get("k"))?.text(), "v");
   await until(async () => {
     const { members } = await after[0]!.members();
-    return names.every((name, at) => members.find((member) => member.name === name)?.peerAddress === addressOf(3 + at));
+    return names.every((name, i) => members.find((member) => member.name === name)?.peerAddress === addressOf(3 + i));
   });
 });
 
 test("members that swap addresses find each other again", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
-  const addressOf = (at: number): string => `127.0.0.1:${ports[at]}`;
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, addressOf(at)]));
-  const openAll = (places: readonly number[], options: Partial<EngineOptions>): Promise<Engine[]> =>
+  const addressOf = (i: number): string => `127.0.0.1:${ports[i]}`;
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, addressOf(i)]));
+  const openAll = (slots: readonly number[], options: Partial<EngineOptions>): Promise<Engine[]> =>
     Promise.all(
-      names.map((name, at) =>
-        open(context, ports[places[at]!]!, { name, dataDir: path.join(root, `swapped-${name}`), ...options }),
-      ),
+      names.map((name, i) => open(context, ports[slots[i]!]!, { name, dataDir: path.join(root, `swapped-${name}`), ...options })),
     );
   const before = await openAll([0, 1, 2], { bootstrap });
   await Promise.all(before.map((engine) => engine.waitReady()));
@@ -399,7 +397,7 @@ test("members that swap addresses find each other again", async (context) => {
   await Promise.all(after.map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
   await until(async () => {
     const { members } = await after[0]!.members();
-    return [1, 0, 2].every((place, at) => members.find(({ name }) => name === names[at])?.peerAddress === addressOf(place));
+    return [1, 0, 2].every((slot, i) => members.find(({ name }) => name === names[i])?.peerAddress === addressOf(slot));
   });
 });
 
@@ -417,36 +415,36 @@ test("two nodes that join concurrently under one name do not both become members
 test("a removed member rejoins with its old directory, and its files are kept", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
-  const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
+  const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
   const dataDirs = names.map((name) => path.join(root, `returning-${name}`));
-  const openOne = (at: number, options: Partial<EngineOptions>): Promise<Engine> =>
-    open(context, ports[at]!, { name: names[at]!, dataDir: dataDirs[at]!, ...options });
-  const [a, b, c] = (await Promise.all(names.map((_, at) => openOne(at, { bootstrap })))) as [Engine, Engine, Engine];
+  const openMember = (i: number, options: Partial<EngineOptions>): Promise<Engine> =>
+    open(context, ports[i]!, { name: names[i]!, dataDir: dataDirs[i]!, ...options });
+  const [a, b, c] = (await Promise.all(names.map((_, i) => openMember(i, { bootstrap })))) as [Engine, Engine, Engine];
   await Promise.all([a, b, c].map((engine) => engine.waitReady()));
   await a.put("k", "v");
   // The member learns of its removal only afterward.
   await c.close();
   await until(async () => (await a.cluster.remove(c.memberId).catch(() => undefined)) !== undefined);
-  const old = await openOne(2, { ifWiped: "replace" });
+  const old = await openMember(2, { ifWiped: "replace" });
   await until(() => old.state.kind === "removed");
   await old.close();
-  const still = await openOne(2, {});
-  await until(() => still.state.kind === "removed");
-  await still.close();
+  const stillRemoved = await openMember(2, {});
+  await until(() => stillRemoved.state.kind === "removed");
+  await stillRemoved.close();
   // It already knows which members to contact.
-  const back = await openOne(2, { ifWiped: "replace" });
-  await back.waitReady({ timeoutMs: 20_000 });
-  assert.notEqual(back.memberId, c.memberId);
-  assert.equal(back.clusterId, a.clusterId);
+  const rejoined = await openMember(2, { ifWiped: "replace" });
+  await rejoined.waitReady({ timeoutMs: 20_000 });
+  assert.notEqual(rejoined.memberId, c.memberId);
+  assert.equal(rejoined.clusterId, a.clusterId);
   await until(async () => (await roles(a)) === "voter voter voter");
-  assert.equal((await back.get("k"))?.text(), "v");
-  const kept = readdirSync(path.join(dataDirs[2]!, `removed-${c.memberId}`));
-  assert.ok(kept.includes("identity") && kept.some((name) => name.endsWith(".log")), kept.join(" "));
+  assert.equal((await rejoined.get("k"))?.text(), "v");
+  const archived = readdirSync(path.join(dataDirs[2]!, `removed-${c.memberId}`));
+  assert.ok(archived.includes("identity") && archived.some((name) => name.endsWith(".log")), archived.join(" "));
 });
 
-const outside = Object.values(networkInterfaces())
+const externalAddress = Object.values(networkInterfaces())
   .flat()
-  .find((each) => each?.family === "IPv4" && !each.internal)?.address;
+  .find((candidate) => candidate?.family === "IPv4" && !candidate.internal)?.address;
 
 test("a guessable join key is rejected, even alongside a strong one", async (context) => {
   for (const text of [
@@ -461,17 +459,17 @@ test("a guessable join key is rejected, even alongside a strong one", async (con
 });
 
 test("joining from outside loopback requires the join key", async (context) => {
-  if (outside === undefined) return context.skip("this machine has no non-loopback address");
+  if (externalAddress === undefined) return context.skip("this machine has no non-loopback address");
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const joinKey = randomUUID();
-  const peer = (port: number, key: string): EngineOptions["peer"] => ({ listen: `${outside}:${port}`, joinKey: key });
+  const peer = (port: number, key: string): EngineOptions["peer"] => ({ listen: `${externalAddress}:${port}`, joinKey: key });
   await assert.rejects(
     open(context, p1, { peer: peer(p1, "hunter2") }),
     ({ message }: Error) => /32/.test(message) && !/hunter/.test(message),
   );
   const first = await open(context, p1, { peer: peer(p1, joinKey) });
   await first.put("k", "v");
-  const join = [`${outside}:${p1}`];
+  const join = [`${externalAddress}:${p1}`];
   const logs: LogRecord[] = [];
   await open(context, p3, { join, peer: peer(p3, randomUUID()), log: (record) => logs.push(record) });
   await until(() => JSON.stringify(logs).includes("join key"));

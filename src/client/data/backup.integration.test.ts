@@ -25,17 +25,17 @@ let directories = 0;
 const newDirectory = (): string => join(root, String((directories += 1)));
 after(() => rmSync(root, { recursive: true }));
 
-async function* pieces(bytes: Uint8Array, length: number = bytes.byteLength): AsyncGenerator<Uint8Array> {
-  for (let at = 0; at < bytes.byteLength; at += length) yield bytes.subarray(at, at + length);
+async function* chunked(bytes: Uint8Array, length: number = bytes.byteLength): AsyncGenerator<Uint8Array> {
+  for (let offset = 0; offset < bytes.byteLength; offset += length) yield bytes.subarray(offset, offset + length);
 }
 
-async function gather(parts: AsyncIterable<Uint8Array>): Promise<Buffer> {
-  const gathered: Uint8Array[] = [];
-  for await (const part of parts) gathered.push(part);
-  return Buffer.concat(gathered);
+async function collect(parts: AsyncIterable<Uint8Array>): Promise<Buffer> {
+  const chunks: Uint8Array[] = [];
+  for await (const part of parts) chunks.push(part);
+  return Buffer.concat(chunks);
 }
 
-const shown = ({ key, modRevision, createRevision, version, lease, value }: KeyValue): unknown => [
+const toComparable = ({ key, modRevision, createRevision, version, lease, value }: KeyValue): unknown => [
   key,
   modRevision,
   createRevision,
@@ -44,9 +44,9 @@ const shown = ({ key, modRevision, createRevision, version, lease, value }: KeyV
   Buffer.from(value).toString("hex"),
 ];
 
-async function everything(engine: Engine): Promise<readonly unknown[]> {
+async function dumpAll(engine: Engine): Promise<readonly unknown[]> {
   const all: unknown[] = [];
-  for await (const kv of engine.scan({ all: true })) all.push(shown(kv));
+  for await (const kv of engine.scan({ all: true })) all.push(toComparable(kv));
   return all;
 }
 
@@ -54,7 +54,7 @@ async function everything(engine: Engine): Promise<readonly unknown[]> {
  * Creates a backup of a few kilobytes containing keys with history, deletions, and both kinds of
  * lease, one without keys.
  */
-async function makeBackup(
+async function createBackup(
   options: Partial<EngineOptions> = {},
 ): Promise<{ readonly bytes: Buffer; readonly kvs: readonly unknown[]; readonly revision: number }> {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline", ...options });
@@ -68,28 +68,28 @@ async function makeBackup(
     await engine.delete("k/2");
     await engine.delete({ prefix: "k/3" });
     const { revision } = await engine.maintenance.status();
-    const bytes = await gather(engine.maintenance.backup());
-    return { bytes, kvs: await everything(engine), revision };
+    const bytes = await collect(engine.maintenance.backup());
+    return { bytes, kvs: await dumpAll(engine), revision };
   } finally {
     await engine.close();
   }
 }
 
-let small: Awaited<ReturnType<typeof makeBackup>>;
+let small: Awaited<ReturnType<typeof createBackup>>;
 before(async () => {
-  small = await makeBackup();
+  small = await createBackup();
 });
 
 const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): ReturnType<typeof Engine.restore> =>
-  Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
+  Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
 test("a restored engine has the same data, history and revision, however the backup is chunked", async () => {
   for (const length of [1, 7, 100_000]) {
     const dataDir = newDirectory();
-    const restored = await Engine.restore({ from: pieces(small.bytes, length), bumpRevision: 0, dataDir });
+    const restored = await Engine.restore({ from: chunked(small.bytes, length), bumpRevision: 0, dataDir });
     assert.deepEqual(restored, { revision: small.revision, keys: small.kvs.length });
     const engine = await Engine.open({ dataDir, thread: "inline" });
-    assert.deepEqual(await everything(engine), small.kvs);
+    assert.deepEqual(await dumpAll(engine), small.kvs);
     assert.equal((await engine.maintenance.status()).revision, small.revision);
     // History survives the restore.
     assert.equal((await engine.get("k/2", { revision: small.revision - 2 }))?.text(), "v2");
@@ -109,26 +109,26 @@ test("a backup from one store type can be restored and opened with another", asy
   let { bytes } = small;
   for (const store of ["memory", "segments", "memory"] as const) {
     const dataDir = newDirectory();
-    await Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir, name: "one" });
-    for (let opening = 0; opening < 2; opening++) {
+    await Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir, name: "one" });
+    for (let attempt = 0; attempt < 2; attempt++) {
       const engine = await Engine.open({ dataDir, store, thread: "inline" });
       assert.equal(engine.name, "one");
-      kvs.push(await everything(engine));
-      bytes = await gather(engine.maintenance.backup());
+      kvs.push(await dumpAll(engine));
+      bytes = await collect(engine.maintenance.backup());
       await engine.close();
     }
   }
-  for (const found of kvs) assert.deepEqual(found, small.kvs);
+  for (const dump of kvs) assert.deepEqual(dump, small.kvs);
 });
 
 test("after a restore, each lease starts with its full TTL and then expires", async () => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("gone", "x", { ttlMs: 400 });
   const lease = await source.lease({ ttlMs: 3_600_000, keepAlive: false });
-  const bytes = await gather(source.maintenance.backup());
+  const bytes = await collect(source.maintenance.backup());
   await source.close();
   const dataDir = newDirectory();
-  await Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir });
+  await Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir });
   const engine = await Engine.open({ dataDir, thread: "inline" });
   const watch = engine.watch("gone", { fromRevision: 2 });
   const causes: unknown[] = [];
@@ -138,8 +138,8 @@ test("after a restore, each lease starts with its full TTL and then expires", as
     if (causes.length === 2) break;
   }
   assert.deepEqual(causes, ["put", "expiry"]);
-  const found = await engine.leases.get(lease.id);
-  assert.ok(found!.remainingMs > 3_500_000);
+  const info = await engine.leases.get(lease.id);
+  assert.ok(info!.remainingMs > 3_500_000);
   // A put with `ttlMs` derives its lease ID from the entry index, which must not collide with an ID
   // in the backup.
   await engine.put("t", "1", { ttlMs: 60_000 });
@@ -150,7 +150,7 @@ test("each restore bootstraps a new cluster with its own ID", async () => {
   const ids = new Set<string>();
   for (let i = 0; i < 2; i++) {
     const dataDir = newDirectory();
-    await Engine.restore({ from: pieces(small.bytes), bumpRevision: 0, dataDir });
+    await Engine.restore({ from: chunked(small.bytes), bumpRevision: 0, dataDir });
     const engine = await Engine.open({ dataDir, thread: "inline" });
     ids.add(engine.clusterId);
     await engine.close();
@@ -161,11 +161,11 @@ test("each restore bootstraps a new cluster with its own ID", async () => {
 test("by default a restored cluster reuses no revision that the old one issued after the backup", async () => {
   const old = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const before = await old.put("a", "1");
-  const bytes = await gather(old.maintenance.backup());
+  const bytes = await collect(old.maintenance.backup());
   const lost = await old.put("a", "2");
   await old.close();
   const dataDir = newDirectory();
-  assert.equal((await Engine.restore({ from: pieces(bytes), dataDir })).revision, before.revision + 1_000_000_000);
+  assert.equal((await Engine.restore({ from: chunked(bytes), dataDir })).revision, before.revision + 1_000_000_000);
   const engine = await Engine.open({ dataDir });
   const { revision } = await engine.put("a", "3");
   await engine.close();
@@ -177,7 +177,7 @@ test("a restore with bumpRevision raises the revision and drops the history", as
   const { revision } = await restore(small.bytes, { dataDir, bumpRevision: 1_000_000 });
   assert.equal(revision, small.revision + 1_000_000);
   const engine = await Engine.open({ dataDir });
-  assert.deepEqual(await everything(engine), small.kvs);
+  assert.deepEqual(await dumpAll(engine), small.kvs);
   await assert.rejects(engine.get("k/1", { revision: small.revision }), { code: "COMPACTED" });
   const watch = engine.watch({ all: true }, { fromRevision: small.revision + 500 });
   await assert.rejects(
@@ -193,7 +193,7 @@ test("a restore with bumpRevision raises the revision and drops the history", as
 
 test("a backup of an empty engine restores to an empty engine", async () => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const bytes = await gather(source.maintenance.backup());
+  const bytes = await collect(source.maintenance.backup());
   await source.close();
   const dataDir = newDirectory();
   assert.deepEqual(await restore(bytes, { dataDir }), { revision: 1, keys: 0 });
@@ -207,11 +207,11 @@ test("pipeline() can write a backup to a restorable file", async () => {
   const source = await Engine.open({ dataDir: "memory:" });
   await Promise.all(Array.from({ length: 3_000 }, (_, i) => source.put(`key/${i}`, randomBytes(300))));
   await pipeline(source.maintenance.backup(), createWriteStream(file));
-  const kvs = await everything(source);
+  const kvs = await dumpAll(source);
   const dataDir = newDirectory();
   assert.equal((await Engine.restore({ from: createReadStream(file), bumpRevision: 0, dataDir })).keys, 3_000);
   const engine = await Engine.open({ dataDir });
-  assert.deepEqual(await everything(engine), kvs);
+  assert.deepEqual(await dumpAll(engine), kvs);
   await engine.close();
   await source.close();
 });
@@ -219,7 +219,7 @@ test("pipeline() can write a backup to a restorable file", async () => {
 test("a backup is a point-in-time copy despite concurrent writes, deletes and compaction", async () => {
   const engine = await Engine.open({ dataDir: "memory:", history: { ms: 0, revisionsMin: 0, revisionsMax: 10 } });
   await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, randomBytes(200))));
-  const kvs = await everything(engine);
+  const kvs = await dumpAll(engine);
   const parts: Uint8Array[] = [];
   let round = 0;
   for await (const part of engine.maintenance.backup()) {
@@ -228,12 +228,12 @@ test("a backup is a point-in-time copy despite concurrent writes, deletes and co
     await Promise.all(Array.from({ length: 200 }, (_, i) => engine.put(`key/${i * 10}`, `changed ${round}`)));
     await engine.delete({ prefix: `key/1${round % 10}` });
   }
-  assert.notDeepEqual(await everything(engine), kvs);
+  assert.notDeepEqual(await dumpAll(engine), kvs);
   await engine.close();
   const dataDir = newDirectory();
   await restore(Buffer.concat(parts), { dataDir });
   const restored = await Engine.open({ dataDir, thread: "inline" });
-  assert.deepEqual(await everything(restored), kvs);
+  assert.deepEqual(await dumpAll(restored), kvs);
   await restored.close();
 });
 
@@ -242,27 +242,29 @@ test("four backups can run concurrently, and an abandoned or aborted one frees i
   await engine.put("a", randomBytes(100_000));
   for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
   const controller = new AbortController();
-  const four = Array.from({ length: 4 }, () => engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator]());
-  for (const one of four) assert.equal((await one.next()).done, false);
-  await assert.rejects(gather(engine.maintenance.backup()), { code: "OVERLOADED" });
+  const iterators = Array.from({ length: 4 }, () =>
+    engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator](),
+  );
+  for (const iterator of iterators) assert.equal((await iterator.next()).done, false);
+  await assert.rejects(collect(engine.maintenance.backup()), { code: "OVERLOADED" });
   controller.abort();
-  for (const one of four) await assert.rejects(async () => one.next(), { name: "AbortError" });
+  for (const iterator of iterators) await assert.rejects(async () => iterator.next(), { name: "AbortError" });
   const waiting = new AbortController();
-  const piece = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
+  const pendingChunk = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
   waiting.abort();
-  await assert.rejects(async () => piece, { name: "AbortError" });
-  await gather(engine.maintenance.backup());
+  await assert.rejects(async () => pendingChunk, { name: "AbortError" });
+  await collect(engine.maintenance.backup());
   const iterated = engine.maintenance.backup();
-  await gather(iterated);
-  await assert.rejects(gather(iterated), { code: "INVALID_ARGUMENT" });
-  await assert.rejects(gather(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
-  const left = engine.maintenance.backup();
+  await collect(iterated);
+  await assert.rejects(collect(iterated), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(collect(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
+  const unread = engine.maintenance.backup();
   await engine.close();
-  await assert.rejects(gather(left), { code: "CLOSED" });
+  await assert.rejects(collect(unread), { code: "CLOSED" });
   assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
 });
 
-const corrupt = (error: unknown): boolean => {
+const isCorruptBackup = (error: unknown): boolean => {
   assert.ok(EngineError.is(error, "CORRUPT"), String(error));
   assert.equal(error.details.path, "backup");
   assert.ok(error.details.offset >= 0 && error.details.offset <= small.bytes.byteLength + 1);
@@ -274,7 +276,7 @@ test("a backup truncated at any byte is rejected and leaves no directory behind"
   for (let length = 0; length < small.bytes.byteLength; length += length < 1_600 ? 1 : 13) {
     await assert.rejects(restore(small.bytes.subarray(0, length), { dataDir }), (error) => {
       assert.equal(EngineError.is(error, "CORRUPT") && error.details.offset, length);
-      return corrupt(error);
+      return isCorruptBackup(error);
     });
     assert.ok(!existsSync(dataDir));
   }
@@ -282,18 +284,18 @@ test("a backup truncated at any byte is rejected and leaves no directory behind"
 
 test("a backup with any flipped bit is rejected", async () => {
   const dataDir = newDirectory();
-  for (let at = 0; at < small.bytes.byteLength; at++) {
+  for (let offset = 0; offset < small.bytes.byteLength; offset++) {
     const bytes = Buffer.from(small.bytes);
-    bytes[at]! ^= 1 << (at % 8);
-    await assert.rejects(restore(bytes, { dataDir }), corrupt);
+    bytes[offset]! ^= 1 << (offset % 8);
+    await assert.rejects(restore(bytes, { dataDir }), isCorruptBackup);
   }
   assert.ok(!existsSync(dataDir));
 });
 
 test("a backup with trailing bytes is rejected, as is any other file", async () => {
-  await assert.rejects(restore(Buffer.concat([small.bytes, Buffer.alloc(1)])), corrupt);
-  await assert.rejects(restore(Buffer.concat([small.bytes, small.bytes])), corrupt);
-  await assert.rejects(restore(randomBytes(10_000)), corrupt);
+  await assert.rejects(restore(Buffer.concat([small.bytes, Buffer.alloc(1)])), isCorruptBackup);
+  await assert.rejects(restore(Buffer.concat([small.bytes, small.bytes])), isCorruptBackup);
+  await assert.rejects(restore(randomBytes(10_000)), isCorruptBackup);
   const database = Buffer.alloc(4_096);
   database.writeUInt32LE(0xed0cdaed, 16);
   await assert.rejects(restore(database), { code: "INCOMPATIBLE" });
@@ -327,11 +329,11 @@ test("a restore rejects a non-empty directory and leaves it untouched", async ()
 test("a restore that is aborted, or whose source fails, leaves no directory behind", async () => {
   const dataDir = newDirectory();
   const controller = new AbortController();
-  const hangs = (async function* () {
+  const hanging = (async function* () {
     yield small.bytes.subarray(0, 100);
     await new Promise(() => {});
   })();
-  const restoring = Engine.restore({ from: hangs, dataDir, signal: controller.signal });
+  const restoring = Engine.restore({ from: hanging, dataDir, signal: controller.signal });
   controller.abort();
   await assert.rejects(restoring, { name: "AbortError" });
   await assert.rejects(Engine.restore({ from: createReadStream(join(root, "none")), dataDir }), { code: "ENOENT" });
@@ -340,7 +342,7 @@ test("a restore that is aborted, or whose source fails, leaves no directory behi
 
 test("a restore rejects invalid options with INVALID_ARGUMENT", async () => {
   const bootstrap = { n1: "127.0.0.1:1", n2: "127.0.0.1:2" };
-  for (const wrong of [
+  for (const invalid of [
     { dataDir: "memory:" },
     { dataDir: "" },
     { name: "" },
@@ -354,9 +356,9 @@ test("a restore rejects invalid options with INVALID_ARGUMENT", async () => {
     { unknown: 1 },
   ]) {
     await assert.rejects(
-      restore(small.bytes, wrong as Partial<RestoreOptions>),
+      restore(small.bytes, invalid as Partial<RestoreOptions>),
       { code: "INVALID_ARGUMENT" },
-      JSON.stringify(Object.keys(wrong)),
+      JSON.stringify(Object.keys(invalid)),
     );
   }
   await assert.rejects(Engine.restore(undefined as never), { code: "INVALID_ARGUMENT" });
@@ -377,7 +379,7 @@ test("a cluster can be bootstrapped from a backup restored on each member", asyn
   assert.equal(new Set(engines.map(({ clusterId }) => clusterId)).size, 1);
   for (const engine of engines) {
     await engine.waitReady();
-    assert.deepEqual(await everything(engine), small.kvs);
+    assert.deepEqual(await dumpAll(engine), small.kvs);
   }
   const { revision } = await engines[0]!.put("more", "1");
   assert.equal(revision, small.revision + 1);
@@ -390,17 +392,17 @@ test("a cluster can be bootstrapped from a backup restored on each member", asyn
   assert.equal(new Set(hashes).size, 1);
   // Reopen the members from their own data.
   await Promise.all([...cluster.engines.keys()].map((name) => cluster.close(name)));
-  const again = await cluster.openAll();
-  assert.equal((await again[1]!.get("more"))?.text(), "1");
-  assert.deepEqual((await everything(again[2]!)).length, small.kvs.length + 1);
+  const reopened = await cluster.openAll();
+  assert.equal((await reopened[1]!.get("more"))?.text(), "1");
+  assert.deepEqual((await dumpAll(reopened[2]!)).length, small.kvs.length + 1);
   // A member that lost its disk rejoins with the same settings and an empty directory.
   await cluster.close("n3");
   rmSync(cluster.dataDir("n3"), { recursive: true });
-  const back = await cluster.open("n3", { ifWiped: "replace" });
-  await back.waitReady({ timeoutMs: 20_000 });
-  assert.equal(back.clusterId, again[0]!.clusterId);
-  assert.deepEqual((await everything(back)).length, small.kvs.length + 1);
-  await cluster.end();
+  const rejoined = await cluster.open("n3", { ifWiped: "replace" });
+  await rejoined.waitReady({ timeoutMs: 20_000 });
+  assert.equal(rejoined.clusterId, reopened[0]!.clusterId);
+  assert.deepEqual((await dumpAll(rejoined)).length, small.kvs.length + 1);
+  await cluster.destroy();
 });
 
 test("members do not bootstrap together unless all of them restored the same backup", async () => {
@@ -415,7 +417,7 @@ test("members do not bootstrap together unless all of them restored the same bac
   });
   assert.match(await warned, /another member/);
   for (const engine of cluster.engines.values()) assert.equal(engine.state.kind, "starting");
-  await cluster.end();
+  await cluster.destroy();
 });
 
 test("status() returns the node's state, sizes and alarms", async () => {
@@ -459,29 +461,29 @@ test("status() returns the node's state, sizes and alarms", async () => {
     { code: "NO_SPACE" },
   );
   assert.deepEqual((await engine.maintenance.status()).alarms, ["NOSPACE"]);
-  await assert.rejects(engine.maintenance.disarm("NOSPACE"), { code: "REFUSED" });
+  await assert.rejects(engine.maintenance.disarm("NOSPACE"), { code: "REJECTED" });
   await engine.close();
 });
 
 test("the hash of a revision does not depend on later writes or on compacted history", async () => {
-  const one = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const other = await Engine.open({ dataDir: "memory:", thread: "inline", history: { revisionsMax: 3, revisionsMin: 0 } });
-  for (let i = 0; i < 50; i++) for (const engine of [one, other]) await engine.put(`k/${i % 7}`, `v${i}`);
-  const { revision } = await other.maintenance.status();
-  const hash = await other.maintenance.hash();
+  const first = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const second = await Engine.open({ dataDir: "memory:", thread: "inline", history: { revisionsMax: 3, revisionsMin: 0 } });
+  for (let i = 0; i < 50; i++) for (const engine of [first, second]) await engine.put(`k/${i % 7}`, `v${i}`);
+  const { revision } = await second.maintenance.status();
+  const hash = await second.maintenance.hash();
   assert.equal(hash.revision, revision);
   assert.ok(hash.compactRevision > 40);
-  await one.put("later", "x");
-  await one.delete("k/1");
-  const past = await one.maintenance.hash({ revision });
+  await first.put("later", "x");
+  await first.delete("k/1");
+  const past = await first.maintenance.hash({ revision });
   assert.equal(past.hash, hash.hash);
   assert.equal(past.compactRevision, 1);
-  assert.notEqual((await one.maintenance.hash()).hash, hash.hash);
-  await assert.rejects(other.maintenance.hash({ revision: 5 }), { code: "COMPACTED" });
-  await assert.rejects(other.maintenance.hash({ revision: revision + 1 }), {
+  assert.notEqual((await first.maintenance.hash()).hash, hash.hash);
+  await assert.rejects(second.maintenance.hash({ revision: 5 }), { code: "COMPACTED" });
+  await assert.rejects(second.maintenance.hash({ revision: revision + 1 }), {
     code: "FUTURE_REVISION",
     details: { currentRevision: revision },
   });
-  await one.close();
-  await other.close();
+  await first.close();
+  await second.close();
 });

@@ -5,17 +5,17 @@
  */
 import { EngineError } from "../../errors.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
-import { aborted, type SenderContext } from "../calls/call-context.ts";
-import type { Asked } from "../calls/call-sender.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { abortedError, type SenderContext } from "../calls/call-context.ts";
+import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 
 export { BACKUP_DIGEST_BYTES } from "../../storage/backup/format.ts";
 
 /** Chunks to prefetch: enough that the consumer does not wait for the node, while using little memory. */
-const PIECES_AHEAD = 2;
+const BACKUP_PREFETCH_CHUNKS = 2;
 /** Timeout per chunk. The whole backup may take longer. */
-const PIECE_TIMEOUT_MS = 30_000;
+const BACKUP_CHUNK_TIMEOUT_MS = 30_000;
 
 export interface LocalBackupOptions {
   readonly context: SenderContext;
@@ -28,15 +28,15 @@ export interface LocalBackupOptions {
 /** Starts immediately and can be iterated once. */
 export class LocalBackup implements AsyncIterable<Bytes> {
   readonly #options: LocalBackupOptions;
-  readonly #endsAt: number;
-  readonly #first: Asked<"backup">;
+  readonly #deadline: number;
+  readonly #first: InFlightCall<"backup">;
   /** Requested chunks, in order. */
-  readonly #ahead: Asked<"backup">[] = [];
+  readonly #prefetched: InFlightCall<"backup">[] = [];
   #iterated = false;
-  #ended = false;
+  #isClosed = false;
   readonly #onAbort = (): void => {
-    this.#end();
-    this.#stop(aborted(this.#options.signal!, false));
+    this.#close();
+    this.#stop(abortedError(this.#options.signal!, false));
   };
   /** Rejects when the signal aborts, whatever the node does. */
   readonly #stopped: Promise<never>;
@@ -46,14 +46,14 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   constructor(options: LocalBackupOptions) {
     const { context, signal, timeoutMs } = options;
     this.#options = options;
-    this.#endsAt = context.clock.now() + timeoutMs;
+    this.#deadline = context.clock.now() + timeoutMs;
     this.#stopped = new Promise((_, reject) => {
       this.#stop = reject;
     });
     this.#stopped.catch(() => {}); // The iterator reports the error.
-    this.#first = context.calls.backup(0, this.#pieceTimeoutMs());
-    this.#first.reply.catch(() => this.#end()); // The iterator reports the error.
-    if (signal !== undefined) onAbortOf(signal, this.#onAbort);
+    this.#first = context.calls.backup(0, this.#chunkTimeoutMs());
+    this.#first.reply.catch(() => this.#close()); // The iterator reports the error.
+    if (signal !== undefined) addSharedAbortListener(signal, this.#onAbort);
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
@@ -63,60 +63,60 @@ export class LocalBackup implements AsyncIterable<Bytes> {
         reason: "already iterated",
       });
     this.#iterated = true;
-    return this.#pieces();
+    return this.#chunks();
   }
 
-  async *#pieces(): AsyncGenerator<Bytes, void> {
+  async *#chunks(): AsyncGenerator<Bytes, void> {
     const { clusterId } = this.#options;
     const writer = new BackupWriter();
     try {
-      const { description } = await this.#heard(this.#first.reply);
-      for (let i = 0; i < PIECES_AHEAD; i++) this.#ask();
+      const { description } = await this.#awaitResponse(this.#first.reply);
+      for (let i = 0; i < BACKUP_PREFETCH_CHUNKS; i++) this.#requestChunk();
       yield writer.begin({ clusterId, ...description! });
       for (;;) {
-        const { bytes, last } = await this.#heard(this.#ahead[0]!.reply);
-        this.#ahead.shift();
+        const { bytes, last } = await this.#awaitResponse(this.#prefetched[0]!.reply);
+        this.#prefetched.shift();
         if (last) break;
-        this.#ask();
+        this.#requestChunk();
         if (bytes.byteLength > 0) yield writer.slice(bytes);
       }
       yield writer.end();
     } finally {
-      this.#end();
+      this.#close();
     }
   }
 
-  #ask(): void {
+  #requestChunk(): void {
     const { calls } = this.#options.context;
-    const asked = calls.backup(this.#first.call, this.#pieceTimeoutMs());
-    asked.reply.catch(() => {}); // Reported when this chunk is read.
-    this.#ahead.push(asked);
+    const request = calls.backup(this.#first.call, this.#chunkTimeoutMs());
+    request.reply.catch(() => {}); // Reported when this chunk is read.
+    this.#prefetched.push(request);
   }
 
   /** Resolves with the response, unless the backup ends first. */
-  async #heard<T>(reply: Promise<T>): Promise<T> {
+  async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
-      const answer = await Promise.race([this.#stopped, reply]);
-      if (context.clock.now() < this.#endsAt) return answer;
+      const response = await Promise.race([this.#stopped, reply]);
+      if (context.clock.now() < this.#deadline) return response;
     } catch (error) {
-      if (context.clock.now() < this.#endsAt || !EngineError.is(error, "TIMEOUT")) throw error;
+      if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;
     }
     throw new EngineError("TIMEOUT", `backup timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
   }
 
-  #pieceTimeoutMs(): number {
-    return Math.max(1, Math.min(PIECE_TIMEOUT_MS, this.#endsAt - this.#options.context.clock.now()));
+  #chunkTimeoutMs(): number {
+    return Math.max(1, Math.min(BACKUP_CHUNK_TIMEOUT_MS, this.#deadline - this.#options.context.clock.now()));
   }
 
-  #end(): void {
-    if (this.#ended) return;
-    this.#ended = true;
+  #close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const { context, signal } = this.#options;
-    if (signal !== undefined) forgetAbort(signal, this.#onAbort);
-    for (const { call } of this.#ahead) context.calls.cancel(call);
+    if (signal !== undefined) removeSharedAbortListener(signal, this.#onAbort);
+    for (const { call } of this.#prefetched) context.calls.cancel(call);
     context.calls.cancel(this.#first.call);
     // Release the backup, which the node tracks under the first call's ID.
-    context.calls.tell({ kind: "cancel", call: this.#first.call });
+    context.calls.send({ kind: "cancel", call: this.#first.call });
   }
 }

@@ -18,7 +18,7 @@ import {
   type NodeStatus,
   type ToNode,
 } from "../../node/context/boundary.ts";
-import { openLocalEngine } from "../opening/local-engine.ts";
+import { openEmbeddedEngine } from "../opening/local-engine.ts";
 import { resolveOptions } from "../options/engine-options.ts";
 
 const status: NodeStatus = {
@@ -34,7 +34,7 @@ const status: NodeStatus = {
   durable: true,
   fullMembers: [],
   corruptMembers: [],
-  linkProblems: [],
+  peerProblems: [],
   listening: undefined,
   peerAddress: undefined,
 };
@@ -42,12 +42,12 @@ const status: NodeStatus = {
 const WALL = 1_700_000_000_000;
 
 /**
- * Opens an engine whose node is just a table that the test writes. `isAsked` returns whether a read
+ * Opens an engine whose node is just a table that the test writes. `isForwarded` returns whether a read
  * went to the node.
  */
 async function open(clock: { now: number; wall: number }): Promise<{
   readonly set: (slot: number, value: number) => void;
-  readonly isAsked: () => Promise<boolean>;
+  readonly isForwarded: () => Promise<boolean>;
 }> {
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
   void new KvMachine({ table });
@@ -60,11 +60,11 @@ async function open(clock: { now: number; wall: number }): Promise<{
   };
   const { settings } = resolveOptions({ dataDir: "memory:" });
   let receive!: (messages: readonly FromNode[]) => void;
-  const opening = openLocalEngine(
+  const opening = openEmbeddedEngine(
     {
       post: (messages) => void posted.push(...messages),
       onMessages: (callback) => (receive = callback),
-      onGone: () => {},
+      onExit: () => {},
       ref: () => {},
       unref: () => {},
       terminate: () => Promise.resolve(),
@@ -76,7 +76,7 @@ async function open(clock: { now: number; wall: number }): Promise<{
   const engine = await opening;
   return {
     set: (slot, value) => table.setShared(slot, value),
-    isAsked: async () => {
+    isForwarded: async () => {
       posted.length = 0;
       void engine.get("k", { consistency: "lease" }).catch(() => {});
       await new Promise((resolve) => setImmediate(resolve));
@@ -87,24 +87,24 @@ async function open(clock: { now: number; wall: number }): Promise<{
 
 test("a lease read is served from shared memory only if the lease is valid, all committed entries are applied and the clocks agree", async () => {
   const clock = { now: 1_000, wall: WALL + 1_000 };
-  const { set, isAsked } = await open(clock);
-  assert.equal(await isAsked(), true, "nothing is known yet");
+  const { set, isForwarded } = await open(clock);
+  assert.equal(await isForwarded(), true, "nothing is known yet");
   set(SHARED_COMMIT_INDEX, 7);
   set(SHARED_APPLIED_INDEX, 7);
   set(SHARED_LEASE_UNTIL, 1_500);
   set(SHARED_WALL_OFFSET, WALL);
   set(SHARED_OPEN, 1);
-  assert.equal(await isAsked(), false);
+  assert.equal(await isForwarded(), false);
   set(SHARED_COMMIT_INDEX, 8);
-  assert.equal(await isAsked(), true, "an entry is committed but not applied");
+  assert.equal(await isForwarded(), true, "an entry is committed but not applied");
   set(SHARED_APPLIED_INDEX, 8);
-  assert.equal(await isAsked(), false);
+  assert.equal(await isForwarded(), false);
   clock.wall += 5_000;
-  assert.equal(await isAsked(), true, "the machine was suspended");
+  assert.equal(await isForwarded(), true, "the machine was suspended");
   clock.wall -= 5_000;
   clock.now = 1_500;
   clock.wall = WALL + 1_500;
-  assert.equal(await isAsked(), true, "the lease has expired");
+  assert.equal(await isForwarded(), true, "the lease has expired");
 });
 
 /**
@@ -121,7 +121,7 @@ test("a lease read is never served from shared memory after a suspend, whenever 
     for (let first = 0; first <= 5; first++) {
       for (let second = first; second <= 5; second++) {
         const clock = { now: 1_000, wall: WALL + 1_000 };
-        const { set, isAsked } = await open(clock);
+        const { set, isForwarded } = await open(clock);
         set(SHARED_COMMIT_INDEX, 7);
         set(SHARED_APPLIED_INDEX, 7);
         set(SHARED_LEASE_UNTIL, 1_500);
@@ -137,7 +137,7 @@ test("a lease read is never served from shared memory after a suspend, whenever 
           return shared.call(this, slot);
         };
         assert.equal(
-          await isAsked(),
+          await isForwarded(),
           true,
           `the lease is cleared before read ${first}, the offset is published before read ${second}`,
         );

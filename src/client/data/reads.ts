@@ -9,9 +9,9 @@ import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
 import {
-  SHARED_ACCOUNTS_VERSION,
+  SHARED_AUTH_VERSION,
   ANY_STALENESS,
-  SHARED_ALONE,
+  SHARED_SINGLE_MEMBER,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
   SHARED_LEASE_UNTIL,
@@ -19,15 +19,15 @@ import {
   SHARED_WALL_OFFSET,
   type Consistency,
 } from "../../node/context/boundary.ts";
-import { failure } from "../caller-stack.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
 import { checkOptions } from "../checks.ts";
-import { toInterval, toKey, writeKey, writtenKey } from "../calls/arguments.ts";
+import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
 import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/call-context.ts";
 import type { RangeReply, ReadWaiter } from "../calls/call-sender.ts";
 import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
-import { createKeyMeta, createKeyValue, createKeyValueOf } from "../decoded-kv.ts";
+import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
-import { rangeRequest } from "../calls/range-request.ts";
+import { createRangeRequest } from "../calls/range-request.ts";
 
 const FILTERS = ["minModRevision", "maxModRevision", "minCreateRevision", "maxCreateRevision"];
 const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
@@ -47,7 +47,7 @@ export class LocalReads {
    * Returns whether a watch request from this thread is still in flight. A later linearizable read
    * must not overtake it.
    */
-  isWatchUnderWay: () => boolean = () => false;
+  isWatchInFlight: () => boolean = () => false;
   /** Resolves on the next event-loop iteration. */
   #nextTick: Promise<void> | undefined;
 
@@ -77,13 +77,13 @@ export class LocalReads {
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
     // Only the node knows how stale its state may be.
-    if (stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
-      const written = writeKey(key);
-      const sharedKey = written > 0 ? writtenKey : toKey(key);
-      const hit = this.shared!.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
+    if (stalenessMsMax === undefined && this.#canReadShared(consistency, minRevision)) {
+      const shortKeyLength = encodeShortKey(key);
+      const sharedKey = shortKeyLength > 0 ? shortKeyBuffer : toKey(key);
+      const hit = this.shared!.get(sharedKey, shortKeyLength > 0 ? shortKeyLength : sharedKey.byteLength);
       if (hit !== "retry") {
-        const kv = hit && createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
-        return consistency === "linearizable" ? this.#later(kv, signal) : Promise.resolve(kv);
+        const kv = hit && createKeyValueWithKey(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
+        return consistency === "linearizable" ? this.#resolveNextTick(kv, signal) : Promise.resolve(kv);
       }
     }
     const bytes = toKey(key);
@@ -91,7 +91,7 @@ export class LocalReads {
     const freshness = { consistency, minRevision, stalenessMsMax, timeoutMs };
     if (signal === undefined) return new Promise((resolve) => calls.read(bytes, freshness, new GetWaiter(resolve)));
     return this.#context.abortable(signal, false, (resolve, reject) => {
-      calls.read(bytes, freshness, { take: (kv) => resolve(kv && createKeyValue(kv)), reject });
+      calls.read(bytes, freshness, { onResult: (kv) => resolve(kv && createKeyValue(kv)), reject });
     });
   }
 
@@ -99,7 +99,7 @@ export class LocalReads {
    * Resolves on the next event-loop iteration, so that a loop polling a key with linearizable reads
    * does not starve timers and sockets, whatever the cluster size.
    */
-  #later(kv: KeyValue | undefined, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
+  #resolveNextTick(kv: KeyValue | undefined, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
     this.#nextTick ??= new Promise((resolve) =>
       this.#context.clock.defer(() => {
         this.#nextTick = undefined;
@@ -130,12 +130,12 @@ export class LocalReads {
    * the node.
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
-    return this.#mayReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
+    return this.#canReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
   }
 
   /** Returns the version of the node's auth store, or NaN while the node is updating it. */
-  accountsVersion(): number {
-    return this.shared?.shared(SHARED_ACCOUNTS_VERSION) ?? Number.NaN;
+  authVersion(): number {
+    return this.shared?.shared(SHARED_AUTH_VERSION) ?? Number.NaN;
   }
 
   /**
@@ -151,26 +151,26 @@ export class LocalReads {
    * A sole member needs neither a lease nor a heartbeat round, because no other member can have
    * committed anything.
    */
-  #mayReadShared(consistency: Consistency, minRevision: number): boolean {
+  #canReadShared(consistency: Consistency, minRevision: number): boolean {
     const shared = this.shared;
-    const { clock, ended } = this.#context;
-    if (ended || shared === undefined) return false;
+    const { clock, isClosed } = this.#context;
+    if (isClosed || shared === undefined) return false;
     if (consistency === "linearizable") {
-      if (shared.shared(SHARED_ALONE) !== 1 || this.isWatchUnderWay()) return false;
+      if (shared.shared(SHARED_SINGLE_MEMBER) !== 1 || this.isWatchInFlight()) return false;
     } else if (consistency === "lease") {
       const now = clock.now();
       // The monotonic clock stops while the machine is suspended, but leases still expire
       // elsewhere. The conditions are written to fail on NaN.
       const isAwake = Math.abs(clock.wallNow() - now - shared.shared(SHARED_WALL_OFFSET)) <= SUSPENSION_MS;
-      if (!(isAwake && now < shared.shared(SHARED_LEASE_UNTIL)) && shared.shared(SHARED_ALONE) !== 1) return false;
+      if (!(isAwake && now < shared.shared(SHARED_LEASE_UNTIL)) && shared.shared(SHARED_SINGLE_MEMBER) !== 1) return false;
     }
     if (consistency !== "eventual" && !(shared.shared(SHARED_APPLIED_INDEX) >= shared.shared(SHARED_COMMIT_INDEX))) return false;
     return shared.shared(SHARED_OPEN) === 1 && (minRevision === 0 || shared.published() >= minRevision);
   }
 
   async #getAt(key: Key, revision: number, read: CheckedRead, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
-    const { call, answers } = this.#context.calls.readMany([toKey(key)], revision, read);
-    const [kv] = await this.#context.cancellable(signal, call, answers);
+    const { call, kvs: pendingKvs } = this.#context.calls.readMany([toKey(key)], revision, read);
+    const [kv] = await this.#context.cancellable(signal, call, pendingKvs);
     return kv === undefined ? undefined : createKeyValue(kv);
   }
 
@@ -179,8 +179,8 @@ export class LocalReads {
     if (!Array.isArray(keys)) throw invalidArgument("keys", "must be an array of keys");
     if (keys.length === 0) return [];
     const bytes = Array.from(keys, (key) => new Uint8Array(toKey(key as Key)));
-    const { call, answers } = this.#context.calls.readMany(bytes, options.revision ?? 0, read);
-    const kvs = await this.#context.cancellable(options.signal, call, answers);
+    const { call, kvs: pendingKvs } = this.#context.calls.readMany(bytes, options.revision ?? 0, read);
+    const kvs = await this.#context.cancellable(options.signal, call, pendingKvs);
     return kvs.map((kv) => (kv === undefined ? undefined : createKeyValue(kv)));
   }
 
@@ -188,13 +188,13 @@ export class LocalReads {
     checkOptions(options, KNOWN_RANGE, "options");
     const interval = toInterval(range);
     const reply = await this.#range(interval, options, false);
-    const make = options.keysOnly === true ? createKeyMeta : createKeyValue;
+    const createKv = options.keysOnly === true ? createKeyMeta : createKeyValue;
     const kvs: KeyMeta[] = [];
     let offset = 0;
     for (let i = 0; i < reply.returned; i++) {
       const kv = decodeKv(reply.kvs, offset);
       offset = kv.next;
-      kvs.push(make(kv));
+      kvs.push(createKv(kv));
     }
     return { kvs: kvs as KeyValue[], more: reply.more, count: reply.count, revision: reply.revision };
   }
@@ -207,7 +207,7 @@ export class LocalReads {
 
   #range(interval: KeyInterval, options: RangeOptions, countOnly: boolean): Promise<RangeReply> {
     const read = this.#context.checkRead(options, KNOWN_RANGE);
-    const request = rangeRequest(interval, options, countOnly);
+    const request = createRangeRequest(interval, options, countOnly);
     const { call, reply } = this.#context.calls.range({ request, bytesMax: 0, ...read, pin: false, pinned: 0 });
     return this.#context.cancellable(options.signal, call, reply);
   }
@@ -220,29 +220,29 @@ export class LocalReads {
     return new LocalScan<KeyValue>({
       limit: options.limit ?? 0,
       signal: options.signal,
-      make: (kv) => (options.keysOnly === true ? createKeyMeta(kv) : createKeyValue(kv)) as KeyValue,
-      unpin: (call) => this.#context.calls.tell({ kind: "cancel", call }),
-      page: (behind, limit) => {
+      createKv: (kv) => (options.keysOnly === true ? createKeyMeta(kv) : createKeyValue(kv)) as KeyValue,
+      unpin: (call) => this.#context.calls.send({ kind: "cancel", call }),
+      page: (cursor, limit) => {
         try {
-          const rest =
-            behind === undefined
+          const remaining =
+            cursor === undefined
               ? interval
               : descending
-                ? { start: interval.start, end: behind.after }
-                : { start: keyAfter(behind.after), end: interval.end };
+                ? { start: interval.start, end: cursor.after }
+                : { start: keyAfter(cursor.after), end: interval.end };
           const { call, reply } = this.#context.calls.range({
             request: {
-              ...rangeRequest(rest, options, false),
+              ...createRangeRequest(remaining, options, false),
               limit,
-              ...(behind === undefined ? {} : { revision: behind.first.revision }),
+              ...(cursor === undefined ? {} : { revision: cursor.first.revision }),
             },
             bytesMax: this.#context.settings.scanPageBytes,
             // The first page pinned the revision, so this node is known to have it.
-            consistency: behind === undefined ? consistency : "eventual",
-            minRevision: behind === undefined ? minRevision : 0,
-            stalenessMsMax: behind === undefined || stalenessMsMax === ANY_STALENESS ? stalenessMsMax : undefined,
-            pin: behind === undefined,
-            pinned: behind?.first.call ?? 0,
+            consistency: cursor === undefined ? consistency : "eventual",
+            minRevision: cursor === undefined ? minRevision : 0,
+            stalenessMsMax: cursor === undefined || stalenessMsMax === ANY_STALENESS ? stalenessMsMax : undefined,
+            pin: cursor === undefined,
+            pinned: cursor?.first.call ?? 0,
             timeoutMs,
           });
           return this.#context.cancellable(options.signal, call, reply);
@@ -264,11 +264,11 @@ class GetWaiter implements ReadWaiter {
     this.#resolve = resolve;
   }
 
-  take(kv: UnpackedKv | undefined): void {
+  onResult(kv: UnpackedKv | undefined): void {
     this.#resolve(kv && createKeyValue(kv));
   }
 
   reject(error: Error): void {
-    this.#resolve(failure(error));
+    this.#resolve(rejectWithCallerStack(error));
   }
 }

@@ -1,9 +1,9 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
-import { aborted } from "../calls/call-context.ts";
+import { abortedError } from "../calls/call-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
-import { failure } from "../caller-stack.ts";
-import { copyOf } from "../calls/calls.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { cloneError } from "../calls/calls.ts";
 import type { KeyMeta, Revision, Scan } from "../kv.ts";
 import type { RangeReply } from "../calls/call-sender.ts";
 
@@ -12,8 +12,8 @@ export interface ScanSource<T> {
    * Reads a page. The first pins its revision; later ones use the revision of `first` and start
    * after the key `after`.
    */
-  page(behind: { readonly first: RangeReply; readonly after: Uint8Array } | undefined, limit: number): Promise<RangeReply>;
-  make(kv: UnpackedKv): T;
+  page(cursor: { readonly first: RangeReply; readonly after: Uint8Array } | undefined, limit: number): Promise<RangeReply>;
+  createKv(kv: UnpackedKv): T;
   /** Releases the revision pinned by the first page. */
   unpin(call: number): void;
   readonly limit: number;
@@ -46,7 +46,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
 
   /** Several callers may await the first page, and each needs an error with its own stack. */
   #firstPage(): Promise<RangeReply> {
-    return this.#first.catch((error: unknown) => failure(copyOf(asEngineError(error))));
+    return this.#first.catch((error: unknown) => rejectWithCallerStack(cloneError(asEngineError(error))));
   }
 
   close(): Promise<void> {
@@ -76,21 +76,24 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     try {
       const first = await this.#firstPage();
       let reply = first;
-      let left = limit === 0 ? Number.POSITIVE_INFINITY : limit;
+      let remaining = limit === 0 ? Number.POSITIVE_INFINITY : limit;
       for (;;) {
         let offset = 0;
-        let last: Uint8Array | undefined;
-        for (let i = 0; i < reply.returned && left > 0; i++) {
+        let lastKey: Uint8Array | undefined;
+        for (let i = 0; i < reply.returned && remaining > 0; i++) {
           if (this.#closed) throw new EngineError("CLOSED", "scan is closed", {});
-          if (signal?.aborted === true) throw aborted(signal, false);
+          if (signal?.aborted === true) throw abortedError(signal, false);
           const kv = decodeKv(reply.kvs, offset);
           offset = kv.next;
-          last = kv.key;
-          left--;
-          yield this.#source.make(kv);
+          lastKey = kv.key;
+          remaining--;
+          yield this.#source.createKv(kv);
         }
-        if (!reply.more || left <= 0 || last === undefined) return;
-        reply = await this.#source.page({ first, after: last.slice() }, left === Number.POSITIVE_INFINITY ? 0 : left);
+        if (!reply.more || remaining <= 0 || lastKey === undefined) return;
+        reply = await this.#source.page(
+          { first, after: lastKey.slice() },
+          remaining === Number.POSITIVE_INFINITY ? 0 : remaining,
+        );
       }
     } finally {
       await this.close();

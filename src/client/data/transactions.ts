@@ -2,15 +2,15 @@
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
-import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
+import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import { needsOfTxn } from "../../core/kv/commands/command-needs.ts";
-import { failure } from "../caller-stack.ts";
-import { namingDenied } from "../calls/account-errors.ts";
+import { txnPermissions } from "../../core/kv/commands/command-needs.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { withDeniedKeys } from "../calls/account-errors.ts";
 import { checkOptions } from "../checks.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
-import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
+import { writeResultTooLargeError, packingError } from "../calls/refusal-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyMeta } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
@@ -60,19 +60,19 @@ export class LocalTransactions {
       return this.#context.cancellable(signal, call, reply).then(({ results }) => {
         const reader = new ResultReader(results);
         reader.next();
-        return resultOf(txn, reader, calls.resultBytesMax);
+        return readTxnResult(txn, reader, calls.resultBytesMax);
       });
     }
     if (signal === undefined) {
       const waiter = new TxnWaiter(txn, calls.resultBytesMax);
-      calls.writes(timeoutMs).txn(packed, isWideTxn(txn));
-      calls.wrote(waiter);
+      calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn));
+      calls.finishWrite(waiter);
       return waiter.promise;
     }
     return this.#context.command(
-      { signal, timeoutMs, explain: (error) => namingDenied(error, () => needsOfTxn(txn)) },
+      { signal, timeoutMs, enrichError: (error) => withDeniedKeys(error, () => txnPermissions(txn)) },
       (batch) => batch.txn(packed, isWideTxn(txn)),
-      (result) => resultOf(txn, result, calls.resultBytesMax),
+      (result) => readTxnResult(txn, result, calls.resultBytesMax),
     );
   }
 }
@@ -90,11 +90,11 @@ class TxnWaiter implements WriteWaiter {
   }
 
   reject(error: EngineError): void {
-    this.#resolve(failure(namingDenied(error, () => needsOfTxn(this.#txn))));
+    this.#resolve(rejectWithCallerStack(withDeniedKeys(error, () => txnPermissions(this.#txn))));
   }
 
-  take(reader: ResultReader): void {
-    this.#resolve(resultOf(this.#txn, reader, this.#resultBytesMax));
+  onResult(reader: ResultReader): void {
+    this.#resolve(readTxnResult(this.#txn, reader, this.#resultBytesMax));
   }
 }
 
@@ -103,13 +103,17 @@ const capture = (resolve: (result: AnyTxnResult | PromiseLike<never>) => void): 
   capturedResolve = resolve;
 };
 
-function resultOf(txn: TxnCommand, reader: ResultReader, resultBytesMax: number): AnyTxnResult {
+function readTxnResult(txn: TxnCommand, reader: ResultReader, resultBytesMax: number): AnyTxnResult {
   const { succeeded, revision } = reader;
   const branch = succeeded ? txn.success : txn.failure;
-  if (!reader.cut) return { succeeded, revision, results: resultsOf(branch, reader.answers()) };
+  if (!reader.truncated) return { succeeded, revision, results: readOpResults(branch, reader.opResults()) };
   const hasWritten = mayWrite(branch);
   const outcome = `transaction executed its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
-  throw answerTooLong(`${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values it read`, resultBytesMax, hasWritten);
+  throw writeResultTooLargeError(
+    `${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values it read`,
+    resultBytesMax,
+    hasWritten,
+  );
 }
 
 function mayWrite(ops: readonly TxnCommandOp[]): boolean {
@@ -118,30 +122,32 @@ function mayWrite(ops: readonly TxnCommandOp[]): boolean {
   );
 }
 
-function resultsOf(ops: readonly TxnCommandOp[], answers: TxnAnswerReader): readonly unknown[] {
+function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): readonly unknown[] {
   return ops.map((op) => {
-    answers.next();
-    const { revision } = answers;
+    reader.next();
+    const { revision } = reader;
     switch (op.kind) {
       case "get": {
-        const kv = answers.kv();
+        const kv = reader.kv();
         return kv === undefined ? undefined : createKeyValue(kv);
       }
       case "put": {
-        const prevKv = answers.kv();
+        const prevKv = reader.kv();
         return { revision, prevKv: prevKv === undefined ? undefined : createKeyValue(prevKv) };
       }
       case "increment":
-        return answers.number;
+        return reader.number;
       case "delete":
-        return { deleted: answers.number, revision, prevKvs: answers.kvs().map(createKeyValue) };
+        return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
       case "range": {
-        const make: (kv: Parameters<typeof createKeyValue>[0]) => KeyMeta = op.request.keysOnly ? createKeyMeta : createKeyValue;
-        return { kvs: answers.kvs().map(make), more: answers.more, count: answers.number, revision };
+        const createKv: (kv: Parameters<typeof createKeyValue>[0]) => KeyMeta = op.request.keysOnly
+          ? createKeyMeta
+          : createKeyValue;
+        return { kvs: reader.kvs().map(createKv), more: reader.more, count: reader.number, revision };
       }
       case "txn": {
-        const { succeeded } = answers;
-        return { succeeded, revision, results: resultsOf(succeeded ? op.txn.success : op.txn.failure, answers) };
+        const { succeeded } = reader;
+        return { succeeded, revision, results: readOpResults(succeeded ? op.txn.success : op.txn.failure, reader) };
       }
     }
   });

@@ -17,7 +17,7 @@ const NEXT: readonly Edit[] = [
     file: "client/data/writes.ts",
     find: 'checkOptions(options, KNOWN_INCREMENT, "options");',
     replace: `if (this.#context.calls.featureLevel < ${NEXT_LEVEL})
-      return this.#context.atLevel(${NEXT_LEVEL}, { timeoutMs: 10_000 }, () => this.increment(key, by, options));`,
+      return this.#context.withFeatureLevel(${NEXT_LEVEL}, { timeoutMs: 10_000 }, () => this.increment(key, by, options));`,
   },
 ];
 
@@ -35,7 +35,7 @@ test("a call that requires a higher feature level does not reach the log until t
   assert.equal((await engine.maintenance.status()).commitIndex, commitIndex);
 
   // This member will start with a log that lacks the new level.
-  const { name } = cluster.engines.find((each) => each !== engine)!;
+  const { name } = cluster.engines.find((candidate) => candidate !== engine)!;
   cluster.link(engine.name, name, "cut");
   await engine.cluster.finishUpgrade();
   await engine.increment("n");

@@ -3,13 +3,13 @@ import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
-import { needsOfWrite } from "../../core/kv/commands/command-needs.ts";
-import { failure } from "../caller-stack.ts";
-import { namingDenied } from "../calls/account-errors.ts";
+import { writePermissions } from "../../core/kv/commands/command-needs.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { withDeniedKeys } from "../calls/account-errors.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
-import { leaseIdOf, namingKey, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
+import { toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
-import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
+import { writeResultTooLargeError, packingError } from "../calls/refusal-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { DeleteOptions, DeleteResult, IncrementOptions, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
 import { createKeyValue } from "../decoded-kv.ts";
@@ -19,7 +19,7 @@ const KNOWN_DELETE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "prevKv"]);
 const KNOWN_SWAP: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs"]);
 const KNOWN_INCREMENT: ReadonlySet<string> = KNOWN_SWAP;
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
 /** One per engine. */
 export class LocalWrites {
@@ -35,20 +35,20 @@ export class LocalWrites {
     options?: PutOptions & { readonly ignoreValue?: true | undefined },
   ): Promise<PutResult> {
     try {
-      if (options !== undefined) return this.#putWith(key, value, options);
+      if (options !== undefined) return this.#putWithOptions(key, value, options);
       const { calls, settings } = this.#context;
       const keyBytes = toKey(key);
       const valueBytes = toValue(value!);
-      calls.writes(settings.timeoutMs).put(keyBytes, valueBytes);
+      calls.beginWrite(settings.timeoutMs).put(keyBytes, valueBytes);
       const waiter = new PutWaiter(key);
-      calls.wrote(waiter);
+      calls.finishWrite(waiter);
       return waiter.promise;
     } catch (error) {
       return Promise.reject(packingError(error) as Error);
     }
   }
 
-  #putWith(
+  #putWithOptions(
     key: Key,
     value: Value | undefined,
     options: PutOptions & { readonly ignoreValue?: true | undefined },
@@ -63,18 +63,21 @@ export class LocalWrites {
       checkFlag(ignoreValue, "ignoreValue");
       if (ignoreValue === true && value !== undefined)
         throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
-      const lease = leaseIdOf(options.lease);
+      const lease = toLeaseId(options.lease);
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
-      const valueBytes = ignoreValue === true ? NOTHING : toValue(value!);
+      const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
       const { resultBytesMax } = this.#context.calls;
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
+        { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
-          if (result.cut)
-            throw answerTooLong(`key was written at revision ${result.revision}, but the previous values`, resultBytesMax);
-          return putResult(result);
+          if (result.truncated)
+            throw writeResultTooLargeError(
+              `key was written at revision ${result.revision}, but the previous values`,
+              resultBytesMax,
+            );
+          return readPutResult(result);
         },
       );
     } catch (error) {
@@ -95,12 +98,15 @@ export class LocalWrites {
         if (key !== undefined) batch.deleteKey(key, { prevKv });
         else batch.deleteRange(interval!, { prevKv });
       };
-      const explain = (error: EngineError): EngineError =>
-        namingDenied(error, () => needsOfWrite(interval ?? Buffer.from(target as Key), true));
-      return this.#context.command({ signal, timeoutMs, explain }, add, (result) => {
+      const enrichError = (error: EngineError): EngineError =>
+        withDeniedKeys(error, () => writePermissions(interval ?? Buffer.from(target as Key), true));
+      return this.#context.command({ signal, timeoutMs, enrichError }, add, (result) => {
         const { deleted, revision } = result;
-        if (result.cut)
-          throw answerTooLong(`${deleted} keys were deleted at revision ${revision}, but their previous values`, resultBytesMax);
+        if (result.truncated)
+          throw writeResultTooLargeError(
+            `${deleted} keys were deleted at revision ${revision}, but their previous values`,
+            resultBytesMax,
+          );
         return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
       });
     } catch (error) {
@@ -114,11 +120,11 @@ export class LocalWrites {
       const { ttlMs, signal } = options;
       checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
       checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-      const lease = leaseIdOf(options.lease);
+      const lease = toLeaseId(options.lease);
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
+        { signal, timeoutMs, enrichError: (error) => enrichWriteError(error, key, lease) },
         (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),
         (result) => result.counter,
       );
@@ -137,14 +143,14 @@ export class LocalWrites {
       checkOptions(options, KNOWN_SWAP, "options");
       const { ttlMs, signal } = options;
       checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
-      const lease = leaseIdOf(options.lease);
+      const lease = toLeaseId(options.lease);
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
       const expectedBytes = expected === undefined ? undefined : toBytes(expected, "expected");
       const valueBytes = toValue(value);
       const add = (batch: CommandBatch): void => batch.compareAndSwap(keyBytes, expectedBytes, valueBytes, { ttlMs, lease });
-      const explain = (error: EngineError): EngineError => explained(error, key, lease);
-      return this.#context.command({ signal, timeoutMs, explain }, add, (result) => result.succeeded);
+      const enrichError = (error: EngineError): EngineError => enrichWriteError(error, key, lease);
+      return this.#context.command({ signal, timeoutMs, enrichError }, add, (result) => result.succeeded);
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -152,8 +158,8 @@ export class LocalWrites {
 }
 
 /** Names the key in the error of a write to one key. */
-function explained(error: EngineError, key: Key, lease?: string): EngineError {
-  return namingDenied(namingKey(error, key), () => needsOfWrite(Buffer.from(key), true, lease));
+function enrichWriteError(error: EngineError, key: Key, lease?: string): EngineError {
+  return withDeniedKeys(withKeyName(error, key), () => writePermissions(Buffer.from(key), true, lease));
 }
 
 /** Settles one put. A class, to avoid allocating closures for each of possibly a million puts. */
@@ -167,11 +173,11 @@ class PutWaiter implements WriteWaiter {
   }
 
   reject(error: EngineError): void {
-    this.#resolve(failure(explained(error, this.#key)));
+    this.#resolve(rejectWithCallerStack(enrichWriteError(error, this.#key)));
   }
 
-  take(reader: ResultReader): void {
-    this.#resolve(putResult(reader));
+  onResult(reader: ResultReader): void {
+    this.#resolve(readPutResult(reader));
   }
 }
 
@@ -180,7 +186,7 @@ const capture = (resolve: (result: PutResult | PromiseLike<never>) => void): voi
   capturedResolve = resolve;
 };
 
-function putResult(reader: ResultReader): PutResult {
+function readPutResult(reader: ResultReader): PutResult {
   const prevKv = reader.prevKv();
   return { revision: reader.revision, prevKv: prevKv === undefined ? undefined : createKeyValue(prevKv) };
 }

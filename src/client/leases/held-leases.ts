@@ -4,9 +4,9 @@
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { Timer } from "../../host/clock.ts";
-import { AppPulse } from "../../node/data/application-pulse.ts";
-import type { HeldSlot, Moment } from "../../node/data/lease-deadline.ts";
-import type { EngineContext } from "../calls/call-context.ts";
+import { AppHeartbeat } from "../../node/data/application-pulse.ts";
+import type { LeaseDeadline, ClockReading } from "../../node/data/lease-deadline.ts";
+import type { ClientContext } from "../calls/call-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 import { LocalLease } from "./kept-lease.ts";
@@ -15,36 +15,36 @@ import { LocalLease } from "./kept-lease.ts";
  * Maximum interval between the application thread's pulses. Shortened to a quarter of the smallest
  * lag that any holder allows.
  */
-const PULSE_MS_MAX = 1_000;
+const APP_PULSE_INTERVAL_MS_MAX = 1_000;
 
 interface GrantedLease {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  readonly slot: HeldSlot;
-  readonly sent: Moment;
+  readonly slot: LeaseDeadline;
+  readonly sentAt: ClockReading;
   readonly keepAlive: boolean;
   readonly appLagMsMax: number;
   /** Undefined for the application. */
   readonly caller: Caller | undefined;
-  readonly renew: (options: CallOptions) => Promise<{ readonly ttlMs: number; readonly sent: Moment }>;
+  readonly renew: (options: CallOptions) => Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;
   readonly revoke: (options: CallOptions) => Promise<void>;
 }
 
 /** One per engine. */
 export class HeldLeases {
-  readonly #context: EngineContext;
-  readonly #pulse = new AppPulse();
-  readonly #kept = new Map<number, LocalLease>();
+  readonly #context: ClientContext;
+  readonly #pulse = new AppHeartbeat();
+  readonly #keptAlive = new Map<number, LocalLease>();
   #pulseTimer: Timer | undefined;
-  #pulseMs = PULSE_MS_MAX;
+  #pulseMs = APP_PULSE_INTERVAL_MS_MAX;
 
-  constructor(context: EngineContext) {
+  constructor(context: ClientContext) {
     this.#context = context;
   }
 
   /** Number of kept-alive leases. */
   get count(): number {
-    return this.#kept.size;
+    return this.#keptAlive.size;
   }
 
   /** Immediately notifies the node of the leases registered by hold(). */
@@ -53,73 +53,73 @@ export class HeldLeases {
   }
 
   hold(lease: GrantedLease): Lease {
-    const { id, ttlMs, slot, sent, keepAlive, appLagMsMax, caller, renew, revoke } = lease;
+    const { id, ttlMs, slot, sentAt, keepAlive, appLagMsMax, caller, renew, revoke } = lease;
     const { calls, clock } = this.#context;
-    const keep = keepAlive && !this.#context.ended ? calls.newId() : undefined;
-    const held = new LocalLease({
+    const keepAliveId = keepAlive && !this.#context.isClosed ? calls.newId() : undefined;
+    const handle = new LocalLease({
       id,
       ttlMs,
       slot,
       clock,
       renew,
       revoke,
-      letGo: () => {
-        if (keep === undefined || !this.#kept.delete(keep)) return;
-        calls.tell({ kind: "cancel", call: keep });
-        if (this.#kept.size === 0) this.#stopPulse();
+      stopKeepAlive: () => {
+        if (keepAliveId === undefined || !this.#keptAlive.delete(keepAliveId)) return;
+        calls.send({ kind: "cancel", call: keepAliveId });
+        if (this.#keptAlive.size === 0) this.#stopPulse();
       },
     });
-    if (keep === undefined) return held;
-    this.#kept.set(keep, held);
-    this.#pulse.stamp(clock.now());
+    if (keepAliveId === undefined) return handle;
+    this.#keptAlive.set(keepAliveId, handle);
+    this.#pulse.beat(clock.now());
     this.#pulseMs = Math.min(this.#pulseMs, appLagMsMax / 4);
     this.#startPulse();
     const { buffer } = this.#pulse;
-    calls.tell({
-      kind: "keep",
-      call: keep,
+    calls.send({
+      kind: "keepAlive",
+      call: keepAliveId,
       lease: id,
       ttlMs,
-      sentAt: sent.now,
+      sentAt: sentAt.now,
       appLagMsMax,
       slot: slot.buffer,
       pulse: buffer,
       caller,
     });
-    return held;
+    return handle;
   }
 
   /** Posting a message also proves that this thread is alive. */
   onPost(): void {
-    if (this.#kept.size > 0) this.#pulse.stamp(this.#context.clock.now());
+    if (this.#keptAlive.size > 0) this.#pulse.beat(this.#context.clock.now());
   }
 
-  onLost(keep: number): void {
-    const held = this.#kept.get(keep);
-    this.#kept.delete(keep);
-    if (this.#kept.size === 0) this.#stopPulse();
-    held?.onLost();
+  onLost(keepAliveId: number): void {
+    const handle = this.#keptAlive.get(keepAliveId);
+    this.#keptAlive.delete(keepAliveId);
+    if (this.#keptAlive.size === 0) this.#stopPulse();
+    handle?.onLost();
   }
 
   /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
-  end(): void {
+  close(): void {
     this.#stopPulse();
-    const kept = [...this.#kept.values()];
-    this.#kept.clear();
-    for (const held of kept) held.onEngineClosed();
+    const leases = [...this.#keptAlive.values()];
+    this.#keptAlive.clear();
+    for (const handle of leases) handle.onEngineClosed();
   }
 
   #startPulse(): void {
-    this.#pulseTimer ??= this.#setPulse();
+    this.#pulseTimer ??= this.#schedulePulse();
   }
 
-  #setPulse(): Timer {
+  #schedulePulse(): Timer {
     const timer = this.#context.clock.setTimer(this.#pulseMs, () => {
-      this.#pulse.stamp(this.#context.clock.now());
+      this.#pulse.beat(this.#context.clock.now());
       // While the machine is suspended, only the wall clock advances, and timers ignore it, so
       // check leases near expiry here.
-      for (const held of this.#kept.values()) held.checkIfShort(2 * PULSE_MS_MAX);
-      this.#pulseTimer = this.#kept.size > 0 ? this.#setPulse() : undefined;
+      for (const handle of this.#keptAlive.values()) handle.checkIfExpiring(2 * APP_PULSE_INTERVAL_MS_MAX);
+      this.#pulseTimer = this.#keptAlive.size > 0 ? this.#schedulePulse() : undefined;
     });
     timer.unref?.();
     return timer;
@@ -128,6 +128,6 @@ export class HeldLeases {
   #stopPulse(): void {
     this.#pulseTimer?.cancel();
     this.#pulseTimer = undefined;
-    this.#pulseMs = PULSE_MS_MAX;
+    this.#pulseMs = APP_PULSE_INTERVAL_MS_MAX;
   }
 }

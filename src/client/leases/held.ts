@@ -5,21 +5,21 @@
  */
 import { EngineError, type ErrorDetails } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { momentOf, type HeldSlot } from "../../node/data/lease-deadline.ts";
+import { readClocks, type LeaseDeadline } from "../../node/data/lease-deadline.ts";
 
 /** Implements the members of Held, except those that release it. */
-export class HeldSignals {
-  readonly slot: HeldSlot;
+export class HoldDeadline {
+  readonly slot: LeaseDeadline;
   readonly #clock: Clock;
   readonly #details: ErrorDetails["LOST"];
   readonly #controller = new AbortController();
   #timer: Timer | undefined;
 
   /** The deadline in `slot` must already be set. `details` identifies the resource in the LOST error. */
-  constructor(parts: { readonly slot: HeldSlot; readonly clock: Clock; readonly details: ErrorDetails["LOST"] }) {
-    this.slot = parts.slot;
-    this.#clock = parts.clock;
-    this.#details = parts.details;
+  constructor(deps: { readonly slot: LeaseDeadline; readonly clock: Clock; readonly details: ErrorDetails["LOST"] }) {
+    this.slot = deps.slot;
+    this.#clock = deps.clock;
+    this.#details = deps.details;
     this.check();
   }
 
@@ -32,11 +32,11 @@ export class HeldSignals {
   }
 
   remainingMs(): number {
-    return this.isLost ? 0 : this.slot.remainingMs(momentOf(this.#clock));
+    return this.isLost ? 0 : this.slot.remainingMs(readClocks(this.#clock));
   }
 
   throwIfLost(): void {
-    if (this.remainingMs() === 0) this.end(undefined);
+    if (this.remainingMs() === 0) this.markLost(undefined);
     if (this.isLost) throw this.lostError(this.#reason);
   }
 
@@ -47,7 +47,7 @@ export class HeldSignals {
     if (this.isLost) return;
     const remainingMs = this.remainingMs();
     if (remainingMs === 0) {
-      this.end(undefined);
+      this.markLost(undefined);
       return;
     }
     this.#timer = this.#clock.setTimer(remainingMs, () => this.check());
@@ -58,11 +58,11 @@ export class HeldSignals {
    * Marks the resource as lost regardless of the deadline. The default `reason` is that it was not
    * renewed in time. Only the first call has any effect.
    */
-  end(reason: string | undefined): void {
+  markLost(reason: string | undefined): void {
     if (this.isLost) return;
     this.#timer?.cancel();
     this.#timer = undefined;
-    this.slot.lose();
+    this.slot.markLost();
     this.#reason = reason ?? "not renewed in time";
     this.#controller.abort(this.lostError(this.#reason));
   }

@@ -1,83 +1,83 @@
 /** The holder's handle on a lease. leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { HeldSlot, Moment } from "../../node/data/lease-deadline.ts";
+import type { LeaseDeadline, ClockReading } from "../../node/data/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
-import { LEASE_CLOSE_MS, type Lease } from "../lease.ts";
-import { HeldSignals } from "./held.ts";
+import { LEASE_CLOSE_TIMEOUT_MS, type Lease } from "../lease.ts";
+import { HoldDeadline } from "./held.ts";
 
-export interface LocalLeaseParts {
+export interface LocalLeaseDependencies {
   readonly id: LeaseId;
   readonly ttlMs: number;
   /** Its deadline is already set. */
-  readonly slot: HeldSlot;
+  readonly slot: LeaseDeadline;
   readonly clock: Clock;
-  renew(options: CallOptions): Promise<{ readonly ttlMs: number; readonly sent: Moment }>;
+  renew(options: CallOptions): Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }>;
   revoke(options: CallOptions): Promise<void>;
   /** Stops the keep-alives. */
-  letGo(): void;
+  stopKeepAlive(): void;
 }
 
 export class LocalLease implements Lease {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  readonly #parts: LocalLeaseParts;
-  readonly #holding: HeldSignals;
+  readonly #deps: LocalLeaseDependencies;
+  readonly #deadline: HoldDeadline;
   #closing: Promise<void> | undefined;
 
-  constructor(parts: LocalLeaseParts) {
-    const { id, ttlMs, slot, clock } = parts;
+  constructor(deps: LocalLeaseDependencies) {
+    const { id, ttlMs, slot, clock } = deps;
     this.id = id;
     this.ttlMs = ttlMs;
-    this.#parts = parts;
-    this.#holding = new HeldSignals({ slot, clock, details: { what: "lease", name: id } });
+    this.#deps = deps;
+    this.#deadline = new HoldDeadline({ slot, clock, details: { what: "lease", name: id } });
   }
 
   get signal(): AbortSignal {
-    return this.#holding.signal;
+    return this.#deadline.signal;
   }
 
   /** For locks and leaderships built on this lease. */
-  get holding(): HeldSignals {
-    return this.#holding;
+  get deadline(): HoldDeadline {
+    return this.#deadline;
   }
 
   remainingMs(): number {
-    return this.#holding.remainingMs();
+    return this.#deadline.remainingMs();
   }
 
   throwIfLost(): void {
-    this.#holding.throwIfLost();
+    this.#deadline.throwIfLost();
   }
 
   async renew(options: CallOptions = {}): Promise<{ readonly ttlMs: number }> {
     this.throwIfLost();
     try {
-      const { ttlMs, sent } = await this.#parts.renew(options);
-      this.#parts.slot.raise(sent, ttlMs);
-      this.#holding.check();
+      const { ttlMs, sentAt } = await this.#deps.renew(options);
+      this.#deps.slot.extend(sentAt, ttlMs);
+      this.#deadline.check();
       this.throwIfLost();
       return { ttlMs };
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
       this.onLost();
-      throw this.#holding.lostError("not found in the cluster");
+      throw this.#deadline.lostError("not found in the cluster");
     }
   }
 
   async revoke(options: CallOptions = {}): Promise<void> {
     // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
-    this.#parts.letGo();
-    this.#holding.end("revoked by its holder");
+    this.#deps.stopKeepAlive();
+    this.#deadline.markLost("revoked by its holder");
     try {
-      await this.#parts.revoke(options);
+      await this.#deps.revoke(options);
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }
   }
 
   abandon(): void {
-    this.#parts.letGo();
+    this.#deps.stopKeepAlive();
   }
 
   close(): Promise<void> {
@@ -91,7 +91,7 @@ export class LocalLease implements Lease {
 
   async #close(): Promise<void> {
     try {
-      await this.revoke({ timeoutMs: LEASE_CLOSE_MS });
+      await this.revoke({ timeoutMs: LEASE_CLOSE_TIMEOUT_MS });
     } catch {
       // With no more keep-alives, the lease will expire.
     }
@@ -102,16 +102,16 @@ export class LocalLease implements Lease {
    * passed.
    */
   onLost(): void {
-    this.#parts.letGo();
-    this.#holding.end("expired or revoked");
+    this.#deps.stopKeepAlive();
+    this.#deadline.markLost("expired or revoked");
   }
 
   onEngineClosed(): void {
-    this.#holding.end("engine was closed");
+    this.#deadline.markLost("engine was closed");
   }
 
-  /** Checks the deadline if at most `ms` remain. */
-  checkIfShort(ms: number): void {
-    if (this.#holding.remainingMs() <= ms) this.#holding.check();
+  /** Checks the deadline if at most `withinMs` remain. */
+  checkIfExpiring(withinMs: number): void {
+    if (this.#deadline.remainingMs() <= withinMs) this.#deadline.check();
   }
 }

@@ -1,12 +1,12 @@
 /** Implements the lease calls. Leases held by this application are tracked in held-leases.ts. */
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
-import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
+import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
-import { HeldSlot, momentOf, type Moment } from "../../node/data/lease-deadline.ts";
+import { LeaseDeadline, readClocks, type ClockReading } from "../../node/data/lease-deadline.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
-import { leaseIdOf } from "../calls/arguments.ts";
+import { toLeaseId } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
@@ -17,21 +17,21 @@ const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
 
 /** Maximum number of kept-alive leases per engine. */
-export const KEPT_LEASES_MAX = 100_000;
-const APP_LAG_MS_MAX = 30_000;
+export const KEEP_ALIVE_LEASES_MAX = 100_000;
+const APP_LAG_MS_DEFAULT = 30_000;
 const APP_LAG_MS_MIN = 10;
 /** Random IDs practically never collide, so a few attempts suffice. */
-const DRAWS_MAX = 4;
+const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 
 /** One per engine and one per user client. */
 export class LocalLeases implements Leases {
   readonly #context: SenderContext;
   readonly #random: Random;
-  readonly #held: HeldLeases;
+  readonly #heldLeases: HeldLeases;
   readonly #caller: Caller | undefined;
 
-  constructor(context: SenderContext, random: Random, held: HeldLeases, caller?: Caller) {
-    this.#held = held;
+  constructor(context: SenderContext, random: Random, heldLeases: HeldLeases, caller?: Caller) {
+    this.#heldLeases = heldLeases;
     this.#caller = caller;
     this.#context = context;
     this.#random = random;
@@ -39,8 +39,8 @@ export class LocalLeases implements Leases {
 
   async lease(options: Partial<LeaseOptions> = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
-    const { ttlMs, keepAlive = true, appLagMsMax = APP_LAG_MS_MAX, signal } = options;
-    const chosen = options.id === undefined ? undefined : leaseIdOf(options.id);
+    const { ttlMs, keepAlive = true, appLagMsMax = APP_LAG_MS_DEFAULT, signal } = options;
+    const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
     checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
@@ -51,66 +51,67 @@ export class LocalLeases implements Leases {
         "ttlMs",
         `must be at least ${settings.keptTtlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
       );
-    if (keepAlive && this.#held.count >= KEPT_LEASES_MAX) {
-      throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEPT_LEASES_MAX})`, {
-        limit: "keptLeases",
-        max: KEPT_LEASES_MAX,
+    if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
+      throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`, {
+        limit: "keepAliveLeases",
+        max: KEEP_ALIVE_LEASES_MAX,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
     }
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const until = clock.now() + timeoutMs;
-    const slot = new HeldSlot();
+    const deadline = clock.now() + timeoutMs;
+    const slot = new LeaseDeadline();
     try {
       // Writes share a batch only if their timeouts are equal, so the grant gets the full timeout.
-      const granted = await this.#grant(chosen, ttlMs, timeoutMs, signal);
-      slot.raise(granted.sent, ttlMs);
-      let { sent } = granted;
-      if (slot.remainingMs(momentOf(clock)) < ttlMs / 3) {
+      const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
+      slot.extend(granted.sentAt, ttlMs);
+      let { sentAt } = granted;
+      if (slot.remainingMs(readClocks(clock)) < ttlMs / 3) {
         // The response was slow, perhaps because of a failover. Nothing relies on the lease yet, so
         // restart its TTL.
-        sent = momentOf(clock);
-        await this.#renew(granted.id, Math.max(1, until - clock.now()), signal);
-        slot.raise(sent, ttlMs);
+        sentAt = readClocks(clock);
+        await this.#renew(granted.id, Math.max(1, deadline - clock.now()), signal);
+        slot.extend(sentAt, ttlMs);
       }
       const { id } = granted;
-      const lease = this.#held.hold({
+      const lease = this.#heldLeases.hold({
         id,
         ttlMs,
         slot,
-        sent,
+        sentAt,
         keepAlive,
         appLagMsMax,
         caller: this.#caller,
-        renew: (more) => this.renewSent(id, more),
-        revoke: (more) => this.revoke(id, more),
+        renew: (callOptions) => this.renewWithSendTime(id, callOptions),
+        revoke: (callOptions) => this.revoke(id, callOptions),
       });
       // The node must learn of the lease before the caller can block this thread. The await lets
       // leases granted together share one message.
       await Promise.resolve();
-      if (keepAlive) this.#held.flush();
+      if (keepAlive) this.#heldLeases.flush();
       return lease;
     } catch (error) {
-      throw namingLimit(error, timeoutMs);
+      throw withOverallTimeout(error, timeoutMs);
     }
   }
 
   async #grant(
-    chosen: LeaseId | undefined,
+    requestedId: LeaseId | undefined,
     ttlMs: number,
     timeoutMs: number,
     signal: AbortSignal | undefined,
-  ): Promise<{ readonly id: LeaseId; readonly sent: Moment }> {
+  ): Promise<{ readonly id: LeaseId; readonly sentAt: ClockReading }> {
     const { clock } = this.#context;
-    for (let draw = 1; ; draw++) {
-      const id = chosen ?? randomLeaseId(this.#random);
-      const sent = momentOf(clock);
+    for (let attempt = 1; ; attempt++) {
+      const id = requestedId ?? randomLeaseId(this.#random);
+      const sentAt = readClocks(clock);
       try {
         // oxlint-disable-next-line no-await-in-loop -- another id only once this one is refused
         await this.#context.command({ signal, timeoutMs }, (batch) => batch.grantLease(id, ttlMs));
-        return { id, sent };
+        return { id, sentAt };
       } catch (error) {
-        if (chosen !== undefined || draw === DRAWS_MAX || !EngineError.is(error, "ALREADY_EXISTS")) throw error;
+        if (requestedId !== undefined || attempt === CLIENT_LEASE_ID_ATTEMPTS_MAX || !EngineError.is(error, "ALREADY_EXISTS"))
+          throw error;
       }
     }
   }
@@ -120,33 +121,33 @@ export class LocalLeases implements Leases {
     const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
     const { call, reply } = this.#context.calls.leases(timeoutMs);
     const { count, idHigh, idLow } = await this.#context.cancellable(options.signal, call, reply);
-    return Array.from({ length: count }, (_, at) => leaseFromWords(idHigh[at]!, idLow[at]!)!);
+    return Array.from({ length: count }, (_, i) => leaseFromWords(idHigh[i]!, idLow[i]!)!);
   }
 
   async get(id: LeaseId, options: CallOptions & { readonly keys?: boolean | undefined } = {}): Promise<LeaseInfo | undefined> {
     checkOptions(options, KNOWN_GET, "options");
     const { keys = false, signal } = options;
     checkFlag(keys, "keys");
-    const lease = leaseIdOf(id);
+    const lease = toLeaseId(id);
     const { call, reply } = this.#context.calls.lease(lease, keys, this.#context.timeout(options.timeoutMs, signal));
-    const { found } = await this.#context.cancellable(signal, call, reply);
-    if (found === undefined) return undefined;
-    const { ttlMs, remainingMs } = found;
-    return { id: lease, ttlMs, remainingMs, keys: unpackLeaseKeys(found.keys, found.count).map((key) => new Uint8Array(key)) };
+    const { info } = await this.#context.cancellable(signal, call, reply);
+    if (info === undefined) return undefined;
+    const { ttlMs, remainingMs } = info;
+    return { id: lease, ttlMs, remainingMs, keys: unpackLeaseKeys(info.keys, info.count).map((key) => new Uint8Array(key)) };
   }
 
   async renew(id: LeaseId, options: CallOptions = {}): Promise<{ readonly ttlMs: number }> {
-    const { ttlMs } = await this.renewSent(leaseIdOf(id), options);
+    const { ttlMs } = await this.renewWithSendTime(toLeaseId(id), options);
     return { ttlMs };
   }
 
   /** Like renew(), but also returns when the keep-alive was sent. */
-  async renewSent(id: LeaseId, options: CallOptions): Promise<{ readonly ttlMs: number; readonly sent: Moment }> {
+  async renewWithSendTime(id: LeaseId, options: CallOptions): Promise<{ readonly ttlMs: number; readonly sentAt: ClockReading }> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const sent = momentOf(this.#context.clock);
-    return { ttlMs: await this.#renew(id, timeoutMs, signal), sent };
+    const sentAt = readClocks(this.#context.clock);
+    return { ttlMs: await this.#renew(id, timeoutMs, signal), sentAt };
   }
 
   async #renew(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
@@ -162,7 +163,7 @@ export class LocalLeases implements Leases {
   async revoke(id: LeaseId, options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
-    const lease = leaseIdOf(id);
+    const lease = toLeaseId(id);
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     await this.#context.command({ signal, timeoutMs }, (batch) => batch.revokeLease(lease));
   }

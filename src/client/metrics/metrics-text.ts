@@ -2,7 +2,7 @@
  * Renders metrics in the Prometheus text format, version 0.0.4. It holds no state: values are
  * counted at their source and read at scrape time.
  */
-import { CALL_TIME_BUCKETS_MS, type CallTimes } from "../../core/time-histogram.ts";
+import { LATENCY_BUCKETS_MS, type LatencyCounts } from "../../core/time-histogram.ts";
 
 export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -36,20 +36,20 @@ export function counter(name: string, help: string, value: number | undefined): 
 }
 
 /** Renders an info-style gauge: always 1, with the information in its labels. */
-export function labelled(name: string, help: string, labels: MetricSample["labels"]): string {
+export function infoGauge(name: string, help: string, labels: MetricSample["labels"]): string {
   return metric("gauge", name, help, [{ labels, value: 1 }]);
 }
 
 /** Converts precomputed call latencies to histogram samples. */
-export function histogram(name: string, times: CallTimes, labels: Readonly<Record<string, string>>): readonly MetricSample[] {
-  let below = 0;
+export function histogram(name: string, times: LatencyCounts, labels: Readonly<Record<string, string>>): readonly MetricSample[] {
+  let cumulativeCount = 0;
   const buckets = times.buckets.map((count, bucket) => {
-    below += count;
-    const boundMs = CALL_TIME_BUCKETS_MS[bucket];
+    cumulativeCount += count;
+    const upperBoundMs = LATENCY_BUCKETS_MS[bucket];
     return {
       metricName: `${name}_bucket`,
-      labels: { ...labels, le: boundMs === undefined ? "+Inf" : String(boundMs / 1e3) },
-      value: below,
+      labels: { ...labels, le: upperBoundMs === undefined ? "+Inf" : String(upperBoundMs / 1e3) },
+      value: cumulativeCount,
     };
   });
   const sum = { metricName: `${name}_sum`, labels, value: times.sumMs / 1e3 };

@@ -30,7 +30,7 @@ async function withEngine(run: (engine: Engine) => Promise<void>): Promise<void>
   }
 }
 
-async function eventsOf(watch: Watch, count: number): Promise<number> {
+async function countEvents(watch: Watch, count: number): Promise<number> {
   let seen = 0;
   for await (const batch of watch) {
     if (batch.kind === "events") seen += batch.events.length;
@@ -44,18 +44,18 @@ test("an attached engine can write, read, scan and back up the first engine's da
     const attached = await attachEngine(createEngineHandle(engine));
     assert.equal(attached.memberId, engine.memberId);
     await Promise.all(Array.from({ length: 200 }, (_, i) => (i % 2 === 0 ? engine : attached).put(`k${i}`, `v${i}`)));
-    for (const each of [engine, attached]) {
+    for (const client of [engine, attached]) {
       for (const consistency of ["linearizable", "lease", "eventual"] as const)
-        assert.equal((await each.get("k7", { consistency }))?.text(), "v7");
-      assert.equal((await each.range({ prefix: "k" })).kvs.length, 200);
+        assert.equal((await client.get("k7", { consistency }))?.text(), "v7");
+      assert.equal((await client.range({ prefix: "k" })).kvs.length, 200);
       let scanned = 0;
-      for await (const _ of each.scan({ prefix: "k" })) scanned++;
+      for await (const _ of client.scan({ prefix: "k" })) scanned++;
       assert.equal(scanned, 200);
-      assert.equal((await each.members()).members.length, 1);
-      assert.ok(each.isLeader());
+      assert.equal((await client.members()).members.length, 1);
+      assert.ok(client.isLeader());
     }
     let bytes = 0;
-    for await (const piece of attached.maintenance.backup()) bytes += piece.byteLength;
+    for await (const chunk of attached.maintenance.backup()) bytes += chunk.byteLength;
     assert.ok(bytes > 200);
     await attached.close();
     await assert.rejects(attached.get("k7"), { code: "CLOSED" });
@@ -66,13 +66,15 @@ test("an attached engine can write, read, scan and back up the first engine's da
 test("watches on attached engines receive every event, and all engines can read data added later", async () => {
   await withEngine(async (engine) => {
     const engines = [engine, await attachEngine(createEngineHandle(engine)), await attachEngine(createEngineHandle(engine))];
-    const watches = engines.flatMap((each) => Array.from({ length: 30 }, () => each.watch({ prefix: "k" }, { fromRevision: 1 })));
-    const seen = watches.map((watch) => eventsOf(watch, 2_000));
+    const watches = engines.flatMap((client) =>
+      Array.from({ length: 30 }, () => client.watch({ prefix: "k" }, { fromRevision: 1 })),
+    );
+    const seen = watches.map((watch) => countEvents(watch, 2_000));
     const value = "x".repeat(2_000);
     await Promise.all(Array.from({ length: 2_000 }, (_, i) => engines[i % 3]!.put(`k${i}`, value)));
     assert.deepEqual(new Set(await Promise.all(seen)), new Set([2_000]));
-    for (const each of engines) assert.equal((await each.get("k1999", { consistency: "eventual" }))?.value.byteLength, 2_000);
-    for (const each of engines.slice(1)) await each.close();
+    for (const client of engines) assert.equal((await client.get("k1999", { consistency: "eventual" }))?.value.byteLength, 2_000);
+    for (const client of engines.slice(1)) await client.close();
   });
 });
 
@@ -81,14 +83,14 @@ test("an attached engine keeps its lease alive until it is closed", async () => 
     const attached = await attachEngine(createEngineHandle(engine));
     const lease = await attached.lease({ ttlMs: 1_500 });
     await attached.put("held", "1", { lease });
-    const unkept = await engine.lease({ ttlMs: 4_500, keepAlive: false });
-    await engine.put("unkept", "1", { lease: unkept });
-    const gone = engine.watch("held", { only: "deletes" });
+    const unrenewed = await engine.lease({ ttlMs: 4_500, keepAlive: false });
+    await engine.put("unkept", "1", { lease: unrenewed });
+    const deletions = engine.watch("held", { only: "deletes" });
     // By now, three times its TTL has elapsed.
-    assert.equal(await eventsOf(engine.watch("unkept", { only: "deletes" }), 1), 1);
+    assert.equal(await countEvents(engine.watch("unkept", { only: "deletes" }), 1), 1);
     assert.equal((await engine.get("held"))?.text(), "1");
     await attached.close();
-    assert.equal(await eventsOf(gone, 1), 1);
+    assert.equal(await countEvents(deletions, 1), 1);
   });
 });
 
@@ -99,10 +101,10 @@ test("closing the first engine closes all attached engines, with their calls and
     await engine.waitReady({ timeoutMs: 20_000 });
     const attached = await attachEngine(createEngineHandle(engine));
     const watch = attached.watch("k");
-    const ended = assert.rejects(eventsOf(watch, 1), { code: "CLOSED" });
+    const rejection = assert.rejects(countEvents(watch, 1), { code: "CLOSED" });
     await attached.put("other", "1");
     await engine.close();
-    await ended;
+    await rejection;
     await assert.rejects(attached.get("k"), { code: "CLOSED" });
     assert.equal(attached.state.kind, "closed");
     await attached.close();
@@ -123,7 +125,7 @@ test("at most 64 engines can be attached, and closing one frees its slot", async
     assert.equal((await next.get("k"))?.text(), "1");
     await next.put("k", "2");
     assert.equal((await attached[63]!.get("k"))?.text(), "2");
-    await Promise.all([next, ...attached].map((each) => each.close()));
+    await Promise.all([next, ...attached].map((client) => client.close()));
   });
 });
 
@@ -166,12 +168,12 @@ test("terminating an attached engine's thread ends its leases, and the node keep
     });
     await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));
     assert.equal((await engine.get("thread"))?.text(), "here");
-    const gone = engine.watch("thread", { only: "deletes" });
-    const heard = new Promise((resolve) => worker.once("message", resolve));
+    const deletions = engine.watch("thread", { only: "deletes" });
+    const received = new Promise((resolve) => worker.once("message", resolve));
     await engine.put("w", "1");
-    assert.equal(await heard, "events");
+    assert.equal(await received, "events");
     await worker.terminate();
-    assert.equal(await eventsOf(gone, 1), 1);
+    assert.equal(await countEvents(deletions, 1), 1);
     await engine.put("w", "2");
   });
 });

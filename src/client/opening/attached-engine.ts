@@ -11,16 +11,16 @@ import type { MessagePort } from "node:worker_threads";
 import { EngineError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { openAttachedPort } from "../../node/threads/attached-port.ts";
-import { linkAuditLog } from "../audit/audit-writer.ts";
+import { attachAuditLog } from "../audit/audit-writer.ts";
 import type { Engine } from "../engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
-import { openLocalEngine } from "./local-engine.ts";
+import { openEmbeddedEngine } from "./local-engine.ts";
 
 /** The handle that another thread passes to attachEngine: plain data plus ports that must be transferred. */
 export interface EngineHandle {
   readonly port: MessagePort;
-  readonly settings: Omit<EngineSettings, "log" | "linkCertificate">;
+  readonly settings: Omit<EngineSettings, "log" | "peerCertificate">;
 }
 
 /**
@@ -40,17 +40,17 @@ export function createEngineHandle(engine: Engine): EngineHandle {
       server: "engine",
     });
   }
-  if (internals.context.ended) throw new EngineError("CLOSED", "engine is closed", {});
+  if (internals.context.isClosed) throw new EngineError("CLOSED", "engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
-  const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.settings;
-  const { audit } = internals.gate;
-  const meterMemory = internals.gate.throttle.meters.memory;
-  return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && linkAuditLog(audit) } };
+  const { log: _, peerCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.settings;
+  const { audit } = internals.authCache;
+  const meterMemory = internals.authCache.rateLimiter.meters.memory;
+  return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };
 }
 
 /** Returns a handle's ports, for the transfer list. */
-export function portsOf({ port, settings }: EngineHandle): MessagePort[] {
+export function getHandleTransferList({ port, settings }: EngineHandle): MessagePort[] {
   return settings.audit?.link === undefined ? [port] : [port, settings.audit.link.port];
 }
 
@@ -59,5 +59,9 @@ export function portsOf({ port, settings }: EngineHandle): MessagePort[] {
  * and with CLOSED or UNAVAILABLE if the node stops or has failed.
  */
 export function attachEngine({ port, settings }: EngineHandle): Promise<Engine> {
-  return openLocalEngine(openAttachedPort(port), createNodeClock(), { ...settings, log: undefined, linkCertificate: undefined });
+  return openEmbeddedEngine(openAttachedPort(port), createNodeClock(), {
+    ...settings,
+    log: undefined,
+    peerCertificate: undefined,
+  });
 }

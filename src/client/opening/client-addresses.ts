@@ -27,14 +27,14 @@ export class ClientAddresses {
   add(addresses: readonly string[]): () => void {
     const list = addresses.filter(isClientAddress);
     this.#lists.add(list);
-    this.#tell();
+    this.#advertise();
     return () => {
-      if (this.#lists.delete(list) && this.#lists.size > 0) this.#tell();
+      if (this.#lists.delete(list) && this.#lists.size > 0) this.#advertise();
     };
   }
 
-  #tell(): void {
+  #advertise(): void {
     const clientAddresses = [...new Set([...this.#lists].flat())].slice(0, CLIENT_ADDRESSES_MAX);
-    this.#calls.tell({ kind: "announce", clientAddresses });
+    this.#calls.send({ kind: "announce", clientAddresses });
   }
 }

@@ -7,7 +7,7 @@ import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
  * Returns the error that opening the directory would fail with, or undefined if it is free. The
  * directory must exist. Rejects with DISK_FAILED.
  */
-export async function directoryInUse(dataDir: string): Promise<EngineError<"IN_USE"> | undefined> {
+export async function checkDirectoryInUse(dataDir: string): Promise<EngineError<"IN_USE"> | undefined> {
   try {
     (await lockDataDirectory(dataDir, createNodeRandom())).release();
     return undefined;

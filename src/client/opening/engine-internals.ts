@@ -3,36 +3,36 @@
  * commands and responses. Not public API.
  */
 import type { NodePort } from "../../node/context/boundary.ts";
-import type { EngineContext } from "../calls/call-context.ts";
-import type { Certificates } from "../certificates/certificates.ts";
+import type { ClientContext } from "../calls/call-context.ts";
+import type { CertificateManager } from "../certificates/certificates.ts";
 import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "../engine.ts";
-import type { EngineStatus } from "../cluster/state-and-members.ts";
+import type { StatusTracker } from "../cluster/state-and-members.ts";
 import type { LocalReads } from "../data/reads.ts";
 import type { Scope } from "../recipes/scope.ts";
 import type { LocalWatches } from "../watches/watches.ts";
-import type { Gate } from "../auth/gate.ts";
+import type { AuthCache } from "../auth/gate.ts";
 import type { HeldLeases } from "../leases/held-leases.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
 
-export { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../../core/time-histogram.ts";
+export { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../../core/time-histogram.ts";
 
 /** The parts of an embedded engine. */
 export interface EngineInternals {
   readonly settings: EngineSettings;
-  readonly context: EngineContext;
-  readonly status: EngineStatus;
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
   readonly heldLeases: HeldLeases;
   /** Authorizes users' calls on this thread. */
-  readonly gate: Gate;
+  readonly authCache: AuthCache;
   /** Owns the engine's locks, jobs and similar resources. */
   readonly scope: Scope;
   /** The addresses at which this member serves clients. */
   readonly addresses: ClientAddresses;
   /** The certificates presented to peers and clients. */
-  readonly certificates: Certificates;
+  readonly certificates: CertificateManager;
   /** Creates a port for an additional thread (attached-engine.ts). Undefined if the node runs inline. */
   readonly attach: NodePort["attach"];
 }

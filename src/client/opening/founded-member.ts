@@ -10,7 +10,7 @@ import { loadIdentity } from "../../storage/identity-file.ts";
 export { hasJoined } from "../../node/members/identity.ts";
 
 /** Returns undefined if the directory is new or unreadable; opening it then reports any error. */
-export function foundedMember(dataDir: string): Identity | undefined {
+export function readMemberIdentity(dataDir: string): Identity | undefined {
   if (dataDir === "" || dataDir === "memory:") return undefined;
   try {
     const bytes = loadIdentity(createNodeFileSystem({ sync: true }), dataDir);

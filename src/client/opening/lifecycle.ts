@@ -1,20 +1,20 @@
 /** Closes a client within a time limit, and reports an unexpected exit of its node's thread. */
 import { EngineError } from "../../errors.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
-import type { EngineContext } from "../calls/call-context.ts";
-import type { EngineStatus } from "../cluster/state-and-members.ts";
+import type { ClientContext } from "../calls/call-context.ts";
+import type { StatusTracker } from "../cluster/state-and-members.ts";
 
 /** Portion of closeTimeoutMs reserved for terminating a thread that does not exit on its own. */
-const TERMINATE_MS_MAX = 250;
+const NODE_TERMINATE_MS_MAX = 250;
 
 export interface LifecycleOptions {
   readonly port: NodePort;
-  readonly context: EngineContext;
-  readonly status: EngineStatus;
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
   /** Called when closing starts, after the last calls have been sent. */
-  beginClosing(): void;
+  onClosing(): void;
   /** Closes watches and everything else that is not a call. */
-  endStreams(error: EngineError): void;
+  closeStreams(error: EngineError): void;
   /** Called last, with the time that remains of `closeTimeoutMs`. */
   finishClosing?(remainingMs: number): Promise<void> | undefined;
 }
@@ -24,7 +24,7 @@ export class Lifecycle {
   readonly #options: LifecycleOptions;
   #closing: Promise<void> | undefined;
   #onClosed: (() => void) | undefined;
-  #gone = false;
+  #hasExited = false;
 
   constructor(options: LifecycleOptions) {
     this.#options = options;
@@ -40,16 +40,16 @@ export class Lifecycle {
   onClosed(): void {
     if (this.#closing === undefined) {
       // Another thread closed the engine that this one is attached to.
-      this.#gone = true;
+      this.#hasExited = true;
       this.close().catch(() => {}); // close() does not reject.
     } else this.#onClosed?.();
   }
 
   /** Called when the node's thread has exited. */
-  onGone(reason: string | undefined): void {
-    const { context, status, endStreams } = this.#options;
-    this.#gone = true;
-    context.ended = true;
+  onExit(reason: string | undefined): void {
+    const { context, status, closeStreams } = this.#options;
+    this.#hasExited = true;
+    context.isClosed = true;
     this.#onClosed?.();
     if (this.#closing !== undefined) return;
     const error = new EngineError("INTERNAL", `node thread exited unexpectedly: ${reason ?? "unknown reason"}`, {
@@ -57,31 +57,31 @@ export class Lifecycle {
     });
     status.log("error", "node thread exited unexpectedly", { reason: reason ?? "" });
     status.fail(error);
-    context.calls.end(
+    context.calls.close(
       (mayHaveApplied) => new EngineError("UNAVAILABLE", error.message, { reason: "failed" }, { mayHaveApplied, cause: error }),
     );
-    endStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
+    closeStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
   }
 
-  /** Settles within closeTimeoutMs, whatever the node does. `spentMs` of that has already elapsed. */
-  close(spentMs = 0): Promise<void> {
-    this.#closing ??= this.#close(spentMs);
+  /** Settles within closeTimeoutMs, whatever the node does. `elapsedMs` of that has already elapsed. */
+  close(elapsedMs = 0): Promise<void> {
+    this.#closing ??= this.#close(elapsedMs);
     return this.#closing;
   }
 
-  async #close(spentMs: number): Promise<void> {
-    const { port, context, status, endStreams } = this.#options;
+  async #close(elapsedMs: number): Promise<void> {
+    const { port, context, status, closeStreams } = this.#options;
     const { calls, clock, settings } = context;
-    context.ended = true;
+    context.isClosed = true;
     // This tick's calls must be sent before the close message.
     calls.flush();
-    calls.refuse(new EngineError("CLOSED", "engine is closed", {}));
-    this.#options.beginClosing();
+    calls.rejectNewCalls(new EngineError("CLOSED", "engine is closed", {}));
+    this.#options.onClosing();
     port.ref();
-    const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - spentMs);
-    const closeBy = clock.now() + closeTimeoutMs;
-    const waitMs = closeTimeoutMs - Math.min(TERMINATE_MS_MAX, closeTimeoutMs / 4);
-    if (!this.#gone) {
+    const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - elapsedMs);
+    const deadline = clock.now() + closeTimeoutMs;
+    const waitMs = closeTimeoutMs - Math.min(NODE_TERMINATE_MS_MAX, closeTimeoutMs / 4);
+    if (!this.#hasExited) {
       await new Promise<void>((resolve) => {
         const timer = clock.setTimer(waitMs, resolve);
         this.#onClosed = () => {
@@ -91,7 +91,7 @@ export class Lifecycle {
         port.post([{ kind: "close", timeoutMs: waitMs }]);
       });
     }
-    calls.end(
+    calls.close(
       (mayHaveApplied) =>
         new EngineError(
           "CLOSED",
@@ -100,20 +100,20 @@ export class Lifecycle {
           { mayHaveApplied },
         ),
     );
-    endStreams(new EngineError("CLOSED", "engine is closed", {}));
-    status.end();
+    closeStreams(new EngineError("CLOSED", "engine is closed", {}));
+    status.close();
     // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
     // settles.
     const terminated = port.terminate();
     await new Promise<void>((resolve) => {
-      const timer = clock.setTimer(Math.max(0, closeBy - clock.now()), resolve);
-      const end = (): void => {
+      const timer = clock.setTimer(Math.max(0, deadline - clock.now()), resolve);
+      const done = (): void => {
         timer.cancel();
         resolve();
       };
-      terminated.then(end, end);
+      terminated.then(done, done);
     });
-    const finished = this.#options.finishClosing?.(Math.max(0, closeBy - clock.now()));
+    const finished = this.#options.finishClosing?.(Math.max(0, deadline - clock.now()));
     if (finished !== undefined) await finished;
     status.log("info", "closed", {});
   }

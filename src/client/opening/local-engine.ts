@@ -15,44 +15,44 @@ import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals } from "./engine-internals.ts";
 import { engineMetrics } from "../metrics/engine-metrics.ts";
 import { NodeClient } from "./node-client.ts";
-import { openFront } from "./node-opening.ts";
+import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { Scope } from "../recipes/scope.ts";
 import { createCaller } from "../../core/kv/accounts/caller.ts";
-import { checkAccountName } from "../auth/auth-calls.ts";
+import { checkUserOrRoleName } from "../auth/auth-calls.ts";
 import { auditedWaiter } from "../auth/audited-calls.ts";
-import { Gate } from "../auth/gate.ts";
+import { AuthCache } from "../auth/gate.ts";
 import { createUserClient } from "./user-client.ts";
-import { ATTACHMENT_IDS } from "../../node/context/call-ids.ts";
-import { LimitMeters } from "../auth/limit-meters.ts";
+import { CALL_IDS_PER_THREAD } from "../../node/context/call-ids.ts";
+import { UsageMeters } from "../auth/limit-meters.ts";
 import { type Operations, createOperations } from "../primitives.ts";
 import { ClientCore } from "../client-core.ts";
-import type { Certificates } from "../certificates/certificates.ts";
+import type { CertificateManager } from "../certificates/certificates.ts";
 import { watchCertificates } from "../certificates/node-certificates.ts";
 import { defineMethods } from "../define-methods.ts";
 
 /** Time allowed for flushing the audit log. */
-const AUDIT_MS_MAX = 1_000;
+const AUDIT_FLUSH_MS_MAX = 1_000;
 
 /** Waits for the node to open. Rejects like Engine.open. */
-export function openLocalEngine(
+export function openEmbeddedEngine(
   port: NodePort,
   clock: Clock,
   settings: EngineSettings,
   random: Random = createNodeRandom(),
-): Promise<LocalEngine> {
-  return openFront(port, (opened) => new LocalEngine(port, clock, settings, random, opened), settings.log);
+): Promise<EmbeddedEngine> {
+  return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
 }
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
-export interface LocalEngine extends Operations, Recipes {}
+export interface EmbeddedEngine extends Operations, Recipes {}
 
 /** See the Engine interface for method documentation. */
-export class LocalEngine extends NodeClient implements Engine {
+export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #core: ClientCore;
-  readonly #gate: Gate;
-  readonly #certificates: Certificates;
+  readonly #authCache: AuthCache;
+  readonly #certificates: CertificateManager;
   readonly #scope: Scope;
   #closing: Promise<void> | undefined;
 
@@ -62,13 +62,13 @@ export class LocalEngine extends NodeClient implements Engine {
       clock,
       settings,
       opened,
-      beginClosing: () => this.#certificates.end(),
+      onClosing: () => this.#certificates.close(),
       onEnd: () => {
         // The node can also stop without close() being called.
-        this.#certificates.end();
+        this.#certificates.close();
         this.#scope.close().catch(() => {}); // Never rejects.
       },
-      finishClosing: (remainingMs) => this.#gate.audit?.close(Math.min(AUDIT_MS_MAX, remainingMs)),
+      finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
     });
     const { context, status, reads, watches, heldLeases } = core;
     super(port, context, status);
@@ -78,8 +78,8 @@ export class LocalEngine extends NodeClient implements Engine {
       settings.audit &&
       createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
     if (audit !== undefined) context.calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
-    const thread = Math.floor((opened.firstCall ?? 0) / ATTACHMENT_IDS);
-    this.#gate = new Gate(context, settings.meterMemory && new LimitMeters(settings.meterMemory, thread), audit);
+    const thread = Math.floor((opened.firstCall ?? 0) / CALL_IDS_PER_THREAD);
+    this.#authCache = new AuthCache(context, settings.meterMemory && new UsageMeters(settings.meterMemory, thread), audit);
     this.#certificates = watchCertificates(settings, context, status);
     defineMethods(this, createOperations({ context, status, reads, watches, heldLeases, random }));
     this.#scope = addRecipes(this, {
@@ -96,7 +96,7 @@ export class LocalEngine extends NodeClient implements Engine {
       reads,
       watches,
       heldLeases,
-      gate: this.#gate,
+      authCache: this.#authCache,
       scope: this.#scope,
       addresses: new ClientAddresses(context.calls),
       certificates: this.#certificates,
@@ -106,8 +106,8 @@ export class LocalEngine extends NodeClient implements Engine {
 
   receive(message: FromNode): void {
     const core = this.#core;
-    if (message.kind === "accountsNews") this.#gate.onNews(message.call, message.news);
-    else this.#gate.settle();
+    if (message.kind === "authUpdate") this.#authCache.onUpdate(message.call, message.update);
+    else this.#authCache.reauthorize();
     switch (message.kind) {
       case "status":
         this.#certificates.setAuthEnabled(message.status.isAuthEnabled === true);
@@ -121,7 +121,7 @@ export class LocalEngine extends NodeClient implements Engine {
         const { inspection } = message;
         return core.receive({
           ...message,
-          inspection: { ...inspection, limits: this.#gate.throttle.withUse(inspection.limits) },
+          inspection: { ...inspection, limits: this.#authCache.rateLimiter.withUsage(inspection.limits) },
         });
       }
       default:
@@ -129,17 +129,17 @@ export class LocalEngine extends NodeClient implements Engine {
     }
   }
 
-  onGone(reason: string | undefined): void {
-    this.#core.lifecycle.onGone(reason);
+  onExit(reason: string | undefined): void {
+    this.#core.lifecycle.onExit(reason);
   }
 
   as(user: string): Client {
-    return createUserClient(this, createCaller({ user: checkAccountName(user, "user"), isAlwaysJudged: true }));
+    return createUserClient(this, createCaller({ user: checkUserOrRoleName(user, "user"), alwaysAuthorize: true }));
   }
 
   metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
-    return engineMetrics(context.calls, status, reads, this.#gate.audit);
+    return engineMetrics(context.calls, status, reads, this.#authCache.audit);
   }
 
   close(options?: CloseOptions): Promise<void> {
@@ -149,13 +149,13 @@ export class LocalEngine extends NodeClient implements Engine {
 
   async #close(leave: boolean): Promise<void> {
     const { clock } = this.#core.context;
-    const begunAt = clock.now();
+    const startedAt = clock.now();
     const recipesClosed = this.#scope.close();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
-    const spentMs = clock.now() - begunAt;
+    const elapsedMs = clock.now() - startedAt;
     if (leave && !this.#core.lifecycle.isClosing) await this.#leave();
-    await this.#core.lifecycle.close(spentMs);
+    await this.#core.lifecycle.close(elapsedMs);
   }
 
   async #leave(): Promise<void> {

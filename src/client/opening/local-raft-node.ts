@@ -4,16 +4,16 @@ import { invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode, NodePort, ToNode, Opened } from "../../node/context/boundary.ts";
 import { checkOptions, describeValue } from "../checks.ts";
-import { CALL_OPTIONS, EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, ClientContext } from "../calls/call-context.ts";
 import { Calls } from "../calls/calls.ts";
 import { postOrFail } from "../calls/posting.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
-import { EngineStatus } from "../cluster/state-and-members.ts";
-import { openFront, type Front } from "./node-opening.ts";
+import { StatusTracker } from "../cluster/state-and-members.ts";
+import { openNodeClient, type NodeListener } from "./node-opening.ts";
 import { NodeClient } from "./node-client.ts";
 import { OpaqueCalls } from "../calls/opaque-calls.ts";
-import type { Proposed, QueryOptions, RaftNode } from "../raft-node.ts";
+import type { ProposeResult, QueryOptions, RaftNode } from "../raft-node.ts";
 import { Lifecycle } from "./lifecycle.ts";
 import { watchCertificates } from "../certificates/node-certificates.ts";
 import type { Members } from "../cluster.ts";
@@ -21,14 +21,14 @@ import type { Members } from "../cluster.ts";
 const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "stalenessMsMax"]);
 
 /** Waits for the node to open. Rejects like RaftNode.open. */
-export function openLocalRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<LocalRaftNode> {
-  return openFront(port, (opened) => new LocalRaftNode(port, clock, settings, opened));
+export function openEmbeddedRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<EmbeddedRaftNode> {
+  return openNodeClient(port, (opened) => new EmbeddedRaftNode(port, clock, settings, opened));
 }
 
 /** See the RaftNode interface for method documentation. */
-export class LocalRaftNode extends NodeClient implements RaftNode, Front {
-  readonly #context: EngineContext;
-  readonly #status: EngineStatus;
+export class EmbeddedRaftNode extends NodeClient implements RaftNode, NodeListener {
+  readonly #context: ClientContext;
+  readonly #status: StatusTracker;
   readonly #calls: OpaqueCalls;
   readonly #lifecycle: Lifecycle;
 
@@ -36,15 +36,15 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
     const { pendingCallsMax, requestBytesMax } = settings;
     const post = (messages: readonly ToNode[]): void => postOrFail(port, messages, (failure) => this.receive(failure));
     const calls = new Calls({ clock, pendingCallsMax, requestBytesMax, post });
-    const context = new EngineContext({ calls, clock, settings });
-    const status = new EngineStatus(context, opened.status);
+    const context = new ClientContext({ calls, clock, settings });
+    const status = new StatusTracker(context, opened.status);
     super(port, context, status);
     this.#context = context;
     this.#status = status;
     this.#calls = new OpaqueCalls(calls);
     const certificates = watchCertificates(settings, context, status);
-    const stopWatching = (): void => certificates.end();
-    this.#lifecycle = new Lifecycle({ port, context, status, beginClosing: stopWatching, endStreams: stopWatching });
+    const stopWatching = (): void => certificates.close();
+    this.#lifecycle = new Lifecycle({ port, context, status, onClosing: stopWatching, closeStreams: stopWatching });
   }
 
   receive(message: FromNode): void {
@@ -54,20 +54,20 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
     else this.#context.calls.receive(message);
   }
 
-  onGone(reason: string | undefined): void {
-    this.#lifecycle.onGone(reason);
+  onExit(reason: string | undefined): void {
+    this.#lifecycle.onExit(reason);
   }
 
   members(options?: CallOptions): Promise<Members> {
     return this.#status.readMembers(options);
   }
 
-  async propose(command: Uint8Array, options: CallOptions = {}): Promise<Proposed> {
+  async propose(command: Uint8Array, options: CallOptions = {}): Promise<ProposeResult> {
     checkOptions(options, CALL_OPTIONS, "options");
     const bytes = this.#checkBytes(command, "command");
     const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
-    return this.#context.abortable<Proposed>(options.signal, true, (resolve, reject) => {
-      this.#calls.propose(bytes, timeoutMs, { take: (answer, index) => resolve({ index, answer }), reject });
+    return this.#context.abortable<ProposeResult>(options.signal, true, (resolve, reject) => {
+      this.#calls.propose(bytes, timeoutMs, { onResult: (result, index) => resolve({ index, result }), reject });
     });
   }
 
@@ -75,7 +75,7 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
     const freshness = this.#context.checkRead(options, KNOWN_READ);
     const bytes = this.#checkBytes(query, "query");
     return this.#context.abortable<Bytes>(options.signal, false, (resolve, reject) => {
-      this.#calls.read(bytes, freshness, { take: resolve, reject });
+      this.#calls.read(bytes, freshness, { onResult: resolve, reject });
     });
   }
 

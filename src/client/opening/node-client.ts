@@ -4,23 +4,23 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
-import { followSignal, checkOptions } from "../checks.ts";
+import { checkSubscribeOptions, checkOptions } from "../checks.ts";
 import type { EngineState, LeaderInfo } from "../cluster.ts";
-import type { EngineStatus } from "../cluster/state-and-members.ts";
+import type { StatusTracker } from "../cluster/state-and-members.ts";
 import type { CallOptions, ClusterId } from "../kv.ts";
-import { type EngineContext, CALL_OPTIONS, aborted } from "../calls/call-context.ts";
-import { onAbortOf, forgetAbort } from "../calls/abort-listeners.ts";
+import { type ClientContext, CALL_OPTIONS, abortedError } from "../calls/call-context.ts";
+import { addSharedAbortListener, removeSharedAbortListener } from "../calls/abort-listeners.ts";
 import { EngineError } from "../../errors.ts";
-import { withProblems } from "../../node/context/peer-problems.ts";
+import { withPeerProblems } from "../../node/context/peer-problems.ts";
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
   readonly name: string;
   readonly #port: NodePort;
-  readonly #context: EngineContext;
-  readonly #status: EngineStatus;
+  readonly #context: ClientContext;
+  readonly #status: StatusTracker;
 
-  constructor(port: NodePort, context: EngineContext, status: EngineStatus) {
+  constructor(port: NodePort, context: ClientContext, status: StatusTracker) {
     this.#context = context;
     this.name = status.node.name;
     this.#port = port;
@@ -40,7 +40,7 @@ export abstract class NodeClient {
   }
 
   stateChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
-    return this.#status.state.follow(followSignal(options));
+    return this.#status.state.subscribe(checkSubscribeOptions(options));
   }
 
   leader(): LeaderInfo | undefined {
@@ -48,7 +48,7 @@ export abstract class NodeClient {
   }
 
   leaderChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
-    return this.#status.leader.follow(followSignal(options));
+    return this.#status.leader.subscribe(checkSubscribeOptions(options));
   }
 
   isLeader(): boolean {
@@ -60,7 +60,7 @@ export abstract class NodeClient {
     const state = this.#status.state.value;
     const ready = state.kind === "ready";
     const live = state.kind !== "failed" && state.kind !== "closed";
-    const { linkProblems } = this.#status.node;
+    const { peerProblems } = this.#status.node;
     const reasons = ready
       ? []
       : state.kind === "failed"
@@ -72,7 +72,7 @@ export abstract class NodeClient {
             : state.kind === "corrupt"
               ? ["corrupt: this member's data has diverged from the majority"]
               : [state.kind];
-    return { live, ready, reasons: live ? [...reasons, ...linkProblems] : reasons };
+    return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
@@ -82,9 +82,9 @@ export abstract class NodeClient {
     const { clock } = this.#context;
     const timer = timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => ended.abort("timeout"));
     const onAbort = (): void => ended.abort("signal");
-    if (options.signal !== undefined) onAbortOf(options.signal, onAbort);
+    if (options.signal !== undefined) addSharedAbortListener(options.signal, onAbort);
     try {
-      for await (const state of this.#status.state.follow(ended.signal)) {
+      for await (const state of this.#status.state.subscribe(ended.signal)) {
         const leader = this.leader();
         if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
         if (state.kind === "failed")
@@ -98,11 +98,11 @@ export abstract class NodeClient {
           throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
         if (state.kind === "closed") break;
       }
-      if (options.signal?.aborted === true) throw aborted(options.signal, false);
+      if (options.signal?.aborted === true) throw abortedError(options.signal, false);
       if (ended.signal.aborted)
         throw new EngineError(
           "TIMEOUT",
-          withProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.linkProblems),
+          withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems),
           {
             timeoutMs,
             waitedFor: "leader",
@@ -111,7 +111,7 @@ export abstract class NodeClient {
       throw new EngineError("CLOSED", "the engine is closed", {});
     } finally {
       timer?.cancel();
-      if (options.signal !== undefined) forgetAbort(options.signal, onAbort);
+      if (options.signal !== undefined) removeSharedAbortListener(options.signal, onAbort);
     }
   }
 

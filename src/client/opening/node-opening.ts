@@ -4,29 +4,29 @@ import type { FromNode, NodePort, Opened } from "../../node/context/boundary.ts"
 import type { EngineSettings } from "../options/engine-options.ts";
 
 /** Receives a node's messages on behalf of a client. */
-export interface Front {
+export interface NodeListener {
   receive(message: FromNode): void;
-  onGone(reason: string | undefined): void;
+  onExit(reason: string | undefined): void;
 }
 
 /**
  * Waits for the node to open, then creates its client. `log` receives the startup messages. Rejects
  * like Engine.open.
  */
-export function openFront<T extends Front>(
+export function openNodeClient<T extends NodeListener>(
   port: NodePort,
   create: (opened: Opened) => T,
   log?: EngineSettings["log"],
 ): Promise<T> {
   return new Promise((resolve, reject) => {
-    let front: T | undefined;
+    let client: T | undefined;
     let failed = false;
     port.onMessages((messages) => {
       for (const message of messages) {
-        if (front !== undefined) front.receive(message);
+        if (client !== undefined) client.receive(message);
         else if (message.kind === "opened") {
-          front = create(message);
-          resolve(front);
+          client = create(message);
+          resolve(client);
         } else if (message.kind === "log") {
           const { level, message: text, fields } = message;
           try {
@@ -44,8 +44,8 @@ export function openFront<T extends Front>(
         }
       }
     });
-    port.onGone((reason) => {
-      if (front !== undefined) front.onGone(reason);
+    port.onExit((reason) => {
+      if (client !== undefined) client.onExit(reason);
       else if (!failed)
         reject(
           new EngineError("INTERNAL", `node thread exited during startup: ${reason ?? "unknown reason"}`, {

@@ -1,14 +1,14 @@
 /** Implements Engine.open: starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
-import { checkLinePlace } from "../../host/node-line-output.ts";
+import { checkLineDestination } from "../../host/node-line-output.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
 import { createEnvironment } from "../../node/real-environment.ts";
 import { openNodeThread } from "../../node/threads/thread-port.ts";
 import type { Engine } from "../engine.ts";
-import { openLocalEngine } from "./local-engine.ts";
+import { openEmbeddedEngine } from "./local-engine.ts";
 import { replaceRemovedMember } from "./removed-member.ts";
 import { resolveOptions, type EngineOptions, type ResolvedOptions } from "../options/engine-options.ts";
 
@@ -20,11 +20,11 @@ import { resolveOptions, type EngineOptions, type ResolvedOptions } from "../opt
 export async function openEngine(options: EngineOptions): Promise<Engine> {
   const resolved = resolveOptions(options);
   try {
-    if (resolved.settings.audit !== undefined) checkLinePlace(resolved.settings.audit.to);
+    if (resolved.settings.audit !== undefined) checkLineDestination(resolved.settings.audit.to);
   } catch (cause) {
     throw invalidArgument("audit.to", messageOf(cause));
   }
-  return openLocalEngine(await openNode(resolved), createNodeClock(), resolved.settings);
+  return openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
 }
 
 /**

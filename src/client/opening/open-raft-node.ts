@@ -10,7 +10,7 @@ import type { StateMachineModule, NodeOptions } from "../../node/context/node-op
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
 import { checkOptions, describeValue } from "../checks.ts";
 import { resolveOptions, type ResolvedOptions } from "../options/engine-options.ts";
-import { openLocalRaftNode } from "./local-raft-node.ts";
+import { openEmbeddedRaftNode } from "./local-raft-node.ts";
 import { openNode } from "./open-engine.ts";
 import type { RaftNode, RaftNodeOptions } from "../raft-node.ts";
 
@@ -25,16 +25,16 @@ const KNOWN_LIMITS: ReadonlySet<string> = new Set(["requestBytesMax", "pendingCa
  */
 export async function openRaftNode(options: RaftNodeOptions): Promise<RaftNode> {
   const resolved = resolveRaftOptions(options);
-  return openLocalRaftNode(await openNode(resolved, resolved.openMachine), createNodeClock(), resolved.settings);
+  return openEmbeddedRaftNode(await openNode(resolved, resolved.openMachine), createNodeClock(), resolved.settings);
 }
 
 /** Validates the options of RaftNode.open. Throws INVALID_ARGUMENT. */
 export function resolveRaftOptions(
-  given: RaftNodeOptions,
+  input: RaftNodeOptions,
 ): ResolvedOptions & { readonly openMachine: OpenStateMachine<void> | undefined } {
-  if (typeof given !== "object" || given === null)
+  if (typeof input !== "object" || input === null)
     throw invalidArgument("options", "must be an object with dataDir and stateMachine");
-  const { stateMachine, ...options } = given;
+  const { stateMachine, ...options } = input;
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const resolved = resolveOptions(options);
   if (resolved.settings.audit !== undefined)

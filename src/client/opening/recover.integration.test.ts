@@ -10,11 +10,11 @@ import { until } from "../../host/test/until.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { encodeIdentity } from "../../node/members/identity.ts";
 import { saveIdentity } from "../../storage/identity-file.ts";
-import { SURVIVOR_STEP } from "../../node/survivor.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/survivor.ts";
 import { replaceMember } from "../../storage/replacement.ts";
-import { endingAfter, KILLED } from "../../storage/test/ending-file-system.ts";
-import { foundedMember } from "./founded-member.ts";
-import { compareSurvivors, inspectSurvivor, recoverIf } from "./recover.ts";
+import { fileSystemKilledAfter, KILLED } from "../../storage/test/ending-file-system.ts";
+import { readMemberIdentity } from "./founded-member.ts";
+import { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } from "./recover.ts";
 
 const root = mkdtempSync(join(tmpdir(), "d-engine-recover-"));
 let directories = 0;
@@ -25,7 +25,7 @@ const open = (dataDir: string, options: Partial<EngineOptions> = {}): Promise<En
   Engine.open({ dataDir, thread: "inline", ...options });
 
 /** Creates a member with keys, history and a lease. */
-async function makeMember(
+async function createMember(
   dataDir: string,
   options: Partial<EngineOptions> = {},
 ): Promise<{ readonly revision: number; readonly lease: string }> {
@@ -49,13 +49,13 @@ describe("Engine.recover", () => {
   for (const store of ["segments", "memory"] as const) {
     test(`creates a new cluster with all data and leases, and higher revisions, from a member with the store ${store}`, async () => {
       const from = newDirectory();
-      const old = await makeMember(from, { store });
-      const before = foundedMember(from)!;
+      const old = await createMember(from, { store });
+      const before = readMemberIdentity(from)!;
       const result = await Engine.recover({ from });
-      assert.equal(result.revision, old.revision + SURVIVOR_STEP);
+      assert.equal(result.revision, old.revision + RECOVERY_REVISION_BUMP);
       assert.equal(result.keys, 21);
       assert.notEqual(result.clusterId, before.clusterId);
-      assert.equal(foundedMember(result.kept)!.clusterId, before.clusterId, "the old member is kept");
+      assert.equal(readMemberIdentity(result.oldDataDir)!.clusterId, before.clusterId, "the old member is kept");
       const engine = await open(from, { store });
       assert.equal(engine.name, "one");
       assert.equal((await engine.get("k/7"))?.text(), "v7");
@@ -66,7 +66,7 @@ describe("Engine.recover", () => {
       assert.equal(revision, result.revision + 1);
       const again = (await engine.get("again"))!.lease!;
       assert.ok(
-        BigInt(`0x${again}`) - BigInt(`0x${timed}`) >= BigInt(SURVIVOR_STEP) << 16n,
+        BigInt(`0x${again}`) - BigInt(`0x${timed}`) >= BigInt(RECOVERY_REVISION_BUMP) << 16n,
         `${again} must be far above ${timed}`,
       );
       await assert.rejects(engine.get("k/7", { revision: old.revision + 5 }), hasCode("COMPACTED", /./));
@@ -75,43 +75,43 @@ describe("Engine.recover", () => {
   }
 
   test("loses neither member if interrupted: no engine opens in between, and a second call finishes the job", async () => {
-    const made = newDirectory();
-    await makeMember(made);
-    const { clusterId } = await Engine.recover({ from: made, dataDir: join(made, "recovered") });
-    let refused = 0;
-    for (let changes = 0, isWhole = false; !isWhole; changes += 2) {
+    const template = newDirectory();
+    await createMember(template);
+    const { clusterId } = await Engine.recover({ from: template, dataDir: join(template, "recovered") });
+    let rejected = 0;
+    for (let changes = 0, isComplete = false; !isComplete; changes += 2) {
       const from = newDirectory();
-      cpSync(made, from, { recursive: true });
+      cpSync(template, from, { recursive: true });
       const next = join(from, "recovered");
       try {
-        replaceMember(endingAfter(changes), { directory: from, next, kept: join(from, `before-${clusterId}`) });
-        isWhole = true;
+        replaceMember(fileSystemKilledAfter(changes), { directory: from, next, archive: join(from, `before-${clusterId}`) });
+        isComplete = true;
       } catch (error) {
         assert.equal((error as Error).message, KILLED);
       }
       // Opening in between must not damage the existing files.
-      const opening = await open(from).catch((error: unknown) => error);
-      if (opening instanceof Error) {
-        assert.ok(EngineError.is(opening, "CORRUPT"), String(opening));
-        refused++;
+      const outcome = await open(from).catch((error: unknown) => error);
+      if (outcome instanceof Error) {
+        assert.ok(EngineError.is(outcome, "CORRUPT"), String(outcome));
+        rejected++;
       } else {
-        assert.equal((await (opening as Engine).get("k/7"))?.text(), "v7");
-        await (opening as Engine).close();
+        assert.equal((await (outcome as Engine).get("k/7"))?.text(), "v7");
+        await (outcome as Engine).close();
       }
-      const { kept, revision } = await Engine.recover({ from });
-      assert.ok(revision > SURVIVOR_STEP);
-      for (const directory of [from, kept]) {
+      const { oldDataDir, revision } = await Engine.recover({ from });
+      assert.ok(revision > RECOVERY_REVISION_BUMP);
+      for (const directory of [from, oldDataDir]) {
         const engine = await open(directory);
         assert.equal((await engine.get("k/7"))?.text(), "v7");
         await engine.close();
       }
     }
-    assert.ok(refused >= 2, `${refused} opens were rejected`);
+    assert.ok(rejected >= 2, `${rejected} opens were rejected`);
   });
 
   test("needs no configuration change afterward, and empty members of the old list are told to join", async () => {
     const from = newDirectory();
-    await makeMember(from);
+    await createMember(from);
     await Engine.recover({ from });
     const bootstrap = await freeAddresses(["one", "two", "three"]);
     const engine = await open(from, { name: "one", bootstrap, peer: { listen: bootstrap["one"]! } });
@@ -120,15 +120,15 @@ describe("Engine.recover", () => {
       assert.equal(members.length, 1);
       if (members[0]!.peerAddress === bootstrap["one"]) break;
     }
-    const heard: string[] = [];
+    const messages: string[] = [];
     const two = await open(newDirectory(), {
       name: "two",
       bootstrap,
       peer: { listen: bootstrap["two"]! },
-      log: ({ fields }) => heard.push(String(fields?.["otherSays"])),
+      log: ({ fields }) => messages.push(String(fields?.["peerReason"])),
     });
     await until(() =>
-      heard.some((text) => /^this is a member of the cluster [0-9a-f]{16}, .* last disk of a lost one\. Join it$/.test(text)),
+      messages.some((text) => /^this is a member of the cluster [0-9a-f]{16}, .* last disk of a lost one\. Join it$/.test(text)),
     );
     await two.close();
     await engine.close();
@@ -137,10 +137,10 @@ describe("Engine.recover", () => {
   test("can leave the old directory untouched and create the new member in another", async () => {
     const from = newDirectory();
     const dataDir = newDirectory();
-    await makeMember(from);
+    await createMember(from);
     const files = readdirSync(from).filter((name) => !name.endsWith(".log"));
-    const { kept } = await Engine.recover({ from, dataDir });
-    assert.equal(kept, from);
+    const { oldDataDir } = await Engine.recover({ from, dataDir });
+    assert.equal(oldDataDir, from);
     assert.deepEqual(
       readdirSync(from).filter((name) => !name.endsWith(".log")),
       files,
@@ -165,34 +165,34 @@ describe("Engine.recover", () => {
     const dataDir = mkdtempSync(join(root, "full-"));
     writeFileSync(join(dataDir, "file"), "");
     await assert.rejects(Engine.recover({ from, dataDir }), hasCode("INVALID_ARGUMENT", /is not empty/));
-    assert.equal(await recoverIf({ from }, () => Promise.resolve(false)), undefined);
+    assert.equal(await recoverWithConfirmation({ from }, () => Promise.resolve(false)), undefined);
     await (await open(from)).close();
   });
 
   test("inspecting copies of the old directory shows which is the most up to date", async () => {
     const from = newDirectory();
     const behind = newDirectory();
-    const { revision } = await makeMember(from);
+    const { revision } = await createMember(from);
     cpSync(from, behind, { recursive: true });
     const engine = await open(from);
     await engine.put("last", "1");
     await engine.close();
-    const began = Date.now() - 600_000;
-    const reports = await Promise.all([inspectSurvivor(behind), inspectSurvivor(from)]);
+    const earliest = Date.now() - 600_000;
+    const reports = await Promise.all([inspectRecoveryCandidate(behind), inspectRecoveryCandidate(from)]);
     assert.equal(reports[0].revision, revision);
     assert.equal(reports[1].revision, revision + 1);
-    assert.ok(reports[1].lastEntryAt! > began && reports[1].lastEntryAt! <= Date.now() + 1_000);
-    const { best, missing, isMajority } = compareSurvivors(reports);
+    assert.ok(reports[1].lastEntryAt! > earliest && reports[1].lastEntryAt! <= Date.now() + 1_000);
+    const { best, missing, hasQuorum } = compareRecoveryCandidates(reports);
     assert.equal(best.directory, from);
-    assert.deepEqual([missing, isMajority], [[], true]);
+    assert.deepEqual([missing, hasQuorum], [[], true]);
     const fileSystem = createNodeFileSystem();
-    saveIdentity(fileSystem, from, encodeIdentity({ ...foundedMember(from)!, hasWrongData: true }));
-    const doubted = await inspectSurvivor(from);
-    assert.match(doubted.doubt!, /differ from those of the majority/);
-    assert.equal(compareSurvivors([doubted, reports[0]]).best.directory, behind);
+    saveIdentity(fileSystem, from, encodeIdentity({ ...readMemberIdentity(from)!, isDiverged: true }));
+    const diverged = await inspectRecoveryCandidate(from);
+    assert.match(diverged.warning!, /differ from those of the majority/);
+    assert.equal(compareRecoveryCandidates([diverged, reports[0]]).best.directory, behind);
     const other = newDirectory();
-    await makeMember(other);
-    const stranger = await inspectSurvivor(other);
-    assert.throws(() => compareSurvivors([...reports, stranger]), hasCode("INVALID_ARGUMENT", /is of the cluster/));
+    await createMember(other);
+    const foreign = await inspectRecoveryCandidate(other);
+    assert.throws(() => compareRecoveryCandidates([...reports, foreign]), hasCode("INVALID_ARGUMENT", /is of the cluster/));
   });
 });

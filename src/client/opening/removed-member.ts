@@ -11,25 +11,25 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import { encodeIdentity } from "../../node/members/identity.ts";
 import { joiningIdentity } from "../../node/members/joining.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
-import { setMemberAside } from "../../storage/replacement.ts";
+import { archiveMember } from "../../storage/replacement.ts";
 import { diskError } from "../../storage/storage-failure.ts";
-import { foundedMember } from "./founded-member.ts";
+import { readMemberIdentity } from "./founded-member.ts";
 
 /**
  * No-op unless the directory holds a removed member and the options allow it to rejoin. Rejects
  * with IN_USE or DISK_FAILED.
  */
 export async function replaceRemovedMember({ directory, replacesLostDisk, peer, waitForDirMs }: NodeOptions): Promise<void> {
-  if (directory === undefined || !replacesLostDisk || peer === undefined || !isRemoved(foundedMember(directory))) return;
+  if (directory === undefined || !replacesLostDisk || peer === undefined || !isRemoved(readMemberIdentity(directory))) return;
   const random = createNodeRandom();
   const lock = await lockDataDirectory(directory, random, waitForDirMs);
   try {
-    const old = foundedMember(directory);
+    const oldIdentity = readMemberIdentity(directory);
     // Another process may have done this while we waited for the lock.
-    if (!isRemoved(old)) return;
-    const identity = { ...joiningIdentity(old, random), removedFrom: old.removedFrom };
-    const kept = join(directory, `removed-${old.memberId}`);
-    setMemberAside(createNodeFileSystem(), { directory, kept, identity: encodeIdentity(identity) });
+    if (!isRemoved(oldIdentity)) return;
+    const identity = { ...joiningIdentity(oldIdentity, random), removedFrom: oldIdentity.removedFrom };
+    const oldDataDir = join(directory, `removed-${oldIdentity.memberId}`);
+    archiveMember(createNodeFileSystem(), { directory, archive: oldDataDir, identity: encodeIdentity(identity) });
   } catch (error) {
     throw FileError.is(error) ? diskError(error, 0) : error;
   } finally {

@@ -12,14 +12,14 @@ import { EngineError, asEngineError, invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
-import { loadBackup, writeRestoredMember, type Beginning, type LoadedBackup } from "../../node/members/restored-member.ts";
-import { SURVIVOR_STEP } from "../../node/survivor.ts";
+import { loadBackup, writeRestoredMember, type InitialState, type LoadedBackup } from "../../node/members/restored-member.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/survivor.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/raft/configuration-codec.ts";
 import { checkNumber, checkOptions, checkSignal } from "../checks.ts";
-import { checkBootstrap, checkName } from "../options/bootstrap.ts";
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
-import { aborted } from "../calls/call-context.ts";
+import { checkBootstrap, checkMemberName } from "../options/bootstrap.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { abortedError } from "../calls/call-context.ts";
 import { resolveDirectory } from "../options/engine-options.ts";
 import type { Revision } from "../kv.ts";
 
@@ -51,7 +51,7 @@ export interface RestoreResult {
 }
 
 const clock: Clock = createNodeClock();
-const KNOWN: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "name", "bumpRevision", "signal"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "name", "bumpRevision", "signal"]);
 
 /**
  * Rejects with CORRUPT (including the offset) or INCOMPATIBLE for a bad backup, and with
@@ -60,21 +60,21 @@ const KNOWN: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "nam
  */
 export async function restoreEngine(options: RestoreOptions): Promise<RestoreResult> {
   const { from, name, bootstrap, directory, bumpRevision, signal } = checkRestore(options);
-  const backup = await loadWithin(from, signal);
+  const backup = await loadBackupAbortable(from, signal);
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
     throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
-  const revision = await makeMember(directory, { backup, name, bootstrap, bumpRevision, signal });
+  const revision = await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
   return { revision, keys: backup.keys };
 }
 
 /** Creates a new data directory and returns its revision. Leaves nothing behind on failure. */
-export async function makeMember(directory: string, member: NewMember): Promise<Revision> {
-  const wasThere = checkNew(directory);
+export async function createMemberDirectory(directory: string, member: MemberSeed): Promise<Revision> {
+  const existed = checkEmptyDirectory(directory);
   try {
-    return await write(directory, member);
+    return await writeMember(directory, member);
   } catch (error) {
     // On IN_USE the directory belongs to another process or call, so leave its files alone.
-    if (!EngineError.is(error, "IN_USE")) removeMade(directory, wasThere);
+    if (!EngineError.is(error, "IN_USE")) removeCreatedFiles(directory, existed);
     throw asEngineError(error);
   }
 }
@@ -84,29 +84,29 @@ export async function inspectBackup(
   from: AsyncIterable<Uint8Array>,
   signal?: AbortSignal,
 ): Promise<Pick<LoadedBackup, "description" | "bytes" | "digest" | "keys">> {
-  const { description, bytes, digest, keys } = await loadWithin(from, signal);
+  const { description, bytes, digest, keys } = await loadBackupAbortable(from, signal);
   return { description, bytes, digest, keys };
 }
 
-async function loadWithin(from: AsyncIterable<Uint8Array>, signal: AbortSignal | undefined): Promise<LoadedBackup> {
-  if (signal?.aborted === true) throw aborted(signal, false);
+async function loadBackupAbortable(from: AsyncIterable<Uint8Array>, signal: AbortSignal | undefined): Promise<LoadedBackup> {
+  if (signal?.aborted === true) throw abortedError(signal, false);
   let onAbort = (): void => {};
   const stop = new Promise<never>((_, reject) => {
-    onAbort = (): void => reject(aborted(signal!, false));
+    onAbort = (): void => reject(abortedError(signal!, false));
   });
   stop.catch(() => {}); // The backup reader reports the error.
-  if (signal !== undefined) onAbortOf(signal, onAbort);
+  if (signal !== undefined) addSharedAbortListener(signal, onAbort);
   try {
-    return await loadBackup(from, { random: createNodeRandom(), pause: () => letOthersRun(signal), stop });
+    return await loadBackup(from, { random: createNodeRandom(), pause: () => yieldUnlessAborted(signal), stop });
   } finally {
-    if (signal !== undefined) forgetAbort(signal, onAbort);
+    if (signal !== undefined) removeSharedAbortListener(signal, onAbort);
   }
 }
 
 /** Yields to the event loop. Rejects with ABORTED. */
-export async function letOthersRun(signal: AbortSignal | undefined): Promise<void> {
+export async function yieldUnlessAborted(signal: AbortSignal | undefined): Promise<void> {
   await new Promise<void>((resolve) => clock.defer(resolve));
-  if (signal?.aborted === true) throw aborted(signal, false);
+  if (signal?.aborted === true) throw abortedError(signal, false);
 }
 
 interface CheckedRestore {
@@ -121,11 +121,11 @@ interface CheckedRestore {
 function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
-  checkOptions(options, KNOWN, "options");
-  const { from, name, bumpRevision = SURVIVOR_STEP, signal } = options;
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { from, name, bumpRevision = RECOVERY_REVISION_BUMP, signal } = options;
   checkSignal(signal);
-  if (signal?.aborted === true) throw aborted(signal, false);
-  if (name !== undefined) checkName(name, "name");
+  if (signal?.aborted === true) throw abortedError(signal, false);
+  if (name !== undefined) checkMemberName(name, "name");
   checkNumber(bumpRevision, "bumpRevision", { min: 0 });
   const directory = resolveDirectory(options.dataDir);
   if (directory === undefined) throw invalidArgument("dataDir", 'cannot restore into "memory:", which persists nothing');
@@ -134,7 +134,7 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   const address = bootstrap?.[name ?? ""] ?? "";
   if (bootstrap !== undefined)
     checkBootstrap(bootstrap, { name, peer: { listen: address, advertise: address, isAdvertised: true, tls: undefined } });
-  checkNew(directory);
+  checkEmptyDirectory(directory);
   return {
     from,
     name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"),
@@ -145,22 +145,22 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   };
 }
 
-interface NewMember extends Pick<CheckedRestore, "name" | "bootstrap" | "bumpRevision" | "signal"> {
-  readonly backup: Beginning;
+interface MemberSeed extends Pick<CheckedRestore, "name" | "bootstrap" | "bumpRevision" | "signal"> {
+  readonly backup: InitialState;
 }
 
 /** Returns whether the directory exists. Throws if it is not empty. */
-export function checkNew(directory: string): boolean {
-  const found: Stats | undefined = lstatSync(directory, { throwIfNoEntry: false });
-  if (found === undefined) return false;
-  if (!found.isDirectory() && !found.isSymbolicLink())
+export function checkEmptyDirectory(directory: string): boolean {
+  const stats: Stats | undefined = lstatSync(directory, { throwIfNoEntry: false });
+  if (stats === undefined) return false;
+  if (!stats.isDirectory() && !stats.isSymbolicLink())
     throw invalidArgument("dataDir", `${directory} is a file; specify a new or empty directory`);
   if (readdirSync(directory).length > 0)
     throw invalidArgument("dataDir", `${directory} is not empty and will not be overwritten; specify a new or empty directory`);
   return true;
 }
 
-async function write(directory: string, { signal, ...member }: NewMember): Promise<Revision> {
+async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {
   const storage = await openDiskStorage({ directory, unsafeNoFsync: false, thread: "inline" });
   try {
     const { identity, log } = storage.recovered;
@@ -170,16 +170,16 @@ async function write(directory: string, { signal, ...member }: NewMember): Promi
         what: "dataDir",
         at: directory,
       });
-    return await writeRestoredMember({ ...member, storage, random: createNodeRandom(), pause: () => letOthersRun(signal) });
+    return await writeRestoredMember({ ...member, storage, random: createNodeRandom(), pause: () => yieldUnlessAborted(signal) });
   } finally {
     await storage.close();
   }
 }
 
 /** Removes everything in the directory. It is all ours, because the directory was empty and then locked. */
-function removeMade(directory: string, wasThere: boolean): void {
+function removeCreatedFiles(directory: string, existed: boolean): void {
   try {
-    if (!wasThere) return rmSync(directory, { recursive: true, force: true });
+    if (!existed) return rmSync(directory, { recursive: true, force: true });
     for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true, force: true });
   } catch {
     // The disk has failed. Opening will reject the leftover files, and the caller gets the original

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine, type Client } from "../../index.ts";
 import { createTestCluster, type TestCluster } from "../../testing/test-cluster.ts";
-import { STALE_MS_MAX } from "../auth/gate.ts";
-import { abortOf } from "../test/waiting.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../auth/gate.ts";
+import { whenAborted } from "../test/waiting.ts";
 import { internalsOf } from "./engine-internals.ts";
 
 const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
@@ -36,7 +36,7 @@ async function openCluster(t: TestContext): Promise<TestCluster> {
   return cluster;
 }
 
-async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
+async function collect<T>(source: AsyncIterable<T>): Promise<T[]> {
   const elements = [];
   for await (const element of source) elements.push(element);
   return elements;
@@ -46,7 +46,7 @@ test("a user's client is restricted by its roles even while auth is disabled", a
   const { engine, user } = await open(t);
   await Promise.all([engine.put("r/a", "1"), engine.put("secret", "2"), user.put("w/a", "3"), user.increment("rw/n")]);
   assert.equal((await user.get("r/a", { consistency: "eventual" }))?.text(), "1");
-  assert.equal((await all(user.scan({ prefix: "r/" }))).length, 1);
+  assert.equal((await collect(user.scan({ prefix: "r/" }))).length, 1);
   await assert.rejects(user.get("secret"), { ...DENIED, details: { access: "read", target: "secret" } });
   const calls = [
     user.get("w/a", { consistency: "eventual" }),
@@ -54,8 +54,8 @@ test("a user's client is restricted by its roles even while auth is disabled", a
     user.getMany(["r/a", "secret"]),
     user.range({ start: "r/", end: "rw0" }),
     user.count({ all: true }),
-    all(user.scan({ prefix: "s" })),
-    all(user.watch("secret", { initial: true })),
+    collect(user.scan({ prefix: "s" })),
+    collect(user.watch("secret", { initial: true })),
     user.view({ prefix: "s" }),
     user.put("r/a", "x"),
     user.put("w/a", "x", { prevKv: true }),
@@ -68,13 +68,13 @@ test("a user's client is restricted by its roles even while auth is disabled", a
     user.leases.list(),
     user.maintenance.compact(2),
     user.maintenance.hash(),
-    all(user.maintenance.backup()),
+    collect(user.maintenance.backup()),
     user.cluster.finishUpgrade(),
     user.auth.users(),
     user.auth.grantRole("u", "root"),
     engine.as("nobody").get("r/a"),
   ];
-  await Promise.all(calls.map((call, at) => assert.rejects(call, DENIED, `call ${at}`)));
+  await Promise.all(calls.map((call, i) => assert.rejects(call, DENIED, `call ${i}`)));
   assert.equal((await user.maintenance.status()).revision, 5);
 });
 
@@ -113,7 +113,7 @@ test("a denied watch never reaches the node, but one permitted through another m
 test("a lease is authorized against all of its keys, however many", async (t) => {
   const { engine, user } = await open(t);
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
-  await Promise.all(Array.from({ length: 3_000 }, (_, at) => user.put(`rw/${at}`, "", { lease })));
+  await Promise.all(Array.from({ length: 3_000 }, (_, i) => user.put(`rw/${i}`, "", { lease })));
   await lease.renew();
   await engine.put("secret", "", { lease });
   await assert.rejects(user.put("rw/a", "", { lease }), DENIED);
@@ -140,9 +140,9 @@ test("a holder whose permission is revoked loses its lock and that lease, but ke
 test("closing a user's client closes only what it created", async (t) => {
   const { engine, user } = await open(t);
   const [lock, lease] = await Promise.all([user.lock("rw/lock"), user.lease({ ttlMs: 1_000 })]);
-  const watched = assert.rejects(all(user.watch("r/a")), { code: "CLOSED" });
+  const watched = assert.rejects(collect(user.watch("r/a")), { code: "CLOSED" });
   await user.close();
-  await Promise.all([watched, abortOf(lock.signal), abortOf(lease.signal)]);
+  await Promise.all([watched, whenAborted(lock.signal), whenAborted(lease.signal)]);
   await assert.rejects(user.get("r/a"), { code: "CLOSED" });
   assert.equal(await engine.as("u").count({ prefix: "rw/" }), 0);
 });
@@ -165,7 +165,7 @@ test("a member without a quorum rejects users after ten seconds, but still serve
   const watch = engine.as("u").watch("r/a");
   await watch.ready();
   cluster.partition(["n1", "n2"], ["n3"]);
-  await cluster.clock.advance(STALE_MS_MAX - 1_500);
+  await cluster.clock.advance(AUTH_CACHE_STALE_MS_MAX - 1_500);
   await read();
   await cluster.clock.advance(1_600);
   await assert.rejects(watch.requestProgress(), { code: "UNAVAILABLE" });

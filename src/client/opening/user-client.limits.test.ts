@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Engine, EngineError, type Client } from "../../index.ts";
 import { createTestCluster, type TestCluster, type TestClusterOptions } from "../../testing/test-cluster.ts";
-import { STALE_MS_MAX } from "../auth/gate.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../auth/gate.ts";
 import { attachEngine, createEngineHandle } from "./attached-engine.ts";
 
 async function addUsers({ auth }: Client): Promise<void> {
@@ -54,7 +54,7 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
   await cluster.crash(name);
   await cluster.restart(name);
   for (const member of cluster.engines) {
-    const used = (await member.auth.limits()).map(({ of, used: { keys, bytes } }) => [of, keys, bytes]);
+    const used = (await member.auth.limits()).map(({ target, used: { keys, bytes } }) => [target, keys, bytes]);
     assert.deepEqual(used, [
       [{ user: "u" }, 3, 32],
       [{ prefix: "t/" }, 3, 32],
@@ -69,16 +69,17 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
 
 test("only administrators can set limits or see those of others", async (t) => {
   const { engine } = await openCluster(t);
-  for (const of of [{ user: "u" }, { user: "v" }, { prefix: "t/secret" }])
-    await engine.as("root").auth.setLimits(of, { keysMax: 1 });
+  for (const subject of [{ user: "u" }, { user: "v" }, { prefix: "t/secret" }])
+    await engine.as("root").auth.setLimits(subject, { keysMax: 1 });
   await assert.rejects(engine.as("u").auth.setLimits({ user: "u" }, {}), { code: "PERMISSION_DENIED" });
-  const seen = async (client: Client): Promise<unknown[]> => (await client.maintenance.status()).limits.map(({ of }) => of);
-  assert.deepEqual(await seen(engine.as("u")), [{ user: "u" }]);
-  assert.deepEqual(await seen(engine.as("stranger")), []);
-  assert.equal((await seen(engine.as("root"))).length, 3);
+  const visibleLimits = async (client: Client): Promise<unknown[]> =>
+    (await client.maintenance.status()).limits.map(({ target }) => target);
+  assert.deepEqual(await visibleLimits(engine.as("u")), [{ user: "u" }]);
+  assert.deepEqual(await visibleLimits(engine.as("stranger")), []);
+  assert.equal((await visibleLimits(engine.as("root"))).length, 3);
   assert.doesNotMatch(await engine.metrics(), /secret/);
   await assert.rejects(engine.auth.setLimits({ user: "nobody" }, {}), { details: { what: "user", id: "nobody" } });
-  for (const [of, limits] of [
+  for (const [subject, limits] of [
     [{ user: "u" }, { keysMax: -1 }],
     [{ user: "u" }, { operationsPerSecondMax: 0 }],
     [{ user: "u" }, { keys: 1 }],
@@ -86,7 +87,7 @@ test("only administrators can set limits or see those of others", async (t) => {
     [{ prefix: "" }, {}],
     [{ prefix: "x".repeat(257) }, {}],
   ])
-    await assert.rejects(engine.auth.setLimits(of as never, limits as never), { code: "INVALID_ARGUMENT" });
+    await assert.rejects(engine.auth.setLimits(subject as never, limits as never), { code: "INVALID_ARGUMENT" });
 });
 
 test("a rate-limited user is told when to retry, and can still delete and renew", async (t) => {
@@ -96,33 +97,38 @@ test("a rate-limited user is told when to retry, and can still delete and renew"
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
   await cluster.clock.advance(1_000);
   const allowed = [user.put("t/a", ""), user.get("t/a"), user.getMany(["t/a", "t/b"])];
-  const told = user.put("t/refused", "").catch((error: unknown) => error);
-  const refused = [user.get("t/a"), user.range({ prefix: "t/" }), user.increment("t/n"), user.lease({ ttlMs: 5_000 })];
+  const rejection = user.put("t/refused", "").catch((error: unknown) => error);
+  const rejected = [user.get("t/a"), user.range({ prefix: "t/" }), user.increment("t/n"), user.lease({ ttlMs: 5_000 })];
   const deletion = user.txn({ success: [{ delete: "t/b" }] });
-  const free = [
+  const exempt = [
     user.delete("t/a"),
     deletion,
     user.leases.renew(lease.id),
     engine.as("v").put("t/v", ""),
     engine.put("t/own", ""),
   ];
-  assert.deepEqual(new Set(await outcomesOf(refused)), new Set(["OVERLOADED"]));
-  assert.deepEqual(new Set(await outcomesOf([...allowed, ...free])), new Set(["ok"]));
-  const error = await told;
+  assert.deepEqual(new Set(await outcomesOf(rejected)), new Set(["OVERLOADED"]));
+  assert.deepEqual(new Set(await outcomesOf([...allowed, ...exempt])), new Set(["ok"]));
+  const error = await rejection;
   assert.ok(EngineError.is(error, "OVERLOADED") && !error.mayHaveApplied);
   assert.deepEqual(error.details, { limit: "operationsPerSecondMax", max: 4, retryAfterMs: 250, user: "u" });
   assert.equal(await engine.get("t/refused"), undefined);
   await cluster.clock.advance(250);
   assert.deepEqual(await outcomesOf([user.put("t/a", ""), user.put("t/a", "")]), ["ok", "OVERLOADED"]);
   const [{ used }] = (await engine.auth.limits()) as [Awaited<ReturnType<typeof engine.auth.limits>>[0]];
-  assert.deepEqual([used.operations, used.refusedOperations], [6, 6]);
+  assert.deepEqual([used.operations, used.rejectedOperations], [6, 6]);
 });
 
 test("a call that is denied or reads beyond a prefix consumes none of that prefix's budget", async (t) => {
   const { engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/a/" }, { operationsPerSecondMax: 1 });
-  const [user, stranger] = [engine.as("u"), engine.as("stranger")];
-  const calls = [stranger.put("t/a/1", ""), user.range({ prefix: "t/" }), user.put("t/a/1", ""), engine.as("v").put("t/a/2", "")];
+  const [user, unprivileged] = [engine.as("u"), engine.as("stranger")];
+  const calls = [
+    unprivileged.put("t/a/1", ""),
+    user.range({ prefix: "t/" }),
+    user.put("t/a/1", ""),
+    engine.as("v").put("t/a/2", ""),
+  ];
   assert.deepEqual(await outcomesOf([...calls, user.range({ prefix: "t/" })]), [
     "PERMISSION_DENIED",
     "ok",
@@ -149,7 +155,7 @@ test("a remote client's rejected write does not fail the rest of its batch", asy
     (await engine.range({ all: true })).kvs.map(({ key }) => Buffer.from(key).toString()),
     ["free", "t/2"],
   );
-  assert.equal((await client.auth.limits())[0]!.used.refusedOperations, 2);
+  assert.equal((await client.auth.limits())[0]!.used.rejectedOperations, 2);
 });
 
 test("watches and operations are counted across a member's threads, including watches that predate the limit", async (t) => {
@@ -180,13 +186,13 @@ test("renewals, status, the auth cache and administrators get through while user
   const watch = user.watch("t/a");
   await watch.ready();
   for (let calls = 0; calls < 10; calls++) user.get("t/a", { minRevision: 1_000, timeoutMs: 60_000 }).catch(() => {});
-  await cluster.clock.advance(STALE_MS_MAX + 2_000);
+  await cluster.clock.advance(AUTH_CACHE_STALE_MS_MAX + 2_000);
   await assert.rejects(user.put("t/a", ""), { details: { limit: "pendingCallsMax", max: 10, retryAfterMs: 50 } });
   await assert.rejects(user.auth.deleteUser("v"), { code: "OVERLOADED" });
   // The watch would have been canceled if the auth cache had not reached the leader.
   await watch.requestProgress();
-  const asking = outcomesOf(Array.from({ length: 1_100 }, () => user.maintenance.status()));
-  const renewing = outcomesOf(Array.from({ length: 1_100 }, () => user.leases.renew(lease.id)));
+  const statusCalls = outcomesOf(Array.from({ length: 1_100 }, () => user.maintenance.status()));
+  const renewals = outcomesOf(Array.from({ length: 1_100 }, () => user.leases.renew(lease.id)));
   await engine.as("root").auth.deleteUser("v");
-  for (const flood of [await asking, await renewing]) assert.deepEqual([flood[1_000], flood.at(-1)], ["ok", "OVERLOADED"]);
+  for (const flood of [await statusCalls, await renewals]) assert.deepEqual([flood[1_000], flood.at(-1)], ["ok", "OVERLOADED"]);
 });

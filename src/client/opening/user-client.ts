@@ -4,10 +4,10 @@
  * request and need not be closed.
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import { userContext } from "../auth/user-calls.ts";
+import { createUserContext } from "../auth/user-calls.ts";
 import type { Client, Primitives } from "../client.ts";
 import { LocalReads } from "../data/reads.ts";
-import { Ending } from "../recipes/ending.ts";
+import { Cancellation } from "../recipes/ending.ts";
 import { closedError } from "../recipes/failures.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { Engine } from "../engine.ts";
@@ -15,23 +15,23 @@ import { internalsOf } from "./engine-internals.ts";
 import { createOperations } from "../primitives.ts";
 
 export function createUserClient(engine: Engine, caller: Caller): Client {
-  const { context: own, gate, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
-  const context = userContext(own, gate, caller);
+  const { context: engineContext, authCache, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
+  const context = createUserContext(engineContext, authCache, caller);
   const { calls } = context;
   // Without shared memory, every read goes to the node and is thus ordered with permission changes.
   const reads = new LocalReads(context, undefined);
   const { random } = parent.host;
   const operations = createOperations({ context, status, reads, watches, heldLeases, random, user: calls });
-  const ending = new Ending();
+  const cancellation = new Cancellation();
   const close = async (): Promise<void> => {
     const recipesClosed = scope.close();
     if (!scope.isEmpty) await recipesClosed;
     calls.close();
-    ending.end(() => closedError("user client"));
+    cancellation.cancel(() => closedError("user client"));
   };
   const client: Primitives = {
     ...operations,
-    lease: async (options) => ending.abandons(await operations.lease(options)),
+    lease: async (options) => cancellation.abandonOnCancel(await operations.lease(options)),
     close,
     [Symbol.asyncDispose]: close,
   };

@@ -27,51 +27,54 @@ const isInvalid = (argument: string, message: RegExp) => (error: unknown) => {
 
 const list = { n1: "10.0.0.1:2380", n2: "10.0.0.2:2380" };
 
-function resolving(listen: string, advertise: string | undefined, own: string): () => void {
+function resolveWithAddress(listen: string, advertise: string | undefined, bootstrapAddress: string): () => void {
   return () =>
     resolveOptions({
       dataDir: "memory:",
       name: "n1",
       peer: { listen, insecure: true, ...(advertise === undefined ? {} : { advertise }) },
-      bootstrap: { ...list, n1: own },
+      bootstrap: { ...list, n1: bootstrapAddress },
     });
 }
 
 test("a member whose address differs from its bootstrap entry is rejected, and the error says what to change", () => {
   assert.throws(
-    resolving("10.0.0.1:2381", undefined, list.n1),
+    resolveWithAddress("10.0.0.1:2381", undefined, list.n1),
     isInvalid("peer.listen", /10\.0\.0\.1:2381 is not where .* n1 is found, 10\.0\.0\.1:2380/),
   );
-  assert.throws(resolving("10.0.0.9:2380", undefined, list.n1), isInvalid("peer.listen", /peer\.advertise: "10\.0\.0\.1:2380"/));
-  assert.throws(resolving("127.0.0.1:2380", undefined, list.n1), isInvalid("peer.listen", /listen there/));
-  assert.throws(resolving("10.0.0.1:0", undefined, list.n1), isInvalid("peer.listen", /listen there/));
-  assert.throws(resolving("0.0.0.0:2380", "10.0.0.9:2380", list.n1), isInvalid("peer.advertise", /make both the same/));
   assert.throws(
-    resolving("0.0.0.0:2380", "other.example:2380", "db.example:2380"),
+    resolveWithAddress("10.0.0.9:2380", undefined, list.n1),
+    isInvalid("peer.listen", /peer\.advertise: "10\.0\.0\.1:2380"/),
+  );
+  assert.throws(resolveWithAddress("127.0.0.1:2380", undefined, list.n1), isInvalid("peer.listen", /listen there/));
+  assert.throws(resolveWithAddress("10.0.0.1:0", undefined, list.n1), isInvalid("peer.listen", /listen there/));
+  assert.throws(resolveWithAddress("0.0.0.0:2380", "10.0.0.9:2380", list.n1), isInvalid("peer.advertise", /make both the same/));
+  assert.throws(
+    resolveWithAddress("0.0.0.0:2380", "other.example:2380", "db.example:2380"),
     isInvalid("peer.advertise", /make both the same/),
   );
 });
 
 test("a member can listen on its bootstrap address, a wildcard, or an address that a host name may resolve to", () => {
-  resolving("10.0.0.1:2380", undefined, list.n1)();
-  resolving("0.0.0.0:9999", "10.0.0.1:2380", list.n1)();
-  resolving("10.0.0.1:2380", undefined, "db-1.example:2380")();
-  resolving("localhost:2380", undefined, "127.0.0.1:2380")();
-  resolving("0.0.0.0:2380", "DB-1.example:2380", "db-1.example:2380")();
+  resolveWithAddress("10.0.0.1:2380", undefined, list.n1)();
+  resolveWithAddress("0.0.0.0:9999", "10.0.0.1:2380", list.n1)();
+  resolveWithAddress("10.0.0.1:2380", undefined, "db-1.example:2380")();
+  resolveWithAddress("localhost:2380", undefined, "127.0.0.1:2380")();
+  resolveWithAddress("0.0.0.0:2380", "DB-1.example:2380", "db-1.example:2380")();
 });
 
 test("an error for an option of the wrong type describes the value", () => {
-  const given = (options: object) => () => resolveOptions({ dataDir: "memory:", ...options } as EngineOptions);
+  const resolveWith = (options: object) => () => resolveOptions({ dataDir: "memory:", ...options } as EngineOptions);
   assert.throws(
-    given({ bootstrap: ["10.0.0.1:2380"] }),
+    resolveWith({ bootstrap: ["10.0.0.1:2380"] }),
     isInvalid("bootstrap", /it must be \{ name: "host:port", \.\.\. \}, not an array/),
   );
-  assert.throws(given({ bootstrap: "n1" }), isInvalid("bootstrap", /not "n1"/));
+  assert.throws(resolveWith({ bootstrap: "n1" }), isInvalid("bootstrap", /not "n1"/));
   assert.throws(
-    given({ name: "n1", bootstrap: { n1: {} } }),
+    resolveWith({ name: "n1", bootstrap: { n1: {} } }),
     isInvalid("bootstrap", /the address of n1 must be "host:port", not an object/),
   );
-  assert.throws(given({ name: [] }), isInvalid("name", /not an array/));
+  assert.throws(resolveWith({ name: [] }), isInvalid("name", /not an array/));
 });
 
 test("a dataDir that is a file is rejected", async () => {
@@ -110,17 +113,17 @@ test("a read that times out waiting for a revision reports that revision and the
 });
 
 /** Resolves with the first matching log record. */
-function logUntil(fits: (record: LogRecord) => boolean): {
+function awaitLogRecord(matches: (record: LogRecord) => boolean): {
   readonly log: (record: LogRecord) => void;
-  readonly found: Promise<LogRecord>;
+  readonly matched: Promise<LogRecord>;
 } {
   let resolve!: (record: LogRecord) => void;
-  const found = new Promise<LogRecord>((fulfil) => (resolve = fulfil));
+  const matched = new Promise<LogRecord>((fulfil) => (resolve = fulfil));
   return {
     log: (record) => {
-      if (fits(record)) resolve(record);
+      if (matches(record)) resolve(record);
     },
-    found,
+    matched,
   };
 }
 
@@ -136,30 +139,30 @@ test("a member that listens for peers warns once when it bootstraps a single-mem
   assert.equal(warnings().length, 1);
   assert.equal(warnings()[0]?.level, "warn");
   await engine.close();
-  const again = await open();
-  await again.put("a", "1");
-  await again.close();
+  const reopened = await open();
+  await reopened.put("a", "1");
+  await reopened.close();
   assert.equal(warnings().length, 1);
 });
 
 test("members with different bootstrap lists both warn and print both lists", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { n1, n2, n3 } = cluster.bootstrap as { n1: string; n2: string; n3: string };
-  const told = (record: LogRecord): boolean =>
+  const isMismatch = (record: LogRecord): boolean =>
     record.message === "another member was given another founding list or another backup";
-  const one = logUntil((record) => told(record) && String(record.fields["otherSays"]).includes("founded as"));
-  const two = logUntil((record) => told(record) && String(record.fields["otherSays"]).includes("founded as"));
+  const firstLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("founded as"));
+  const secondLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("founded as"));
   try {
-    await cluster.open("n1", { bootstrap: { n1, n2 }, log: one.log });
-    await cluster.open("n2", { bootstrap: { n1, n2, n3 }, log: two.log });
-    const [first, second] = await Promise.all([one.found, two.found]);
+    await cluster.open("n1", { bootstrap: { n1, n2 }, log: firstLog.log });
+    await cluster.open("n2", { bootstrap: { n1, n2, n3 }, log: secondLog.log });
+    const [first, second] = await Promise.all([firstLog.matched, secondLog.matched]);
     assert.equal(first.level, "warn");
     assert.deepEqual([first.fields["name"], first.fields["other"]], ["n1", "n2"]);
     assert.equal(first.fields["members"], `n1=${n1}, n2=${n2}`);
-    assert.match(String(first.fields["otherSays"]), new RegExp(`founded as n1=${n1}, n2=${n2}, n3=${n3}`));
+    assert.match(String(first.fields["peerReason"]), new RegExp(`founded as n1=${n1}, n2=${n2}, n3=${n3}`));
     assert.deepEqual([second.fields["name"], second.fields["other"]], ["n2", "n1"]);
-    assert.match(String(second.fields["otherSays"]), new RegExp(`founded as n1=${n1}, n2=${n2}$`));
+    assert.match(String(second.fields["peerReason"]), new RegExp(`founded as n1=${n1}, n2=${n2}$`));
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });

@@ -8,23 +8,28 @@ import { DATA_BYTES_MAX, KEYS_MAX, REQUEST_BYTES_MAX, TXN_OPS_CEILING, COMMAND_B
 import { TXN_OPS_MAX } from "../../core/kv/commands/txn-command.ts";
 import { invalidArgument } from "../../errors.ts";
 import { usableMemory } from "../../host/node-memory.ts";
-import { PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
+import { LEADER_PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
-import { isLoopback, isWildcard, parseMemberPlaces } from "../../host/address.ts";
+import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
 import { resolveAudit, type AuditOptions } from "../audit/audit-options.ts";
 import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
-import { linkTls, readLinkCertificate, type LinkCertificate, type TlsOptions } from "../certificates/link-certificate.ts";
+import {
+  toPeerTlsConfig,
+  readPeerCertificate,
+  type PeerCertificateConfig,
+  type PeerTlsOptions,
+} from "../certificates/link-certificate.ts";
 import type { PeerAdmission } from "../certificates/peer-port.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../checks.ts";
-import { checkBootstrap, checkJoin, checkName } from "./bootstrap.ts";
+import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import type { Consistency } from "../../node/context/boundary.ts";
-import { memoryBounds, WATCHERS_CEILING } from "./memory-bounds.ts";
+import { computeMemoryLimits, WATCHERS_CEILING } from "./memory-bounds.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import { resolveStore } from "./store-option.ts";
 import {
   type LogRecord,
-  WATCH_CREDIT_BYTES,
+  WATCH_WINDOW_BYTES,
   CLOSE_TIMEOUT_MS,
   PENDING_CALLS_MAX,
   SCAN_PAGE_BYTES,
@@ -67,7 +72,7 @@ export interface PeerOptions {
    * TLS for peer connections. Anyone admitted on this port can rewrite the log, so listening beyond
    * loopback requires `tls`, `joinKey` or `insecure`.
    */
-  readonly tls?: TlsOptions | undefined;
+  readonly tls?: PeerTlsOptions | undefined;
   /**
    * An alternative to `tls`: a random secret of at least 32 characters, shared by all members. It
    * encrypts peer connections, and only nodes that have it can connect or join. Given a list, the
@@ -171,7 +176,7 @@ export interface EngineOptions {
    * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
    * quorum of the other members has admitted the replacement.
    */
-  readonly ifWiped?: "refuse" | "replace" | undefined;
+  readonly ifWiped?: "fail" | "replace" | undefined;
   /**
    * "worker" (the default) runs the node on its own threads, so a blocked application does not cost
    * it leadership. "inline" runs it on this thread, for tests and bundles.
@@ -225,9 +230,9 @@ export interface EngineOptions {
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings {
   /** The peer certificate. The thread that opened the node watches its files. */
-  readonly linkCertificate: LinkCertificate | undefined;
+  readonly peerCertificate: PeerCertificateConfig | undefined;
   /** Whether peer connections use TLS. */
-  readonly isLinkSecure: boolean;
+  readonly hasPeerTls: boolean;
   /** Who is admitted on the peer port. Set only on the thread that opened the node. */
   readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
@@ -235,7 +240,7 @@ export interface EngineSettings extends ClientSettings {
   readonly meterMemory?: SharedArrayBuffer | undefined;
 }
 
-const KNOWN: ReadonlySet<string> = new Set([
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "dataDir",
   "name",
   "peer",
@@ -262,16 +267,16 @@ const KNOWN: ReadonlySet<string> = new Set([
   "audit",
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
-const FINISH_UPGRADE_AFTER_MS = 86_400_000;
+const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
 /** Size at which the WAL rolls over to a new segment. */
-const LOG_SEGMENT_BYTES = 64 << 20;
+const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
 /** Defaults for `history`. */
-const HISTORY_MS = 3_600_000;
-export const HISTORY_REVISIONS_MIN = 10_000;
-const HISTORY_REVISIONS_MAX = 1_000_000;
+const HISTORY_MS_DEFAULT = 3_600_000;
+export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
+const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
 /** Defaults for `peer.replaceAfterMs` and `peer.removeAfterMs`. */
-const REPLACE_AFTER_MS = 600_000;
-const REMOVE_AFTER_MS = 86_400_000;
+const REPLACE_AFTER_MS_DEFAULT = 600_000;
+const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
 const KNOWN_PEER: ReadonlySet<string> = new Set([
   "listen",
   "advertise",
@@ -303,10 +308,10 @@ export interface ResolvedOptions {
  * Throws INVALID_ARGUMENT. The result is plain data, so mutating the caller's objects later has no
  * effect.
  */
-export function resolveOptions(given: EngineOptions): ResolvedOptions {
-  if (typeof given !== "object" || given === null) throw invalidArgument("options", "must be an object with at least dataDir");
-  checkOptions(given, KNOWN, "options");
-  const options: EngineOptions = { ...given };
+export function resolveOptions(input: EngineOptions): ResolvedOptions {
+  if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
+  checkOptions(input, KNOWN_OPTIONS, "options");
+  const options: EngineOptions = { ...input };
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const { name, consistency = "linearizable", thread = "worker", log } = options;
   const limits = { ...options.limits };
@@ -317,9 +322,9 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
     closeTimeoutMs = CLOSE_TIMEOUT_MS,
   } = options;
-  const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS } = options;
+  const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
   const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_MAX, txnOpsMax = TXN_OPS_MAX } = limits;
-  const memory = memoryBounds(usableMemory());
+  const memory = computeMemoryLimits(usableMemory());
   const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
   checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
   checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
@@ -350,12 +355,12 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
-  if (name !== undefined) checkName(name, "name");
+  if (name !== undefined) checkMemberName(name, "name");
   const directory = resolveDirectory(options.dataDir);
-  const { listener: peer, certificate: linkCertificate } = resolvePeer(options.peer);
+  const { listener: peer, certificate: peerCertificate } = resolvePeer(options.peer);
   const join = options.join === undefined ? [] : checkJoin(options.join, { peer, bootstrap });
   checkChoice(options.role, "role", ["voter", "learner"]);
-  checkChoice(options.ifWiped, "ifWiped", ["refuse", "replace"]);
+  checkChoice(options.ifWiped, "ifWiped", ["fail", "replace"]);
   if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
   const { bootstrapToken } = options;
   if (bootstrapToken !== undefined && (typeof bootstrapToken !== "string" || bootstrapToken === ""))
@@ -371,8 +376,8 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       join,
       staysLearner: options.role === "learner",
       replacesLostDisk: options.ifWiped === "replace",
-      replaceAfterMs: goneMs(options.peer, "replaceAfterMs", REPLACE_AFTER_MS),
-      removeAfterMs: goneMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS),
+      replaceAfterMs: resolveUnreachableMs(options.peer, "replaceAfterMs", REPLACE_AFTER_MS_DEFAULT),
+      removeAfterMs: resolveUnreachableMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS_DEFAULT),
       priority: options.peer?.priority ?? 0,
       finishUpgradeAfterMs,
       unsafeNoFsync: options.unsafeNoFsync ?? false,
@@ -388,10 +393,10 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       pendingBytesMax: memory.pendingBytesMax,
       requestBytesMax,
       watchersMax,
-      answerBytesMax: memory.answerBytesMax,
+      responseBytesMax: memory.responseBytesMax,
       // Without a directory, the whole log is held in memory.
       snapshotLogBytesMin: directory === undefined ? memory.logMemoryBytesMax : SNAPSHOT_LOG_BYTES,
-      logSegmentBytes: LOG_SEGMENT_BYTES,
+      logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
       store: resolveStore(options.store),
       stateMachine: undefined,
       searchDomains: peer === undefined ? [] : readSearchDomains(),
@@ -400,19 +405,19 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       consistency,
       allowConsistencyOverride: options.allowConsistencyOverride ?? true,
       watchersMax,
-      watchCreditBytes: WATCH_CREDIT_BYTES,
+      watchCreditBytes: WATCH_WINDOW_BYTES,
       scanPageBytes: SCAN_PAGE_BYTES,
       timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
       closeTimeoutMs,
       pendingCallsMax,
       requestBytesMax,
       txnOpsMax,
-      answerBytesMax: memory.answerBytesMax,
+      responseBytesMax: memory.responseBytesMax,
       keptTtlMsMin: Math.ceil(3 * heartbeatMs),
       log,
-      linkCertificate,
-      isLinkSecure: peer?.tls !== undefined && linkCertificate?.optional !== true,
-      peerAdmission: admissionOf(options.peer),
+      peerCertificate,
+      hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
+      peerAdmission: getPeerAdmission(options.peer),
       audit: resolveAudit(options.audit),
     },
     thread,
@@ -420,10 +425,10 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   };
 }
 
-function admissionOf(peer: PeerOptions | undefined): PeerAdmission {
+function getPeerAdmission(peer: PeerOptions | undefined): PeerAdmission {
   if (peer === undefined || peer.joinKey !== undefined) return "members";
-  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anybody";
-  return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "authority" : "members";
+  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anyone";
+  return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "ca" : "members";
 }
 
 function isRecord(value: unknown): boolean {
@@ -434,8 +439,13 @@ type HistorySettings = Pick<NodeOptions, "historyMs" | "historyRevisionsMin" | "
 
 function resolveHistory(history: HistoryOptions | "forever" | undefined, dataBytesMax: number): HistorySettings {
   if (history === "forever") {
-    const all = Number.MAX_SAFE_INTEGER;
-    return { historyMs: Number.POSITIVE_INFINITY, historyRevisionsMin: 0, historyRevisionsMax: all, historyBytesMax: all };
+    const unlimited = Number.MAX_SAFE_INTEGER;
+    return {
+      historyMs: Number.POSITIVE_INFINITY,
+      historyRevisionsMin: 0,
+      historyRevisionsMax: unlimited,
+      historyBytesMax: unlimited,
+    };
   }
   if (history !== undefined && (typeof history !== "object" || history === null))
     throw invalidArgument(
@@ -443,10 +453,14 @@ function resolveHistory(history: HistoryOptions | "forever" | undefined, dataByt
       `must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", got ${describeValue(history)}`,
     );
   checkOptions(history, KNOWN_HISTORY, "history");
-  const { ms = HISTORY_MS, revisionsMax = HISTORY_REVISIONS_MAX, bytesMax = Math.floor(dataBytesMax / 2) } = history ?? {};
+  const {
+    ms = HISTORY_MS_DEFAULT,
+    revisionsMax = HISTORY_REVISIONS_MAX_DEFAULT,
+    bytesMax = Math.floor(dataBytesMax / 2),
+  } = history ?? {};
   if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, "history.ms", { min: 0, integer: false });
   checkNumber(revisionsMax, "history.revisionsMax", { min: 1 });
-  const { revisionsMin = Math.min(HISTORY_REVISIONS_MIN, revisionsMax) } = history ?? {};
+  const { revisionsMin = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, revisionsMax) } = history ?? {};
   checkNumber(revisionsMin, "history.revisionsMin", { min: 0, max: revisionsMax });
   checkNumber(bytesMax, "history.bytesMax", { min: 0 });
   return { historyMs: ms, historyRevisionsMin: revisionsMin, historyRevisionsMax: revisionsMax, historyBytesMax: bytesMax };
@@ -484,57 +498,61 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
  * other problems.
  */
 function checkDirectory(path: string): string {
-  let found: Stats | undefined;
+  let stats: Stats | undefined;
   try {
     // Avoid `throwIfNoEntry: false`: newer Node.js versions then also return undefined for a path
     // under a file.
-    found = statSync(path);
+    stats = statSync(path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOTDIR")
       throw invalidArgument("dataDir", `${path} cannot be a directory because one of its parents is a file`);
   }
-  if (found !== undefined && !found.isDirectory()) throw invalidArgument("dataDir", `${path} is a file, not a directory`);
+  if (stats !== undefined && !stats.isDirectory()) throw invalidArgument("dataDir", `${path} is a file, not a directory`);
   return path;
 }
 
-function goneMs(peer: PeerOptions | undefined, option: "replaceAfterMs" | "removeAfterMs", otherwise: number): number {
-  const ms = peer?.[option] ?? otherwise;
+function resolveUnreachableMs(
+  peer: PeerOptions | undefined,
+  option: "replaceAfterMs" | "removeAfterMs",
+  defaultMs: number,
+): number {
+  const ms = peer?.[option] ?? defaultMs;
   if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, `peer.${option}`, { min: PEER_AUTOPILOT_DELAY_MS_MIN, integer: false });
   return ms;
 }
 
 interface ResolvedPeer {
   readonly listener: PeerListener | undefined;
-  readonly certificate: LinkCertificate | undefined;
+  readonly certificate: PeerCertificateConfig | undefined;
 }
 
 function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (peer === undefined) return { listener: undefined, certificate: undefined };
   checkOptions(peer, KNOWN_PEER, "peer");
   checkFlag(peer.insecure, "peer.insecure");
-  checkNumber(peer.priority, "peer.priority", { min: 0, max: PRIORITY_MAX });
-  const listen = typeof peer.listen === "string" ? parseMemberPlaces(peer.listen) : undefined;
+  checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
+  const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
   if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
   const advertise = peer.advertise ?? peer.listen;
-  const advertised = typeof advertise === "string" ? parseMemberPlaces(advertise) : undefined;
+  const advertised = typeof advertise === "string" ? parseMemberEndpoints(advertise) : undefined;
   if (advertised === undefined)
     throw invalidArgument("peer.advertise", `must be "host:port", got ${describeValue(peer.advertise)}`);
-  const hosts = advertised.flatMap((place) => ("host" in place ? [place.host] : []));
+  const hosts = advertised.flatMap((address) => ("host" in address ? [address.host] : []));
   if (hosts.some(isWildcard))
     throw invalidArgument(
       "peer.advertise",
       "peers cannot connect to a wildcard address; specify the address at which they reach this node",
     );
-  const isOpen = listen.some((place) => "host" in place && !isLoopback(place.host));
+  const isExposed = listen.some((address) => "host" in address && !isLoopback(address.host));
   const joinKeys = checkJoinKeys(peer);
   const isEncrypted = peer.tls !== undefined || joinKeys !== undefined;
-  if (isOpen && !isEncrypted && peer.insecure !== true) {
+  if (isExposed && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
       "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
     );
   }
-  if (isOpen && peer.tls?.optional === true && peer.insecure !== true)
+  if (isExposed && peer.tls?.optional === true && peer.insecure !== true)
     throw invalidArgument(
       "peer.tls.optional",
       "true lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
@@ -544,18 +562,18 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
       "peer.tls.rejectUnauthorized",
       "false lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
     );
-  if (isEncrypted && [...listen, ...advertised].some((place) => "path" in place))
+  if (isEncrypted && [...listen, ...advertised].some((address) => "path" in address))
     throw invalidArgument(
       joinKeys === undefined ? "peer.tls" : "peer.joinKey",
       "peer connections over a Unix socket are not encrypted; omit this option or listen on a TCP address",
     );
-  const certificate = peer.tls === undefined ? undefined : readLinkCertificate(peer.tls, hosts[0] ?? "");
+  const certificate = peer.tls === undefined ? undefined : readPeerCertificate(peer.tls, hosts[0] ?? "");
   return {
     listener: {
       listen: peer.listen,
       advertise,
       isAdvertised: peer.advertise !== undefined,
-      tls: certificate === undefined ? joinKeys : linkTls(certificate),
+      tls: certificate === undefined ? joinKeys : toPeerTlsConfig(certificate),
     },
     certificate,
   };

@@ -3,10 +3,10 @@
  * override them.
  */
 
-const QUOTA_MAX: number = 2 * 1024 ** 3;
+const DEFAULT_DATA_BYTES_CEILING: number = 2 * 1024 ** 3;
 
 /** Each limit is a fraction of the memory, clamped to a range. */
-export interface MemoryBounds {
+export interface MemoryLimits {
   /** Data: 1/4, at most 2 GiB. */
   readonly dataBytesMax: number;
   /** In-memory log entries: 1/16, 4 to 64 MiB. */
@@ -24,13 +24,13 @@ export interface MemoryBounds {
    */
   readonly clientRequestsBytesMax: number;
   /** Responses that clients have not read: 1/16, 16 to 512 MiB. */
-  readonly clientAnswersBytesMax: number;
+  readonly clientResponsesBytesMax: number;
   /** Watch events that a server buffers for clients: 1/32, 8 to 64 MiB. The node may buffer as much again. */
   readonly clientWatchesBytesMax: number;
   /** A single response that cannot be chunked, such as a transaction's: 1/32, 8 to 64 MiB. */
-  readonly answerBytesMax: number;
+  readonly responseBytesMax: number;
   /** Server threads, cores permitting: one per 256 MiB. */
-  readonly frontEndsMax: number;
+  readonly serverThreadsMax: number;
   /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
   readonly watchersMax: number;
 }
@@ -38,21 +38,21 @@ export interface MemoryBounds {
 /** Upper limit for `limits.watchersMax`. */
 export const WATCHERS_CEILING = 10_000_000;
 /** Memory used by an idle watch, including the client's stream. */
-const WATCHER_BYTES = 8_192;
+const IDLE_WATCH_BYTES = 8_192;
 
-export function memoryBounds(memoryBytes: number): MemoryBounds {
-  const share = (parts: number, min: number, max: number): number =>
-    Math.min(max, Math.max(min, Math.floor(memoryBytes / parts)));
+export function computeMemoryLimits(memoryBytes: number): MemoryLimits {
+  const fraction = (divisor: number, min: number, max: number): number =>
+    Math.min(max, Math.max(min, Math.floor(memoryBytes / divisor)));
   return {
-    dataBytesMax: share(4, 1 << 20, QUOTA_MAX),
-    logMemoryBytesMax: share(16, 4 << 20, 64 << 20),
-    storeLagBytesMax: share(64, 1 << 20, Number.POSITIVE_INFINITY),
-    pendingBytesMax: share(8, 24 << 20, 256 << 20),
-    clientRequestsBytesMax: share(32, 8 << 20, 256 << 20),
-    clientAnswersBytesMax: share(16, 16 << 20, 512 << 20),
-    clientWatchesBytesMax: share(32, 8 << 20, 64 << 20),
-    answerBytesMax: share(32, 8 << 20, 64 << 20),
-    frontEndsMax: Math.max(1, Math.floor(memoryBytes / (256 << 20))),
-    watchersMax: share(8 * WATCHER_BYTES, 1_000, 1_000_000),
+    dataBytesMax: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING),
+    logMemoryBytesMax: fraction(16, 4 << 20, 64 << 20),
+    storeLagBytesMax: fraction(64, 1 << 20, Number.POSITIVE_INFINITY),
+    pendingBytesMax: fraction(8, 24 << 20, 256 << 20),
+    clientRequestsBytesMax: fraction(32, 8 << 20, 256 << 20),
+    clientResponsesBytesMax: fraction(16, 16 << 20, 512 << 20),
+    clientWatchesBytesMax: fraction(32, 8 << 20, 64 << 20),
+    responseBytesMax: fraction(32, 8 << 20, 64 << 20),
+    serverThreadsMax: Math.max(1, Math.floor(memoryBytes / (256 << 20))),
+    watchersMax: fraction(8 * IDLE_WATCH_BYTES, 1_000, 1_000_000),
   };
 }

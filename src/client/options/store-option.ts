@@ -6,7 +6,7 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import { checkOptions, describeValue } from "../checks.ts";
 
-const KNOWN: ReadonlySet<string> = new Set(["module", "options"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["module", "options"]);
 
 /** Throws INVALID_ARGUMENT. A module is normalized to a specifier that import() accepts. */
 export function resolveStore(store: "segments" | "memory" | ModuleRef = "segments"): NodeOptions["store"] {
@@ -14,7 +14,7 @@ export function resolveStore(store: "segments" | "memory" | ModuleRef = "segment
   if (typeof store !== "object" || store === null) {
     throw invalidArgument("store", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
   }
-  checkOptions(store, KNOWN, "store");
+  checkOptions(store, KNOWN_OPTIONS, "store");
   const { module, options } = store;
   if (module instanceof URL) return { module: module.href, options };
   if (typeof module !== "string" || module === "" || module.startsWith(".")) {

@@ -5,8 +5,8 @@
  */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
-import { failure } from "../caller-stack.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import type { Lease } from "../lease.ts";
 
@@ -15,40 +15,40 @@ export type Undo = () => void;
 
 const NOTHING_TO_UNDO: Undo = () => {};
 
-export class Ending {
+export class Cancellation {
   /** The reason is created lazily, because an error captures a stack trace. */
-  #makeReason: (() => EngineError) | undefined;
+  #createReason: (() => EngineError) | undefined;
   #reason: EngineError | undefined;
   #controller: AbortController | undefined;
   readonly #listeners = new Set<() => void>();
 
-  isOver(): boolean {
-    return this.#makeReason !== undefined;
+  isCancelled(): boolean {
+    return this.#createReason !== undefined;
   }
 
   get reason(): EngineError | undefined {
-    this.#reason ??= this.#makeReason?.();
+    this.#reason ??= this.#createReason?.();
     return this.#reason;
   }
 
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController();
-      if (this.isOver()) this.#controller.abort(this.reason);
+      if (this.isCancelled()) this.#controller.abort(this.reason);
     }
     return this.#controller.signal;
   }
 
   /** Only the first call has any effect. */
-  end(makeReason: () => EngineError): void {
-    if (this.isOver()) return;
-    this.#makeReason = makeReason;
+  cancel(createReason: () => EngineError): void {
+    if (this.isCancelled()) return;
+    this.#createReason = createReason;
     this.#controller?.abort(this.reason);
     for (const listener of this.#listeners) listener();
     this.#listeners.clear();
   }
 
-  throwIfOver(): void {
+  throwIfCancelled(): void {
     const { reason } = this;
     if (reason === undefined) return;
     // The reason may have been created in a timer, whose stack would not show the caller.
@@ -57,30 +57,30 @@ export class Ending {
   }
 
   /** Calls the listener when this ends, or immediately if it already has. */
-  onEnd(listener: () => void): Undo {
-    if (this.isOver()) listener();
+  onCancel(listener: () => void): Undo {
+    if (this.isCancelled()) listener();
     else this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
   /** Ends when `other` does, with the same reason. */
-  endWith(other: Ending): Undo {
-    return other.onEnd(() => this.end(() => other.reason!));
+  cancelWith(other: Cancellation): Undo {
+    return other.onCancel(() => this.cancel(() => other.reason!));
   }
 
   /** Ends when the signal aborts. The default reason is ABORTED. */
-  endOnAbort(signal: AbortSignal | undefined, makeReason: (reason: unknown) => EngineError = abortedFor): Undo {
+  cancelOnAbort(signal: AbortSignal | undefined, createReason: (reason: unknown) => EngineError = createAbortError): Undo {
     if (signal === undefined) return NOTHING_TO_UNDO;
-    const onAbort = (): void => this.end(() => makeReason(signal.reason));
+    const onAbort = (): void => this.cancel(() => createReason(signal.reason));
     if (signal.aborted) onAbort();
-    else onAbortOf(signal, onAbort);
-    return () => forgetAbort(signal, onAbort);
+    else addSharedAbortListener(signal, onAbort);
+    return () => removeSharedAbortListener(signal, onAbort);
   }
 
   /** Ends after `ms`, which may be Infinity. */
-  endAfter(clock: Clock, ms: number, makeReason: () => EngineError): Undo {
+  cancelAfter(clock: Clock, ms: number, createReason: () => EngineError): Undo {
     if (ms === Number.POSITIVE_INFINITY) return NOTHING_TO_UNDO;
-    const timer = clock.setTimer(ms, () => this.end(makeReason));
+    const timer = clock.setTimer(ms, () => this.cancel(createReason));
     return () => timer.cancel();
   }
 
@@ -88,11 +88,11 @@ export class Ending {
   async race<T>(promise: Promise<T>): Promise<T> {
     let undo = NOTHING_TO_UNDO;
     await new Promise<unknown>((resolve) => {
-      undo = this.onEnd(() => resolve(undefined));
+      undo = this.onCancel(() => resolve(undefined));
       promise.then(resolve, resolve);
     });
     undo();
-    return await (this.reason === undefined ? promise : failure(this.reason));
+    return await (this.reason === undefined ? promise : rejectWithCallerStack(this.reason));
   }
 
   /** Resolves after `ms`, or earlier if this ends. */
@@ -102,18 +102,18 @@ export class Ending {
         undo();
         resolve();
       });
-      const undo = this.onEnd(() => {
+      const undo = this.onCancel(() => {
         timer.cancel();
         resolve();
       });
     });
   }
 
-  /** Consumes the watch until `isEnough` accepts a batch or this ends, then closes it. */
-  async read(watch: Watch, isEnough: (batch: WatchBatch) => boolean): Promise<void> {
-    const undo = this.onEnd(() => void watch.close().catch(() => {}));
+  /** Consumes the watch until `isDone` accepts a batch or this ends, then closes it. */
+  async consumeWatch(watch: Watch, isDone: (batch: WatchBatch) => boolean): Promise<void> {
+    const undo = this.onCancel(() => void watch.close().catch(() => {}));
     try {
-      for await (const batch of watch) if (isEnough(batch)) return;
+      for await (const batch of watch) if (isDone(batch)) return;
     } finally {
       undo();
     }
@@ -123,14 +123,14 @@ export class Ending {
    * Returns the lease, arranging to abandon it when this ends. A closed engine likewise does not
    * revoke its leases, because a job may still be running under one.
    */
-  abandons(lease: Lease): Lease {
-    const undo = this.onEnd(() => lease.abandon());
+  abandonOnCancel(lease: Lease): Lease {
+    const undo = this.onCancel(() => lease.abandon());
     if (lease.signal.aborted) undo();
     else lease.signal.addEventListener("abort", undo);
     return lease;
   }
 }
 
-function abortedFor(reason: unknown): EngineError {
+function createAbortError(reason: unknown): EngineError {
   return new EngineError("ABORTED", "operation was aborted", { reason }, { cause: reason });
 }

@@ -4,7 +4,7 @@ import { EngineError } from "../../errors.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 
 /** Delay before retrying a step that failed in an outage. */
-export const OUTAGE_PAUSE_MS = 250;
+export const OUTAGE_RETRY_DELAY_MS = 250;
 
 /**
  * Returns whether the error was caused by an outage, including a lease that expired during one.
@@ -21,13 +21,13 @@ export function isLeaseMissing(error: unknown): boolean {
   return EngineError.is(error, "NOT_FOUND") && error.details.what === "lease";
 }
 
-export function closedError(what: string): EngineError {
-  return new EngineError("CLOSED", `${what} is closed`, {});
+export function closedError(resource: string): EngineError {
+  return new EngineError("CLOSED", `${resource} is closed`, {});
 }
 
 /** Emits a process warning named "DEngineWarning" with the error as its `cause`. */
-export function warnOf(what: string, error: unknown): void {
-  const warning = new Error(`${what}: ${describeThrown(error)}`, { cause: error });
+export function warnAboutError(message: string, error: unknown): void {
+  const warning = new Error(`${message}: ${describeThrown(error)}`, { cause: error });
   warning.name = "DEngineWarning";
   emitProcessWarning(warning);
 }
@@ -41,6 +41,6 @@ function describeThrown(error: unknown): string {
 }
 
 /** Invokes a user callback, passing any exception or rejection to `onError`. */
-export function callBack(callback: () => unknown, onError: (error: unknown) => void): void {
+export function invokeCallback(callback: () => unknown, onError: (error: unknown) => void): void {
   new Promise((resolve) => resolve(callback())).catch(onError);
 }

@@ -1,66 +1,66 @@
 /**
  * Runs every recipe on five replicas under faults, for six minutes of virtual time by default.
- * D_ENGINE_DAY_HOURS=24 simulates a full day, and D_ENGINE_DAY_SEED selects different faults.
+ * D_ENGINE_SOAK_HOURS=24 simulates a full day, and D_ENGINE_SOAK_SEED selects different faults.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../../../test/simulation/mutants/canary-bundle.ts";
-import type { DayPromise } from "./test/day-ledger.ts";
-import { DAY_FAULTS, simulate } from "./test/day.ts";
+import type { SoakGuarantee } from "./test/day-ledger.ts";
+import { SOAK_FAULTS, simulate } from "./test/day.ts";
 
-const hours = Number(process.env["D_ENGINE_DAY_HOURS"] ?? 0.1);
-const seed = Number(process.env["D_ENGINE_DAY_SEED"] ?? 2);
+const hours = Number(process.env["D_ENGINE_SOAK_HOURS"] ?? 0.1);
+const seed = Number(process.env["D_ENGINE_SOAK_SEED"] ?? 2);
 
 test("five replicas uphold the guarantees of locks, schedules, presence and views under faults", async (context) => {
-  const { broken, counts } = await simulate({ seed, hours });
+  const { violations, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
-  assert.deepEqual(broken.slice(0, 5), []);
-  for (const what of [...DAY_FAULTS, "occurrences started", "view revisions compared"]) assert.ok(what in counts, what);
+  assert.deepEqual(violations.slice(0, 5), []);
+  for (const counter of [...SOAK_FAULTS, "occurrences started", "view revisions compared"]) assert.ok(counter in counts, counter);
 });
 
-const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPromise })[] = [
+const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
   {
     name: "a signal aborts too late",
-    breaks: "signal",
+    violates: "signal",
     file: "node/data/lease-deadline.ts",
-    find: "sent.now + ttlMs - heldMarginMs(ttlMs)",
+    find: "sent.now + ttlMs - leaseMarginMs(ttlMs)",
     replace: "sent.now + 2 * ttlMs",
   },
   {
     name: "a token repeats",
-    breaks: "token",
+    violates: "token",
     file: "client/recipes/locks/held-lock.ts",
     find: "this.token = candidate.token;",
     replace: "this.token = candidate.token - (candidate.token % 8);",
   },
   {
     name: "an occurrence is claimed twice",
-    breaks: "duplicate occurrence",
+    violates: "duplicate occurrence",
     file: "client/recipes/jobs/tick-record.ts",
     find: "return record;",
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
     name: "a missed occurrence is not reported",
-    breaks: "unreported occurrence",
+    violates: "unreported occurrence",
     file: "client/recipes/jobs/schedule-turn.ts",
     find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
     replace: "",
   },
   {
     name: "a presence keeps its lost lease",
-    breaks: "presence",
+    violates: "presence",
     file: "client/recipes/jobs/presence.ts",
     find: "this.#lease = await this.#scope.client.lease(this.#leaseOptions);",
     replace: "",
   },
 ];
 
-for (const { name, breaks, ...edit } of CANARIES) {
+for (const { name, violates, ...edit } of MUTANTS) {
   test(`the soak simulation detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "src/client/recipes/test/day.ts");
+    const built = await buildSimulator<typeof simulate>([edit], "src/client/recipes/test/soak-simulation.ts");
     context.after(() => built.close());
-    const { broken } = await built.simulate({ seed, hours: 2, sought: breaks });
-    assert.ok(broken.some(({ promise }) => promise === breaks));
+    const { violations } = await built.simulate({ seed, hours: 2, stopOn: violates });
+    assert.ok(violations.some(({ guarantee }) => guarantee === violates));
   });
 }

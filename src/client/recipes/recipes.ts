@@ -5,9 +5,9 @@
 import { invalidArgument } from "../../errors.ts";
 import type { Client, Primitives, Recipes } from "../client.ts";
 import type { SingletonOptions } from "../job.ts";
-import type { HeldContext, Lock, LockOptions } from "../lock.ts";
+import type { LockContext, Lock, LockOptions } from "../lock.ts";
 import { DocumentCollection } from "./data/document-collection.ts";
-import { FollowedRange } from "./data/followed-range.ts";
+import { RangeCache } from "./data/followed-range.ts";
 import { KeyView } from "./data/key-view.ts";
 import { Namespace } from "./data/namespace.ts";
 import { Updates } from "./data/updates.ts";
@@ -15,7 +15,7 @@ import { registerKey } from "./jobs/presence.ts";
 import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
 import { NamedElection } from "./locks/election.ts";
-import { takeLock, tryLock, withLock } from "./locks/locks.ts";
+import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
 import { defineMethods } from "../define-methods.ts";
 
@@ -26,28 +26,28 @@ import { defineMethods } from "../define-methods.ts";
  */
 export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
   const scope = new Scope(client, host, parent);
-  defineMethods(client, recipesOf(scope));
+  defineMethods(client, createRecipes(scope));
   return scope;
 }
 
-function recipesOf(scope: Scope): Recipes {
+function createRecipes(scope: Scope): Recipes {
   // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
   return {
     update: (key, change, options) => updates.update(key, change, options),
-    view: async (target, options) => new KeyView(await FollowedRange.open(scope, target, options)),
+    view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope)),
-    lock: (name, options) => takeLock(scope, name, options),
+    lock: (name, options) => acquireLock(scope, name, options),
     tryLock: (name, options) => tryLock(scope, name, options),
     withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
       withLock(scope, name, ...withOptions(rest)),
     election: (name) => new NamedElection(scope, name),
-    singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: HeldContext) => unknown>) =>
+    singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
-    schedule: (name, when, work, ...more: readonly unknown[]) => {
-      if (more.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
+    schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
+      if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
       return new ScheduledJob(scope, name, when, work);
     },
     register: (key, value, options) => registerKey(scope, key, value, options),

@@ -6,7 +6,7 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import type { Primitives } from "../client.ts";
 
 /** Maximum number of locks, jobs, views and similar resources per client. */
-export const OWNED_MAX = 100_000;
+export const CLIENT_RESOURCES_MAX = 100_000;
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {
@@ -23,7 +23,7 @@ export interface RecipeHost {
 }
 
 /** A resource that closes with the client that created it. */
-export interface Owned {
+export interface ScopedResource {
   close(): Promise<void>;
 }
 
@@ -32,7 +32,7 @@ export class Scope {
   readonly client: Primitives;
   readonly host: RecipeHost;
   readonly #parent: Scope | undefined;
-  readonly #owned = new Set<Owned>();
+  readonly #resources = new Set<ScopedResource>();
   #isClosed = false;
   #closing: Promise<void> | undefined;
 
@@ -52,26 +52,30 @@ export class Scope {
   }
 
   get isEmpty(): boolean {
-    return this.#owned.size === 0;
+    return this.#resources.size === 0;
   }
 
-  /** Closes `owned` when the client closes, unless forget() is called first. Throws CLOSED or OVERLOADED. */
-  own(owned: Owned): void {
+  /** Closes `resource` when the client closes, unless unregister() is called first. Throws CLOSED or OVERLOADED. */
+  register(resource: ScopedResource): void {
     if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
-    if (this.#owned.size >= OWNED_MAX) {
-      const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      throw new EngineError("OVERLOADED", `too many open locks, jobs and views on this client (limit ${OWNED_MAX})`, details);
+    if (this.#resources.size >= CLIENT_RESOURCES_MAX) {
+      const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
+      throw new EngineError(
+        "OVERLOADED",
+        `too many open locks, jobs and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
+        details,
+      );
     }
-    this.#parent?.own(this);
-    this.#owned.add(owned);
+    this.#parent?.register(this);
+    this.#resources.add(resource);
   }
 
-  forget(owned: Owned): void {
+  unregister(resource: ScopedResource): void {
     // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
     // release.
     if (this.#isClosed) return;
-    this.#owned.delete(owned);
-    if (this.isEmpty) this.#parent?.forget(this);
+    this.#resources.delete(resource);
+    if (this.isEmpty) this.#parent?.unregister(this);
   }
 
   /**
@@ -81,22 +85,22 @@ export class Scope {
   close(): Promise<void> {
     if (!this.#isClosed) {
       this.#isClosed = true;
-      if (!this.isEmpty) this.#closing = this.#closeOwned();
+      if (!this.isEmpty) this.#closing = this.#closeResources();
     }
     return this.#closing ?? Promise.resolve();
   }
 
-  async #closeOwned(): Promise<void> {
-    const closed = Promise.allSettled([...this.#owned].map(async (owned) => owned.close()));
+  async #closeResources(): Promise<void> {
+    const closed = Promise.allSettled([...this.#resources].map(async (resource) => resource.close()));
     await new Promise<void>((resolve) => {
       const timer = this.host.clock.setTimer(this.host.closeTimeoutMs / 2, resolve);
-      const end = (): void => {
+      const done = (): void => {
         timer.cancel();
         resolve();
       };
-      closed.then(end, end);
+      closed.then(done, done);
     });
-    this.#owned.clear();
-    this.#parent?.forget(this);
+    this.#resources.clear();
+    this.#parent?.unregister(this);
   }
 }

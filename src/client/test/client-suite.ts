@@ -8,7 +8,7 @@ import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
 import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 import { jobSuite } from "./job-suite.ts";
 import { lockSuite } from "./lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";
@@ -20,7 +20,7 @@ export interface ClientCase {
   run(client: Client, server?: "etcd"): Promise<void>;
 }
 
-async function take(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
+async function nextBatch(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
   for (;;) {
     const { done, value } = await batches.next();
     assert.ok(done !== true, "the watch closed unexpectedly");
@@ -28,13 +28,13 @@ async function take(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
   }
 }
 
-const aborted = (signal: AbortSignal): Promise<void> =>
+const waitForAbort = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
     if (signal.aborted) resolve();
     else signal.addEventListener("abort", () => resolve(), { once: true });
   });
 
-const words = (batch: WatchBatch): string[] => {
+const describeBatch = (batch: WatchBatch): string[] => {
   if (batch.kind === "progress") return [];
   if (batch.kind === "reset") return batch.kvs.map((kv) => `${kv.key}=${kv.text()}`);
   return batch.events.map((event) =>
@@ -84,9 +84,9 @@ export const clientSuite: readonly ClientCase[] = [
         assert.deepEqual(new Uint8Array(kv!.value), value);
         assert.equal(kv!.value.buffer.byteLength, value.byteLength);
         assert.deepEqual(new Uint8Array(kv!.keyBytes), key);
-        assert.throws(() => kv!.key, code("INVALID_ARGUMENT"));
-        assert.throws(() => kv!.text(), code("INVALID_ARGUMENT"));
-        assert.throws(() => kv!.json(), code("INVALID_ARGUMENT"));
+        assert.throws(() => kv!.key, hasErrorCode("INVALID_ARGUMENT"));
+        assert.throws(() => kv!.text(), hasErrorCode("INVALID_ARGUMENT"));
+        assert.throws(() => kv!.json(), hasErrorCode("INVALID_ARGUMENT"));
         structuredClone(kv!.value, { transfer: [kv!.value.buffer] });
       }
       await client.put("json", JSON.stringify({ port: 8080 }));
@@ -143,10 +143,13 @@ export const clientSuite: readonly ClientCase[] = [
       assert.equal(deleted, 5);
       assert.equal(prevKvs.length, 5);
       assert.equal(await client.count({ prefix: "range/" }), 0);
-      const then = await client.range({ prefix: "range/" }, { revision: before.revision });
-      assert.equal(then.kvs.length, 5);
+      const past = await client.range({ prefix: "range/" }, { revision: before.revision });
+      assert.equal(past.kvs.length, 5);
       assert.equal((await client.get("range/a", { revision: before.revision }))?.text(), "a");
-      await assert.rejects(client.range({ all: true }, { revision: before.revision + 1_000_000 }), code("FUTURE_REVISION"));
+      await assert.rejects(
+        client.range({ all: true }, { revision: before.revision + 1_000_000 }),
+        hasErrorCode("FUTURE_REVISION"),
+      );
     },
   },
   {
@@ -179,13 +182,13 @@ export const clientSuite: readonly ClientCase[] = [
     name: "a delete returns the number of deleted keys, and creates no revision if there were none",
     run: async (client) => {
       const { revision } = await client.put("delete/a", "x");
-      const nothing = await client.delete("delete/none");
-      assert.equal(nothing.deleted, 0);
-      assert.equal(nothing.revision, revision);
-      const one = await client.delete("delete/a", { prevKv: true });
-      assert.equal(one.deleted, 1);
-      assert.equal(one.revision, revision + 1);
-      assert.equal(one.prevKvs[0]?.text(), "x");
+      const noop = await client.delete("delete/none");
+      assert.equal(noop.deleted, 0);
+      assert.equal(noop.revision, revision);
+      const single = await client.delete("delete/a", { prevKv: true });
+      assert.equal(single.deleted, 1);
+      assert.equal(single.revision, revision + 1);
+      assert.equal(single.prevKvs[0]?.text(), "x");
     },
   },
   {
@@ -204,8 +207,8 @@ export const clientSuite: readonly ClientCase[] = [
       await client.put("counter", "0");
       const add = async (): Promise<void> => {
         for (;;) {
-          const now = (await client.get("counter"))!.text();
-          if (await client.compareAndSwap("counter", now, String(Number(now) + 1))) return;
+          const current = (await client.get("counter"))!.text();
+          if (await client.compareAndSwap("counter", current, String(Number(current) + 1))) return;
         }
       };
       await Promise.all(Array.from({ length: 25 }, add));
@@ -222,13 +225,13 @@ export const clientSuite: readonly ClientCase[] = [
       await client.put("ttl/kept", "b");
       assert.equal((await client.get("ttl/kept"))?.lease, undefined);
       await client.put("ttl/gone", "c", { ttlMs: 50 });
-      assert.deepEqual(words(await take(batches)), ["put ttl/kept=a"]);
-      assert.deepEqual(words(await take(batches)), ["put ttl/kept=b"]);
-      const going = await take(batches);
-      assert.deepEqual(words(going), ["put ttl/gone=c"]);
-      assert.ok(going.kind === "events" && going.events[0]?.kind === "put" && going.events[0].kv.lease !== undefined);
-      const expiry = await take(batches);
-      assert.deepEqual(words(expiry), ["delete ttl/gone expiry"]);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), ["put ttl/kept=a"]);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), ["put ttl/kept=b"]);
+      const expiring = await nextBatch(batches);
+      assert.deepEqual(describeBatch(expiring), ["put ttl/gone=c"]);
+      assert.ok(expiring.kind === "events" && expiring.events[0]?.kind === "put" && expiring.events[0].kv.lease !== undefined);
+      const expiry = await nextBatch(batches);
+      assert.deepEqual(describeBatch(expiry), ["delete ttl/gone expiry"]);
       assert.equal(expiry.kind === "events" && expiry.events[0]?.prevKv?.text(), "c");
       assert.equal(await client.get("ttl/gone"), undefined);
       assert.equal((await client.get("ttl/kept"))?.text(), "b");
@@ -243,7 +246,7 @@ export const clientSuite: readonly ClientCase[] = [
       const lease = await client.lease({ ttlMs: 60_000, id: "abc" });
       assert.equal(lease.id, "0000000000000abc");
       assert.equal(lease.ttlMs, 60_000);
-      await assert.rejects(client.lease({ ttlMs: 60_000, id: "0abc" }), code("ALREADY_EXISTS"));
+      await assert.rejects(client.lease({ ttlMs: 60_000, id: "0abc" }), hasErrorCode("ALREADY_EXISTS"));
       await client.put("lease/b", "2", { lease });
       await client.put("lease/a", "1", { lease: "abc" });
       assert.equal(await client.compareAndSwap("lease/c", undefined, "3", { lease }), true);
@@ -264,13 +267,13 @@ export const clientSuite: readonly ClientCase[] = [
         "leases are listed in order of expiry",
       );
       await lease.revoke();
-      for (let i = 0; i < 3; i++) await take(batches);
-      const gone = await take(batches);
-      assert.deepEqual(words(gone), deletions(server, "revocation", "lease/a", "lease/b", "lease/c"));
+      for (let i = 0; i < 3; i++) await nextBatch(batches);
+      const revocation = await nextBatch(batches);
+      assert.deepEqual(describeBatch(revocation), deletions(server, "revocation", "lease/a", "lease/b", "lease/c"));
       assert.equal(await client.leases.get(lease.id), undefined);
-      await assert.rejects(client.leases.revoke(lease.id), code("NOT_FOUND"));
-      await assert.rejects(client.leases.renew(lease.id), code("NOT_FOUND"));
-      await assert.rejects(client.put("lease/d", "x", { lease }), code("NOT_FOUND"));
+      await assert.rejects(client.leases.revoke(lease.id), hasErrorCode("NOT_FOUND"));
+      await assert.rejects(client.leases.renew(lease.id), hasErrorCode("NOT_FOUND"));
+      await assert.rejects(client.put("lease/d", "x", { lease }), hasErrorCode("NOT_FOUND"));
       await lease.close();
       await other[Symbol.asyncDispose]();
       await other.close();
@@ -289,10 +292,10 @@ export const clientSuite: readonly ClientCase[] = [
       const revoking = lease.revoke();
       assert.equal(lease.signal.aborted, true);
       assert.equal(lease.remainingMs(), 0);
-      code("LOST")(lease.signal.reason);
-      assert.throws(() => lease.throwIfLost(), code("LOST"));
+      hasErrorCode("LOST")(lease.signal.reason);
+      assert.throws(() => lease.throwIfLost(), hasErrorCode("LOST"));
       await revoking;
-      await assert.rejects(lease.renew(), code("LOST"));
+      await assert.rejects(lease.renew(), hasErrorCode("LOST"));
       await lease.revoke();
     },
   },
@@ -302,29 +305,29 @@ export const clientSuite: readonly ClientCase[] = [
       const ttlMs = 3_000;
       const kept = await client.lease({ ttlMs });
       const requestedAt = performance.now();
-      const left = await client.lease({ ttlMs, keepAlive: false });
-      assert.ok(left.remainingMs() <= ttlMs * 0.9, "the holder's deadline precedes the expiry");
+      const unrenewed = await client.lease({ ttlMs, keepAlive: false });
+      assert.ok(unrenewed.remainingMs() <= ttlMs * 0.9, "the holder's deadline precedes the expiry");
       const abandoned = await client.lease({ ttlMs });
       abandoned.abandon();
       await client.put("kept", "x", { lease: kept });
       const watch = client.watch("left");
       const batches = watch[Symbol.asyncIterator]();
-      await client.put("left", "x", { lease: left });
-      await Promise.all([aborted(left.signal), aborted(abandoned.signal)]);
-      const found = await client.get("left");
+      await client.put("left", "x", { lease: unrenewed });
+      await Promise.all([waitForAbort(unrenewed.signal), waitForAbort(abandoned.signal)]);
+      const kv = await client.get("left");
       // On a busy machine, this read can take longer than the holder's safety margin.
-      if (performance.now() - requestedAt < ttlMs - 10) assert.equal(found?.lease, left.id, "the key outlasts the signal");
-      code("LOST")(left.signal.reason);
-      assert.throws(() => left.throwIfLost(), code("LOST"));
-      await take(batches);
-      assert.deepEqual(words(await take(batches)), deletions(server, "expiry", "left"));
+      if (performance.now() - requestedAt < ttlMs - 10) assert.equal(kv?.lease, unrenewed.id, "the key outlasts the signal");
+      hasErrorCode("LOST")(unrenewed.signal.reason);
+      assert.throws(() => unrenewed.throwIfLost(), hasErrorCode("LOST"));
+      await nextBatch(batches);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), deletions(server, "expiry", "left"));
       await watch.close();
       kept.throwIfLost();
       assert.equal(kept.signal.aborted, false);
       assert.equal((await client.get("kept"))?.lease, kept.id);
-      assert.equal(await client.leases.get(left.id), undefined);
+      assert.equal(await client.leases.get(unrenewed.id), undefined);
       await client.leases.revoke(kept.id);
-      await aborted(kept.signal);
+      await waitForAbort(kept.signal);
       assert.equal(await client.get("kept"), undefined);
       await kept.close();
       // Later cases may share the cluster, and compare its list of leases.
@@ -350,17 +353,20 @@ export const clientSuite: readonly ClientCase[] = [
     run: async (client) => {
       const before = await client.leases.list();
       for (const ttlMs of [0, -5, 1.5, Number.NaN, Number.POSITIVE_INFINITY, 1e13, "5" as unknown as number])
-        await assert.rejects(client.lease({ ttlMs, keepAlive: false }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 1 }), code("INVALID_ARGUMENT"), "the TTL is too short to keep alive");
-      await assert.rejects(client.lease({} as { ttlMs: number }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 5_000, id: "xyz" }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 5_000, appLagMsMax: 1 }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 5_000, keepalive: true } as { ttlMs: number }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.leases.get("0"), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.leases.revoke(7 as unknown as string), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "x", { lease: "7", ttlMs: 5 }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "x", { lease: {} as string }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 5_000, signal: AbortSignal.abort() }), code("ABORTED"));
+        await assert.rejects(client.lease({ ttlMs, keepAlive: false }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.lease({ ttlMs: 1 }), hasErrorCode("INVALID_ARGUMENT"), "the TTL is too short to keep alive");
+      await assert.rejects(client.lease({} as { ttlMs: number }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.lease({ ttlMs: 5_000, id: "xyz" }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.lease({ ttlMs: 5_000, appLagMsMax: 1 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(
+        client.lease({ ttlMs: 5_000, keepalive: true } as { ttlMs: number }),
+        hasErrorCode("INVALID_ARGUMENT"),
+      );
+      await assert.rejects(client.leases.get("0"), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.leases.revoke(7 as unknown as string), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "x", { lease: "7", ttlMs: 5 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "x", { lease: {} as string }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.lease({ ttlMs: 5_000, signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
       assert.deepEqual(await client.leases.list(), before);
     },
   },
@@ -373,9 +379,9 @@ export const clientSuite: readonly ClientCase[] = [
       await client.put("watch/b", "2");
       await client.delete({ prefix: "watch/" });
       const batches = watch[Symbol.asyncIterator]();
-      assert.deepEqual(words(await take(batches)), ["put watch/a=1"]);
-      assert.deepEqual(words(await take(batches)), ["put watch/b=2"]);
-      assert.deepEqual(words(await take(batches)), deletions(server, "request", "watch/a", "watch/b"));
+      assert.deepEqual(describeBatch(await nextBatch(batches)), ["put watch/a=1"]);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), ["put watch/b=2"]);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), deletions(server, "request", "watch/a", "watch/b"));
       await watch.close();
       assert.deepEqual(await batches.next(), { done: true, value: undefined });
     },
@@ -386,24 +392,28 @@ export const clientSuite: readonly ClientCase[] = [
       const keys = 10_000;
       await Promise.all(Array.from({ length: keys }, (_, i) => client.put(`huge/${String(i).padStart(5, "0")}`, "")));
       const { revision } = await client.delete({ prefix: "huge/" }, { timeoutMs: 30_000 });
-      for (const until of [1, Number.POSITIVE_INFINITY]) {
+      for (const batchesMax of [1, Number.POSITIVE_INFINITY]) {
         const watch = client.watch({ prefix: "huge/" }, { fromRevision: revision });
         const batches = watch[Symbol.asyncIterator]();
-        const told: string[] = [];
+        const received: string[] = [];
         let count = 0;
         let hasMore = true;
-        for (; hasMore && count < until; count++) {
-          const batch = await take(batches);
+        for (; hasMore && count < batchesMax; count++) {
+          const batch = await nextBatch(batches);
           assert.ok(batch.kind === "events" && batch.revision === revision);
-          told.push(...words(batch));
+          received.push(...describeBatch(batch));
           hasMore = batch.more === true;
         }
-        assert.equal(told[0], deletions(server, "request", "huge/00000")[0], "the revision is delivered from its first event");
-        assert.equal(hasMore, until === 1, "only the last batch has more unset");
-        if (until > 1) {
-          assert.deepEqual([count, told.length, new Set(told).size], [2, keys, keys]);
+        assert.equal(
+          received[0],
+          deletions(server, "request", "huge/00000")[0],
+          "the revision is delivered from its first event",
+        );
+        assert.equal(hasMore, batchesMax === 1, "only the last batch has more unset");
+        if (batchesMax > 1) {
+          assert.deepEqual([count, received.length, new Set(received).size], [2, keys, keys]);
           await client.put("huge/after", "");
-          assert.deepEqual(words(await take(batches)), ["put huge/after="]);
+          assert.deepEqual(describeBatch(await nextBatch(batches)), ["put huge/after="]);
         }
         await watch.close();
       }
@@ -418,18 +428,18 @@ export const clientSuite: readonly ClientCase[] = [
       await client.put("past/b", "3");
       const past = client.watch("past/a", { fromRevision: revision, prevKv: true });
       const batches = past[Symbol.asyncIterator]();
-      assert.deepEqual(words(await take(batches)), ["put past/a=1"]);
-      const second = await take(batches);
+      assert.deepEqual(describeBatch(await nextBatch(batches)), ["put past/a=1"]);
+      const second = await nextBatch(batches);
       assert.equal(second.kind === "events" && second.events[0]?.prevKv?.text(), "1");
       await past.close();
       const initial = client.watch({ prefix: "past/" }, { initial: true, only: "deletes" });
-      const follow = initial[Symbol.asyncIterator]();
-      const reset = await take(follow);
+      const initialBatches = initial[Symbol.asyncIterator]();
+      const reset = await nextBatch(initialBatches);
       assert.equal(reset.kind, "reset");
-      assert.deepEqual(words(reset), ["past/a=2", "past/b=3"]);
+      assert.deepEqual(describeBatch(reset), ["past/a=2", "past/b=3"]);
       await client.put("past/c", "4");
       await client.delete("past/a");
-      assert.deepEqual(words(await take(follow)), deletions(server, "request", "past/a"));
+      assert.deepEqual(describeBatch(await nextBatch(initialBatches)), deletions(server, "request", "past/a"));
       await initial.close();
     },
   },
@@ -497,22 +507,22 @@ export const clientSuite: readonly ClientCase[] = [
     run: async (client) => {
       const before = (await client.range({ all: true }, { limit: 1 })).revision;
       const prefix: string | undefined = undefined;
-      await assert.rejects(client.put("", "x"), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("\ud800", "x"), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "\udc00"), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", 7 as unknown as string), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "x".repeat(2 << 20)), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("k".repeat(100_000), "x"), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "x", { ttlMs: 0 }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("a", "x", { ttl: 5 } as object), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.delete({ prefix: prefix as unknown as string }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.delete({ prefix: "" }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.delete({} as { all: true }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.range({ all: true, prefix: "x" } as { all: true }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.range({ start: "a", end: undefined as unknown as string }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.get("a", { consistency: "strong" as "lease" }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.range({ all: true }, { limit: -1 }), code("INVALID_ARGUMENT"));
-      assert.throws(() => client.watch({ prefix: "" }), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("", "x"), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("\ud800", "x"), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "\udc00"), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", 7 as unknown as string), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "x".repeat(2 << 20)), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("k".repeat(100_000), "x"), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "x", { ttlMs: 0 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("a", "x", { ttl: 5 } as object), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.delete({ prefix: prefix as unknown as string }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.delete({ prefix: "" }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.delete({} as { all: true }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.range({ all: true, prefix: "x" } as { all: true }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.range({ start: "a", end: undefined as unknown as string }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.get("a", { consistency: "strong" as "lease" }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.range({ all: true }, { limit: -1 }), hasErrorCode("INVALID_ARGUMENT"));
+      assert.throws(() => client.watch({ prefix: "" }), hasErrorCode("INVALID_ARGUMENT"));
       assert.equal((await client.range({ all: true }, { limit: 1 })).revision, before);
     },
   },
@@ -532,9 +542,9 @@ export const clientSuite: readonly ClientCase[] = [
       const { members, leader } = await client.members();
       assert.ok(members.length >= 1);
       assert.ok(members.some(({ id }) => id === leader));
-      for await (const now of client.watchMembers()) {
+      for await (const current of client.watchMembers()) {
         assert.deepEqual(
-          now.members.map(({ id }) => id),
+          current.members.map(({ id }) => id),
           members.map(({ id }) => id),
         );
         break;

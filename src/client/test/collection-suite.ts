@@ -1,7 +1,7 @@
 /** Tests the collection guarantees with three real schema libraries. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 import { type } from "arktype";
 import * as v from "valibot";
 import { z } from "zod";
@@ -16,13 +16,13 @@ const SCHEMAS: Readonly<Record<string, DocumentSchema<{ age: number }>>> = {
   arktype: type({ age: "number" }),
 };
 
-async function first<T>(count: number, stream: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = [];
-  for await (const each of stream) if (all.push(each) === count) break;
-  return all;
+async function take<T>(count: number, stream: AsyncIterable<T>): Promise<T[]> {
+  const items: T[] = [];
+  for await (const item of stream) if (items.push(item) === count) break;
+  return items;
 }
 
-const wrongAge = (error: unknown): boolean =>
+const isAgeError = (error: unknown): boolean =>
   EngineError.is(error, "INVALID_VALUE") && JSON.stringify(error.details.issues[0]?.path) === '["age"]';
 
 async function useDocuments(client: Client, name: string, schema: DocumentSchema<{ age: number }>): Promise<void> {
@@ -36,20 +36,20 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   assert.deepEqual([older?.value, older], [{ age: 2 }, await users.get("ann")]);
   assert.deepEqual(await users.update("ann", () => undefined), older);
   await users.put("bob", { age: 3 });
-  assert.deepEqual(await first(9, users.list()), [older, await users.get("bob")]);
+  assert.deepEqual(await take(9, users.list()), [older, await users.get("bob")]);
   const locked = client.collection(`locked-${name}`, { schema });
-  await client.withLock(locked.key("ann"), async () => assert.deepEqual(await first(9, locked.list()), []));
-  assert.deepEqual(await first(9, users.list({ startId: "b" })), [await users.get("bob")]);
+  await client.withLock(locked.key("ann"), async () => assert.deepEqual(await take(9, locked.list()), []));
+  assert.deepEqual(await take(9, users.list({ startId: "b" })), [await users.get("bob")]);
 
   const bad = { age: "old" } as never;
-  for (const method of ["put", "create", "putOp"] as const) await assert.rejects(users[method]("cy", bad), wrongAge);
+  for (const method of ["put", "create", "putOp"] as const) await assert.rejects(users[method]("cy", bad), isAgeError);
   await assert.rejects(
     users.update("ann", () => bad),
-    wrongAge,
+    isAgeError,
   );
   await client.put(users.key("bob"), JSON.stringify(bad));
-  await assert.rejects(users.get("bob"), wrongAge);
-  await assert.rejects(first(9, users.list()), wrongAge);
+  await assert.rejects(users.get("bob"), isAgeError);
+  await assert.rejects(take(9, users.list()), isAgeError);
   await client.put(users.key("bob"), "no JSON");
 
   const { revision } = await client.txn({
@@ -58,9 +58,9 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   });
   await view.at(revision);
   assert.deepEqual([[...view], view.size, view.get("bob")], [[await users.get("cy")], 1, undefined]);
-  const events = await first(7, watch);
+  const events = await take(7, watch);
   assert.equal(events.map(({ kind }) => kind).join(" "), "put put put invalid invalid delete put");
-  assert.deepEqual(await first(6, changes), events.slice(1));
+  assert.deepEqual(await take(6, changes), events.slice(1));
   assert.deepEqual([await users.delete("cy"), await users.delete("cy")], [true, false]);
   await view.close();
 }
@@ -79,14 +79,14 @@ export const collectionSuite: readonly ClientCase[] = [
       assert.equal((await client.get("orders/a"))?.text(), '{"serial":1}');
       const texts = client.collection("texts", { schema: v.pipe(v.string(), v.transform(Number)) });
       // @ts-expect-error A collection takes the input of its schema.
-      await assert.rejects(texts.put("a", 1), code("INVALID_VALUE"));
+      await assert.rejects(texts.put("a", 1), hasErrorCode("INVALID_VALUE"));
       assert.equal((await texts.update("a", () => "7"))?.value.toFixed(1), "7.0");
       const doubled = client.collection("doubled", { schema: z.number().transform((n) => Promise.resolve(2 * n)) });
       await doubled.put("a", 2);
       assert.equal((await doubled.get("a"))?.value, 4);
-      await assert.rejects(client.collection("dates", { schema: z.date() }).put("a", new Date(0)), code("INVALID_VALUE"));
-      await assert.rejects(doubled.get(""), code("INVALID_ARGUMENT"));
-      assert.throws(() => client.collection("none", { schema: {} as never }), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.collection("dates", { schema: z.date() }).put("a", new Date(0)), hasErrorCode("INVALID_VALUE"));
+      await assert.rejects(doubled.get(""), hasErrorCode("INVALID_ARGUMENT"));
+      assert.throws(() => client.collection("none", { schema: {} as never }), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {

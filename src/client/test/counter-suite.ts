@@ -1,7 +1,7 @@
 /** Tests the guarantees for counters and for TTLs in transactions, neither of which etcd has. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 
 export const counterSuite: readonly ClientCase[] = [
   {
@@ -22,7 +22,7 @@ export const counterSuite: readonly ClientCase[] = [
       await client.txn({ success: [{ increment: "count/leased" }] });
       assert.equal((await client.get("count/leased"))?.lease, lease.id);
       await lease.close();
-      await assert.rejects(client.increment("count/leased", 1, { lease }), code("NOT_FOUND"));
+      await assert.rejects(client.increment("count/leased", 1, { lease }), hasErrorCode("NOT_FOUND"));
 
       const hit = (): Promise<number> => client.increment("count/window", 1, { ttlMs: 100 });
       await hit();
@@ -36,16 +36,16 @@ export const counterSuite: readonly ClientCase[] = [
         await client.put("count/bad", value);
         await assert.rejects(client.increment("count/bad"), { code: "INVALID_VALUE", mayHaveApplied: false });
         const success = [{ put: "count/beside", value }, { increment: "count/bad" }];
-        await assert.rejects(client.txn({ success }), code("INVALID_VALUE"));
+        await assert.rejects(client.txn({ success }), hasErrorCode("INVALID_VALUE"));
         assert.equal((await client.get("count/bad"))?.text(), value);
       }
       assert.equal(await client.get("count/beside"), undefined);
       for (const by of [0.5, Number.NaN, 2 ** 53, "1", null] as number[]) {
-        await assert.rejects(client.increment("count/by", by), code("INVALID_ARGUMENT"));
-        await assert.rejects(client.txn({ success: [{ increment: "count/by", by }] }), code("INVALID_ARGUMENT"));
+        await assert.rejects(client.increment("count/by", by), hasErrorCode("INVALID_ARGUMENT"));
+        await assert.rejects(client.txn({ success: [{ increment: "count/by", by }] }), hasErrorCode("INVALID_ARGUMENT"));
       }
       const twice = [{ increment: "count/by" }, { delete: "count/by" }];
-      await assert.rejects(client.txn({ success: twice }), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.txn({ success: twice }), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {

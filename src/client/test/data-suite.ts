@@ -1,7 +1,7 @@
 /** Data guarantees that hold with every server, including etcd. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 import { collectionSuite } from "./collection-suite.ts";
 import { namespaceSuite } from "./namespace-suite.ts";
 import { viewSuite } from "./view-suite.ts";
@@ -14,8 +14,8 @@ export const dataSuite: readonly ClientCase[] = [
     name: "500 concurrent updates of one key call their functions 500 times, and none is rejected",
     run: async (client) => {
       const versions: number[] = [];
-      const update = (_: unknown, at: number): Promise<unknown> =>
-        (at % 2 === 0 ? client : client.namespace("queue/")).update(at % 2 === 0 ? "queue/n" : "n", (kv) => {
+      const update = (_: unknown, i: number): Promise<unknown> =>
+        (i % 2 === 0 ? client : client.namespace("queue/")).update(i % 2 === 0 ? "queue/n" : "n", (kv) => {
           versions.push(kv?.version ?? 0);
           return String(Number(kv?.text() ?? 0) + 1);
         });
@@ -28,9 +28,9 @@ export const dataSuite: readonly ClientCase[] = [
     name: "an update that hangs, throws or aborts does not block the next one",
     run: async (client) => {
       const stop = new AbortController();
-      const hangs = client.update("queue/stuck", () => new Promise(() => {}), { signal: stop.signal });
+      const hanging = client.update("queue/stuck", () => new Promise(() => {}), { signal: stop.signal });
       const impatient = client.update("queue/stuck", () => "never", { timeoutMs: 30 });
-      const throws = client.update("queue/stuck", () => Promise.reject(new Error("mine")));
+      const throwing = client.update("queue/stuck", () => Promise.reject(new Error("mine")));
       const seen: unknown[] = [];
       const last = client.update("queue/stuck", async (kv) => {
         if (seen.push(kv?.text()) === 1) await client.put("queue/stuck", "between");
@@ -38,7 +38,7 @@ export const dataSuite: readonly ClientCase[] = [
       });
       await assert.rejects(impatient, { code: "TIMEOUT", mayHaveApplied: false, isRetryable: true });
       stop.abort();
-      await Promise.all([assert.rejects(hangs, code("ABORTED")), assert.rejects(throws, /mine/), last]);
+      await Promise.all([assert.rejects(hanging, hasErrorCode("ABORTED")), assert.rejects(throwing, /mine/), last]);
       assert.deepEqual(seen, [undefined, "between"]);
     },
   },

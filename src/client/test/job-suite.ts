@@ -3,32 +3,32 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
-import { abortOf, gate, queued } from "./waiting.ts";
+import { hasErrorCode } from "./failing.ts";
+import { whenAborted, createLatch, waitForQueueLength } from "./waiting.ts";
 
 export const jobSuite: readonly ClientCase[] = [
   {
     name: "a singleton is transferred only after its function settles, and can write until then",
     run: async (client) => {
-      const cleanup = gate();
+      const cleanup = createLatch();
       const first = client.singleton("one", async ({ signal, txn }) => {
-        await abortOf(signal);
+        await whenAborted(signal);
         await cleanup.opened;
         await txn({ success: [{ put: "one-checkpoint", value: "saved" }] });
       });
       await until(() => first.state === "running");
-      const found: (string | undefined)[] = [];
+      const checkpoints: (string | undefined)[] = [];
       const second = client.singleton("one", { onReturn: "stop" }, async () =>
-        found.push((await client.get("one-checkpoint"))?.text()),
+        checkpoints.push((await client.get("one-checkpoint"))?.text()),
       );
-      await queued(client, "one", 2);
-      await assert.rejects(first.close({ timeoutMs: 50 }), code("TIMEOUT"));
+      await waitForQueueLength(client, "one", 2);
+      await assert.rejects(first.close({ timeoutMs: 50 }), hasErrorCode("TIMEOUT"));
       assert.deepEqual([first.state, second.state], ["stopping", "waiting"]);
       cleanup.open();
       await first.close();
       await until(() => second.state === "closed");
-      assert.deepEqual([first.state, found], ["closed", ["saved"]]);
-      await queued(client, "one", 0);
+      assert.deepEqual([first.state, checkpoints], ["closed", ["saved"]]);
+      await waitForQueueLength(client, "one", 0);
     },
   },
   {
@@ -46,7 +46,7 @@ export const jobSuite: readonly ClientCase[] = [
       await job.close();
       assert.equal(errors.length, 2);
       assert.ok(errors[0] instanceof RangeError);
-      code("LOST")(errors[1]);
+      hasErrorCode("LOST")(errors[1]);
     },
   },
   {
@@ -55,12 +55,12 @@ export const jobSuite: readonly ClientCase[] = [
       const causes: unknown[] = [];
       const onWarning = (warning: Error): number => causes.push(warning.name === "DEngineWarning" && warning.cause);
       process.on("warning", onWarning);
-      const [own, second] = [new Error("expected by this test"), new Error("expected by this test, too")];
+      const [first, second] = [new Error("expected by this test"), new Error("expected by this test, too")];
       const jobs = [
-        client.singleton("loud", () => Promise.reject(own)),
+        client.singleton("loud", () => Promise.reject(first)),
         client.singleton("louder", { onError: () => Promise.reject(second) }, () => Promise.reject(new Error("handled"))),
       ];
-      await until(() => causes.includes(own) && causes.includes(second));
+      await until(() => causes.includes(first) && causes.includes(second));
       await Promise.all(jobs.map((job) => job.close()));
       process.off("warning", onWarning);
     },
@@ -68,19 +68,19 @@ export const jobSuite: readonly ClientCase[] = [
   {
     name: "each scheduled occurrence is started once or reported, even across a job transfer",
     run: async (client) => {
-      const ticks: number[] = [];
+      const occurrences: number[] = [];
       const ranOn: number[] = [];
-      const note = ({ scheduledAt }: { readonly scheduledAt: Date }): number => ticks.push(scheduledAt.getTime());
+      const record = ({ scheduledAt }: { readonly scheduledAt: Date }): number => occurrences.push(scheduledAt.getTime());
       const jobs = [0, 1].map((replica) =>
-        client.schedule("often", { everyMs: 50, onSkipped: note }, (context) => [note(context), ranOn.push(replica)]),
+        client.schedule("often", { everyMs: 50, onSkipped: record }, (context) => [record(context), ranOn.push(replica)]),
       );
       await until(() => ranOn.length >= 3);
       await jobs[ranOn[0]!]!.close();
       await until(() => ranOn.at(-2) !== ranOn[0]);
       await Promise.all(jobs.map((job) => job.close()));
       assert.deepEqual(
-        ticks,
-        ticks.map((_, at) => ticks[0]! + 50 * at),
+        occurrences,
+        occurrences.map((_, i) => occurrences[0]! + 50 * i),
       );
       assert.equal(jobs[0]!.nextAt, undefined);
     },
@@ -91,16 +91,16 @@ export const jobSuite: readonly ClientCase[] = [
       const presence = await client.register("service/a", "one");
       assert.deepEqual([presence.key, presence.state], ["service/a", "present"]);
       await Promise.all([presence.update("two"), presence.update("three")]);
-      const isBack = async (): Promise<boolean> =>
+      const isRestored = async (): Promise<boolean> =>
         (await client.get("service/a"))?.text() === "three" && presence.state === "present";
       await client.leases.revoke((await client.get("service/a"))!.lease!);
-      await until(isBack);
+      await until(isRestored);
       await client.delete("service/a");
-      await until(isBack);
+      await until(isRestored);
       await presence.close();
       assert.equal(presence.state, "closed");
-      await queued(client, "service", 0);
-      await assert.rejects(presence.update("four"), code("CLOSED"));
+      await waitForQueueLength(client, "service", 0);
+      await assert.rejects(presence.update("four"), hasErrorCode("CLOSED"));
     },
   },
   {
@@ -121,7 +121,7 @@ export const jobSuite: readonly ClientCase[] = [
   {
     name: "jobs and presence reject invalid arguments at the call site",
     run: async (client) => {
-      const invalid = code("INVALID_ARGUMENT");
+      const invalid = hasErrorCode("INVALID_ARGUMENT");
       assert.throws(() => Reflect.apply(client.schedule, client, ["late", "0 3 * * *", () => {}, { timeZone: "UTC" }]), invalid);
       const work = (): void => {};
       for (const options of [null, { onReturn: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])

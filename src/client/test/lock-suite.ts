@@ -4,8 +4,8 @@ import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
-import { abortOf, gate, queued } from "./waiting.ts";
+import { hasErrorCode } from "./failing.ts";
+import { whenAborted, createLatch, waitForQueueLength } from "./waiting.ts";
 
 /** A TTL long enough that no lease expires or is renewed during a test. */
 const LONG = { ttlMs: 600_000 };
@@ -20,7 +20,7 @@ export const lockSuite: readonly ClientCase[] = [
       assert.deepEqual([lock.name, lock.token, kv.text()], ["scheme", kv.createRevision, `${hostname()}/${process.pid}`]);
       assert.ok(lock.remainingMs() > 0 && lock.remainingMs() <= 9_000);
       assert.equal(await client.tryLock("scheme"), undefined);
-      await queued(client, "scheme", 1);
+      await waitForQueueLength(client, "scheme", 1);
       const { signal } = lock;
       const released = lock.release();
       assert.ok(signal.aborted, "the signal aborts before the release is sent");
@@ -29,8 +29,8 @@ export const lockSuite: readonly ClientCase[] = [
       assert.equal(lock.remainingMs(), 0);
       assert.throws(lock.throwIfLost, { code: "LOST", details: { what: "lock", name: "scheme", token: lock.token } });
       assert.equal(await client.leases.get(kv.lease!), undefined);
-      await using again = await client.tryLock("scheme");
-      assert.ok(again!.token > lock.token);
+      await using reacquired = await client.tryLock("scheme");
+      assert.ok(reacquired!.token > lock.token);
     },
   },
   {
@@ -43,8 +43,8 @@ export const lockSuite: readonly ClientCase[] = [
       };
       await Promise.all(Array.from({ length: 40 }, () => client.withLock("forty", LONG, add)));
       assert.equal((await client.get("forty-sum"))?.text(), "40");
-      assert.ok(tokens.every((token, at) => token > (tokens[at - 1] ?? 0)));
-      await queued(client, "forty", 0);
+      assert.ok(tokens.every((token, i) => token > (tokens[i - 1] ?? 0)));
+      await waitForQueueLength(client, "forty", 0);
     },
   },
   {
@@ -52,7 +52,7 @@ export const lockSuite: readonly ClientCase[] = [
     run: async (client) => {
       await using lease = await client.lease(LONG);
       const clutter = (part: string): Promise<unknown> =>
-        client.txn({ success: Array.from({ length: 40 }, (_, at) => ({ put: `other/${part}${at}`, value: "", lease })) });
+        client.txn({ success: Array.from({ length: 40 }, (_, i) => ({ put: `other/${part}${i}`, value: "", lease })) });
       await client.put(Buffer.from("other/\xff", "latin1"), "");
       await using inner = await client.lock("other/inner");
       await (await client.tryLock("other"))!.release();
@@ -61,9 +61,9 @@ export const lockSuite: readonly ClientCase[] = [
       await clutter("b");
       assert.equal(await client.tryLock("other"), undefined);
       assert.equal((await client.election("other").leader())?.key, first.key);
-      await queued(client, "other", 83);
+      await waitForQueueLength(client, "other", 83);
       const second = client.lock("other");
-      await queued(client, "other", 84);
+      await waitForQueueLength(client, "other", 84);
       await first.release();
       await (await second).release();
       inner.throwIfLost();
@@ -72,17 +72,17 @@ export const lockSuite: readonly ClientCase[] = [
   {
     name: "a lock's signal aborts immediately if its key is deleted or replaced, or its lease is revoked",
     run: async (client) => {
-      const ways = [
+      const lockBreakers = [
         (key: string) => client.delete(key),
         (key: string) => client.put(key, "without a lease"),
         (key: string) => client.leases.revoke(key.slice("broken/".length)),
       ];
-      for (const breakLock of ways) {
+      for (const breakLock of lockBreakers) {
         await using lock = await client.lock("broken", LONG);
         const { signal } = lock;
         await breakLock(lock.key);
         await until(() => signal.aborted);
-        code("LOST")(signal.reason);
+        hasErrorCode("LOST")(signal.reason);
       }
     },
   },
@@ -100,7 +100,7 @@ export const lockSuite: readonly ClientCase[] = [
       assert.ok(!second.succeeded && second.results[1]?.modRevision === second.revision);
       // Both are sent before the holder can learn of the deletion. etcd may apply them in either
       // order.
-      const [deleted] = await Promise.all([client.delete(lock.key), lock.txn(txn).catch(code("LOST"))]);
+      const [deleted] = await Promise.all([client.delete(lock.key), lock.txn(txn).catch(hasErrorCode("LOST"))]);
       await assert.rejects(lock.txn(txn), { code: "LOST", mayHaveApplied: false });
       assert.ok((await client.get("guarded"))!.modRevision < deleted.revision);
     },
@@ -108,17 +108,17 @@ export const lockSuite: readonly ClientCase[] = [
   {
     name: "a waiter that aborts leaves the queue without letting others bypass the holder, whom TIMEOUT names",
     run: async (client) => {
-      const [own, other] = [new AbortController(), new AbortController()];
-      const holder = await client.lock("busy", { ...LONG, owner: "the billing pod", signal: own.signal });
-      own.abort();
-      const impatient = client.lock("busy", { signal: other.signal });
-      await queued(client, "busy", 2);
+      const [holderAbort, waiterAbort] = [new AbortController(), new AbortController()];
+      const holder = await client.lock("busy", { ...LONG, owner: "the billing pod", signal: holderAbort.signal });
+      holderAbort.abort();
+      const impatient = client.lock("busy", { signal: waiterAbort.signal });
+      await waitForQueueLength(client, "busy", 2);
       const late = client.lock("busy", { timeoutMs: 1_500 });
-      other.abort();
-      await assert.rejects(impatient, code("ABORTED"));
+      waiterAbort.abort();
+      await assert.rejects(impatient, hasErrorCode("ABORTED"));
       const details = { timeoutMs: 1_500, waitedFor: "lock", holder: "the billing pod" };
       await assert.rejects(late, { code: "TIMEOUT", details, message: /the billing pod/ });
-      await queued(client, "busy", 1);
+      await waitForQueueLength(client, "busy", 1);
       holder.throwIfLost();
       await holder.release();
     },
@@ -128,7 +128,7 @@ export const lockSuite: readonly ClientCase[] = [
     run: async (client) => {
       await using first = await client.lock("swept", LONG);
       const waiter = client.lock("swept", LONG);
-      await queued(client, "swept", 2);
+      await waitForQueueLength(client, "swept", 2);
       const { revision } = await client.delete({ prefix: "swept/" });
       await using second = await waiter;
       assert.ok(second.token > revision && first.signal.aborted);
@@ -139,30 +139,30 @@ export const lockSuite: readonly ClientCase[] = [
     run: async (client) => {
       assert.equal(await client.withLock("with", () => 7), 7);
       await client.withLock("with", (lock) => lock.release());
-      const returns = client.withLock("with", ({ key }) => client.delete(key));
-      await assert.rejects(returns, code("LOST"));
-      const throws = client.withLock("with", async ({ key, signal }) => {
+      const returning = client.withLock("with", ({ key }) => client.delete(key));
+      await assert.rejects(returning, hasErrorCode("LOST"));
+      const throwing = client.withLock("with", async ({ key, signal }) => {
         await client.delete(key);
-        await abortOf(signal);
+        await whenAborted(signal);
         throw new RangeError("its own");
       });
-      await assert.rejects(throws, RangeError);
+      await assert.rejects(throwing, RangeError);
     },
   },
   {
-    name: "heldMsMax takes the lock from a hung function, and withLock still waits for the function",
+    name: "holdMsMax takes the lock from a hung function, and withLock still waits for the function",
     run: async (client) => {
-      const hang = gate();
+      const hang = createLatch();
       let signal: AbortSignal | undefined;
-      const hung = client.withLock("hung", { ...LONG, heldMsMax: 200 }, (lock) => {
+      const hung = client.withLock("hung", { ...LONG, holdMsMax: 200 }, (lock) => {
         signal = lock.signal;
         return hang.opened;
       });
       await until(() => signal !== undefined);
-      await client.withLock("hung", () => assert.match(String(signal!.reason), /heldMsMax/));
+      await client.withLock("hung", () => assert.match(String(signal!.reason), /holdMsMax/));
       assert.equal(await Promise.race([hung, sleep(10, "pending")]), "pending");
       hang.open();
-      await assert.rejects(hung, code("LOST"));
+      await assert.rejects(hung, hasErrorCode("LOST"));
     },
   },
   {
@@ -179,7 +179,7 @@ export const lockSuite: readonly ClientCase[] = [
       const first = await election.campaign({ value: "one" });
       assert.equal(await next(), "one");
       const campaign = election.campaign({ value: "two" });
-      await queued(client, "vote", 2);
+      await waitForQueueLength(client, "vote", 2);
       await first.proclaim("one is ready");
       assert.equal(await next(), "one is ready");
       first.throwIfLost();
@@ -201,13 +201,13 @@ export const lockSuite: readonly ClientCase[] = [
   {
     name: "locks and elections reject invalid arguments and leave no key",
     run: async (client) => {
-      const invalid = code("INVALID_ARGUMENT");
+      const invalid = hasErrorCode("INVALID_ARGUMENT");
       for (const name of ["", undefined, 7, "\ud800"]) await assert.rejects(client.lock(name as never), invalid);
       for (const options of [
         null,
         { ttl: 1 },
         { ttlMs: 0 },
-        { heldMsMax: Number.NaN },
+        { holdMsMax: Number.NaN },
         { timeoutMs: -1 },
         { signal: 1 },
         { owner: 1 },
@@ -219,7 +219,7 @@ export const lockSuite: readonly ClientCase[] = [
         await assert.rejects(client.election("unfit").campaign(options as never), invalid);
       }
       await assert.rejects(client.withLock("unfit", {} as never), invalid);
-      await assert.rejects(client.lock("unfit", { signal: AbortSignal.abort() }), code("ABORTED"));
+      await assert.rejects(client.lock("unfit", { signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
       assert.throws(() => client.election(""), invalid);
       assert.equal(await client.count({ prefix: "unfit/" }), 0);
     },

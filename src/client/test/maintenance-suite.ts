@@ -35,8 +35,8 @@ export const maintenanceSuite: readonly ClientCase[] = [
       await client.put("hash/a", "2");
       const again = await client.maintenance.hash({ revision });
       assert.deepEqual([again.hash, again.revision], [first.hash, revision]);
-      const now = await client.maintenance.hash();
-      assert.ok(now.revision >= revision);
+      const current = await client.maintenance.hash();
+      assert.ok(current.revision >= revision);
       await assert.rejects(client.maintenance.hash({ revision: 1e12 }), { code: "FUTURE_REVISION" });
       const { revision: compacted } = await client.put("hash/a", "3");
       await client.maintenance.compact(compacted);

@@ -1,7 +1,7 @@
 /** Tests the namespace guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 
 export const namespaceSuite: readonly ClientCase[] = [
   {
@@ -15,14 +15,14 @@ export const namespaceSuite: readonly ClientCase[] = [
       assert.equal((await client.get("tenant/a"))?.text(), "1");
       for (const range of [{ all: true }, { start: "" }, { start: "a", end: "\uffff" }] as const)
         assert.equal((await tenant.range(range)).kvs.map(({ key }) => key).join(), "a");
-      await assert.rejects(tenant.delete(""), code("INVALID_ARGUMENT"));
-      await assert.rejects(tenant.delete({ prefix: undefined as never }), code("INVALID_ARGUMENT"));
-      assert.throws(() => client.namespace(""), code("INVALID_ARGUMENT"));
+      await assert.rejects(tenant.delete(""), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(tenant.delete({ prefix: undefined as never }), hasErrorCode("INVALID_ARGUMENT"));
+      assert.throws(() => client.namespace(""), hasErrorCode("INVALID_ARGUMENT"));
       assert.deepEqual((await tenant.leases.get(lease.id, { keys: true }))?.keys, [Uint8Array.of(0x61)]);
-      await assert.rejects(tenant.leases.revoke(lease.id), code("PERMISSION_DENIED"));
-      await assert.rejects(tenant.cluster.moveLeader(), code("PERMISSION_DENIED"));
-      await assert.rejects(tenant.maintenance.compact(1), code("PERMISSION_DENIED"));
-      await assert.rejects(tenant.maintenance.backup()[Symbol.asyncIterator]().next(), code("PERMISSION_DENIED"));
+      await assert.rejects(tenant.leases.revoke(lease.id), hasErrorCode("PERMISSION_DENIED"));
+      await assert.rejects(tenant.cluster.moveLeader(), hasErrorCode("PERMISSION_DENIED"));
+      await assert.rejects(tenant.maintenance.compact(1), hasErrorCode("PERMISSION_DENIED"));
+      await assert.rejects(tenant.maintenance.backup()[Symbol.asyncIterator]().next(), hasErrorCode("PERMISSION_DENIED"));
       await tenant.txn({ success: [{ txn: { success: [{ delete: { all: true } }] } }] });
       assert.equal((await client.range({ prefix: "tenant" })).kvs.map(({ key }) => key).join(), outside.join());
       await lease.close();
@@ -31,27 +31,34 @@ export const namespaceSuite: readonly ClientCase[] = [
   {
     name: "a namespace has its own locks and jobs, and closing it closes only what it created",
     run: async (client) => {
-      const [one, other] = [client.namespace("space/1/"), client.namespace("space/2/")];
-      const [lock, otherLock, innerLock] = await Promise.all([one.lock("l"), other.lock("l"), one.namespace("in/").lock("l")]);
+      const [first, second] = [client.namespace("space/1/"), client.namespace("space/2/")];
+      const [lock, otherLock, innerLock] = await Promise.all([
+        first.lock("l"),
+        second.lock("l"),
+        first.namespace("in/").lock("l"),
+      ]);
       assert.equal(await client.tryLock("space/1/l"), undefined);
       const job = await new Promise<AbortSignal>((resolve) => {
-        one.singleton("job", async ({ signal }) => {
+        first.singleton("job", async ({ signal }) => {
           resolve(signal);
           await new Promise((stop) => signal.addEventListener("abort", stop));
         });
       });
-      await one.register("here", "");
-      const view = await one.view({ all: true });
+      await first.register("here", "");
+      const view = await first.view({ all: true });
       assert.equal(view.size, 4);
-      const watched = assert.rejects(one.watch("quiet", { progressMs: 0 })[Symbol.asyncIterator]().next(), code("CLOSED"));
-      await one.close();
+      const watched = assert.rejects(
+        first.watch("quiet", { progressMs: 0 })[Symbol.asyncIterator]().next(),
+        hasErrorCode("CLOSED"),
+      );
+      await first.close();
       await watched;
       assert.deepEqual([lock.signal.aborted, innerLock.signal.aborted, job.aborted], [true, true, true]);
-      await assert.rejects(view.at(view.revision + 1_000), code("CLOSED"));
-      await assert.rejects(one.get("a"), code("CLOSED"));
+      await assert.rejects(view.at(view.revision + 1_000), hasErrorCode("CLOSED"));
+      await assert.rejects(first.get("a"), hasErrorCode("CLOSED"));
       assert.equal(await client.count({ prefix: "space/1/" }), 0);
       assert.equal((await otherLock.txn({ success: [{ put: "a", value: "" }] })).succeeded, true);
-      await other.close();
+      await second.close();
     },
   },
 ];

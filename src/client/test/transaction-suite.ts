@@ -5,11 +5,11 @@ import { EngineError } from "../../errors.ts";
 import type { Client } from "../client.ts";
 import type { PutOptions } from "../kv.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 import type { Comparison, Op } from "../transaction.ts";
 
 /** Returns put options for a one-minute TTL, which on etcd requires a lease. */
-async function forAMinute(client: Client, server: "etcd" | undefined): Promise<PutOptions> {
+async function oneMinuteTtl(client: Client, server: "etcd" | undefined): Promise<PutOptions> {
   return server === "etcd" ? { lease: await client.lease({ ttlMs: 60_000 }) } : { ttlMs: 60_000 };
 }
 
@@ -18,7 +18,7 @@ export const transactionSuite: readonly ClientCase[] = [
     name: "a transaction runs one branch at one revision, and each result is typed by its operation",
     run: async (client) => {
       const { revision } = await client.put("txn/a", "1");
-      const taken = await client.txn({
+      const passed = await client.txn({
         compare: [
           {
             key: "txn/a",
@@ -37,34 +37,34 @@ export const transactionSuite: readonly ClientCase[] = [
         ],
         failure: [{ get: "txn/a" }],
       });
-      assert.ok(taken.succeeded);
-      assert.equal(taken.revision, revision + 1);
-      const [b, a, read, range, deleted] = taken.results;
+      assert.ok(passed.succeeded);
+      assert.equal(passed.revision, revision + 1);
+      const [b, a, read, range, deleted] = passed.results;
       assert.deepEqual([b.revision, b.prevKv], [revision + 1, undefined]);
       assert.equal(a.prevKv?.text(), "1");
       assert.equal(read?.text(), "3");
       assert.deepEqual([range.kvs.length, range.more, range.count], [1, true, 2]);
       assert.equal(deleted.deleted, 0);
-      const refused = await client.txn({
+      const failed = await client.txn({
         compare: [{ key: "txn/a", exists: false }],
         success: [{ put: "txn/a", value: "never" }],
         failure: [{ get: "txn/a" }, { delete: { prefix: "txn/" }, prevKv: true }, { range: { prefix: "txn/" }, keysOnly: true }],
       });
-      assert.ok(!refused.succeeded);
-      assert.equal(refused.results[0]?.text(), "3");
+      assert.ok(!failed.succeeded);
+      assert.equal(failed.results[0]?.text(), "3");
       assert.deepEqual(
-        refused.results[1].prevKvs.map((kv) => kv.key),
+        failed.results[1].prevKvs.map((kv) => kv.key),
         ["txn/a", "txn/b"],
       );
-      assert.equal(refused.results[2].count, 0);
-      assert.equal(refused.revision, revision + 2);
+      assert.equal(failed.results[2].count, 0);
+      assert.equal(failed.revision, revision + 2);
     },
   },
   {
     name: "a transaction can compare every property of a key, or of all keys in a range",
     run: async (client, server) => {
       await client.put("cmp/a", "m");
-      await client.put("cmp/b", "m", await forAMinute(client, server));
+      await client.put("cmp/b", "m", await oneMinuteTtl(client, server));
       const lease = (await client.get("cmp/b"))!.lease!;
       const holds = async (compare: Comparison): Promise<boolean> => (await client.txn({ compare: [compare] })).succeeded;
       assert.equal(await holds({ key: "cmp/a", exists: true }), true);
@@ -127,7 +127,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.deepEqual(await client.txn({}), { succeeded: true, revision, results: [] });
       await assert.rejects(
         client.txn({ success: [{ range: { all: true }, revision: revision + 1_000_000 }] }),
-        code("FUTURE_REVISION"),
+        hasErrorCode("FUTURE_REVISION"),
       );
     },
   },
@@ -136,7 +136,7 @@ export const transactionSuite: readonly ClientCase[] = [
     run: async (client) => {
       const { revision } = await client.put("bad/a", "1");
       const invalid = async (ops: readonly Op[], compare: readonly unknown[] = []): Promise<void> => {
-        await assert.rejects(client.txn({ compare: compare as Comparison[], success: ops }), code("INVALID_ARGUMENT"));
+        await assert.rejects(client.txn({ compare: compare as Comparison[], success: ops }), hasErrorCode("INVALID_ARGUMENT"));
       };
       await invalid([
         { put: "bad/a", value: "1" },
@@ -164,9 +164,9 @@ export const transactionSuite: readonly ClientCase[] = [
         { put: "bad/b", ignoreValue: true } as const,
         { put: "bad/b", value: "", ignoreLease: true } as const,
       ]) {
-        await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1" }, missing] }), code("NOT_FOUND"));
+        await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1" }, missing] }), hasErrorCode("NOT_FOUND"));
       }
-      await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1", lease: "abcd" }] }), code("NOT_FOUND"));
+      await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1", lease: "abcd" }] }), hasErrorCode("NOT_FOUND"));
       assert.equal((await client.range({ all: true }, { limit: 1 })).revision, revision);
     },
   },
@@ -210,7 +210,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(await client.update("update/n", () => undefined), undefined);
       const last = await client.update("update/n", async (current) => Promise.resolve(`${current!.text()}!`), {
         prevKv: true,
-        ...(await forAMinute(client, server)),
+        ...(await oneMinuteTtl(client, server)),
       });
       assert.equal(last?.prevKv?.text(), "25");
       const leased = await client.get("update/n");
@@ -226,7 +226,7 @@ export const transactionSuite: readonly ClientCase[] = [
         }),
         broken,
       );
-      await assert.rejects(client.update("update/n", "x" as unknown as () => string), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.update("update/n", "x" as unknown as () => string), hasErrorCode("INVALID_ARGUMENT"));
       await assert.rejects(
         client.update("update/n", () => new Promise((resolve) => void setTimeout(resolve, 30, "late")), { timeoutMs: 10 }),
         (error) => EngineError.is(error, "TIMEOUT") && !error.mayHaveApplied,
@@ -236,7 +236,7 @@ export const transactionSuite: readonly ClientCase[] = [
   {
     name: "a put can keep the key's current value or lease",
     run: async (client, server) => {
-      await client.put("keep/a", "1", await forAMinute(client, server));
+      await client.put("keep/a", "1", await oneMinuteTtl(client, server));
       const lease = (await client.get("keep/a"))?.lease;
       await client.put("keep/a", "2", { ignoreLease: true });
       const kept = await client.get("keep/a");
@@ -248,9 +248,12 @@ export const transactionSuite: readonly ClientCase[] = [
       await assert.rejects(client.put("keep/none", "x", { ignoreLease: true }), (error) => {
         return EngineError.is(error, "NOT_FOUND") && error.details.what === "key" && error.details.id === "keep/none";
       });
-      await assert.rejects(client.put("keep/a", "x", { ignoreLease: true, ttlMs: 5 }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("keep/a", "x" as unknown as undefined, { ignoreValue: true }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.put("keep/a", undefined as unknown as string), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.put("keep/a", "x", { ignoreLease: true, ttlMs: 5 }), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(
+        client.put("keep/a", "x" as unknown as undefined, { ignoreValue: true }),
+        hasErrorCode("INVALID_ARGUMENT"),
+      );
+      await assert.rejects(client.put("keep/a", undefined as unknown as string), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {
@@ -285,20 +288,23 @@ export const transactionSuite: readonly ClientCase[] = [
           { put: "then/b", value: "new" },
         ],
       });
-      const then = await client.getMany(["then/a", "then/b"], { revision });
+      const past = await client.getMany(["then/a", "then/b"], { revision });
       assert.deepEqual(
-        then.map((kv) => kv?.text()),
+        past.map((kv) => kv?.text()),
         ["old", undefined],
       );
       assert.equal((await client.get("then/a", { revision }))?.text(), "old");
-      await assert.rejects(client.getMany(["then/a"], { revision: written.revision + 1_000_000 }), code("FUTURE_REVISION"));
+      await assert.rejects(
+        client.getMany(["then/a"], { revision: written.revision + 1_000_000 }),
+        hasErrorCode("FUTURE_REVISION"),
+      );
       for (const stalenessMsMax of [0, 1_000]) {
         const options = { consistency: "eventual", stalenessMsMax, minRevision: written.revision } as const;
         assert.equal((await client.get("then/a", options))?.text(), "new");
         assert.equal((await client.range({ prefix: "then/" }, options)).count, 2);
         assert.equal((await client.getMany(["then/b"], options))[0]?.text(), "new");
       }
-      await assert.rejects(client.get("then/a", { stalenessMsMax: -1 }), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.get("then/a", { stalenessMsMax: -1 }), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {
@@ -312,7 +318,7 @@ export const transactionSuite: readonly ClientCase[] = [
         return EngineError.is(error, "COMPACTED") && error.details.compactRevision === revision + 1;
       });
       assert.equal((await client.get("old/a", { revision: revision + 1 }))?.text(), "2");
-      await assert.rejects(client.txn({ success: [{ range: { all: true }, revision }] }), code("COMPACTED"));
+      await assert.rejects(client.txn({ success: [{ range: { all: true }, revision }] }), hasErrorCode("COMPACTED"));
       await assert.rejects(
         client.txn({
           success: [
@@ -320,21 +326,21 @@ export const transactionSuite: readonly ClientCase[] = [
             { range: { all: true }, revision },
           ],
         }),
-        code("COMPACTED"),
+        hasErrorCode("COMPACTED"),
       );
-      const gone = client.watch("old/a", { fromRevision: revision });
-      await assert.rejects(gone[Symbol.asyncIterator]().next(), (error) => {
+      const compacted = client.watch("old/a", { fromRevision: revision });
+      await assert.rejects(compacted[Symbol.asyncIterator]().next(), (error) => {
         return EngineError.is(error, "COMPACTED") && error.details.compactRevision === revision + 1;
       });
-      const there = client.watch("old/a", { fromRevision: revision + 1 });
-      const { value: batch } = await there[Symbol.asyncIterator]().next();
+      const retained = client.watch("old/a", { fromRevision: revision + 1 });
+      const { value: batch } = await retained[Symbol.asyncIterator]().next();
       assert.equal(batch?.revision, revision + 1);
-      await there.close();
-      await assert.rejects(client.maintenance.compact(revision + 1), code("COMPACTED"));
+      await retained.close();
+      await assert.rejects(client.maintenance.compact(revision + 1), hasErrorCode("COMPACTED"));
       await assert.rejects(client.maintenance.compact(last.revision + 1_000_000), (error) => {
         return EngineError.is(error, "FUTURE_REVISION") && error.details.currentRevision >= last.revision;
       });
-      await assert.rejects(client.maintenance.compact(0), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.maintenance.compact(0), hasErrorCode("INVALID_ARGUMENT"));
     },
   },
   {

@@ -1,7 +1,7 @@
 /** Tests the view guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { code } from "./failing.ts";
+import { hasErrorCode } from "./failing.ts";
 import type { KeyValue } from "../kv.ts";
 
 const texts = (kvs: Iterable<KeyValue>): string[] => Array.from(kvs, (kv) => kv.text());
@@ -12,7 +12,7 @@ export const viewSuite: readonly ClientCase[] = [
     run: async (client) => {
       // In UTF-16 order, the third key would sort before the second.
       const keys = ["view/a", "view/\uffff", "view/\u{10000}", Buffer.from("view/\xff", "latin1")];
-      for (const at of [2, 0, 3, 1]) await client.put(keys[at]!, String(at));
+      for (const i of [2, 0, 3, 1]) await client.put(keys[i]!, String(i));
       const view = await client.view({ prefix: "view/" });
       assert.deepEqual(texts(view), ["0", "1", "2", "3"]);
       assert.deepEqual(texts(keys.map((key) => view.get(Buffer.from(key))!)), texts(view));
@@ -59,13 +59,13 @@ export const viewSuite: readonly ClientCase[] = [
       await client.put("ended/a", "1");
       const view = await client.view({ prefix: "ended/" });
       const far = view.revision + 1_000_000;
-      await assert.rejects(view.at(far, { timeoutMs: 5 }), code("TIMEOUT"));
-      await assert.rejects(view.at(far, { signal: AbortSignal.abort() }), code("ABORTED"));
-      await assert.rejects(view.at(undefined as never), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.view({ prefix: "" }), code("INVALID_ARGUMENT"));
+      await assert.rejects(view.at(far, { timeoutMs: 5 }), hasErrorCode("TIMEOUT"));
+      await assert.rejects(view.at(far, { signal: AbortSignal.abort() }), hasErrorCode("ABORTED"));
+      await assert.rejects(view.at(undefined as never), hasErrorCode("INVALID_ARGUMENT"));
+      await assert.rejects(client.view({ prefix: "" }), hasErrorCode("INVALID_ARGUMENT"));
       for await (const _ of view.changes({ signal: AbortSignal.abort() })) assert.fail("nothing has changed");
       const next = view.changes()[Symbol.asyncIterator]().next();
-      await Promise.all([assert.rejects(view.at(far), code("CLOSED")), view.close()]);
+      await Promise.all([assert.rejects(view.at(far), hasErrorCode("CLOSED")), view.close()]);
       assert.equal((await next).done, true);
       await client.put("ended/a", "2");
       assert.deepEqual(texts(view), ["1"]);

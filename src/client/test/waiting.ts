@@ -3,17 +3,17 @@ import { once } from "node:events";
 import { until } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
 
-export async function abortOf(signal: AbortSignal): Promise<void> {
+export async function whenAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
 /** Waits until there are exactly `keys` keys under NAME/. */
-export function queued(client: Client, name: string, keys: number): Promise<void> {
+export function waitForQueueLength(client: Client, name: string, keys: number): Promise<void> {
   return until(async () => (await client.count({ prefix: `${name}/` })) === keys);
 }
 
 /** Returns a promise and the function that resolves it. */
-export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
+export function createLatch(): { readonly opened: Promise<void>; readonly open: () => void } {
   let open!: () => void;
   const opened = new Promise<void>((resolve) => (open = resolve));
   return { opened, open };

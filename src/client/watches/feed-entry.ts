@@ -3,14 +3,14 @@
  * events are decoded once, on first use. Each reader then gets its own objects.
  */
 import { decodeText } from "../../host/text.ts";
-import type { Watched } from "../../node/context/boundary.ts";
+import type { WatchUpdate } from "../../node/context/boundary.ts";
 import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/event.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
-import { createKeyValueOf, createDeletion } from "../decoded-kv.ts";
+import { createKeyValueWithKey, createDeleteEvent } from "../decoded-kv.ts";
 
 /** Memory overhead per entry. */
-const ENTRY_BYTES = 200;
+const FEED_ENTRY_OVERHEAD_BYTES = 200;
 
 /** A response that a server thread encoded from a run of entries, shared by all its clients. */
 export interface SharedResponse {
@@ -22,31 +22,33 @@ export interface SharedResponse {
 }
 
 export class FeedEntry {
-  readonly watched: Watched;
+  readonly message: WatchUpdate;
   /** For an unread progress entry, this advances to the latest revision. */
   revision: number;
   /** For "progress" only: whether it was unsolicited. */
   isPeriodic: boolean;
   /** Number of watches positioned at this entry. */
-  members = 0;
+  subscriberCount = 0;
   response: SharedResponse | undefined;
   #events: readonly UnpackedEvent[] | undefined;
   #keys: readonly (Uint8Array | string)[] | undefined;
 
-  constructor(watched: Watched, isPeriodic = false) {
-    this.watched = watched;
-    this.revision = watched.revision;
+  constructor(message: WatchUpdate, isPeriodic = false) {
+    this.message = message;
+    this.revision = message.revision;
     this.isPeriodic = isPeriodic;
   }
 
   /** The entry's memory footprint. */
   get bytes(): number {
-    return ENTRY_BYTES + this.watched.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length);
+    return (
+      FEED_ENTRY_OVERHEAD_BYTES + this.message.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length)
+    );
   }
 
   /** For "reset" only. The result contains views. */
   kvs(): UnpackedKv[] {
-    const { bytes, count } = this.watched;
+    const { bytes, count } = this.message;
     const kvs: UnpackedKv[] = [];
     for (let i = 0, offset = 0; i < count; i++) {
       const kv = decodeKv(bytes, offset);
@@ -56,13 +58,13 @@ export class FeedEntry {
     return kvs;
   }
 
-  /** Returns the entry minus its first `skip` events, or undefined if none remain. */
-  without(skip: number): FeedEntry | undefined {
-    const { bytes, count } = this.watched;
-    if (skip === count) return undefined;
-    let at = 0;
-    for (let i = 0; i < skip; i++) at = decodeWatchEvent(bytes, at).next;
-    return new FeedEntry({ ...this.watched, bytes: bytes.subarray(at), count: count - skip });
+  /** Returns the entry minus its first `skipCount` events, or undefined if none remain. */
+  skipEvents(skipCount: number): FeedEntry | undefined {
+    const { bytes, count } = this.message;
+    if (skipCount === count) return undefined;
+    let offset = 0;
+    for (let i = 0; i < skipCount; i++) offset = decodeWatchEvent(bytes, offset).next;
+    return new FeedEntry({ ...this.message, bytes: bytes.subarray(offset), count: count - skipCount });
   }
 
   /**
@@ -70,22 +72,24 @@ export class FeedEntry {
    * each key only once.
    */
   batch(isShared: boolean): WatchBatch {
-    const { revision, more } = this.watched;
-    const unpacked = (this.#events ??= unpackEvents(this.watched));
+    const { revision, more } = this.message;
+    const unpacked = (this.#events ??= unpackEvents(this.message));
     const keys = (this.#keys ??= unpacked.map(({ kv }) => (isShared ? (decodeText(kv.key) ?? kv.key) : kv.key)));
     // Most revisions have one event, and pushing onto an empty array would overallocate.
-    const events = [eventOf(unpacked[0]!, keys[0]!)];
-    for (let i = 1; i < unpacked.length; i++) events.push(eventOf(unpacked[i]!, keys[i]!));
+    const events = [toWatchEvent(unpacked[0]!, keys[0]!)];
+    for (let i = 1; i < unpacked.length; i++) events.push(toWatchEvent(unpacked[i]!, keys[i]!));
     return more ? { kind: "events", revision, events, more } : { kind: "events", revision, events };
   }
 }
 
-function eventOf({ kind, kv, created, cause, prevKv }: UnpackedEvent, key: Uint8Array | string): WatchEvent {
-  const before = prevKv === undefined ? undefined : createKeyValueOf(key, prevKv);
-  return kind === "put" ? { kind, kv: createKeyValueOf(key, kv), created, prevKv: before } : createDeletion(key, cause, before);
+function toWatchEvent({ kind, kv, created, cause, prevKv }: UnpackedEvent, key: Uint8Array | string): WatchEvent {
+  const previous = prevKv === undefined ? undefined : createKeyValueWithKey(key, prevKv);
+  return kind === "put"
+    ? { kind, kv: createKeyValueWithKey(key, kv), created, prevKv: previous }
+    : createDeleteEvent(key, cause, previous);
 }
 
-function unpackEvents({ bytes, count }: Watched): readonly UnpackedEvent[] {
+function unpackEvents({ bytes, count }: WatchUpdate): readonly UnpackedEvent[] {
   const events: UnpackedEvent[] = [];
   for (let i = 0, offset = 0; i < count; i++) {
     const event = decodeWatchEvent(bytes, offset);

@@ -3,35 +3,35 @@
  * the current revision joins the feed shared by identical watches. One that starts in the past, or
  * whose reader was too slow, reads from a private feed until it catches up.
  */
-import { withShortBounds } from "../../core/kv/limits.ts";
+import { truncateBounds } from "../../core/kv/limits.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
-import type { Watched } from "../../node/context/boundary.ts";
-import { copyOf } from "../calls/calls.ts";
+import type { WatchUpdate } from "../../node/context/boundary.ts";
+import { cloneError } from "../calls/calls.ts";
 import type { WatchFeed, WatchOrder, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import type { Need } from "../../core/kv/accounts/judge.ts";
-import { WaitingReader, type WatchRights } from "./judged-watch.ts";
+import type { RequiredPermission } from "../../core/kv/accounts/judge.ts";
+import { PlaceholderReader, type WatchPermissions } from "./judged-watch.ts";
 
 /** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
-export const READ_ALONE = -1;
+export const NEEDS_PRIVATE_FEED = -1;
 
 /** A watch's interface to the manager of all watches on its thread. `LocalWatches` documents the members. */
 export interface WatchRegistry extends Pick<FeedOwner, "revision" | "findFeed" | "share"> {
   readonly restores: number;
-  readonly ended: EngineError | undefined;
-  readonly progressRefusal: EngineError | undefined;
+  readonly closedError: EngineError | undefined;
+  readonly progressError: EngineError | undefined;
   admit(): EngineError | undefined;
   release(): void;
-  openFeed(order: WatchOrder, entries?: readonly FeedEntry[]): WatchFeed;
+  openFeed(spec: WatchOrder, entries?: readonly FeedEntry[]): WatchFeed;
 }
 
 export class FeedMember implements FeedSubscriber {
   /** Replaced by a placeholder while authorization is pending. */
   reader: WatchReader;
-  readonly #rights: WatchRights | undefined;
-  #releaseRights: (() => void) | undefined;
+  readonly #permissions: WatchPermissions | undefined;
+  #releasePermissions: (() => void) | undefined;
   readonly #watches: WatchRegistry;
-  #order: WatchOrder;
+  #spec: WatchOrder;
   #isOpen = false;
   #isRegistered = false;
   /** The restore count that this watch's revisions belong to. */
@@ -39,76 +39,76 @@ export class FeedMember implements FeedSubscriber {
   /** Whether the watch was restarted after a restore. */
   isRestored = false;
   /** The store revision when progress was requested, or undefined if no request is pending. */
-  #askedAt: number | undefined;
-  /** Events consumed from the revision after `told`. Nonzero only between two parts of a revision. */
-  #taken = 0;
+  #progressRequestedAt: number | undefined;
+  /** Events consumed from the revision after `deliveredRevision`. Nonzero only between two parts of a revision. */
+  #consumedEvents = 0;
   /** Events of that revision that will be redelivered because the watch left its feed between parts. */
-  #repeated = 0;
+  #duplicateEvents = 0;
   /** Everything up to this revision has been consumed or is not needed. */
-  told = 0;
+  deliveredRevision = 0;
   /** Managed by the feed. `at` is the position of the next entry to deliver. */
   feed: WatchFeed | undefined = undefined;
-  at = 0;
+  position = 0;
   isQueued = false;
   /** Set while the reader is not ready. */
   isBlocked = false;
   /** The log head at which the reader started waiting for more entries. */
-  waitsAt = -1;
+  waitingAtHead = -1;
 
-  /** Without `rights`, the watch runs as the application. */
-  constructor(watches: WatchRegistry, order: WatchOrder, reader: WatchReader, rights?: WatchRights) {
-    this.#rights = rights;
+  /** Without `permissions`, the watch runs as the application. */
+  constructor(watches: WatchRegistry, spec: WatchOrder, reader: WatchReader, permissions?: WatchPermissions) {
+    this.#permissions = permissions;
     this.#watches = watches;
-    this.#order = { ...order, interval: withShortBounds(order.interval) };
+    this.#spec = { ...spec, interval: truncateBounds(spec.interval) };
     this.reader = reader;
     this.#restores = watches.restores;
   }
 
   /** Whether there may be entries left to consume. */
   get hasMore(): boolean {
-    return this.feed !== undefined && this.at !== this.feed.head;
+    return this.feed !== undefined && this.position !== this.feed.head;
   }
 
   /** Opens the watch. Must be called exactly once. The reader may be invoked before this returns. */
   open(): void {
-    const refusal = this.#watches.admit();
-    if (refusal !== undefined) {
-      this.reader.onEnd(refusal);
+    const rejection = this.#watches.admit();
+    if (rejection !== undefined) {
+      this.reader.onEnd(rejection);
       return;
     }
     this.#isOpen = true;
-    if (this.#rights === undefined) this.#joinFeed();
-    else this.#judge(this.#rights);
+    if (this.#permissions === undefined) this.#joinFeed();
+    else this.#authorize(this.#permissions);
   }
 
   #joinFeed(): void {
-    const { fromRevision, initial } = this.#order;
+    const { fromRevision, initial } = this.#spec;
     // When replaying history, one-by-one readers would only drift apart, so they do not share a
     // feed.
     const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
-    if (fromRevision !== undefined) this.told = fromRevision - 1;
-    const known = isShared ? this.#watches.findFeed(this.#order) : undefined;
-    if (fromRevision !== undefined && known?.joinBehind(this) === true) return;
-    const feed = fromRevision === undefined && known !== undefined ? known : this.#watches.openFeed(this.#order);
-    if (isShared && feed !== known) this.#watches.share(feed, fromRevision === undefined);
+    if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
+    const existing = isShared ? this.#watches.findFeed(this.#spec) : undefined;
+    if (fromRevision !== undefined && existing?.joinBehind(this) === true) return;
+    const feed = fromRevision === undefined && existing !== undefined ? existing : this.#watches.openFeed(this.#spec);
+    if (isShared && feed !== existing) this.#watches.share(feed, fromRevision === undefined);
     // Share the feed's range bounds, so that a large key is stored only once.
-    this.#order = feed.order;
+    this.#spec = feed.spec;
     feed.join(this, this.#watches.revision());
   }
 
-  #judge(rights: WatchRights): void {
+  #authorize(permissions: WatchPermissions): void {
     const { reader } = this;
-    const needs: readonly Need[] = [{ kind: "read", where: this.#order.interval }];
-    let isWanted = true;
+    const required: readonly RequiredPermission[] = [{ kind: "read", where: this.#spec.interval }];
+    let isActive = true;
     const deny = (error: unknown): void => {
-      if (!isWanted) return;
+      if (!isActive) return;
       // Drop unconsumed events, because the reader is no longer permitted to see them.
       this.close();
       reader.onEnd(asEngineError(error));
     };
-    if (rights.allows(needs)) {
+    if (permissions.allows(required)) {
       try {
-        this.#releaseRights = rights.holdWatch(needs, deny);
+        this.#releasePermissions = permissions.trackWatch(required, deny);
       } catch (error) {
         return deny(error);
       }
@@ -116,28 +116,28 @@ export class FeedMember implements FeedSubscriber {
     }
     // A watch that will probably be denied must cost the node nothing, because unauthenticated
     // clients can request one.
-    const isPutOff = rights.seemsDenied(needs);
-    const waiting = new WaitingReader(reader);
-    this.reader = waiting;
-    this.#releaseRights = () => (isWanted = false);
+    const isDeferred = permissions.isDeniedByCache(required);
+    const placeholder = new PlaceholderReader(reader);
+    this.reader = placeholder;
+    this.#releasePermissions = () => (isActive = false);
     const onAdmitted = (): void => {
-      if (!isWanted) return;
+      if (!isActive) return;
       // Users and roles may have changed since the watch was admitted.
-      if (!rights.allows(needs)) return void rights.admit(needs).then(onAdmitted).catch(deny);
-      this.#releaseRights = rights.holdWatch(needs, deny);
+      if (!permissions.allows(required)) return void permissions.admit(required).then(onAdmitted).catch(deny);
+      this.#releasePermissions = permissions.trackWatch(required, deny);
       this.reader = reader;
-      waiting.replay(reader);
-      if (!isPutOff) return this.wake();
+      placeholder.replay(reader);
+      if (!isDeferred) return this.wake();
       this.#joinFeed();
-      if (this.#askedAt !== undefined) this.feed?.requestProgress(this.#askedAt);
+      if (this.#progressRequestedAt !== undefined) this.feed?.requestProgress(this.#progressRequestedAt);
     };
-    rights.admit(needs).then(onAdmitted).catch(deny);
-    if (!isPutOff) this.#joinFeed();
+    permissions.admit(required).then(onAdmitted).catch(deny);
+    if (!isDeferred) this.#joinFeed();
   }
 
   close(): void {
     if (!this.#isOpen) return;
-    this.#releaseRights?.();
+    this.#releasePermissions?.();
     this.#isOpen = false;
     this.#watches.release();
     this.feed?.leave(this);
@@ -149,21 +149,21 @@ export class FeedMember implements FeedSubscriber {
 
   /** Throws UNSUPPORTED if the server cannot report progress. */
   requestProgress(): void {
-    const { progressRefusal } = this.#watches;
-    if (progressRefusal !== undefined) throw copyOf(progressRefusal);
-    this.#askedAt = this.#watches.revision();
-    this.feed?.requestProgress(this.#askedAt);
+    const { progressError } = this.#watches;
+    if (progressError !== undefined) throw cloneError(progressError);
+    this.#progressRequestedAt = this.#watches.revision();
+    this.feed?.requestProgress(this.#progressRequestedAt);
   }
 
   /**
    * Strips redelivered events from an entry, returning undefined if none remain. A one-by-one
    * reader must call this for every entry.
    */
-  unrepeated(entry: FeedEntry): FeedEntry | undefined {
-    if (this.#repeated === 0 || entry.watched.what !== "events") return entry;
-    const skip = Math.min(this.#repeated, entry.watched.count);
-    this.#repeated -= skip;
-    return entry.without(skip);
+  skipDuplicates(entry: FeedEntry): FeedEntry | undefined {
+    if (this.#duplicateEvents === 0 || entry.message.type !== "events") return entry;
+    const skip = Math.min(this.#duplicateEvents, entry.message.count);
+    this.#duplicateEvents -= skip;
+    return entry.skipEvents(skip);
   }
 
   // The following methods are called by the feed.
@@ -171,26 +171,26 @@ export class FeedMember implements FeedSubscriber {
   onRegistered(revision: number): void {
     if (this.#isRegistered) return;
     this.#isRegistered = true;
-    this.told = revision;
+    this.deliveredRevision = revision;
     this.reader.onRegistered(revision);
   }
 
-  onTaken({ what, revision, count, more }: Watched): void {
-    if (!more) this.told = revision;
-    this.#taken = more && what === "events" ? this.#taken + count : 0;
-    if (this.#taken === 0) this.#repeated = 0;
+  onConsumed({ type, revision, count, more }: WatchUpdate): void {
+    if (!more) this.deliveredRevision = revision;
+    this.#consumedEvents = more && type === "events" ? this.#consumedEvents + count : 0;
+    if (this.#consumedEvents === 0) this.#duplicateEvents = 0;
   }
 
   onProgress(revision: number, isPeriodic: boolean): void {
     // The response to an earlier request by another watch on the feed may be too old for this one.
-    const isAnswer = this.#askedAt !== undefined && revision >= this.#askedAt;
-    if (isAnswer) this.#askedAt = undefined;
-    if (isAnswer || (isPeriodic && this.#order.progressMs > 0)) this.reader.onProgress(revision);
+    const isResponse = this.#progressRequestedAt !== undefined && revision >= this.#progressRequestedAt;
+    if (isResponse) this.#progressRequestedAt = undefined;
+    if (isResponse || (isPeriodic && this.#spec.progressMs > 0)) this.reader.onProgress(revision);
   }
 
   onCaughtUp(): void {
-    this.#order = this.feed!.order;
-    if (this.#askedAt !== undefined) this.feed!.requestProgress(this.#askedAt);
+    this.#spec = this.feed!.spec;
+    if (this.#progressRequestedAt !== undefined) this.feed!.requestProgress(this.#progressRequestedAt);
   }
 
   onCompacted(compactRevision: number): void {
@@ -199,34 +199,34 @@ export class FeedMember implements FeedSubscriber {
   }
 
   /** Continues on a private feed, first with the given entries and then from history. */
-  readAlone(next: readonly FeedEntry[] = []): void {
+  moveToPrivateFeed(entries: readonly FeedEntry[] = []): void {
     if (!this.#isOpen) return;
-    const { ended } = this.#watches;
-    if (ended !== undefined) {
-      this.reader.onEnd(ended);
+    const { closedError } = this.#watches;
+    if (closedError !== undefined) {
+      this.reader.onEnd(closedError);
       return;
     }
-    if (this.#restores !== this.#watches.restores) return this.#beginAgain();
-    if (next.length === 0) {
-      this.#repeated += this.#taken;
-      this.#taken = 0;
+    if (this.#restores !== this.#watches.restores) return this.#restartAfterRestore();
+    if (entries.length === 0) {
+      this.#duplicateEvents += this.#consumedEvents;
+      this.#consumedEvents = 0;
     }
-    const fromRevision = (next.at(-1)?.revision ?? this.told) + 1;
-    this.#order = { ...this.#order, fromRevision, initial: false };
-    this.#watches.openFeed(this.#order, next).joinFirst(this);
+    const fromRevision = (entries.at(-1)?.revision ?? this.deliveredRevision) + 1;
+    this.#spec = { ...this.#spec, fromRevision, initial: false };
+    this.#watches.openFeed(this.#spec, entries).joinFirst(this);
   }
 
   /** Restarts after a cluster restore, which counts as a gap unless the watch has no revision yet. */
-  #beginAgain(): void {
+  #restartAfterRestore(): void {
     this.#restores = this.#watches.restores;
-    if (this.#isRegistered || this.#order.fromRevision !== undefined) {
-      if (this.#order.onGap === "throw") return this.onCompacted(this.#watches.revision());
-      this.#order = { ...this.#order, fromRevision: undefined, initial: true };
+    if (this.#isRegistered || this.#spec.fromRevision !== undefined) {
+      if (this.#spec.onGap === "throw") return this.onCompacted(this.#watches.revision());
+      this.#spec = { ...this.#spec, fromRevision: undefined, initial: true };
       this.isRestored = true;
     }
     this.#isRegistered = false;
-    this.#taken = this.#repeated = this.told = 0;
-    if (this.#askedAt !== undefined) this.#askedAt = 0;
-    this.#watches.openFeed(this.#order).joinFirst(this);
+    this.#consumedEvents = this.#duplicateEvents = this.deliveredRevision = 0;
+    if (this.#progressRequestedAt !== undefined) this.#progressRequestedAt = 0;
+    this.#watches.openFeed(this.#spec).joinFirst(this);
   }
 }

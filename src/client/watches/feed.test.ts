@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { intervalOf } from "../../core/bytes.ts";
+import { singleKeyInterval } from "../../core/bytes.ts";
 import { internalsOf } from "../opening/engine-internals.ts";
 import { Replicas } from "../recipes/test/replicas.ts";
 import { FeedMember } from "./feed-member.ts";
@@ -9,26 +9,26 @@ import type { WatchReader } from "./feed.ts";
 test("a reader that declines events and is woken while its feed is throttled receives all of them", async (context) => {
   const sim = await Replicas.open(context);
   const [engine] = sim.engines;
-  const taken: number[] = [];
+  const received: number[] = [];
   let isDeclining = true;
   const reader: WatchReader = {
     gathers: true,
     isReady: () => true,
-    take(feed, at) {
+    take(feed, position) {
       // A pass this slow throttles the feed.
-      feed.spentMs = 100;
-      if (isDeclining) return at;
-      taken.push(feed.entry(at).revision);
-      return at + 1;
+      feed.passElapsedMs = 100;
+      if (isDeclining) return position;
+      received.push(feed.entry(position).revision);
+      return position + 1;
     },
     onRegistered() {},
     onProgress() {},
     onCompacted: () => assert.fail("compacted"),
     onEnd() {},
   };
-  const interval = intervalOf(Buffer.from("k"));
-  const order = { interval, fromRevision: undefined, initial: false, prevKv: false, only: undefined, progressMs: 0 };
-  const member = new FeedMember(internalsOf(engine)!.watches, { ...order, onGap: "throw" }, reader);
+  const interval = singleKeyInterval(Buffer.from("k"));
+  const request = { interval, fromRevision: undefined, initial: false, prevKv: false, only: undefined, progressMs: 0 };
+  const member = new FeedMember(internalsOf(engine)!.watches, { ...request, onGap: "throw" }, reader);
   member.open();
   await sim.advance(100);
   const first = await sim.wait(engine.put("k", "1"));
@@ -38,5 +38,5 @@ test("a reader that declines events and is woken while its feed is throttled rec
   isDeclining = false;
   member.wake();
   await sim.advance(1_000);
-  assert.deepEqual(taken, [first.revision, second.revision]);
+  assert.deepEqual(received, [first.revision, second.revision]);
 });

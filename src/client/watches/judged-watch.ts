@@ -1,22 +1,22 @@
 /** Authorizes a user's watch when it opens, and again whenever users or roles change. */
-import type { Need } from "../../core/kv/accounts/judge.ts";
+import type { RequiredPermission } from "../../core/kv/accounts/judge.ts";
 import type { EngineError } from "../../errors.ts";
 import type { WatchReader } from "./feed.ts";
 
 /** One caller's permissions. See auth/gate.ts for method documentation. */
-export interface WatchRights {
-  allows(needs: readonly Need[]): boolean;
+export interface WatchPermissions {
+  allows(required: readonly RequiredPermission[]): boolean;
   /**
    * Returns whether the auth cache is loaded and denies this. The permission may just have been
    * granted elsewhere.
    */
-  seemsDenied(needs: readonly Need[]): boolean;
-  admit(needs: readonly Need[]): Promise<void>;
+  isDeniedByCache(required: readonly RequiredPermission[]): boolean;
+  admit(required: readonly RequiredPermission[]): Promise<void>;
   /**
    * Monitors the permissions and counts the watch. Throws OVERLOADED if its user or a prefix is at
    * its watch limit.
    */
-  holdWatch(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void;
+  trackWatch(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void): () => void;
 }
 
 /**
@@ -24,25 +24,25 @@ export interface WatchRights {
  * the watch opens immediately so that it does not miss its caller's next writes, but the real
  * reader sees nothing until replay().
  */
-export class WaitingReader implements WatchReader {
+export class PlaceholderReader implements WatchReader {
   readonly gathers: boolean;
-  #registered: number | undefined;
-  #end: EngineError | undefined;
+  #registeredRevision: number | undefined;
+  #endError: EngineError | undefined;
 
-  constructor({ gathers }: WatchReader) {
-    this.gathers = gathers;
+  constructor({ gathers: isBatching }: WatchReader) {
+    this.gathers = isBatching;
   }
 
   isReady(): boolean {
     return false;
   }
 
-  take(_feed: unknown, at: number): number {
-    return at;
+  take(_feed: unknown, position: number): number {
+    return position;
   }
 
   onRegistered(revision: number): void {
-    this.#registered = revision;
+    this.#registeredRevision = revision;
   }
 
   // A feed calls these two only on a ready reader.
@@ -50,12 +50,12 @@ export class WaitingReader implements WatchReader {
   onCompacted(): void {}
 
   onEnd(error: EngineError): void {
-    this.#end ??= error;
+    this.#endError ??= error;
   }
 
   /** Replays the buffered notifications to the real reader. */
   replay(reader: WatchReader): void {
-    if (this.#registered !== undefined) reader.onRegistered(this.#registered);
-    if (this.#end !== undefined) reader.onEnd(this.#end);
+    if (this.#registeredRevision !== undefined) reader.onRegistered(this.#registeredRevision);
+    if (this.#endError !== undefined) reader.onEnd(this.#endError);
   }
 }

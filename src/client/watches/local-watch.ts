@@ -1,8 +1,8 @@
 /** The application's handle on a watch. It buffers nothing, pulling entries from its feed on demand. */
 import { EngineError } from "../../errors.ts";
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
-import { failure } from "../caller-stack.ts";
-import { copyOf } from "../calls/calls.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { cloneError } from "../calls/calls.ts";
 import type { KeyValue, Revision } from "../kv.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
@@ -17,30 +17,30 @@ export class LocalWatch implements Watch, WatchReader {
   readonly gathers = false;
   readonly #signal: AbortSignal | undefined;
   /** Undefined if the signal was aborted before the watch opened. */
-  #member: FeedMember | undefined;
+  #subscriber: FeedMember | undefined;
   /** The parts of an incomplete reset received so far, and its revision. */
   #resetKvs: KeyValue[] = [];
   #resetRevision = 0;
   /** The pending next() call. */
   #waiter: Waiter | undefined;
   /** Additional next() calls made before the first resolved. */
-  #laterWaiters: Waiter[] = [];
-  #registered: Revision | undefined;
+  #queuedWaiters: Waiter[] = [];
+  #registeredRevision: Revision | undefined;
   readonly #readyWaiters: { resolve(value: { readonly revision: Revision }): void; reject(error: EngineError): void }[] = [];
-  #ended: EngineError | "closed" | undefined;
+  #endReason: EngineError | "closed" | undefined;
   #iterated = false;
 
   constructor(signal: AbortSignal | undefined) {
     this.#signal = signal;
     if (signal === undefined) return;
     if (signal.aborted) this.#onAbort();
-    else onAbortOf(signal, this.#onAbort);
+    else addSharedAbortListener(signal, this.#onAbort);
   }
 
   /** Must be called once, with the member whose reader is this watch. */
-  open(member: FeedMember): void {
-    this.#member = member;
-    member.open();
+  open(subscriber: FeedMember): void {
+    this.#subscriber = subscriber;
+    subscriber.open();
   }
 
   readonly #onAbort = (): void => {
@@ -49,14 +49,16 @@ export class LocalWatch implements Watch, WatchReader {
   };
 
   ready(): Promise<{ readonly revision: Revision }> {
-    if (this.#registered !== undefined) return Promise.resolve({ revision: this.#registered });
-    if (this.#ended !== undefined) return Promise.reject(this.#endError());
-    return new Promise((resolve) => this.#readyWaiters.push({ resolve, reject: (error) => resolve(failure(copyOf(error))) }));
+    if (this.#registeredRevision !== undefined) return Promise.resolve({ revision: this.#registeredRevision });
+    if (this.#endReason !== undefined) return Promise.reject(this.#endError());
+    return new Promise((resolve) =>
+      this.#readyWaiters.push({ resolve, reject: (error) => resolve(rejectWithCallerStack(cloneError(error))) }),
+    );
   }
 
   async requestProgress(): Promise<void> {
-    if (this.#ended !== undefined) throw this.#endError();
-    this.#member?.requestProgress();
+    if (this.#endReason !== undefined) throw this.#endError();
+    this.#subscriber?.requestProgress();
   }
 
   close(): Promise<void> {
@@ -85,9 +87,9 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   #next(): Promise<IteratorResult<WatchBatch>> {
-    const next = new Promise(this.#wait);
-    this.#member?.wake();
-    if (this.#ended !== undefined) this.#settle();
+    const next = new Promise(this.#addWaiter);
+    this.#subscriber?.wake();
+    if (this.#endReason !== undefined) this.#drain();
     return next;
   }
 
@@ -95,42 +97,45 @@ export class LocalWatch implements Watch, WatchReader {
    * One executor for all of this watch's promises. With thousands of watches, such allocations
    * dominate the cost of an event.
    */
-  readonly #wait = (resolve: Waiter): void => {
+  readonly #addWaiter = (resolve: Waiter): void => {
     if (this.#waiter === undefined) this.#waiter = resolve;
-    else this.#laterWaiters.push(resolve);
+    else this.#queuedWaiters.push(resolve);
   };
 
   /** Resolves the oldest pending next() call. */
-  #answer(result: Parameters<Waiter>[0]): void {
+  #resolveNext(result: Parameters<Waiter>[0]): void {
     const waiter = this.#waiter;
-    this.#waiter = this.#laterWaiters.length === 0 ? undefined : this.#laterWaiters.shift();
+    this.#waiter = this.#queuedWaiters.length === 0 ? undefined : this.#queuedWaiters.shift();
     waiter?.(result);
   }
 
   /** After the watch ends, next() first drains the entries that have already arrived. */
-  #settle(): void {
+  #drain(): void {
     while (this.#waiter !== undefined) {
-      if (this.#member?.hasMore === true) this.#member.wake();
-      else this.#answer(this.#ended === "closed" ? { done: true, value: undefined } : failure(copyOf(this.#endError())));
+      if (this.#subscriber?.hasMore === true) this.#subscriber.wake();
+      else
+        this.#resolveNext(
+          this.#endReason === "closed" ? { done: true, value: undefined } : rejectWithCallerStack(cloneError(this.#endError())),
+        );
     }
     // The watch no longer counts toward the limit.
-    if (this.#member?.hasMore !== true) this.#member?.close();
+    if (this.#subscriber?.hasMore !== true) this.#subscriber?.close();
   }
 
   isReady(): boolean {
     return this.#waiter !== undefined;
   }
 
-  take(feed: WatchFeed, at: number): number {
-    const entry = this.#member!.unrepeated(feed.entry(at));
-    const batch = entry?.watched.what === "reset" ? this.#reset(entry) : entry?.batch(feed.hasMany);
-    if (batch !== undefined) this.#answer({ done: false, value: batch });
-    return at + 1;
+  take(feed: WatchFeed, position: number): number {
+    const entry = this.#subscriber!.skipDuplicates(feed.entry(position));
+    const batch = entry?.message.type === "reset" ? this.#collectReset(entry) : entry?.batch(feed.isShared);
+    if (batch !== undefined) this.#resolveNext({ done: false, value: batch });
+    return position + 1;
   }
 
   /** Returns undefined until the reset is complete. */
-  #reset(entry: FeedEntry): WatchBatch | undefined {
-    const { revision, reason, more } = entry.watched;
+  #collectReset(entry: FeedEntry): WatchBatch | undefined {
+    const { revision, reason, more } = entry.message;
     // A different revision means that the reset restarted, so discard the earlier parts.
     if (this.#resetRevision !== revision) this.#resetKvs = [];
     this.#resetRevision = revision;
@@ -139,12 +144,12 @@ export class LocalWatch implements Watch, WatchReader {
     const kvs = this.#resetKvs;
     this.#resetKvs = [];
     this.#resetRevision = 0;
-    const isRestored = reason === "initial" && this.#member!.isRestored;
+    const isRestored = reason === "initial" && this.#subscriber!.isRestored;
     return { kind: "reset", revision, kvs, reason: isRestored ? "restored" : (reason ?? "compacted") };
   }
 
   onRegistered(revision: Revision): void {
-    this.#registered = revision;
+    this.#registeredRevision = revision;
     // After a restore the watch is reregistered, which invalidates any partial reset.
     this.#resetRevision = 0;
     for (const { resolve } of this.#readyWaiters.splice(0)) resolve({ revision });
@@ -153,7 +158,7 @@ export class LocalWatch implements Watch, WatchReader {
   onProgress(revision: Revision): void {
     // This node may still be behind the watch's start revision, for example if the reader resumed
     // from another node. The reported revision must remain safe to resume from.
-    this.#answer({ done: false, value: { kind: "progress", revision: Math.max(revision, this.#registered ?? 0) } });
+    this.#resolveNext({ done: false, value: { kind: "progress", revision: Math.max(revision, this.#registeredRevision ?? 0) } });
   }
 
   onCompacted(compactRevision: Revision): void {
@@ -162,27 +167,29 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   onEnd(error: EngineError): void {
-    if (this.#ended !== undefined) return;
-    this.#ended = error;
+    if (this.#endReason !== undefined) return;
+    this.#endReason = error;
     this.#onEnded();
   }
 
   /** Ends the watch immediately, dropping unconsumed entries. */
-  #finish(how: EngineError | "closed"): void {
+  #finish(reason: EngineError | "closed"): void {
     // Even an ended watch may still have unconsumed entries.
-    this.#member?.close();
-    if (this.#ended !== undefined) return;
-    this.#ended = how;
+    this.#subscriber?.close();
+    if (this.#endReason !== undefined) return;
+    this.#endReason = reason;
     this.#onEnded();
   }
 
   #onEnded(): void {
-    if (this.#signal !== undefined) forgetAbort(this.#signal, this.#onAbort);
+    if (this.#signal !== undefined) removeSharedAbortListener(this.#signal, this.#onAbort);
     for (const { reject } of this.#readyWaiters.splice(0)) reject(this.#endError());
-    this.#settle();
+    this.#drain();
   }
 
   #endError(): EngineError {
-    return this.#ended === "closed" || this.#ended === undefined ? new EngineError("CLOSED", "watch is closed", {}) : this.#ended;
+    return this.#endReason === "closed" || this.#endReason === undefined
+      ? new EngineError("CLOSED", "watch is closed", {})
+      : this.#endReason;
   }
 }

@@ -16,25 +16,25 @@ after(() => engine.close());
  * Writes far more than a watch's credit, over more revisions than history retains, but paced so
  * that a watch that is being read always keeps up.
  */
-async function writeMuch(prefix: string): Promise<number> {
-  const beside = engine.watch({ prefix });
-  const batches = beside[Symbol.asyncIterator]();
+async function writePastHistory(prefix: string): Promise<number> {
+  const pacer = engine.watch({ prefix });
+  const batches = pacer[Symbol.asyncIterator]();
   let revision = 0;
   for (let round = 0; round < 20; round++) {
     const results = await Promise.all(
       Array.from({ length: HISTORY }, (_, i) => engine.put(`${prefix}${i}`, `${round} `.repeat(1_000))),
     );
     revision = results.at(-1)!.revision;
-    for (let told = 0; told < HISTORY;) if ((await batches.next()).value.kind === "events") told++;
+    for (let received = 0; received < HISTORY;) if ((await batches.next()).value.kind === "events") received++;
   }
-  await beside.close();
+  await pacer.close();
   return revision;
 }
 
 test("a slow reader receives the events already sent, then COMPACTED if history no longer has the rest", async () => {
   const watch = engine.watch({ prefix: "much/" });
   const { revision } = await watch.ready();
-  await writeMuch("much/");
+  await writePastHistory("much/");
   let last = revision;
   await assert.rejects(
     (async () => {
@@ -59,7 +59,7 @@ test('with onGap: "reset", a slow reader gets all present key-values and then go
   const watch = engine.watch({ prefix: "again/" }, { onGap: "reset" });
   const state = new Map<string, number>();
   await watch.ready();
-  const end = await writeMuch("again/");
+  const lastRevision = await writePastHistory("again/");
   const kinds = new Set<string>();
   for await (const batch of watch) {
     kinds.add(batch.kind);
@@ -70,7 +70,7 @@ test('with onGap: "reset", a slow reader gets all present key-values and then go
     } else if (batch.kind === "events") {
       for (const event of batch.events) if (event.kind === "put") state.set(event.kv.key, event.kv.modRevision);
     }
-    if (batch.revision >= end) break;
+    if (batch.revision >= lastRevision) break;
   }
   assert.ok(kinds.has("reset"));
   const { kvs } = await engine.range({ prefix: "again/" });
@@ -91,14 +91,14 @@ test("a watch from a future revision receives no earlier event", async () => {
 });
 
 test("a watch with `initial` receives all current key-values, then every later change", async () => {
-  const roomy = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  for (let i = 0; i < 1_000; i++) void roomy.put(`whole/${i}`, "x".repeat(1_000));
-  const watch = roomy.watch({ prefix: "whole/" }, { initial: true });
-  const writing = Promise.all(Array.from({ length: 1_000 }, (_, i) => roomy.put(`whole/${i}`, "y")));
+  const fullHistory = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  for (let i = 0; i < 1_000; i++) void fullHistory.put(`whole/${i}`, "x".repeat(1_000));
+  const watch = fullHistory.watch({ prefix: "whole/" }, { initial: true });
+  const writing = Promise.all(Array.from({ length: 1_000 }, (_, i) => fullHistory.put(`whole/${i}`, "y")));
   const state = new Map<string, number>();
   let isFirst = true;
-  let end = Number.POSITIVE_INFINITY;
-  void writing.then((results) => (end = results.at(-1)!.revision));
+  let lastRevision = Number.POSITIVE_INFINITY;
+  void writing.then((results) => (lastRevision = results.at(-1)!.revision));
   for await (const batch of watch) {
     if (isFirst) assert.ok(batch.kind === "reset" && batch.reason === "initial");
     isFirst = false;
@@ -106,10 +106,10 @@ test("a watch with `initial` receives all current key-values, then every later c
     if (batch.kind === "events")
       for (const event of batch.events) if (event.kind === "put") state.set(event.kv.key, event.kv.modRevision);
     await new Promise((resolve) => setImmediate(resolve));
-    if (batch.revision >= end) break;
+    if (batch.revision >= lastRevision) break;
   }
-  const { kvs } = await roomy.range({ prefix: "whole/" });
+  const { kvs } = await fullHistory.range({ prefix: "whole/" });
   assert.equal(kvs.length, 1_000);
   assert.deepEqual([...state].sort(), kvs.map(({ key, modRevision }) => [key, modRevision] as const).sort());
-  await roomy.close();
+  await fullHistory.close();
 });

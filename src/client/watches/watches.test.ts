@@ -11,15 +11,15 @@ import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { FromNode, ToNode } from "../../node/context/boundary.ts";
-import { EngineContext } from "../calls/call-context.ts";
+import { ClientContext } from "../calls/call-context.ts";
 import { Calls } from "../calls/calls.ts";
 import type { WatchBatch } from "../watch.ts";
 import { resolveOptions } from "../options/engine-options.ts";
 import { LocalWatches } from "./watches.ts";
 
-type Watched = FromNode & { readonly kind: "watched" };
+type Watched = FromNode & { readonly kind: "watchUpdate" };
 
-interface Scene {
+interface Fixture {
   readonly watches: LocalWatches;
   readonly posted: ToNode[];
   /** Runs one event-loop iteration. `timers` also fires the timers. */
@@ -28,7 +28,7 @@ interface Scene {
 }
 
 /** Creates watches for which the test acts as the node. */
-function create(watchCreditBytes = 256 << 10): Scene {
+function createFixture(watchCreditBytes = 256 << 10): Fixture {
   const posted: ToNode[] = [];
   let waiting: (() => void)[] = [];
   const clock: Clock = {
@@ -45,7 +45,7 @@ function create(watchCreditBytes = 256 << 10): Scene {
     requestBytesMax: 1_000_000,
     post: (messages) => void posted.push(...messages),
   });
-  const watches = new LocalWatches(new EngineContext({ calls, clock, settings: { ...settings, watchCreditBytes } }), {
+  const watches = new LocalWatches(new ClientContext({ calls, clock, settings: { ...settings, watchCreditBytes } }), {
     revision: () => 1,
     warn: () => {},
   });
@@ -60,22 +60,22 @@ function create(watchCreditBytes = 256 << 10): Scene {
 }
 
 /** Returns what a hub sends to an all-keys watch for a sequence of puts. */
-function putsOf(keys: readonly string[]): Watched[] {
+function putMessages(keys: readonly string[]): Watched[] {
   const encoder = new TextEncoder();
-  return toldOf((batch) => {
+  return hubMessages((batch) => {
     for (const key of keys) batch.put(encoder.encode(key), encoder.encode(`value of ${key}`));
   });
 }
 
-function toldOf(
+function hubMessages(
   build: (batch: CommandBatch) => void,
-  wanted: { readonly only?: "deletes"; readonly prevKv?: boolean } = {},
+  options: { readonly only?: "deletes"; readonly prevKv?: boolean } = {},
 ): Watched[] {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const interval = { start: new Uint8Array(0), end: undefined };
   const rest = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
   const hub = new WatchHub(machine);
-  hub.add({ id: 1, interval, ...rest, ...wanted });
+  hub.add({ id: 1, interval, ...rest, ...options });
   hub.credit(1, 1_000_000);
   const batch = new CommandBatch();
   build(batch);
@@ -86,9 +86,9 @@ function toldOf(
   );
   while (!machine.step(100));
   return hub.pump(1_000).map(({ id, kind, revision, bytes, count }) => ({
-    kind: "watched",
+    kind: "watchUpdate",
     call: id,
-    what: kind,
+    type: kind,
     revision,
     bytes,
     count,
@@ -99,9 +99,9 @@ function toldOf(
 }
 
 const progress = (watch: number, revision: number): Watched => ({
-  kind: "watched",
+  kind: "watchUpdate",
   call: watch,
-  what: "progress",
+  type: "progress",
   revision,
   bytes: new Uint8Array(0),
   count: 0,
@@ -114,7 +114,7 @@ const credits = (posted: readonly ToNode[]): (ToNode & { readonly kind: "watchCr
   posted.filter((message) => message.kind === "watchCredit");
 
 test("the node sends an event once for 1,000 identical watches, which receive it in order and in small groups", async () => {
-  const { watches, posted, timers } = create();
+  const { watches, posted, timers } = createFixture();
   const seen = Array.from({ length: 1_000 }, (): number[] => []);
   for (const revisions of seen) {
     const watch = watches.watch({ all: true });
@@ -122,22 +122,22 @@ test("the node sends an event once for 1,000 identical watches, which receive it
       for await (const batch of watch) revisions.push(batch.revision);
     })();
   }
-  const [first, second] = putsOf(["a", "b"]) as [Watched, Watched];
-  watches.onWatched(first);
+  const [first, second] = putMessages(["a", "b"]) as [Watched, Watched];
+  watches.onMessage(first);
   for (let i = 0; i < 10; i++) await Promise.resolve();
   const reached = seen.filter((revisions) => revisions.length > 0).length;
   assert.ok(reached > 0 && reached < 500, `${reached} at once`);
-  watches.onWatched(second);
+  watches.onMessage(second);
   for (let i = 0; i < 20; i++) await timers();
   assert.ok(seen.every((revisions) => revisions.join() === "2,3"));
   assert.equal(posted.filter(({ kind }) => kind === "watch").length, 1);
 });
 
 test("watches that share an event each get their own objects", async () => {
-  const { watches } = create();
+  const { watches } = createFixture();
   const readers = [watches.watch("a"), watches.watch("a")].map((watch) => watch[Symbol.asyncIterator]());
-  const [put] = putsOf(["a"]) as [Watched];
-  watches.onWatched(put);
+  const [put] = putMessages(["a"]) as [Watched];
+  watches.onMessage(put);
   const batches = await Promise.all(readers.map((reader) => reader.next()));
   const values = batches.map(({ value }) => {
     const batch = value as WatchBatch;
@@ -151,16 +151,16 @@ test("watches that share an event each get their own objects", async () => {
 });
 
 test("a delete event shows its key, cause and previous value as JSON and in the console", async () => {
-  const { watches } = create();
+  const { watches } = createFixture();
   const reader = watches.watch("a")[Symbol.asyncIterator]();
-  const [deletion] = toldOf(
+  const [deletion] = hubMessages(
     (batch) => {
       batch.put(new TextEncoder().encode("a"), new TextEncoder().encode("v"));
       batch.deleteKey(new TextEncoder().encode("a"));
     },
     { only: "deletes", prevKv: true },
   ) as [Watched];
-  watches.onWatched({ ...deletion, call: 1 });
+  watches.onMessage({ ...deletion, call: 1 });
   const { value } = await reader.next();
   const batch = value as WatchBatch;
   assert.ok(batch.kind === "events");
@@ -174,11 +174,11 @@ test("a delete event shows its key, cause and previous value as JSON and in the 
 });
 
 test("credit for consumed events is returned after a short delay, or immediately once it reaches half the total", async () => {
-  const puts = putsOf(Array.from({ length: 12 }, () => "a"));
+  const puts = putMessages(Array.from({ length: 12 }, () => "a"));
   const costBytes = puts[0]!.bytes.length + 64;
-  const { watches, posted, tick, timers } = create(1_024);
+  const { watches, posted, tick, timers } = createFixture(1_024);
   const readers = [watches.watch("a"), watches.watch("b"), watches.watch("c")].map((watch) => watch[Symbol.asyncIterator]());
-  for (const put of puts) for (const call of [1, 2, 3]) watches.onWatched({ ...put, call });
+  for (const put of puts) for (const call of [1, 2, 3]) watches.onMessage({ ...put, call });
   for (const reader of readers) await reader.next();
   await tick();
   assert.deepEqual(credits(posted), []);
@@ -197,18 +197,21 @@ test("credit for consumed events is returned after a short delay, or immediately
 });
 
 test("only the latest unread progress notification is kept", async () => {
-  const { watches, posted, timers } = create();
+  const { watches, posted, timers } = createFixture();
   const watch = watches.watch("a");
-  for (let revision = 5; revision <= 100; revision++) watches.onWatched(progress(1, revision));
+  for (let revision = 5; revision <= 100; revision++) watches.onMessage(progress(1, revision));
   const reader = watch[Symbol.asyncIterator]();
   assert.deepEqual(await reader.next(), { done: false, value: { kind: "progress", revision: 100 } });
   await timers();
-  const paid = credits(posted).reduce((sum, { bytes }) => sum + Array.from(bytes).reduce((left, right) => left + right, 0), 0);
-  assert.equal(paid, 96 * 64);
+  const credited = credits(posted).reduce(
+    (sum, { bytes }) => sum + Array.from(bytes).reduce((left, right) => left + right, 0),
+    0,
+  );
+  assert.equal(credited, 96 * 64);
 });
 
 test("if a reset restarts before it finishes, the reader receives only the second one, in full", async () => {
-  const { watches } = create();
+  const { watches } = createFixture();
   const reader = watches.watch({ all: true }, { initial: true })[Symbol.asyncIterator]();
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const batch = new CommandBatch();
@@ -224,13 +227,13 @@ test("if a reset restarts before it finishes, the reader receives only the secon
     const all = { limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision: undefined } as const;
     const reading = machine.range({ interval, ...all });
     while (!reading.step(10));
-    const found = reading.result();
-    assert.ok(!("refused" in found));
-    return { ...progress(1, revision), what: "reset", bytes: found.kvs, count: found.returned, reason: "initial", more };
+    const result = reading.result();
+    assert.ok(!("rejected" in result));
+    return { ...progress(1, revision), type: "reset", bytes: result.kvs, count: result.returned, reason: "initial", more };
   };
-  watches.onWatched(part("a", "c", 7, true));
-  watches.onWatched(part("a", "b", 9, true));
-  watches.onWatched(part("b", undefined, 9, false));
+  watches.onMessage(part("a", "c", 7, true));
+  watches.onMessage(part("a", "b", 9, true));
+  watches.onMessage(part("b", undefined, 9, false));
   const { value } = await reader.next();
   const reset = value as WatchBatch;
   assert.ok(reset.kind === "reset" && reset.revision === 9 && reset.reason === "initial");
@@ -241,11 +244,11 @@ test("if a reset restarts before it finishes, the reader receives only the secon
 });
 
 test("events that arrived before the engine closed can still be read, followed by CLOSED", async () => {
-  const { watches } = create();
+  const { watches } = createFixture();
   const all = Array.from({ length: 600 }, () => watches.watch("a"));
-  const [put] = putsOf(["a"]) as [Watched];
-  watches.onWatched(put);
-  watches.end(new EngineError("CLOSED", "the engine is closed", {}));
+  const [put] = putMessages(["a"]) as [Watched];
+  watches.onMessage(put);
+  watches.close(new EngineError("CLOSED", "the engine is closed", {}));
   const last = all.at(-1)![Symbol.asyncIterator]();
   assert.equal((await last.next()).done, false);
   await assert.rejects(last.next(), { code: "CLOSED" });
@@ -253,14 +256,14 @@ test("events that arrived before the engine closed can still be read, followed b
 });
 
 test("pending next() calls resolve in order, and all of them settle when the watch ends", async () => {
-  const { watches, tick } = create();
+  const { watches, tick } = createFixture();
   const reader = watches.watch("a")[Symbol.asyncIterator]();
   const waiting = [reader.next(), reader.next(), reader.next(), reader.next()];
-  for (const put of putsOf(["a", "a"])) watches.onWatched({ ...put, call: 1 });
-  watches.onWatched({ ...progress(1, 9), what: "ended", compactRevision: 12 });
+  for (const put of putMessages(["a", "a"])) watches.onMessage({ ...put, call: 1 });
+  watches.onMessage({ ...progress(1, 9), type: "ended", compactRevision: 12 });
   await tick();
   // The watch has re-registered with the node from its own position.
-  watches.onWatched({ ...progress(2, 9), what: "ended", compactRevision: 12 });
+  watches.onMessage({ ...progress(2, 9), type: "ended", compactRevision: 12 });
   const settled = await Promise.allSettled(waiting);
   assert.deepEqual(
     settled.map((result) =>

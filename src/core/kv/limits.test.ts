@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { contains, intervalOf } from "../bytes.ts";
-import { KEY_BYTES_MAX, withShortBounds } from "./limits.ts";
+import { contains, singleKeyInterval } from "../bytes.ts";
+import { KEY_BYTES_MAX, truncateBounds } from "./limits.ts";
 
 test("an interval with shortened bounds contains the same keys", () => {
   const bytes = (length: number, last: number): Uint8Array => new Uint8Array(length).fill(5).fill(last, length - 1);
@@ -11,13 +11,13 @@ test("an interval with shortened bounds contains the same keys", () => {
     [4, 5, 6].map((last) => bytes(length, last)),
   );
   const intervals = bounds.flatMap((start) => [
-    intervalOf(start),
+    singleKeyInterval(start),
     { start, end: undefined },
     ...bounds.map((end) => ({ start, end })),
   ]);
   intervals.push(...bounds.map((end) => ({ start: new Uint8Array(0), end })));
   for (const interval of intervals) {
-    const short = withShortBounds(interval);
+    const short = truncateBounds(interval);
     assert.ok(short.start.length <= KEY_BYTES_MAX + 1 && (short.end?.length ?? 0) <= KEY_BYTES_MAX + 1);
     for (const key of keys) assert.equal(contains(short, key), contains(interval, key));
   }

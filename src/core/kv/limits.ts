@@ -16,11 +16,11 @@ export const KEY_BYTES_MAX = 32_768;
  * safe because the bound remains longer than any key, so every key still sorts on the same side of
  * it.
  */
-export function withShortBounds({ start, end }: KeyInterval): KeyInterval {
-  return { start: shortBound(start), end: end === undefined ? undefined : shortBound(end) };
+export function truncateBounds({ start, end }: KeyInterval): KeyInterval {
+  return { start: truncateBound(start), end: end === undefined ? undefined : truncateBound(end) };
 }
 
-function shortBound(bound: Uint8Array): Uint8Array {
+function truncateBound(bound: Uint8Array): Uint8Array {
   // Copy, because a view would retain the whole buffer.
   return bound.length <= KEY_BYTES_MAX + 1 ? bound : Uint8Array.from(bound.subarray(0, KEY_BYTES_MAX + 1));
 }
@@ -90,7 +90,7 @@ export const SESSION_SLOTS_MAX = 4_194_304;
  * sessions at position 0 and clients at this position, so a client cannot interfere with a member's
  * sequenced writes.
  */
-export const CLIENT_SESSION_PLACE = 1;
+export const CLIENT_SESSION_POSITION = 1;
 
 /** The fraction of both limits that client sessions may use. The rest is reserved for members. */
 export const CLIENT_SESSIONS_SHARE = 0.75;
@@ -105,27 +105,27 @@ export const SESSION_LIFE_MS_MAX = 2_592_000_000;
  * Maximum size of a cached result, excluding its header. For a larger result, only the outcome and
  * the revision are cached.
  */
-export const ANSWER_BYTES_KEPT_MAX = 4_096;
+export const CACHED_RESULT_BYTES_MAX = 4_096;
 
 /** A write's result includes long values only within this many bytes (results/omitted-values.ts). */
 export const RESULT_INLINE_BYTES = 3_072;
 /** The most that the result of a command that is not wide needs besides (commands/wide-commands.ts). */
 export const NARROW_RESULT_BYTES = 4_096;
 /** A result of this length is never cut, however far behind its caller is. */
-export const RESULT_BYTES_GRANTED: number = RESULT_INLINE_BYTES + NARROW_RESULT_BYTES + 16;
+export const RESULT_BYTES_GUARANTEED: number = RESULT_INLINE_BYTES + NARROW_RESULT_BYTES + 16;
 
 /** The overhead charged per cached result, in addition to its size. */
-export const ANSWER_OVERHEAD_BYTES = 256;
+export const CACHED_RESULT_OVERHEAD_BYTES = 256;
 
 /**
  * Limit on the cached results of all sessions combined. Beyond it, the oldest results are reduced
  * to their outcome and revision.
  */
-export const ANSWERS_BYTES_MAX = 67_108_864;
+export const RESULT_CACHE_BYTES_MAX = 67_108_864;
 
 /** Returns whether these are valid parameters for opening a session. */
-export function areSessionBounds({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): boolean {
-  return isSessionWindow(window) && isSessionLife(lifeMs);
+export function areValidSessionParams({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): boolean {
+  return isSessionWindow(window) && isSessionIdleTimeout(lifeMs);
 }
 
 /** Returns whether this is a valid window of in-flight writes for a session. */
@@ -134,12 +134,12 @@ export function isSessionWindow(window: number): boolean {
 }
 
 /** Returns whether this is a valid session idle timeout, in whole milliseconds. */
-export function isSessionLife(lifeMs: number): boolean {
+export function isSessionIdleTimeout(lifeMs: number): boolean {
   return Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
 /** Limit on the total result size of one batch or one range. */
-export const ANSWER_BYTES_MAX = 67_108_864;
+export const RESULT_BYTES_MAX = 67_108_864;
 
 /**
  * Once an entry has expired this many keys, it expires no more leases. The remaining due leases
@@ -151,7 +151,7 @@ export const EXPIRED_KEYS_MAX = 1_000;
 export const RENEWED_LEASES_MAX = 65_536;
 
 /** Maximum length of a user or role name, in UTF-16 code units. */
-export const NAME_LENGTH_MAX = 256;
+export const AUTH_NAME_LENGTH_MAX = 256;
 export const USERS_MAX = 65_536;
 export const ROLES_MAX = 65_536;
 /** Maximum roles per user and permissions per role. */
@@ -161,10 +161,10 @@ export const ROLE_GRANTS_MAX = 4_096;
  * Limit on the JSON size of all users and roles. 10,000 users with ten roles each plus 1,000 roles
  * with 100 ranges each take about 7 MB.
  */
-export const ACCOUNTS_BYTES_MAX = 16_777_216;
+export const AUTH_STORE_BYTES_MAX = 16_777_216;
 /** Maximum number of users and prefixes that can have limits, and maximum size of such a prefix. */
-export const LIMITED_MAX = 1_024;
-export const LIMITED_PREFIX_BYTES_MAX = 256;
+export const USAGE_LIMITS_MAX = 1_024;
+export const USAGE_LIMIT_PREFIX_BYTES_MAX = 256;
 /** The default limits of one user: a quarter of all leases and scans, and a third of the clients' sessions. */
 export const USER_LEASES_MAX = 250_000;
 export const USER_SESSIONS_MAX = 1_024;
@@ -177,4 +177,4 @@ export const ISSUER_REVOCATIONS_MAX = 8_192;
 export const TOKEN_ID_LENGTH = 16;
 
 /** The credit charged per output in addition to its content. Consumers include it when they return credit. */
-export const WATCH_OUTPUT_BYTES = 64;
+export const WATCH_MESSAGE_OVERHEAD_BYTES = 64;

@@ -15,7 +15,7 @@ import {
 } from "./limits.ts";
 
 /** Rejection codes. Each is encoded as its 1-based position, so the list is append-only. */
-export const REFUSALS = [
+export const REJECTION_CODES = [
   "malformed",
   "unsupported",
   "keyBytes",
@@ -37,9 +37,9 @@ export const REFUSALS = [
   "quotaFull",
   "keysFull",
   "diskFull",
-  "sessionGone",
+  "sessionNotFound",
   "sessionWindow",
-  "answerNotKept",
+  "resultNotCached",
   "sessionsMax",
   "sessionSlotsMax",
   "keptBytes",
@@ -60,8 +60,8 @@ export const REFUSALS = [
   "permissionNotFound",
   "rootMissing",
   "rootRoleMissing",
-  "rootNeeded",
-  "accountsFull",
+  "rootRequired",
+  "authStoreFull",
   "limitsFull",
   "keysLimit",
   "bytesLimit",
@@ -70,17 +70,17 @@ export const REFUSALS = [
   "userSessionsMax",
 ] as const;
 
-export type RefusalCode = (typeof REFUSALS)[number];
+export type RejectionCode = (typeof REJECTION_CODES)[number];
 /**
  * Why a command was rejected.
  *
  * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
  * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "answerNotKept". `lease` is the lease that was not found or already
+ * command was first applied for "resultNotCached". `lease` is the lease that was not found or already
  * exists.
  */
-export interface Refusal {
-  readonly code: RefusalCode;
+export interface Rejection {
+  readonly code: RejectionCode;
   readonly max: number;
   readonly lease: string | undefined;
   /** For an out-of-space rejection, how much of `max` is in use. */
@@ -100,23 +100,23 @@ export interface LimitExcess {
   readonly of: LimitSubject;
 }
 
-export function isLimitRefusal(code: RefusalCode): code is LimitExcess["code"] {
+export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] {
   return code === "keysLimit" || code === "bytesLimit" || code === "operationsLimit";
 }
 
 /** Thrown by a builder for a command that no member would apply. The batch is left unchanged. */
 export class CommandError extends Error {
-  readonly refusal: Refusal;
+  readonly rejection: Rejection;
 
-  constructor(refusal: Refusal) {
-    super(`command rejected: ${refusal.code}`);
+  constructor(rejection: Rejection) {
+    super(`command rejected: ${rejection.code}`);
     this.name = "CommandError";
-    this.refusal = refusal;
+    this.rejection = rejection;
   }
 }
 
 /** Returns the fixed limit that this rejection code refers to, or 0 if there is none. */
-export function limitOf(code: RefusalCode): number {
+export function limitForCode(code: RejectionCode): number {
   switch (code) {
     case "keyBytes":
       return KEY_BYTES_MAX;

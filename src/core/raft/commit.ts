@@ -7,10 +7,10 @@
 import { ENTRY_HEADER_BYTES } from "./entry.ts";
 import type { Configuration } from "./configuration.ts";
 import { encodeConfiguration, isJoint, leaveJoint } from "./membership.ts";
-import { agreedValue } from "./quorum.ts";
-import { appendOwn, becomeFollower } from "./roles.ts";
+import { quorumValue } from "./quorum.ts";
+import { appendAsLeader, becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
-import { handOver } from "./transfer.ts";
+import { transferOnStepDown } from "./transfer.ts";
 
 /**
  * Commits the entries that a quorum has persisted. The leader's own disk counts toward the quorum
@@ -21,12 +21,12 @@ export function advanceCommit(state: RaftState): void {
   // Runs at most twice: leaving a joint configuration changes the quorum, which requires a recount.
   for (let changed = true; changed;) {
     changed = false;
-    const agreed = agreedValue(state.configuration, (id) =>
+    const quorumIndex = quorumValue(state.configuration, (id) =>
       id === state.id ? state.log.persistedIndex : (state.progress.get(id)?.matchIndex ?? 0),
     );
     // Only entries from the leader's current term are committed by counting replicas. Earlier
     // entries are committed indirectly (Raft 5.4.2, figure 8).
-    if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term) state.commitTo(agreed);
+    if (quorumIndex > state.commitIndex && state.log.termAt(quorumIndex) === state.term) state.commitTo(quorumIndex);
     if (state.ready && isJoint(state.configuration) && state.commitIndex >= state.configurations.latestIndex) {
       appendConfiguration(state, leaveJoint(state.configuration));
       changed = true;
@@ -40,7 +40,7 @@ export function appendConfiguration(state: RaftState, configuration: Configurati
   const payload = encodeConfiguration(configuration);
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payload.byteLength);
   record.set(payload, ENTRY_HEADER_BYTES);
-  appendOwn(state, record, "configuration", configuration);
+  appendAsLeader(state, record, "configuration", configuration);
 }
 
 /**
@@ -52,6 +52,6 @@ function stepDownIfRemoved(state: RaftState): void {
   const { configuration, configurations } = state;
   if (isJoint(configuration) || configuration.incoming.includes(state.id)) return;
   if (!state.ready || state.commitIndex < configurations.latestIndex) return;
-  handOver(state);
+  transferOnStepDown(state);
   becomeFollower(state, state.term, undefined);
 }

@@ -14,7 +14,7 @@
  * Strings are stored as UTF-16 so that any JavaScript string round-trips. Decoding never throws: it
  * returns undefined unless the input is exactly one well-formed configuration.
  */
-import { hexOfWords } from "../bytes.ts";
+import { wordsToHex } from "../bytes.ts";
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
 
@@ -25,7 +25,7 @@ const CONFIGURATION_VERSION = 1;
 /** Maximum number of members, which bounds every loop over them. It exceeds any useful number of voters. */
 export const MEMBERS_MAX = 64;
 export const CLIENT_ADDRESSES_MAX = 16;
-const TEXT_UNITS_MAX = 1_024;
+const MEMBER_TEXT_LENGTH_MAX = 1_024;
 const FEATURE_LEVEL_MAX = 256;
 
 /** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */
@@ -86,10 +86,10 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration | undefine
     const peerAddress = reader.text();
     const incarnation = reader.text();
     const clientAddresses: string[] = [];
-    const addresses = Math.min(reader.u16(), CLIENT_ADDRESSES_MAX + 1);
-    for (let j = 0; j < addresses && !reader.failed; j++) clientAddresses.push(reader.text());
-    const known = { id, name, peerAddress, clientAddresses, incarnation, promotable: (flags & 1) !== 0 };
-    members.push((flags & 2) === 0 ? known : { ...known, isAdded: true });
+    const addressCount = Math.min(reader.u16(), CLIENT_ADDRESSES_MAX + 1);
+    for (let j = 0; j < addressCount && !reader.failed; j++) clientAddresses.push(reader.text());
+    const member = { id, name, peerAddress, clientAddresses, incarnation, promotable: (flags & 1) !== 0 };
+    members.push((flags & 2) === 0 ? member : { ...member, isAdded: true });
   }
   if (reader.failed || !reader.atEnd) return undefined;
   const configuration: Configuration = { incoming, outgoing, learners, learnersNext, members, featureLevel };
@@ -112,8 +112,8 @@ export function isWellFormed(configuration: Configuration): boolean {
   if (learners.some((id) => incoming.includes(id) || outgoing.includes(id))) return false;
   if (learnersNext.some((id) => incoming.includes(id) || !outgoing.includes(id))) return false;
   if (!isAscending(members.map((member) => member.id)) || !members.every(isMemberRecord)) return false;
-  const named = new Set([...incoming, ...outgoing, ...learners]);
-  return named.size === members.length && members.every((member) => named.has(member.id));
+  const referencedIds = new Set([...incoming, ...outgoing, ...learners]);
+  return referencedIds.size === members.length && members.every((member) => referencedIds.has(member.id));
 }
 
 /** Returns whether the value is a valid feature level: an integer from 1 to 256. */
@@ -127,7 +127,7 @@ export function isMemberRecord(member: MemberRecord): boolean {
   return (
     isMemberId(member.id) &&
     member.clientAddresses.length <= CLIENT_ADDRESSES_MAX &&
-    texts.every((text) => typeof text === "string" && text.length <= TEXT_UNITS_MAX)
+    texts.every((text) => typeof text === "string" && text.length <= MEMBER_TEXT_LENGTH_MAX)
   );
 }
 
@@ -207,7 +207,7 @@ class Reader {
     const low = this.#view.getUint32(this.#at, true);
     const high = this.#view.getUint32(this.#at + 4, true);
     this.#at += 8;
-    return hexOfWords(high, low);
+    return wordsToHex(high, low);
   }
 
   ids(): readonly MemberId[] {
@@ -220,7 +220,7 @@ class Reader {
 
   text(): string {
     const units = this.u16();
-    if (units > TEXT_UNITS_MAX || !this.#has(2 * units)) {
+    if (units > MEMBER_TEXT_LENGTH_MAX || !this.#has(2 * units)) {
       this.failed = true;
       return "";
     }

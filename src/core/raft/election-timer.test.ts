@@ -1,18 +1,18 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { idOf, TestCluster } from "./test/cluster.ts";
+import { memberIdOf, TestCluster } from "./test/cluster.ts";
 
 test("followers that lose their connection to the leader stagger their campaigns after the election timeout", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   cluster.elect("A");
   const [b, c] = [cluster.member("B"), cluster.member("C")];
-  const drawn = b.raft.nextDeadline();
-  b.raft.onLinkBroken(c.id);
-  assert.equal(b.raft.nextDeadline(), drawn, "a broken connection to another follower has no effect");
-  for (const { raft } of [b, c]) raft.onLinkBroken(idOf("A"));
+  const initialDeadline = b.raft.nextDeadline();
+  b.raft.onConnectionLost(c.id);
+  assert.equal(b.raft.nextDeadline(), initialDeadline, "a broken connection to another follower has no effect");
+  for (const { raft } of [b, c]) raft.onConnectionLost(memberIdOf("A"));
   assert.deepEqual([b.raft.nextDeadline() - b.now, c.raft.nextDeadline() - c.now], [1_025, 1_125]);
   cluster.advance(1_025);
-  cluster.settle(({ from, to }) => from === idOf("A") || to === idOf("A"));
+  cluster.settle(({ from, to }) => from === memberIdOf("A") || to === memberIdOf("A"));
   assert.equal(b.raft.role, "leader");
 });
 
@@ -23,7 +23,7 @@ test("a broken connection causes no election while the leader's messages still a
     raft: { term },
   } = cluster.elect("A");
   for (let beat = 0; beat < 30; beat++) {
-    for (const letter of "BC") cluster.member(letter).raft.onLinkBroken(id);
+    for (const letter of "BC") cluster.member(letter).raft.onConnectionLost(id);
     cluster.advance(100);
     cluster.settle();
   }

@@ -20,11 +20,11 @@ export function resetElectionTimer(state: RaftState): void {
  * waits an extra quarter of an interval, because others may have heard from the leader slightly
  * later.
  */
-export function hastenElectionTimer(state: RaftState, lost: MemberId): void {
+export function shortenElectionTimer(state: RaftState, lostPeer: MemberId): void {
   const { election, timing } = state;
-  if (state.role !== "follower" || state.leader !== lost) return;
-  const turn = state.configuration.incoming.filter((id) => id !== lost && id < state.id).length;
-  const delayMs = (turn + 0.25) * timing.heartbeatMs;
+  if (state.role !== "follower" || state.leader !== lostPeer) return;
+  const rank = state.configuration.incoming.filter((id) => id !== lostPeer && id < state.id).length;
+  const delayMs = (rank + 0.25) * timing.heartbeatMs;
   if (delayMs >= timing.electionTimeoutMs) return;
   election.timeoutMs = timing.electionTimeoutMs + delayMs;
   election.deadline = election.stickyUntil + delayMs;

@@ -18,7 +18,7 @@
 import type { MemberId } from "./configuration.ts";
 import type { RequestVote, RequestVoteReply } from "./message.ts";
 import { TERM_MAX } from "./options.ts";
-import { isVoter, tally, voters } from "./quorum.ts";
+import { isVoter, tallyVotes, voters } from "./quorum.ts";
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from "./roles.ts";
 import { resetElectionTimer } from "./election-timer.ts";
 import type { RaftState } from "./state.ts";
@@ -71,7 +71,7 @@ export function isSticky(state: RaftState): boolean {
 }
 
 /** Records that this member has heard from the current term's leader. */
-export function onLeaderHeard(state: RaftState, leader: MemberId): void {
+export function onLeaderContact(state: RaftState, leader: MemberId): void {
   if (state.role !== "follower" || state.leader !== leader) becomeFollower(state, state.term, leader);
   else state.election.deadline = state.now + state.election.timeoutMs;
   state.election.stickyUntil = state.now + state.timing.electionTimeoutMs;
@@ -89,10 +89,10 @@ export function onRequestVote(state: RaftState, message: RequestVote): void {
   const sticky = isSticky(state) && (preVote || !message.transfer);
   // A member votes at most once per term, first come, first served (Raft 5.2). If it already knows
   // the term's leader, the election is decided and it grants no vote.
-  const free = preVote
+  const canVote = preVote
     ? term > state.term
     : term === state.term && (state.votedFor === from || (state.votedFor === undefined && state.leader === undefined));
-  const granted = upToDate && !sticky && free;
+  const granted = upToDate && !sticky && canVote;
   if (granted && !preVote) {
     if (state.role !== "follower") becomeFollower(state, term, undefined);
     state.setVote(term, from);
@@ -142,7 +142,7 @@ function requestVotes(state: RaftState, preVote: boolean): void {
 
 function countVotes(state: RaftState): void {
   const { votes } = state.election;
-  const outcome = tally(state.configuration, (id) => votes.get(id));
+  const outcome = tallyVotes(state.configuration, (id) => votes.get(id));
   if (outcome === "lost") becomeFollower(state, state.term, undefined);
   else if (outcome === "won" && state.role === "preCandidate") campaign(state, false);
   else if (outcome === "won") becomeLeader(state);

@@ -17,8 +17,8 @@ const CATCH_UP_ROUNDS_MAX = 5;
 /** Accepts or rejects the entries in an AppendEntries message. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {
   if (!isWellFormedAppend(message)) return;
-  if (message.prevLogIndex < state.commitIndex) onCommittedBefore(state, message);
-  else takeFrom(state, message);
+  if (message.prevLogIndex < state.commitIndex) onAppendBelowCommit(state, message);
+  else maybeAppend(state, message);
 }
 
 /**
@@ -29,30 +29,30 @@ export function onAppendEntries(state: RaftState, message: AppendEntries): void 
  * resending the same entries along with new ones until this member's disk write completes. Ignoring
  * the new ones would leave this member without updates in the meantime.
  */
-function onCommittedBefore(state: RaftState, message: AppendEntries): void {
+function onAppendBelowCommit(state: RaftState, message: AppendEntries): void {
   const { commitIndex } = state;
   const { prevLogIndex, entries, from } = message;
-  const known = commitIndex - prevLogIndex;
-  const last = entries[known - 1];
-  if (last === undefined || known === entries.length) return accept(state, from, commitIndex);
+  const committedCount = commitIndex - prevLogIndex;
+  const last = entries[committedCount - 1];
+  if (last === undefined || committedCount === entries.length) return acknowledgeAppend(state, from, commitIndex);
   // A leader has every committed entry (Raft 5.4.3), so a sender with a different entry at this
   // index cannot be the leader.
   if (last.term !== state.log.termAt(commitIndex)) return;
-  takeFrom(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: last.term, entries: entries.slice(known) });
+  maybeAppend(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: last.term, entries: entries.slice(committedCount) });
 }
 
-function takeFrom(state: RaftState, message: AppendEntries): void {
+function maybeAppend(state: RaftState, message: AppendEntries): void {
   const { log } = state;
   const { from: to, prevLogIndex, prevLogTerm, entries } = message;
   if (log.termAt(prevLogIndex) !== prevLogTerm) {
-    refuse(state, message);
+    rejectAppend(state, message);
     return;
   }
-  const conflict = firstNew(state, entries);
-  if (conflict < entries.length && !takeIn(state, conflict === 0 ? entries : entries.slice(conflict))) return;
+  const conflict = findConflict(state, entries);
+  if (conflict < entries.length && !truncateAndAppend(state, conflict === 0 ? entries : entries.slice(conflict))) return;
   const lastNew = prevLogIndex + entries.length;
   state.commitTo(Math.min(message.commitIndex, lastNew));
-  accept(state, to, lastNew);
+  acknowledgeAppend(state, to, lastNew);
 }
 
 /**
@@ -64,10 +64,10 @@ function takeFrom(state: RaftState, message: AppendEntries): void {
  * log (Raft 5.3). Until then, the commit index comes from appends.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
-  followCatchUp(state, message);
+  trackCatchUp(state, message);
   if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot && state.log.lastTerm === state.term)
     state.commitTo(Math.min(message.commitIndex, state.log.lastIndex));
-  if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onHeard(message.clockMs, state.now);
+  if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onLeaderReading(message.clockMs, state.now);
   if (message.round === 0) return;
   state.send({ kind: "HeartbeatReply", from: state.id, to: message.from, term: state.term, round: message.round });
 }
@@ -76,7 +76,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): void {
  * A member catches up in rounds (thesis 4.2.1). If a round takes longer than an election timeout, a
  * lot may have been written in the meantime, so another round follows.
  */
-function followCatchUp(state: RaftState, message: Heartbeat): void {
+function trackCatchUp(state: RaftState, message: Heartbeat): void {
   const { catchUp, now } = state;
   if (catchUp !== undefined && state.appliedIndex < catchUp.index) {
     catchUp.isLate = now > catchUp.since + state.timing.electionTimeoutMs && catchUp.round < CATCH_UP_ROUNDS_MAX;
@@ -89,7 +89,7 @@ function followCatchUp(state: RaftState, message: Heartbeat): void {
  * Acknowledges that this log matches the leader's through `index`. The message is sent once those
  * entries are persisted.
  */
-export function accept(state: RaftState, to: string, index: number): void {
+export function acknowledgeAppend(state: RaftState, to: string, index: number): void {
   state.send({
     kind: "AppendEntriesReply",
     from: state.id,
@@ -107,7 +107,7 @@ export function accept(state: RaftState, to: string, index: number): void {
  * `prevLogIndex`. The search skips whole terms and never goes below the commit index, because
  * committed entries always match.
  */
-function refuse(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }: AppendEntries): void {
+function rejectAppend(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }: AppendEntries): void {
   const { log } = state;
   const conflictIndex = Math.max(state.commitIndex, log.lastWithTermAtMost(Math.min(index, log.lastIndex), prevLogTerm));
   const conflictTerm = log.termAt(conflictIndex) ?? 0;
@@ -124,21 +124,21 @@ function refuse(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }
 }
 
 /** Returns the position in `entries` of the first entry that is not already in the log. */
-function firstNew(state: RaftState, entries: readonly Entry[]): number {
+function findConflict(state: RaftState, entries: readonly Entry[]): number {
   const { log } = state;
-  let place = 0;
+  let position = 0;
   for (const entry of entries) {
     if (entry.index > log.lastIndex || log.termAt(entry.index) !== entry.term) break;
-    place++;
+    position++;
   }
-  return place;
+  return position;
 }
 
 /**
  * Truncates any conflicting suffix and appends the entries. If one of them is a malformed
  * configuration, appends nothing and returns false.
  */
-function takeIn(state: RaftState, entries: readonly Entry[]): boolean {
+function truncateAndAppend(state: RaftState, entries: readonly Entry[]): boolean {
   const configurations = new Map<number, Configuration>();
   for (const entry of entries) {
     if (entry.kind !== "configuration") continue;
@@ -155,11 +155,11 @@ function takeIn(state: RaftState, entries: readonly Entry[]): boolean {
 
 function isWellFormedAppend({ prevLogIndex, prevLogTerm, commitIndex, entries, term }: AppendEntries): boolean {
   if (!Number.isSafeInteger(prevLogIndex) || prevLogIndex < 0 || !Number.isSafeInteger(commitIndex)) return false;
-  let before = prevLogTerm;
+  let previousTerm = prevLogTerm;
   for (let i = 0; i < entries.length; i++) {
     const entry = entries[i] as Entry;
-    if (entry.index !== prevLogIndex + 1 + i || !(entry.term >= before) || !(entry.term <= term)) return false;
-    before = entry.term;
+    if (entry.index !== prevLogIndex + 1 + i || !(entry.term >= previousTerm) || !(entry.term <= term)) return false;
+    previousTerm = entry.term;
   }
   return true;
 }

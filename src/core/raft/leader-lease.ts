@@ -13,7 +13,7 @@
  * * The machine is suspended. Its monotonic clock may stop during that time, so a round sent before
  *   the suspension confirms nothing after it.
  */
-import { agreedValue, isSoleVoter } from "./quorum.ts";
+import { quorumValue, isSoleVoter } from "./quorum.ts";
 import { SUSPENSION_MS } from "./options.ts";
 import type { RaftState } from "./state.ts";
 
@@ -51,12 +51,12 @@ export function forfeitLease(state: RaftState): void {
  * that the machine was suspended. The stored offset is updated only when the lease is dropped, so
  * that many short suspensions accumulate.
  */
-export function noticeSuspension(state: RaftState, wallNow: number): void {
+export function detectSuspension(state: RaftState, wallNow: number): void {
   const offset = wallNow - state.now;
-  const known = state.lease.clockOffset;
-  if (known !== undefined && Math.abs(offset - known) <= SUSPENSION_MS) return;
+  const previousOffset = state.lease.clockOffset;
+  if (previousOffset !== undefined && Math.abs(offset - previousOffset) <= SUSPENSION_MS) return;
   state.lease.clockOffset = offset;
-  if (known !== undefined) dropLease(state);
+  if (previousOffset !== undefined) dropLease(state);
 }
 
 /**
@@ -64,7 +64,7 @@ export function noticeSuspension(state: RaftState, wallNow: number): void {
  * quorum on its own.
  */
 export function quorumHeardAt(state: RaftState): number {
-  return agreedValue(state.configuration, (id) =>
+  return quorumValue(state.configuration, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.heardAt ?? Number.NEGATIVE_INFINITY),
   );
 }

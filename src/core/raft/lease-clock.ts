@@ -12,7 +12,7 @@ import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 /** Size of the two timestamps in the payload of a term's first entry. */
 const TIMES_BYTES = 16;
 /** Limit on the name of a clock origin. Every real name is shorter. */
-const ORIGIN_BYTES_MAX = 1_024;
+const CLOCK_ORIGIN_BYTES_MAX = 1_024;
 
 /** One member's lease clock. `now` is always the local monotonic time. */
 export class LeaseClock {
@@ -34,7 +34,7 @@ export class LeaseClock {
   }
 
   /** Returns the reading for a leader's heartbeats, rounded down so that it is never ahead of the clock. */
-  told(now: number): number {
+  heartbeatReading(now: number): number {
     return Math.floor(this.now(now));
   }
 
@@ -46,7 +46,7 @@ export class LeaseClock {
    * leader. The new reading replaces the old one even if it is lower, so that clocks running at
    * different rates do not drift apart.
    */
-  onHeard(clockMs: number, now: number): void {
+  onLeaderReading(clockMs: number, now: number): void {
     if (clockMs < this.#last) return;
     this.#reading = clockMs;
     this.#readAt = now;
@@ -90,17 +90,17 @@ export interface ClockMark extends MachineTime {
 }
 
 /**
- * Returns the lease clock reading at time `here`, within the last term of the log. Returns
+ * Returns the lease clock reading at time `localTime`, within the last term of the log. Returns
  * undefined if the mark is from a different clock origin or term.
  *
  * The wall clock can only lower the reading. Clones of a running virtual machine share an origin
  * name but have different monotonic clocks. If the data moved from one clone to another, the
  * monotonic clock alone could overestimate the elapsed time and expire leases early.
  */
-export function readingSince(mark: ClockMark, term: number, here: MachineTime): number | undefined {
-  if (here.origin === "" || mark.origin !== here.origin || mark.term !== term) return undefined;
-  const passedMs = Math.min(here.now - mark.now, here.wallNow - mark.wallNow);
-  return passedMs >= 0 ? mark.clockMs + passedMs : undefined;
+export function readingSince(mark: ClockMark, term: number, localTime: MachineTime): number | undefined {
+  if (localTime.origin === "" || mark.origin !== localTime.origin || mark.term !== term) return undefined;
+  const elapsedMs = Math.min(localTime.now - mark.now, localTime.wallNow - mark.wallNow);
+  return elapsedMs >= 0 ? mark.clockMs + elapsedMs : undefined;
 }
 
 /**
@@ -121,11 +121,11 @@ export function termStartRecord({ now, wallNow, origin }: MachineTime): Uint8Arr
 }
 
 /** Returns the mark in a term's first entry, or undefined if it has none. */
-export function markOf(termStart: Entry): ClockMark | undefined {
+export function decodeClockMark(termStart: Entry): ClockMark | undefined {
   const { term, clockMs, kind } = termStart;
   const payload = entryPayload(termStart);
   if (kind !== "empty" || payload.length <= TIMES_BYTES) return undefined;
   const view = new DataView(payload.buffer, payload.byteOffset);
-  const origin = String.fromCharCode(...payload.subarray(TIMES_BYTES, TIMES_BYTES + ORIGIN_BYTES_MAX));
+  const origin = String.fromCharCode(...payload.subarray(TIMES_BYTES, TIMES_BYTES + CLOCK_ORIGIN_BYTES_MAX));
   return { term, clockMs, now: view.getFloat64(0, true), wallNow: view.getFloat64(8, true), origin };
 }

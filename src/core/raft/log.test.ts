@@ -3,9 +3,9 @@ import { test } from "node:test";
 import fc from "fast-check";
 import type { Entry } from "./entry.ts";
 import { RaftLog } from "./log.ts";
-import { commandEntry, configurationOfLetters } from "./test/cluster.ts";
+import { commandEntry, createConfiguration } from "./test/cluster.ts";
 
-const BASE = { lastIncludedIndex: 3, lastIncludedTerm: 2, clockMs: 0, configuration: configurationOfLetters({ voters: "A" }) };
+const BASE = { lastIncludedIndex: 3, lastIncludedTerm: 2, clockMs: 0, configuration: createConfiguration({ voters: "A" }) };
 
 function emptyLog(): RaftLog {
   const { lastIncludedIndex: index, lastIncludedTerm: term } = BASE;
@@ -48,7 +48,7 @@ const operations = fc.array(
   fc.record({
     kind: fc.constantFrom("append", "append", "append", "replace", "take", "persist", "commit", "release", "discard"),
     size: fc.nat({ max: 3 }),
-    place: fc.nat({ max: 1_000 }),
+    position: fc.nat({ max: 1_000 }),
   }),
   { minLength: 1, maxLength: 80 },
 );
@@ -58,20 +58,20 @@ test("the log matches an array, and reports as persisted only what is on disk", 
     const log = emptyLog();
     const model = new ArrayLog();
     let term = BASE.lastIncludedTerm;
-    let number = 0;
+    let sequence = 0;
     const append = (count: number): void => {
       for (let i = 0; i < count; i++) {
-        const entry = commandEntry({ index: log.lastIndex + 1, term }, `${++number}`);
+        const entry = commandEntry({ index: log.lastIndex + 1, term }, `${++sequence}`);
         log.append(entry);
         model.entries.push(entry);
       }
     };
     const settle = (): void => log.settle(Math.min(model.commitIndex, log.persistedIndex));
-    for (const { kind, size, place } of list) {
+    for (const { kind, size, position } of list) {
       if (kind === "append") {
         append(1 + size);
       } else if (kind === "replace") {
-        const from = model.commitIndex + 1 + (place % Math.max(1, model.lastIndex - model.commitIndex));
+        const from = model.commitIndex + 1 + (position % Math.max(1, model.lastIndex - model.commitIndex));
         if (from > model.lastIndex) continue;
         // New entries sometimes reuse an old term, so that an entry reappears with its previous
         // index and term.
@@ -82,9 +82,9 @@ test("the log matches an array, and reports as persisted only what is on disk", 
         model.persistedIndex = Math.min(model.persistedIndex, from - 1);
         append(1 + size);
       } else if (kind === "take") {
-        const taken = log.takeUnsaved();
-        if (taken.length === 0) continue;
-        assert.deepEqual(taken, model.entries.slice((taken[0] as Entry).index - BASE.lastIncludedIndex - 1));
+        const unsaved = log.takeUnsaved();
+        if (unsaved.length === 0) continue;
+        assert.deepEqual(unsaved, model.entries.slice((unsaved[0] as Entry).index - BASE.lastIncludedIndex - 1));
         model.writes.push([...model.entries]);
       } else if (kind === "persist") {
         const written = model.writes.shift();
@@ -97,7 +97,7 @@ test("the log matches an array, and reports as persisted only what is on disk", 
         model.commitIndex = Math.min(model.lastIndex, model.commitIndex + size);
         settle();
       } else if (kind === "release") {
-        log.release(model.commitIndex, place);
+        log.release(model.commitIndex, position);
       } else {
         const through = Math.min(model.commitIndex, log.persistedIndex, log.firstIndex - 1 + size);
         log.discard(through);
@@ -122,7 +122,7 @@ test("the log matches an array, and reports as persisted only what is on disk", 
           }
         }
       }
-      const from = model.firstIndex + (place % (model.lastIndex - model.firstIndex + 2));
+      const from = model.firstIndex + (position % (model.lastIndex - model.firstIndex + 2));
       const slice = log.slice(from, model.lastIndex, 100);
       assert.deepEqual(
         slice,

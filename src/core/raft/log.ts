@@ -286,8 +286,8 @@ export class RaftLog {
     if (!(from >= this.#memoryFirst)) return NO_ENTRIES;
     const last = Math.min(through, this.#lastIndex);
     if (!(from <= last)) return NO_ENTRIES;
-    const known = this.#slice;
-    if (last === this.#lastIndex && bytesMax === this.#sliceBytesMax && known[0]?.index === from) return known;
+    const cached = this.#slice;
+    if (last === this.#lastIndex && bytesMax === this.#sliceBytesMax && cached[0]?.index === from) return cached;
     let bytes = (this.entryAt(from) as Entry).record.byteLength;
     let end = from;
     while (end < last) {

@@ -11,15 +11,15 @@ import {
   isJoint,
   leaveJoint,
 } from "./membership.ts";
-import { configurationOfLetters, idOf, recordOf } from "./test/cluster.ts";
+import { createConfiguration, memberIdOf, memberRecord } from "./test/cluster.ts";
 import { changeTo } from "./test/stories.ts";
 
 const letters = fc.subarray(["A", "B", "C", "D", "E", "F"]).map((list) => list.join(""));
 const changes = fc
   .array(fc.constantFrom("voter", "learner", "none"), { minLength: 6, maxLength: 6 })
   .map((roles) => {
-    const of = (role: string): string => [..."ABCDEF"].filter((_, i) => roles[i] === role).join("");
-    return { voters: of("voter"), learners: of("learner") };
+    const withRole = (role: string): string => [..."ABCDEF"].filter((_, i) => roles[i] === role).join("");
+    return { voters: withRole("voter"), learners: withRole("learner") };
   })
   .filter(({ voters }) => voters !== "");
 
@@ -31,7 +31,7 @@ test("a configuration with arbitrary strings round-trips through encoding", () =
     fc.array(text, { maxLength: 3 }),
     fc.boolean(),
     (voters, name, clientAddresses, promotable) => {
-      const plain = configurationOfLetters({ voters });
+      const plain = createConfiguration({ voters });
       const members = plain.members.map((member) => ({ ...member, name, clientAddresses, promotable }));
       const configuration: Configuration = { ...plain, members };
       assert.deepEqual(decodeConfiguration(encodeConfiguration(configuration)), configuration);
@@ -41,7 +41,7 @@ test("a configuration with arbitrary strings round-trips through encoding", () =
 });
 
 test("decoding returns undefined for truncated, extended or corrupted bytes, and never throws", () => {
-  const bytes = encodeConfiguration(configurationOfLetters({ voters: "ABC", outgoing: "BCD", learners: "E", learnersNext: "D" }));
+  const bytes = encodeConfiguration(createConfiguration({ voters: "ABC", outgoing: "BCD", learners: "E", learnersNext: "D" }));
   for (let length = 0; length < bytes.byteLength; length++)
     assert.equal(decodeConfiguration(bytes.subarray(0, length)), undefined);
   assert.equal(decodeConfiguration(new Uint8Array([...bytes, 0])), undefined);
@@ -57,69 +57,69 @@ test("decoding returns undefined for truncated, extended or corrupted bytes, and
 });
 
 test("lists that overlap, repeat, are out of order or lack a record are not well-formed", () => {
-  const good = configurationOfLetters({ voters: "ABC", learners: "D" });
-  assert.ok(isWellFormed(good));
-  assert.ok(!isWellFormed({ ...good, incoming: good.incoming.toReversed() }));
-  assert.ok(!isWellFormed({ ...good, learners: [idOf("C")] }));
-  assert.ok(!isWellFormed({ ...good, members: good.members.slice(1) }));
-  assert.ok(!isWellFormed({ ...good, learnersNext: [idOf("A")] }));
-  assert.ok(!isWellFormed({ ...good, incoming: ["A"] }));
+  const valid = createConfiguration({ voters: "ABC", learners: "D" });
+  assert.ok(isWellFormed(valid));
+  assert.ok(!isWellFormed({ ...valid, incoming: valid.incoming.toReversed() }));
+  assert.ok(!isWellFormed({ ...valid, learners: [memberIdOf("C")] }));
+  assert.ok(!isWellFormed({ ...valid, members: valid.members.slice(1) }));
+  assert.ok(!isWellFormed({ ...valid, learnersNext: [memberIdOf("A")] }));
+  assert.ok(!isWellFormed({ ...valid, incoming: ["A"] }));
 });
 
 test("a voter change goes through a joint configuration, and any other change takes one step", () => {
   const property = fc.property(changes, changes, (before, after) => {
-    const current = configurationOfLetters(before);
+    const current = createConfiguration(before);
     const next = changeConfiguration(current, changeTo(after.voters, after.learners));
     assert.ok(typeof next !== "string");
     assert.ok(isWellFormed(next));
     assert.equal(isJoint(next), before.voters !== after.voters);
     if (isJoint(next)) assert.deepEqual(next.outgoing, current.incoming);
     const last = isJoint(next) ? leaveJoint(next) : next;
-    assert.deepEqual(last, configurationOfLetters(after));
+    assert.deepEqual(last, createConfiguration(after));
   });
   fc.assert(property, { numRuns: 300 });
 });
 
 test("invalid changes are rejected with a reason", () => {
-  const current = configurationOfLetters({ voters: "ABC" });
-  const refused = (change: Parameters<typeof changeConfiguration>[1]): string => {
+  const current = createConfiguration({ voters: "ABC" });
+  const rejectionReason = (change: Parameters<typeof changeConfiguration>[1]): string => {
     const next = changeConfiguration(current, change);
     assert.ok(typeof next === "string");
     return next;
   };
-  assert.match(refused(changeTo("")), /at least one voter/);
-  assert.match(refused(changeTo("ABB")), /twice/);
-  assert.match(refused(changeTo("AB", "B")), /twice/);
-  assert.match(refused({ ...changeTo("AB"), members: [] }), /exactly one record/);
-  assert.match(refused({ ...changeTo("AB"), voters: ["x", idOf("B")] }), /hex/);
-  assert.match(refused({ ...changeTo("AB"), members: [recordOf("A", "2"), recordOf("B")] }), /incarnation/);
-  assert.match(refused({ ...changeTo("A"), members: [{ ...recordOf("A"), name: "x".repeat(2_000) }] }), /too long/);
+  assert.match(rejectionReason(changeTo("")), /at least one voter/);
+  assert.match(rejectionReason(changeTo("ABB")), /twice/);
+  assert.match(rejectionReason(changeTo("AB", "B")), /twice/);
+  assert.match(rejectionReason({ ...changeTo("AB"), members: [] }), /exactly one record/);
+  assert.match(rejectionReason({ ...changeTo("AB"), voters: ["x", memberIdOf("B")] }), /hex/);
+  assert.match(rejectionReason({ ...changeTo("AB"), members: [memberRecord("A", "2"), memberRecord("B")] }), /incarnation/);
+  assert.match(rejectionReason({ ...changeTo("A"), members: [{ ...memberRecord("A"), name: "x".repeat(2_000) }] }), /too long/);
   const many = Array.from({ length: MEMBERS_MAX + 1 }, (_, i) => ({
-    ...recordOf("A"),
+    ...memberRecord("A"),
     id: (i + 100).toString(16).padStart(16, "0"),
   }));
-  assert.match(refused({ voters: many.map(({ id }) => id), learners: [], members: many }), /more than/);
-  const joint = configurationOfLetters({ voters: "AB", outgoing: "ABC" });
+  assert.match(rejectionReason({ voters: many.map(({ id }) => id), learners: [], members: many }), /more than/);
+  const joint = createConfiguration({ voters: "AB", outgoing: "ABC" });
   assert.equal(changeConfiguration(joint, changeTo("A")), "a change of membership is under way");
 });
 
 test("a learner without an incarnation is assigned one once, and cannot vote until then", () => {
-  const added = { ...recordOf("B", ""), isAdded: true } as const;
-  const members = [recordOf("A"), added];
-  const current = changeConfiguration(configurationOfLetters({ voters: "A" }), { ...changeTo("A", "B"), members });
+  const added = { ...memberRecord("B", ""), isAdded: true } as const;
+  const members = [memberRecord("A"), added];
+  const current = changeConfiguration(createConfiguration({ voters: "A" }), { ...changeTo("A", "B"), members });
   assert.ok(typeof current !== "string");
   assert.deepEqual(decodeConfiguration(encodeConfiguration(current)), current);
-  assert.equal(changeConfiguration(current, { ...changeTo("AB"), members }), `member ${idOf("B")} has not started yet`);
-  const started = { ...changeTo("A", "B"), members: [recordOf("A"), { ...added, incarnation: "2" }] };
+  assert.equal(changeConfiguration(current, { ...changeTo("AB"), members }), `member ${memberIdOf("B")} has not started yet`);
+  const started = { ...changeTo("A", "B"), members: [memberRecord("A"), { ...added, incarnation: "2" }] };
   const next = changeConfiguration(current, started);
   assert.ok(typeof next !== "string");
   assert.deepEqual(next.members, started.members);
-  const again = { ...started, members: [recordOf("A"), { ...added, incarnation: "3" }] };
-  assert.equal(changeConfiguration(next, again), `member ${idOf("B")} was recorded with another incarnation`);
+  const reassigned = { ...started, members: [memberRecord("A"), { ...added, incarnation: "3" }] };
+  assert.equal(changeConfiguration(next, reassigned), `member ${memberIdOf("B")} was recorded with another incarnation`);
 });
 
 test("the history returns the effective configuration at every index, even after truncating and discarding", () => {
-  const [base, second, third] = ["A", "AB", "ABC"].map((voters) => configurationOfLetters({ voters })) as [
+  const [base, second, third] = ["A", "AB", "ABC"].map((voters) => createConfiguration({ voters })) as [
     Configuration,
     Configuration,
     Configuration,

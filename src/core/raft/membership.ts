@@ -40,26 +40,26 @@ export function isJoint(configuration: Configuration): boolean {
 export function changeConfiguration(current: Configuration, change: ConfigurationChange): Configuration | string {
   if (isJoint(current)) return "a membership change is already in progress";
   if (change.voters.length === 0) return "a cluster needs at least one voter";
-  const wanted = [...change.voters, ...change.learners];
-  if (wanted.length > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
-  if (!wanted.every(isMemberId)) return "member IDs must be 16 lowercase hex digits";
-  if (new Set(wanted).size !== wanted.length) return "duplicate member ID";
-  const recordOf = new Map<MemberId, MemberRecord>();
+  const ids = [...change.voters, ...change.learners];
+  if (ids.length > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
+  if (!ids.every(isMemberId)) return "member IDs must be 16 lowercase hex digits";
+  if (new Set(ids).size !== ids.length) return "duplicate member ID";
+  const recordsById = new Map<MemberId, MemberRecord>();
   for (const member of change.members) {
     if (!isMemberRecord(member)) return `the record of member ${String(member.id)} is too long or malformed`;
-    if (recordOf.has(member.id)) return `duplicate record for member ${member.id}`;
-    recordOf.set(member.id, member);
+    if (recordsById.has(member.id)) return `duplicate record for member ${member.id}`;
+    recordsById.set(member.id, member);
   }
-  if (recordOf.size !== wanted.length || !wanted.every((id) => recordOf.has(id))) return "each member needs exactly one record";
+  if (recordsById.size !== ids.length || !ids.every((id) => recordsById.has(id))) return "each member needs exactly one record";
   for (const member of current.members) {
-    const next = recordOf.get(member.id);
+    const next = recordsById.get(member.id);
     const isClaimed = member.incarnation === "" && current.learners.includes(member.id);
     if (next !== undefined && next.incarnation !== member.incarnation && !isClaimed)
       return `member ${member.id} is registered with a different incarnation`;
   }
   // Two processes that both claim to be this member could each cast its vote.
-  const absent = change.voters.find((id) => recordOf.get(id)?.incarnation === "");
-  if (absent !== undefined) return `member ${absent} has not started yet`;
+  const unstarted = change.voters.find((id) => recordsById.get(id)?.incarnation === "");
+  if (unstarted !== undefined) return `member ${unstarted} has not started yet`;
 
   const incoming = [...change.voters].sort();
   const sameVoters = incoming.length === current.incoming.length && incoming.every((id, i) => id === current.incoming[i]);
@@ -68,10 +68,10 @@ export function changeConfiguration(current: Configuration, change: Configuratio
   const learnersNext = change.learners.filter((id) => outgoing.includes(id)).sort();
   const learners = change.learners.filter((id) => !outgoing.includes(id)).sort();
   for (const member of current.members) {
-    if (outgoing.includes(member.id) && !recordOf.has(member.id)) recordOf.set(member.id, member);
+    if (outgoing.includes(member.id) && !recordsById.has(member.id)) recordsById.set(member.id, member);
   }
-  if (recordOf.size > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
-  const members = [...recordOf.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
+  if (recordsById.size > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
+  const members = [...recordsById.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
   const next: Configuration = { ...current, incoming, outgoing, learners, learnersNext, members };
   assert(isWellFormed(next), "a membership change must produce a well-formed configuration");
   return next;
@@ -131,7 +131,7 @@ export function leaveJoint(joint: Configuration): Configuration {
   return { ...joint, outgoing: [], learners, learnersNext: [], members };
 }
 
-interface NamedConfiguration {
+interface IndexedConfiguration {
   readonly index: number;
   readonly configuration: Configuration;
 }
@@ -145,31 +145,31 @@ export class ConfigurationHistory {
    * Ascending by index and never empty. Holds at most one item per configuration entry in the log,
    * plus one for the base.
    */
-  #held: NamedConfiguration[];
+  #items: IndexedConfiguration[];
   /**
    * The configuration in effect. A field rather than a getter because each iteration reads it about
    * thirty times. Only this class may set it.
    */
   latest: Configuration;
 
-  constructor(base: NamedConfiguration) {
-    this.#held = [base];
+  constructor(base: IndexedConfiguration) {
+    this.#items = [base];
     this.latest = base.configuration;
   }
 
   /** The index of the configuration in effect. */
   get latestIndex(): number {
-    return (this.#held[this.#held.length - 1] as NamedConfiguration).index;
+    return (this.#items[this.#items.length - 1] as IndexedConfiguration).index;
   }
 
   /** The configuration before the one in effect, or undefined if it has been discarded. */
   get previous(): Configuration | undefined {
-    return this.#held[this.#held.length - 2]?.configuration;
+    return this.#items[this.#items.length - 2]?.configuration;
   }
 
   append(index: number, configuration: Configuration): void {
     assert(index > this.latestIndex, "configurations must be appended in index order");
-    this.#held.push({ index, configuration });
+    this.#items.push({ index, configuration });
     this.latest = configuration;
   }
 
@@ -178,29 +178,29 @@ export class ConfigurationHistory {
    * configuration in its log (Raft 6).
    */
   truncate(from: number): void {
-    while (this.#held.length > 1 && this.latestIndex >= from) this.#held.pop();
+    while (this.#items.length > 1 && this.latestIndex >= from) this.#items.pop();
     this.latest = this.at(from);
     assert(this.latestIndex < from, "the base configuration must not be truncated");
   }
 
   /** Returns the configuration in effect at an index, or the oldest known one if the index precedes it. */
   at(index: number): Configuration {
-    for (let i = this.#held.length - 1; i > 0; i--) {
-      const held = this.#held[i] as NamedConfiguration;
-      if (held.index <= index) return held.configuration;
+    for (let i = this.#items.length - 1; i > 0; i--) {
+      const item = this.#items[i] as IndexedConfiguration;
+      if (item.index <= index) return item.configuration;
     }
-    return (this.#held[0] as NamedConfiguration).configuration;
+    return (this.#items[0] as IndexedConfiguration).configuration;
   }
 
   /** Discards the configurations that no index at or after `through` needs. */
   discard(through: number): void {
     let first = 0;
-    while (first + 1 < this.#held.length && (this.#held[first + 1] as NamedConfiguration).index <= through) first++;
-    if (first > 0) this.#held = this.#held.slice(first);
+    while (first + 1 < this.#items.length && (this.#items[first + 1] as IndexedConfiguration).index <= through) first++;
+    if (first > 0) this.#items = this.#items.slice(first);
   }
 
-  reset(base: NamedConfiguration): void {
-    this.#held = [base];
+  reset(base: IndexedConfiguration): void {
+    this.#items = [base];
     this.latest = base.configuration;
   }
 }

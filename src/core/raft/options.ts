@@ -72,7 +72,7 @@ const DEFAULT_LIMITS: RaftLimits = {
 };
 
 /** Maximum number of pending reads at one member, including those forwarded by peers. */
-export const PENDING_READS_MAX = 65_536;
+export const RAFT_PENDING_READS_MAX = 65_536;
 /**
  * How long the leader may delay notifying a follower of a commit, so that the notification can
  * piggyback on an append.

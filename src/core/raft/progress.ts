@@ -51,11 +51,11 @@ export class Progress {
   /** The time at which the member was last sent entries. */
   entriesSentAt: number = Number.NEGATIVE_INFINITY;
   /** Whether those entries followed an idle period, in which case no further append is expected soon. */
-  isAfterPause = false;
+  isAfterIdle = false;
   /** When to send the entries that were held back for this member, or Infinity. */
   entriesDue: number = Number.POSITIVE_INFINITY;
   /** Until this time no entries are held back, because the member has callers of its own. */
-  hurriedUntil: number = Number.NEGATIVE_INFINITY;
+  expeditedUntil: number = Number.NEGATIVE_INFINITY;
   /** When matchIndex last advanced or replication started. */
   advancedAt: number;
   /** The nextIndex of the pending log read from disk, or 0 if there is none. */
@@ -64,7 +64,7 @@ export class Progress {
    * Whether a snapshot is in flight, regardless of `state`. No second snapshot is sent until the
    * caller reports the outcome of the first.
    */
-  snapshotUnderWay = false;
+  snapshotInFlight = false;
   readonly inflight: Inflight;
 
   constructor(options: { readonly id: MemberId; readonly nextIndex: number; readonly now: number; readonly inflight: Inflight }) {
@@ -131,9 +131,9 @@ export class Inflight {
   }
 
   add(lastIndex: number, bytes: number): void {
-    const place = (this.#first + this.#messages) % this.#lastIndexes.length;
-    this.#lastIndexes[place] = lastIndex;
-    this.#sizes[place] = bytes;
+    const slot = (this.#first + this.#messages) % this.#lastIndexes.length;
+    this.#lastIndexes[slot] = lastIndex;
+    this.#sizes[slot] = bytes;
     this.#messages++;
     this.#bytes += bytes;
   }

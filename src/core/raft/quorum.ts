@@ -8,26 +8,26 @@
 import type { Configuration, MemberId } from "./configuration.ts";
 
 /** The state of an election. "open" means that it depends on the outstanding votes. */
-export type Tally = "won" | "lost" | "open";
+export type VoteResult = "won" | "lost" | "open";
 
 /**
  * Returns the largest value that a quorum has reached, that is, a majority of each half has at
  * least this value. Returns -Infinity if there are no voters. Members in neither half are ignored,
- * whatever `valueOf` returns for them.
+ * whatever `getValue` returns for them.
  */
-export function agreedValue(configuration: Configuration, valueOf: (id: MemberId) => number): number {
-  const incoming = agreedInHalf(configuration.incoming, valueOf);
+export function quorumValue(configuration: Configuration, getValue: (id: MemberId) => number): number {
+  const incoming = majorityValue(configuration.incoming, getValue);
   if (configuration.outgoing.length === 0) return incoming;
-  return Math.min(incoming, agreedInHalf(configuration.outgoing, valueOf));
+  return Math.min(incoming, majorityValue(configuration.outgoing, getValue));
 }
 
-/** Tallies an election. `voteOf` returns undefined for a voter that has not responded yet. */
-export function tally(
+/** Tallies an election. `getVote` returns undefined for a voter that has not responded yet. */
+export function tallyVotes(
   configuration: Pick<Configuration, "incoming" | "outgoing">,
-  voteOf: (id: MemberId) => boolean | undefined,
-): Tally {
-  const incoming = tallyHalf(configuration.incoming, voteOf);
-  const outgoing = configuration.outgoing.length === 0 ? "won" : tallyHalf(configuration.outgoing, voteOf);
+  getVote: (id: MemberId) => boolean | undefined,
+): VoteResult {
+  const incoming = tallyMajority(configuration.incoming, getVote);
+  const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, getVote);
   if (incoming === "lost" || outgoing === "lost") return "lost";
   return incoming === "won" && outgoing === "won" ? "won" : "open";
 }
@@ -58,32 +58,32 @@ export function voters(configuration: Configuration): readonly MemberId[] {
 }
 
 /**
- * Scratch space in which agreedInHalf() sorts one half's values in descending order without
+ * Scratch space in which majorityValue() sorts one half's values in descending order without
  * allocating. It grows to the largest half seen so far.
  */
-const ranked: number[] = [];
+const sortedValues: number[] = [];
 
-function agreedInHalf(half: readonly MemberId[], valueOf: (id: MemberId) => number): number {
+function majorityValue(half: readonly MemberId[], getValue: (id: MemberId) => number): number {
   const majority = Math.floor(half.length / 2) + 1;
   if (half.length === 0) return -Infinity;
   for (let count = 0; count < half.length; count++) {
-    const value = valueOf(half[count] as MemberId);
-    let place = count;
-    while (place > 0 && (ranked[place - 1] as number) < value) {
-      ranked[place] = ranked[place - 1] as number;
-      place--;
+    const value = getValue(half[count] as MemberId);
+    let position = count;
+    while (position > 0 && (sortedValues[position - 1] as number) < value) {
+      sortedValues[position] = sortedValues[position - 1] as number;
+      position--;
     }
-    ranked[place] = value;
+    sortedValues[position] = value;
   }
-  return ranked[majority - 1] as number;
+  return sortedValues[majority - 1] as number;
 }
 
-function tallyHalf(half: readonly MemberId[], voteOf: (id: MemberId) => boolean | undefined): Tally {
+function tallyMajority(half: readonly MemberId[], getVote: (id: MemberId) => boolean | undefined): VoteResult {
   const majority = Math.floor(half.length / 2) + 1;
   let granted = 0;
   let missing = 0;
   for (const id of half) {
-    const vote = voteOf(id);
+    const vote = getVote(id);
     if (vote === true) granted++;
     else if (vote === undefined) missing++;
   }

@@ -7,7 +7,7 @@ import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 import type { Message } from "./message.ts";
 import { Raft, type RaftOptions } from "./raft.ts";
 import type { ReadState, Vote } from "./ready.ts";
-import { configurationOfLetters, idOf } from "./test/cluster.ts";
+import { createConfiguration, memberIdOf } from "./test/cluster.ts";
 import { repoPath } from "../../../test/support/paths.ts";
 
 // The loop begins here.
@@ -106,7 +106,7 @@ function startCluster(): { readonly members: readonly Member[]; readonly applied
   let now = 0;
   const members: Member[] = [];
   const applied: string[][] = [];
-  for (const [place, letter] of [...LETTERS].entries()) {
+  for (const [position, letter] of [...LETTERS].entries()) {
     const disk: Entry[] = [];
     const commands: string[] = [];
     applied.push(commands);
@@ -125,10 +125,10 @@ function startCluster(): { readonly members: readonly Member[]; readonly applied
       lastIncludedIndex: 0,
       lastIncludedTerm: 0,
       clockMs: 0,
-      configuration: configurationOfLetters({ voters: LETTERS }),
+      configuration: createConfiguration({ voters: LETTERS }),
     };
     const options: RaftOptions = {
-      id: idOf(letter),
+      id: memberIdOf(letter),
       recovered: {
         vote: { term: 0, votedFor: undefined },
         base,
@@ -139,7 +139,7 @@ function startCluster(): { readonly members: readonly Member[]; readonly applied
         tail: [],
       },
       timing: { electionTimeoutMs: 1_000, heartbeatMs: 100 },
-      random: () => place * 2 ** 30,
+      random: () => position * 2 ** 30,
       now,
     };
     members.push(new Member(options, world));
@@ -171,6 +171,6 @@ test("README.md shows the loop that this file runs", () => {
   const folder = repoPath("src/core/raft");
   const source = readFileSync(join(folder, "raft.loop.test.ts"), "utf8");
   const loop = source.split("// The loop begins here.\n")[1]!.split("// The loop ends here.\n")[0]!;
-  const shown = readFileSync(join(folder, "README.md"), "utf8").split("```ts\n")[1]!.split("```")[0]!;
-  assert.equal(shown, loop);
+  const documented = readFileSync(join(folder, "README.md"), "utf8").split("```ts\n")[1]!.split("```")[0]!;
+  assert.equal(documented, loop);
 });

@@ -4,31 +4,39 @@ import { test } from "node:test";
 import type { Configuration } from "./configuration.ts";
 import type { AppendEntries, AppendEntriesReply, Message, RequestVoteReply, SnapshotMeta } from "./message.ts";
 import { COMMIT_DELAY_MS } from "./options.ts";
-import { commandEntry, configurationOfLetters, idOf, letterOf, TestCluster, type TestMember, textOf } from "./test/cluster.ts";
+import {
+  commandEntry,
+  createConfiguration,
+  memberIdOf,
+  letterOf,
+  TestCluster,
+  type TestMember,
+  entryText,
+} from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
 import * as stories from "./test/stories.ts";
-import { changeTo, diskOf } from "./test/stories.ts";
+import { changeTo, diskWithTerms } from "./test/stories.ts";
 
 const T = 1_000;
 
-function three(): TestCluster {
+function threeVoters(): TestCluster {
   const cluster = new TestCluster({ letters: "ABC" });
   new Invariants(cluster);
   return cluster;
 }
 
 /** Creates a member without its peers. Its messages stay in the cluster's queue for the test to inspect. */
-function alone(
+function isolatedMember(
   terms: readonly number[] = [],
   vote: { readonly term: number; readonly votedFor?: string } = { term: terms.at(-1) ?? 0 },
 ): TestMember {
   const cluster = new TestCluster({ letters: "" });
-  const member = cluster.add("A", configurationOfLetters({ voters: "ABC" }), diskOf(terms, vote));
+  const member = cluster.add("A", createConfiguration({ voters: "ABC" }), diskWithTerms(terms, vote));
   member.advance(T);
   return member;
 }
 
-function sent(member: TestMember): readonly Message[] {
+function drainSent(member: TestMember): readonly Message[] {
   while (member.disk.queue.length > 0) member.persist();
   return member.cluster.messages.splice(0);
 }
@@ -37,13 +45,13 @@ function requestVote(
   from: string,
   term: number,
   last: { readonly index: number; readonly term: number },
-  more: { preVote?: boolean; transfer?: boolean } = {},
+  flags: { preVote?: boolean; transfer?: boolean } = {},
 ): Message {
-  const { preVote = false, transfer = false } = more;
+  const { preVote = false, transfer = false } = flags;
   return {
     kind: "RequestVote",
-    from: idOf(from),
-    to: idOf("A"),
+    from: memberIdOf(from),
+    to: memberIdOf("A"),
     term,
     preVote,
     transfer,
@@ -64,8 +72,8 @@ function appendEntries(
   );
   return {
     kind: "AppendEntries",
-    from: idOf(from),
-    to: idOf("A"),
+    from: memberIdOf(from),
+    to: memberIdOf("A"),
     term,
     prevLogIndex: prev.index,
     prevLogTerm: prev.term,
@@ -75,38 +83,39 @@ function appendEntries(
 }
 
 function replyTo(member: TestMember, message: Message): Message | undefined {
-  sent(member);
+  drainSent(member);
   member.step(message);
-  return sent(member)[0];
+  return drainSent(member)[0];
 }
 
-function termsOf(member: TestMember): readonly number[] {
+function logTerms(member: TestMember): readonly number[] {
   return member.disk.entries.map(({ term }) => term);
 }
 
-function texts(member: TestMember): readonly string[] {
-  return member.disk.entries.filter(({ kind }) => kind === "command").map(textOf);
+function commandTexts(member: TestMember): readonly string[] {
+  return member.disk.entries.filter(({ kind }) => kind === "command").map(entryText);
 }
 
-const involving = (letter: string) => (message: Message) => message.from === idOf(letter) || message.to === idOf(letter);
+const involving = (letter: string) => (message: Message) =>
+  message.from === memberIdOf(letter) || message.to === memberIdOf(letter);
 
 test("5.1: a member that sees a later term adopts it and becomes a follower", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
-  a.step({ kind: "HeartbeatReply", from: idOf("B"), to: a.id, term: 9, round: 0 });
+  a.step({ kind: "HeartbeatReply", from: memberIdOf("B"), to: a.id, term: 9, round: 0 });
   assert.equal(a.raft.role, "follower");
   assert.equal(a.raft.term, 9);
 });
 
 test("5.1: a request with a stale term is rejected, and the reply carries the current term", () => {
-  const member = alone([1], { term: 5 });
+  const member = isolatedMember([1], { term: 5 });
   for (const message of [
     appendEntries("B", 4, { index: 1, term: 1 }, [4]),
     requestVote("B", 4, { index: 9, term: 4 }),
     {
       kind: "Heartbeat",
-      from: idOf("B"),
-      to: idOf("A"),
+      from: memberIdOf("B"),
+      to: memberIdOf("A"),
       term: 4,
       commitIndex: 1,
       leaderCommitIndex: 1,
@@ -123,7 +132,7 @@ test("5.1: a request with a stale term is rejected, and the reply carries the cu
 });
 
 test("5.2: members start as followers and remain so while they hear from a leader", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   for (const { raft } of cluster.members.values()) assert.equal(raft.role, "follower");
   const a = cluster.elect("A");
   for (let i = 0; i < 50; i++) {
@@ -150,7 +159,7 @@ test("5.2: a follower that hears nothing campaigns after a random timeout betwee
 });
 
 test("5.2: a candidate increments its term, votes for itself and requests votes in parallel", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
   a.advance(T);
@@ -166,7 +175,7 @@ test("5.2: a candidate wins only with a majority of the voters", () => {
   a.advance(T);
   cluster.settle((message) => message.kind === "RequestVoteReply" && !message.preVote);
   const vote = (letter: string): Message => {
-    return { kind: "RequestVoteReply", from: idOf(letter), to: a.id, term: 1, preVote: false, granted: true };
+    return { kind: "RequestVoteReply", from: memberIdOf(letter), to: a.id, term: 1, preVote: false, granted: true };
   };
   a.step(vote("B"));
   a.step(vote("B"));
@@ -176,7 +185,7 @@ test("5.2: a candidate wins only with a majority of the voters", () => {
 });
 
 test("5.2: a member votes for at most one candidate per term, first come, first served", () => {
-  const member = alone();
+  const member = isolatedMember();
   assert.equal((replyTo(member, requestVote("B", 1, { index: 0, term: 0 })) as RequestVoteReply).granted, true);
   assert.equal((replyTo(member, requestVote("C", 1, { index: 0, term: 0 })) as RequestVoteReply).granted, false);
   assert.equal(
@@ -186,10 +195,10 @@ test("5.2: a member votes for at most one candidate per term, first come, first 
   );
 });
 
-test("5.2: a granted vote survives a crash", () => stories.voteOutlivesCrash());
+test("5.2: a granted vote survives a crash", () => stories.voteSurvivesCrash());
 
 test("5.2: a candidate that hears from a leader of its term follows it", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
   a.advance(T);
@@ -197,14 +206,14 @@ test("5.2: a candidate that hears from a leader of its term follows it", () => {
   assert.equal(a.raft.role, "candidate");
   a.step(appendEntries("B", 1, { index: 0, term: 0 }, []));
   assert.equal(a.raft.role, "follower");
-  assert.equal(a.raft.leader, idOf("B"));
+  assert.equal(a.raft.leader, memberIdOf("B"));
 });
 
 test("5.2: a candidate that hears from a leader of an earlier term remains a candidate", () => {
-  const member = alone([1], { term: 1 });
+  const member = isolatedMember([1], { term: 1 });
   member.advance(2 * T);
-  member.step({ kind: "RequestVoteReply", from: idOf("B"), to: member.id, term: 2, preVote: true, granted: true });
-  sent(member);
+  member.step({ kind: "RequestVoteReply", from: memberIdOf("B"), to: member.id, term: 2, preVote: true, granted: true });
+  drainSent(member);
   assert.equal(member.raft.role, "candidate");
   member.step(appendEntries("B", 1, { index: 1, term: 1 }, []));
   assert.equal(member.raft.role, "candidate");
@@ -218,12 +227,12 @@ test("5.2: a split vote ends with a new election in a new term", () => {
   a.advance(T);
   b.advance(1.2 * T);
   // Only two vote requests arrive: A's at C and B's at D.
-  const split = (message: Message): boolean => {
+  const isDropped = (message: Message): boolean => {
     if (message.kind !== "RequestVote" || message.preVote) return false;
-    const ends = letterOf(message.from) + letterOf(message.to);
-    return ends !== "AC" && ends !== "BD";
+    const route = letterOf(message.from) + letterOf(message.to);
+    return route !== "AC" && route !== "BD";
   };
-  cluster.settle(split);
+  cluster.settle(isDropped);
   assert.deepEqual([a.raft.role, b.raft.role, a.raft.term, b.raft.term], ["candidate", "candidate", 1, 1]);
   a.advance(T);
   cluster.settle();
@@ -232,16 +241,16 @@ test("5.2: a split vote ends with a new election in a new term", () => {
 });
 
 test("5.2: a new leader announces itself immediately", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   cluster.elect("A");
-  assert.equal(cluster.member("B").raft.leader, idOf("A"));
-  assert.equal(cluster.member("C").raft.leader, idOf("A"));
+  assert.equal(cluster.member("B").raft.leader, memberIdOf("A"));
+  assert.equal(cluster.member("C").raft.leader, memberIdOf("A"));
 });
 
 test("5.2: a sole voter campaigns immediately and becomes leader once its vote is on disk", () => stories.ownVoteOnDisk());
 
 test("5.3: an entry is committed once a majority has it on disk, and the followers learn of it", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   const before = a.raft.commitIndex;
   const entry = a.propose("x");
@@ -256,7 +265,7 @@ test("5.3: an entry is committed once a majority has it on disk, and the followe
 });
 
 test("5.3: a follower that awaits a commit learns of it immediately", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   const b = cluster.member("B");
   const entry = a.propose("x");
@@ -267,7 +276,7 @@ test("5.3: a follower that awaits a commit learns of it immediately", () => {
 });
 
 test("5.3: a majority need not include the leader's own disk", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   const entry = a.propose("x");
   for (let i = 0; i < 20; i++) {
@@ -290,7 +299,7 @@ test("5.3: a sole voter commits only entries that are on its own disk", () => {
 });
 
 test("5.3: the leader retries indefinitely to reach a follower that is slow or down", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   cluster.member("C").crash();
   for (let i = 0; i < 30; i++) {
@@ -301,30 +310,30 @@ test("5.3: the leader retries indefinitely to reach a follower that is slow or d
   cluster.member("C").restart();
   cluster.advance(100);
   cluster.settle();
-  assert.deepEqual(texts(cluster.member("C")), texts(a));
+  assert.deepEqual(commandTexts(cluster.member("C")), commandTexts(a));
 });
 
 test("5.3: a follower rejects entries whose predecessor it lacks", () => {
-  const member = alone([1, 1], { term: 2 });
+  const member = isolatedMember([1, 1], { term: 2 });
   const gap = replyTo(member, appendEntries("B", 2, { index: 5, term: 2 }, [2])) as AppendEntriesReply;
   assert.deepEqual([gap.success, gap.index, gap.conflictIndex, gap.conflictTerm], [false, 5, 2, 1]);
-  const other = replyTo(member, appendEntries("B", 2, { index: 2, term: 2 }, [2])) as AppendEntriesReply;
-  assert.equal(other.success, false);
-  assert.deepEqual(termsOf(member), [1, 1]);
+  const termMismatch = replyTo(member, appendEntries("B", 2, { index: 2, term: 2 }, [2])) as AppendEntriesReply;
+  assert.equal(termMismatch.success, false);
+  assert.deepEqual(logTerms(member), [1, 1]);
 });
 
 test("5.3: a conflicting entry and all that follow it are replaced", () => {
-  const member = alone([1, 2, 2, 2], { term: 2 });
+  const member = isolatedMember([1, 2, 2, 2], { term: 2 });
   const reply = replyTo(member, appendEntries("B", 3, { index: 1, term: 1 }, [3])) as AppendEntriesReply;
   assert.deepEqual([reply.success, reply.index], [true, 2]);
-  assert.deepEqual(termsOf(member), [1, 3]);
+  assert.deepEqual(logTerms(member), [1, 3]);
 });
 
-test("5.3: a duplicate or delayed append removes nothing", () => stories.acknowledgesWhatIsCovered());
+test("5.3: a duplicate or delayed append removes nothing", () => stories.acksOnlyCoveredEntries());
 
 test("5.3: no append can change a committed entry", () => {
-  const member = alone([1, 1, 1], { term: 1 });
-  sent(member);
+  const member = isolatedMember([1, 1, 1], { term: 1 });
+  drainSent(member);
   member.step(appendEntries("B", 1, { index: 3, term: 1 }, [], 3));
   assert.equal(member.raft.commitIndex, 3);
   const reply = replyTo(member, appendEntries("B", 1, { index: 0, term: 0 }, [1, 1])) as AppendEntriesReply;
@@ -332,8 +341,8 @@ test("5.3: no append can change a committed entry", () => {
 });
 
 test("5.3: an acknowledgment is sent only once the entries are on disk", () => {
-  const member = alone();
-  sent(member);
+  const member = isolatedMember();
+  drainSent(member);
   member.step(appendEntries("B", 1, { index: 0, term: 0 }, [1, 1]));
   assert.deepEqual(member.cluster.messages, []);
   member.persist();
@@ -343,8 +352,8 @@ test("5.3: an acknowledgment is sent only once the entries are on disk", () => {
 test("5.3: a completed write counts only for entries that the log still holds", () => stories.lateCompletion());
 
 test("5.3: a follower applies up to the leader's commit index, and never beyond what the append covers", () => {
-  const member = alone([1, 1, 1], { term: 1 });
-  sent(member);
+  const member = isolatedMember([1, 1, 1], { term: 1 });
+  drainSent(member);
   member.step(appendEntries("B", 1, { index: 1, term: 1 }, [], 3));
   assert.equal(member.raft.commitIndex, 1);
 });
@@ -362,42 +371,42 @@ for (const [letter, terms] of FIGURE_7) {
   test(`5.3, figure 7: the leader of term 8 makes the log of ${"abcdef"[letter.charCodeAt(0) - 66]} match its own`, () => {
     const cluster = new TestCluster({ letters: "" });
     new Invariants(cluster);
-    const configuration = configurationOfLetters({ voters: "ABCDEFG" });
+    const configuration = createConfiguration({ voters: "ABCDEFG" });
     const leader = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
-    cluster.add("A", configuration, diskOf(leader, { term: 7 }));
-    const follower = cluster.add(letter, configuration, diskOf(terms, { term: 7 }));
+    cluster.add("A", configuration, diskWithTerms(leader, { term: 7 }));
+    const follower = cluster.add(letter, configuration, diskWithTerms(terms, { term: 7 }));
     // The other members have the leader's log, so it wins even without this follower's vote.
-    for (const other of "BCDEFG") if (other !== letter) cluster.add(other, configuration, diskOf(leader, { term: 7 }));
+    for (const other of "BCDEFG") if (other !== letter) cluster.add(other, configuration, diskWithTerms(leader, { term: 7 }));
     cluster.elect("A");
     let appends = 0;
-    cluster.onPost = (message) => {
+    cluster.onSend = (message) => {
       if (message.kind === "AppendEntries" && message.to === follower.id) appends++;
     };
     cluster.advance(100);
     cluster.settle();
-    assert.deepEqual(termsOf(follower), [...leader, 8]);
+    assert.deepEqual(logTerms(follower), [...leader, 8]);
     assert.ok(appends <= 6);
   });
 }
 
 test("5.3: log backtracking skips whole conflicting terms", () => {
   const cluster = new TestCluster({ letters: "" });
-  const configuration = configurationOfLetters({ voters: "ABC" });
-  cluster.add("A", configuration, diskOf([1, ...Array.from({ length: 300 }, () => 5)], { term: 5 }));
+  const configuration = createConfiguration({ voters: "ABC" });
+  cluster.add("A", configuration, diskWithTerms([1, ...Array.from({ length: 300 }, () => 5)], { term: 5 }));
   cluster.add(
     "B",
     configuration,
-    diskOf([1, ...Array.from({ length: 100 }, () => 2), ...Array.from({ length: 300 }, () => 3)], { term: 5 }),
+    diskWithTerms([1, ...Array.from({ length: 100 }, () => 2), ...Array.from({ length: 300 }, () => 3)], { term: 5 }),
   );
-  cluster.add("C", configuration, diskOf([1], { term: 5 }));
-  let refusals = 0;
-  cluster.onPost = (message) => {
-    if (message.kind === "AppendEntriesReply" && !message.success && message.from === idOf("B")) refusals++;
+  cluster.add("C", configuration, diskWithTerms([1], { term: 5 }));
+  let rejections = 0;
+  cluster.onSend = (message) => {
+    if (message.kind === "AppendEntriesReply" && !message.success && message.from === memberIdOf("B")) rejections++;
   };
   const a = cluster.elect("A");
   cluster.settle();
-  assert.deepEqual(termsOf(cluster.member("B")), termsOf(a));
-  assert.ok(refusals <= 3, `${refusals} rejections`);
+  assert.deepEqual(logTerms(cluster.member("B")), logTerms(a));
+  assert.ok(rejections <= 3, `${rejections} rejections`);
 });
 
 test("5.4.1: a vote is granted only to a candidate whose log is at least as up to date", () => {
@@ -409,7 +418,7 @@ test("5.4.1: a vote is granted only to a candidate whose log is at least as up t
     [9, 1, false],
   ];
   for (const [index, term, granted] of cases) {
-    const reply = replyTo(alone([1, 2, 2], { term: 2 }), requestVote("B", 5, { index, term })) as RequestVoteReply;
+    const reply = replyTo(isolatedMember([1, 2, 2], { term: 2 }), requestVote("B", 5, { index, term })) as RequestVoteReply;
     assert.equal(reply.granted, granted, `a log that ends with ${index}/${term}`);
   }
 });
@@ -419,14 +428,14 @@ test("5.4.2, figure 8: an entry from an earlier term is not committed by countin
 test("5.4.2: an entry from an earlier term is committed along with one from the current term", () => {
   const cluster = new TestCluster({ letters: "" });
   new Invariants(cluster);
-  const configuration = configurationOfLetters({ voters: "ABC" });
-  for (const letter of "ABC") cluster.add(letter, configuration, diskOf([1, 2], { term: 2 }));
+  const configuration = createConfiguration({ voters: "ABC" });
+  for (const letter of "ABC") cluster.add(letter, configuration, diskWithTerms([1, 2], { term: 2 }));
   const a = cluster.elect("A");
   assert.equal(a.raft.commitIndex, 3);
 });
 
 test("5.5: a request left unanswered by a crash is retried harmlessly", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.propose("x");
   cluster.settle((message) => message.kind === "AppendEntriesReply");
@@ -439,30 +448,30 @@ test("5.5: a request left unanswered by a crash is retried harmlessly", () => {
 });
 
 test("6: a voter change passes through a joint configuration, which is left automatically", () => {
-  const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC" }) });
+  const cluster = new TestCluster({ letters: "ABCD", configuration: createConfiguration({ voters: "ABC" }) });
   new Invariants(cluster);
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABD")), undefined);
   assert.deepEqual(a.raft.configuration.incoming.map(letterOf), ["A", "B", "D"]);
   assert.deepEqual(a.raft.configuration.outgoing.map(letterOf), ["A", "B", "C"]);
-  a.turn();
+  a.endIteration();
   cluster.settle();
-  assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "ABD" }));
+  assert.deepEqual(a.raft.configuration, createConfiguration({ voters: "ABD" }));
   assert.equal(a.raft.commitIndex, a.raft.lastIndex);
   assert.deepEqual(cluster.member("D").raft.configuration, a.raft.configuration);
 });
 
 test("6: in a joint configuration, an entry needs a majority of each half", () => {
-  const cluster = new TestCluster({ letters: "ABCDE", configuration: configurationOfLetters({ voters: "ABC" }) });
+  const cluster = new TestCluster({ letters: "ABCDE", configuration: createConfiguration({ voters: "ABC" }) });
   new Invariants(cluster);
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("ADE"));
-  a.turn();
+  a.endIteration();
   cluster.settle((message) => "DE".includes(letterOf(message.to)));
   assert.equal(a.raft.configurationIndex, a.raft.commitIndex + 1, "a majority of C_old is not enough");
   cluster.advance(100);
   cluster.settle();
-  assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "ADE" }));
+  assert.deepEqual(a.raft.configuration, createConfiguration({ voters: "ADE" }));
 });
 
 test("6: in a joint configuration, neither half can elect a leader alone", () => stories.jointElection());
@@ -470,11 +479,11 @@ test("6: in a joint configuration, neither half can elect a leader alone", () =>
 test("6: a configuration takes effect when appended and is rolled back when truncated", () => stories.configurationRollsBack());
 
 test("6: one change at a time, and none before an entry of the current term is committed", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABC", "D")), undefined);
   assert.match(a.raft.proposeConfiguration(changeTo("ABC")) ?? "", /under way/);
-  const fresh = three();
+  const fresh = threeVoters();
   for (const member of fresh.members.values()) member.now += T;
   fresh.member("A").advance(T);
   fresh.settle((message) => message.kind === "AppendEntriesReply");
@@ -483,7 +492,7 @@ test("6: one change at a time, and none before an entry of the current term is c
 });
 
 test("6: a learner receives the log but does not count toward a quorum", () => {
-  const configuration = configurationOfLetters({ voters: "ABC", learners: "D" });
+  const configuration = createConfiguration({ voters: "ABC", learners: "D" });
   const cluster = new TestCluster({ letters: "ABCD", configuration });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -498,49 +507,49 @@ test("6: a learner receives the log but does not count toward a quorum", () => {
 });
 
 test("6: a leader excluded from C_new leads without counting itself, then steps down and transfers leadership once C_new commits", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("BC"));
-  a.turn();
+  a.endIteration();
   cluster.settle();
   assert.notEqual(a.raft.role, "leader");
   const [leader] = cluster.leaders();
   assert.ok(leader !== undefined && leader.letter !== "A");
   cluster.advance(100);
   cluster.settle();
-  assert.deepEqual(leader.raft.configuration, configurationOfLetters({ voters: "BC" }));
+  assert.deepEqual(leader.raft.configuration, createConfiguration({ voters: "BC" }));
   assert.equal(leader.raft.ready, true);
 });
 
 test("6: a demoted voter remains a voter until the joint configuration ends", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("AB", "C"));
   assert.deepEqual(a.raft.configuration.outgoing.map(letterOf), ["A", "B", "C"]);
   assert.deepEqual(a.raft.configuration.learnersNext.map(letterOf), ["C"]);
   assert.deepEqual(a.raft.configuration.learners, []);
-  a.turn();
+  a.endIteration();
   cluster.settle();
-  assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "AB", learners: "C" }));
+  assert.deepEqual(a.raft.configuration, createConfiguration({ voters: "AB", learners: "C" }));
 });
 
 test("6: a new leader leaves the joint configuration that it inherits", () => {
-  const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC" }) });
+  const cluster = new TestCluster({ letters: "ABCD", configuration: createConfiguration({ voters: "ABC" }) });
   new Invariants(cluster);
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("BCD"));
-  a.turn();
+  a.endIteration();
   // Every member has C_old,new, and once A is gone none has C_new.
   cluster.settle((message) => message.kind === "AppendEntriesReply");
   a.crash();
   const b = cluster.elect("B");
   cluster.advance(100);
   cluster.settle();
-  assert.deepEqual(b.raft.configuration, configurationOfLetters({ voters: "BCD" }));
+  assert.deepEqual(b.raft.configuration, createConfiguration({ voters: "BCD" }));
 });
 
 test("6: a member that hears from a leader neither votes for a candidate nor adopts its term", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   cluster.elect("A");
   const b = cluster.member("B");
   b.step({ ...requestVote("C", 7, { index: 99, term: 6 }), to: b.id });
@@ -550,18 +559,18 @@ test("6: a member that hears from a leader neither votes for a candidate nor ado
 });
 
 test("6, thesis 4.2.3: a newly started member rejects votes for one election timeout", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const b = cluster.member("B");
   b.advance(T - 1);
   b.step({ ...requestVote("C", 7, { index: 99, term: 6 }), to: b.id });
   assert.deepEqual([b.raft.term, b.raft.votedFor], [0, undefined]);
   b.advance(1);
   b.step({ ...requestVote("C", 7, { index: 99, term: 6 }), to: b.id });
-  assert.deepEqual([b.raft.term, b.raft.votedFor], [7, idOf("C")]);
+  assert.deepEqual([b.raft.term, b.raft.votedFor], [7, memberIdOf("C")]);
 });
 
 test("6, thesis 6.2: a leader steps down if no quorum responds within an election timeout", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   for (let i = 0; i < 9; i++) {
     cluster.advance(100);
@@ -574,7 +583,7 @@ test("6, thesis 6.2: a leader steps down if no quorum responds within an electio
 });
 
 test("7: a follower that needs discarded entries gets a snapshot, then the log after it", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   cluster.member("C").crash();
   for (let i = 0; i < 10; i++) a.propose(`x${i}`);
@@ -593,7 +602,7 @@ test("7: a follower that needs discarded entries gets a snapshot, then the log a
 });
 
 test("7: a stale snapshot is acknowledged and changes nothing", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   const b = cluster.member("B");
   cluster.advance(COMMIT_DELAY_MS);
@@ -605,10 +614,10 @@ test("7: a stale snapshot is acknowledged and changes nothing", () => {
 });
 
 test("7: a log that contains the snapshot's last entry keeps the entries after it", () => {
-  const member = alone([1, 1, 2, 2], { term: 2 });
-  const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
+  const member = isolatedMember([1, 1, 2, 2], { term: 2 });
+  const configuration: Configuration = createConfiguration({ voters: "ABC" });
   const meta = { lastIncludedIndex: 3, lastIncludedTerm: 2, clockMs: 0, configuration };
-  member.step({ kind: "InstallSnapshot", from: idOf("B"), to: member.id, term: 2, snapshot: meta });
+  member.step({ kind: "InstallSnapshot", from: memberIdOf("B"), to: member.id, term: 2, snapshot: meta });
   assert.deepEqual(member.raft.pendingSnapshot, meta);
   assert.deepEqual(member.raft.beginSnapshotInstall(meta), { resetLog: false });
   member.raft.onSnapshotInstalled(meta, false);
@@ -616,14 +625,14 @@ test("7: a log that contains the snapshot's last entry keeps the entries after i
 });
 
 test("7: a member whose state machine has diverged accepts a snapshot that its log does not need, and keeps the log", () => {
-  const member = alone([1, 1, 2, 2], { term: 2 });
-  const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
+  const member = isolatedMember([1, 1, 2, 2], { term: 2 });
+  const configuration: Configuration = createConfiguration({ voters: "ABC" });
   const metaAt = (index: number): SnapshotMeta => ({ lastIncludedIndex: index, lastIncludedTerm: 2, clockMs: 0, configuration });
   const offer = (meta: SnapshotMeta): void =>
-    member.step({ kind: "InstallSnapshot", from: idOf("B"), to: member.id, term: 2, snapshot: meta });
+    member.step({ kind: "InstallSnapshot", from: memberIdOf("B"), to: member.id, term: 2, snapshot: meta });
   member.step({
     kind: "Heartbeat",
-    from: idOf("B"),
+    from: memberIdOf("B"),
     to: member.id,
     term: 2,
     commitIndex: 4,
@@ -634,28 +643,28 @@ test("7: a member whose state machine has diverged accepts a snapshot that its l
   member.raft.onApplied(3);
   offer(metaAt(3));
   assert.equal(member.raft.pendingSnapshot, undefined);
-  member.raft.wantsState = true;
+  member.raft.needsSnapshot = true;
   offer(metaAt(2));
   assert.equal(member.raft.pendingSnapshot, undefined, "the snapshot is behind the applied index");
   offer(metaAt(3));
   assert.deepEqual(member.raft.beginSnapshotInstall(metaAt(3)), { resetLog: false });
   member.raft.onSnapshotInstalled(metaAt(3), false);
-  assert.deepEqual([member.raft.lastIndex, member.raft.commitIndex, member.raft.wantsState], [4, 4, false]);
+  assert.deepEqual([member.raft.lastIndex, member.raft.commitIndex, member.raft.needsSnapshot], [4, 4, false]);
 });
 
 test("7: nothing is appended while a snapshot is replacing the log", () => {
-  const member = alone([1, 1], { term: 2 });
-  const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
+  const member = isolatedMember([1, 1], { term: 2 });
+  const configuration: Configuration = createConfiguration({ voters: "ABC" });
   const meta = { lastIncludedIndex: 9, lastIncludedTerm: 2, clockMs: 7, configuration };
-  member.step({ kind: "InstallSnapshot", from: idOf("B"), to: member.id, term: 2, snapshot: meta });
+  member.step({ kind: "InstallSnapshot", from: memberIdOf("B"), to: member.id, term: 2, snapshot: meta });
   assert.deepEqual(member.raft.beginSnapshotInstall(meta), { resetLog: true });
   member.step(appendEntries("B", 2, { index: 2, term: 1 }, [2]));
   assert.equal(member.raft.lastIndex, 2);
   member.disk.reset(meta);
   member.raft.onSnapshotInstalled(meta, true);
-  member.turn();
+  member.endIteration();
   assert.deepEqual([member.raft.firstIndex, member.raft.lastIndex, member.raft.commitIndex, member.raft.lastTerm], [10, 9, 9, 2]);
-  const reply = sent(member).find(({ kind }) => kind === "AppendEntriesReply") as AppendEntriesReply;
+  const reply = drainSent(member).find(({ kind }) => kind === "AppendEntriesReply") as AppendEntriesReply;
   assert.deepEqual([reply.success, reply.index], [true, 9]);
 });
 
@@ -663,14 +672,14 @@ test("7, thesis 4.1: a snapshot carries the configuration as of its index, not t
   stories.snapshotConfiguration());
 
 test("8: a new leader serves no reads until it commits an empty entry in its own term", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
   a.advance(T);
   cluster.settle((message) => message.kind === "AppendEntriesReply");
   assert.equal(a.raft.role, "leader");
   a.raft.requestRead(1);
-  a.turn();
+  a.endIteration();
   cluster.settle((message) => message.kind === "AppendEntriesReply");
   assert.deepEqual([a.raft.ready, a.raft.leaseUntil(), a.reads], [false, 0, []]);
   cluster.advance(100);
@@ -682,95 +691,104 @@ test("8, thesis 6.4: a read is served after a round sent after its arrival, and 
   stories.readNeedsItsOwnRound());
 
 test("8, thesis 6.4: a follower sends the leader one ReadIndex for all reads of an iteration", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.propose("x");
   cluster.settle();
   const b = cluster.member("B");
-  let asked = 0;
-  cluster.onPost = ({ kind }) => {
-    if (kind === "ReadIndex") asked++;
+  let requests = 0;
+  cluster.onSend = ({ kind }) => {
+    if (kind === "ReadIndex") requests++;
   };
   b.raft.requestRead(7);
   b.raft.requestRead(8);
-  b.turn();
+  b.endIteration();
   cluster.settle();
   assert.deepEqual(
     b.reads,
     [7, 8].map((requestId) => ({ requestId, index: a.raft.commitIndex })),
   );
-  assert.equal(asked, 1);
+  assert.equal(requests, 1);
 });
 
 test("8: a read that cannot be served fails within an election timeout", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.member("A");
   a.raft.requestRead(1);
-  a.turn();
+  a.endIteration();
   a.advance(a.raft.nextDeadline() - a.now);
   assert.deepEqual(a.reads, [{ requestId: 1, index: undefined }]);
   assert.equal(a.now, T);
 });
 
 test("8: a deposed leader serves no read based on a quorum that it has lost", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.raft.requestRead(1);
-  a.turn();
+  a.endIteration();
   cluster.messages = [];
   for (const member of cluster.members.values()) member.now += 2 * T;
   cluster.member("B").advance(T);
   cluster.settle(involving("A"));
-  a.step({ kind: "Heartbeat", from: idOf("B"), to: a.id, term: 2, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 });
+  a.step({
+    kind: "Heartbeat",
+    from: memberIdOf("B"),
+    to: a.id,
+    term: 2,
+    commitIndex: 0,
+    leaderCommitIndex: 0,
+    round: 1,
+    clockMs: 0,
+  });
   assert.deepEqual(a.reads, [{ requestId: 1, index: undefined }]);
 });
 
 test("thesis 3.10: leadership is transferred to a member with the whole log, and proposals wait meanwhile", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   a.propose("x");
-  assert.equal(a.raft.transferLeadership(idOf("C")), undefined);
-  a.turn();
-  assert.equal(a.raft.proposalRefusal(), "transferring");
+  assert.equal(a.raft.transferLeadership(memberIdOf("C")), undefined);
+  a.endIteration();
+  assert.equal(a.raft.proposalRejection(), "transferring");
   assert.equal(a.propose("y"), undefined);
   cluster.settle();
   assert.equal(cluster.member("C").raft.role, "leader");
-  assert.equal(a.raft.leader, idOf("C"));
+  assert.equal(a.raft.leader, memberIdOf("C"));
 });
 
 test("thesis 3.10: an unsuccessful transfer is aborted after an election timeout", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
-  a.raft.transferLeadership(idOf("C"));
-  a.turn();
-  const lost = ({ kind }: Message): boolean => kind === "TimeoutNow";
+  a.raft.transferLeadership(memberIdOf("C"));
+  a.endIteration();
+  const isTimeoutNow = ({ kind }: Message): boolean => kind === "TimeoutNow";
   for (let i = 0; i < 11; i++) {
     cluster.advance(100);
-    cluster.settle(lost);
+    cluster.settle(isTimeoutNow);
   }
   assert.equal(a.raft.role, "leader");
-  assert.equal(a.raft.proposalRefusal(), undefined);
+  assert.equal(a.raft.proposalRejection(), undefined);
   assert.equal(a.raft.leaseUntil(), 0, "the target may still campaign, so A has no lease");
 });
 
 test("thesis 3.10: leadership can be transferred only to another voter", () => {
-  const cluster = new TestCluster({ letters: "ABD", configuration: configurationOfLetters({ voters: "AB", learners: "D" }) });
+  const cluster = new TestCluster({ letters: "ABD", configuration: createConfiguration({ voters: "AB", learners: "D" }) });
   const a = cluster.elect("A");
-  assert.match(a.raft.transferLeadership(idOf("D")) ?? "", /not a voter/);
-  assert.match(a.raft.transferLeadership(idOf("Z")) ?? "", /not a member/);
+  assert.match(a.raft.transferLeadership(memberIdOf("D")) ?? "", /not a voter/);
+  assert.match(a.raft.transferLeadership(memberIdOf("Z")) ?? "", /not a member/);
   assert.match(a.raft.transferLeadership(a.id) ?? "", /already/);
   assert.match(cluster.member("B").raft.transferLeadership(undefined) ?? "", /not the leader/);
 });
 
 test("thesis 4.2.2: a member excluded from C_new campaigns while C_new may be uncommitted", () =>
-  stories.leftOutStillCampaigns());
+  stories.excludedMemberCampaigns());
 
 test("thesis 6.4.1: the leader lease counts from when the confirmed round was sent", () => stories.leaseFromSendTime());
 test("thesis 6.4.1: a suspend ends the leader lease", () => stories.suspensionEndsLease());
 test("thesis 6.4.1: a restarted follower keeps the promise that a leader lease relies on", () => stories.restartKeepsPromise());
 
 test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift allowance", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   cluster.advance(100);
   const sentAt = a.now;
@@ -780,14 +798,14 @@ test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift
 });
 
 test("thesis 9.6: a pre-vote does not change the recipient's state", () => {
-  const member = alone([1], { term: 1 });
+  const member = isolatedMember([1], { term: 1 });
   const reply = replyTo(member, requestVote("B", 2, { index: 1, term: 1 }, { preVote: true })) as RequestVoteReply;
   assert.deepEqual([reply.granted, reply.term], [true, 2]);
   assert.deepEqual([member.raft.term, member.raft.votedFor], [1, undefined]);
 });
 
 test("thesis 9.6: a partitioned member does not disrupt the cluster when it rejoins", () => {
-  const cluster = three();
+  const cluster = threeVoters();
   const a = cluster.elect("A");
   for (let i = 0; i < 100; i++) {
     cluster.advance(100);
@@ -801,9 +819,9 @@ test("thesis 9.6: a partitioned member does not disrupt the cluster when it rejo
 });
 
 test("thesis 9.6: a pre-candidate that sees a later term adopts it", () => {
-  const member = alone([1], { term: 1 });
+  const member = isolatedMember([1], { term: 1 });
   member.advance(2 * T);
   assert.equal(member.raft.role, "preCandidate");
-  member.step({ kind: "RequestVoteReply", from: idOf("B"), to: member.id, term: 5, preVote: true, granted: false });
+  member.step({ kind: "RequestVoteReply", from: memberIdOf("B"), to: member.id, term: 5, preVote: true, granted: false });
   assert.deepEqual([member.raft.role, member.raft.term], ["follower", 5]);
 });

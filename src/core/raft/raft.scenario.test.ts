@@ -16,8 +16,8 @@ for (const name of readdirSync(directory).sort()) {
   test(`scenario ${name.slice(0, -4)}`, () => {
     const path = join(directory, name);
     const text = readFileSync(path, "utf8");
-    const outcome = runScenario(text);
-    if (process.env["RAFT_SCENARIOS"] === "write") writeFileSync(path, outcome);
-    else assert.equal(outcome, text);
+    const output = runScenario(text);
+    if (process.env["RAFT_SCENARIOS"] === "write") writeFileSync(path, output);
+    else assert.equal(output, text);
   });
 }

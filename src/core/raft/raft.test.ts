@@ -2,20 +2,21 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry } from "./entry.ts";
-import { LeaseClock, markOf, readingSince, termStartRecord } from "./lease-clock.ts";
+import { LeaseClock, decodeClockMark, readingSince, termStartRecord } from "./lease-clock.ts";
 import type { AppendEntries, Message } from "./message.ts";
-import { PENDING_READS_MAX } from "./options.ts";
-import { commandEntry, commandRecord, configurationOfLetters, idOf, TestCluster } from "./test/cluster.ts";
+import { RAFT_PENDING_READS_MAX } from "./options.ts";
+import { commandEntry, commandRecord, createConfiguration, memberIdOf, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
 
-const involving = (letter: string) => (message: Message) => message.from === idOf(letter) || message.to === idOf(letter);
+const involving = (letter: string) => (message: Message) =>
+  message.from === memberIdOf(letter) || message.to === memberIdOf(letter);
 
 const number = fc.oneof(
   fc.nat({ max: 8 }),
   fc.constantFrom(-1, 0.5, 2 ** 53, Number.MAX_SAFE_INTEGER, Number.POSITIVE_INFINITY, 1e300),
   fc.integer(),
 );
-const letter = fc.constantFrom("A", "B", "C", "Z").map(idOf);
+const letter = fc.constantFrom("A", "B", "C", "Z").map(memberIdOf);
 const entry = fc
   .record({ index: number, term: number, clockMs: number, kind: fc.constantFrom("command", "configuration", "empty") })
   .map((fields) => {
@@ -35,7 +36,7 @@ const garbage = fc.record({
     "InstallSnapshot",
   ),
   from: letter,
-  to: fc.constant(idOf("A")),
+  to: fc.constant(memberIdOf("A")),
   term: number,
   preVote: fc.boolean(),
   transfer: fc.boolean(),
@@ -56,14 +57,14 @@ const garbage = fc.record({
     lastIncludedIndex: number,
     lastIncludedTerm: number,
     clockMs: number,
-    configuration: fc.constantFrom(configurationOfLetters({ voters: "ABC" }), configurationOfLetters({ voters: "" })),
+    configuration: fc.constantFrom(createConfiguration({ voters: "ABC" }), createConfiguration({ voters: "" })),
   }),
 });
 
 test("no message makes a member throw or corrupts its log", () => {
-  const property = fc.property(fc.array(garbage, { maxLength: 30 }), fc.boolean(), (messages, leads) => {
+  const property = fc.property(fc.array(garbage, { maxLength: 30 }), fc.boolean(), (messages, isLeader) => {
     const cluster = new TestCluster({ letters: "ABC" });
-    const a = leads ? cluster.elect("A") : cluster.member("A");
+    const a = isLeader ? cluster.elect("A") : cluster.member("A");
     cluster.messages = [];
     for (const message of messages) {
       a.now += 300;
@@ -84,8 +85,8 @@ test("a message addressed to another member, or sent by this one, is ignored", (
   const a = cluster.member("A");
   a.step({
     kind: "Heartbeat",
-    from: idOf("B"),
-    to: idOf("C"),
+    from: memberIdOf("B"),
+    to: memberIdOf("C"),
     term: 7,
     commitIndex: 0,
     leaderCommitIndex: 0,
@@ -94,8 +95,8 @@ test("a message addressed to another member, or sent by this one, is ignored", (
   });
   a.step({
     kind: "Heartbeat",
-    from: idOf("A"),
-    to: idOf("A"),
+    from: memberIdOf("A"),
+    to: memberIdOf("A"),
     term: 7,
     commitIndex: 0,
     leaderCommitIndex: 0,
@@ -108,9 +109,18 @@ test("a message addressed to another member, or sent by this one, is ignored", (
 test("a malformed configuration is rejected along with all entries in its message", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
-  const bad = { ...commandEntry({ index: 2, term: 1 }, "?"), kind: "configuration" as const };
-  const entries = [commandEntry({ index: 1, term: 1 }), bad];
-  a.step({ kind: "AppendEntries", from: idOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0, commitIndex: 0, entries });
+  const malformed = { ...commandEntry({ index: 2, term: 1 }, "?"), kind: "configuration" as const };
+  const entries = [commandEntry({ index: 1, term: 1 }), malformed];
+  a.step({
+    kind: "AppendEntries",
+    from: memberIdOf("B"),
+    to: a.id,
+    term: 1,
+    prevLogIndex: 0,
+    prevLogTerm: 0,
+    commitIndex: 0,
+    entries,
+  });
   assert.equal(a.raft.lastIndex, 0);
 });
 
@@ -118,7 +128,7 @@ test("the same calls produce the same results", () => {
   const run = (): string => {
     const cluster = new TestCluster({ letters: "ABC" });
     const trace: Message[] = [];
-    cluster.onPost = (message) => trace.push(message);
+    cluster.onSend = (message) => trace.push(message);
     cluster.elect("B").propose("x");
     cluster.advance(100);
     cluster.settle();
@@ -139,17 +149,17 @@ test("in-flight appends are limited in count and bytes, and more are sent as the
   cluster.settle();
   assert.equal(cluster.member("B").raft.lastIndex, a.raft.lastIndex);
 
-  const narrow = new TestCluster({ letters: "AB", limits: { ...limits, inflightMessagesMax: 100, inflightBytesMax: 150 } });
-  const leader = narrow.elect("A");
+  const byteLimited = new TestCluster({ letters: "AB", limits: { ...limits, inflightMessagesMax: 100, inflightBytesMax: 150 } });
+  const leader = byteLimited.elect("A");
   for (let i = 0; i < 20; i++) leader.propose("x".repeat(40));
-  assert.equal(narrow.messages.filter(({ kind }) => kind === "AppendEntries").length, 3);
+  assert.equal(byteLimited.messages.filter(({ kind }) => kind === "AppendEntries").length, 3);
 });
 
 test("the entries of one iteration are sent in one append", () => {
   const cluster = new TestCluster({ letters: "AB" });
   const a = cluster.elect("A");
   for (let i = 0; i < 5; i++) a.raft.propose(commandRecord(`${i}`), "command");
-  a.turn();
+  a.endIteration();
   const appends = cluster.messages.filter((message) => message.kind === "AppendEntries");
   assert.deepEqual(
     appends.map(({ entries }) => entries.length),
@@ -162,7 +172,7 @@ test("proposals are rejected while too many bytes are uncommitted or not on the 
   const a = cluster.elect("A");
   assert.ok(a.propose("x".repeat(40)) !== undefined);
   assert.ok(a.propose("x".repeat(40)) !== undefined);
-  assert.equal(a.raft.proposalRefusal(), "overloaded");
+  assert.equal(a.raft.proposalRejection(), "overloaded");
   assert.equal(a.propose("y"), undefined);
   // The followers have persisted the entries, but the leader has not. Without a limit, they would
   // exhaust its memory.
@@ -172,10 +182,10 @@ test("proposals are rejected while too many bytes are uncommitted or not on the 
     cluster.deliverOne();
   }
   assert.equal(a.raft.commitIndex, a.raft.lastIndex);
-  assert.equal(a.raft.proposalRefusal(), "overloaded");
+  assert.equal(a.raft.proposalRejection(), "overloaded");
   cluster.settle();
-  assert.equal(a.raft.proposalRefusal(), undefined);
-  assert.equal(cluster.member("B").raft.proposalRefusal(), "notLeader");
+  assert.equal(a.raft.proposalRejection(), undefined);
+  assert.equal(cluster.member("B").raft.proposalRejection(), "notLeader");
 });
 
 test("a follower that needs evicted entries is served from disk, one read at a time", () => {
@@ -201,10 +211,10 @@ test("a leader caches the entries that a member lacks, and only a few that all m
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.elect("A");
   const value = "x".repeat(100_000);
-  const write = (writes: number, hold?: ReturnType<typeof involving>): void => {
+  const write = (writes: number, isDropped?: ReturnType<typeof involving>): void => {
     for (let i = 0; i < writes; i++) {
       a.propose(`${i}${value}`);
-      cluster.settle(hold);
+      cluster.settle(isDropped);
     }
     for (const letter of "ABC") cluster.member(letter).apply();
   };
@@ -253,37 +263,37 @@ test("a follower whose entries cannot be read gets a snapshot, one at a time", (
   const [read] = a.logReads.splice(0);
   assert.ok(read !== undefined);
   a.raft.onLogRead(read.to, read.from, []);
-  a.turn();
+  a.endIteration();
   a.raft.onUnreachable(read.to);
-  a.turn();
+  a.endIteration();
   assert.equal(cluster.snapshots.length, 1);
   assert.equal(a.raft.progress().find(({ id }) => id === read.to)?.state, "snapshot");
 });
 
 test("a long-silent member gets no entries or snapshot until it responds again", () => {
-  const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC", learners: "D" }) });
+  const cluster = new TestCluster({ letters: "ABCD", configuration: createConfiguration({ voters: "ABC", learners: "D" }) });
   const a = cluster.elect("A");
   const writeFor = (ms: number): Message[] => {
     const sent: Message[] = [];
     for (let i = 0; i < ms / 50; i++) {
       a.propose(`x${i}`);
       cluster.advance(50);
-      sent.push(...cluster.messages.filter(({ to }) => to === idOf("D")));
-      cluster.drop(({ to }) => to === idOf("D"));
+      sent.push(...cluster.messages.filter(({ to }) => to === memberIdOf("D")));
+      cluster.drop(({ to }) => to === memberIdOf("D"));
       cluster.settle();
     }
     a.apply();
     return sent;
   };
   writeFor(30_000);
-  a.raft.onUnreachable(idOf("D"));
+  a.raft.onUnreachable(memberIdOf("D"));
   const sent = writeFor(1_000);
   assert.ok(sent.length > 0 && sent.length <= 25, `${sent.length} messages`);
   assert.ok(sent.every((message) => message.kind !== "AppendEntries" || message.entries.length === 0));
 
   // The log no longer has what the silent member needs.
   a.snapshot(a.raft.commitIndex, a.raft.commitIndex);
-  a.raft.onUnreachable(idOf("D"));
+  a.raft.onUnreachable(memberIdOf("D"));
   writeFor(1_000);
   const { disk } = cluster.member("D");
   assert.equal(disk.base.lastIncludedIndex, 0, "no snapshot was sent");
@@ -300,10 +310,10 @@ test("after a connection drops, the leader probes from the last acknowledged ent
   const a = cluster.elect("A");
   a.propose("x");
   cluster.messages = [];
-  a.raft.onUnreachable(idOf("B"));
-  const progress = a.raft.progress().find(({ id }) => id === idOf("B"));
+  a.raft.onUnreachable(memberIdOf("B"));
+  const progress = a.raft.progress().find(({ id }) => id === memberIdOf("B"));
   assert.deepEqual([progress?.state, progress?.nextIndex], ["probe", a.raft.lastIndex]);
-  a.turn();
+  a.endIteration();
   cluster.settle();
   assert.equal(cluster.member("B").raft.lastIndex, a.raft.lastIndex);
 });
@@ -316,7 +326,7 @@ test("lost messages are resent even if reads start a new round in every iteratio
   for (let i = 0; i < 10; i++) {
     cluster.advance(30);
     a.raft.requestRead(i);
-    a.turn();
+    a.endIteration();
     cluster.settle();
   }
   assert.equal(a.raft.commitIndex, a.raft.lastIndex);
@@ -325,9 +335,9 @@ test("lost messages are resent even if reads start a new round in every iteratio
 test("reads beyond the limit are rejected immediately", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
-  for (let id = 0; id <= PENDING_READS_MAX; id++) a.raft.requestRead(id);
-  a.turn();
-  assert.deepEqual(a.reads, [{ requestId: PENDING_READS_MAX, index: undefined }]);
+  for (let id = 0; id <= RAFT_PENDING_READS_MAX; id++) a.raft.requestRead(id);
+  a.endIteration();
+  assert.deepEqual(a.reads, [{ requestId: RAFT_PENDING_READS_MAX, index: undefined }]);
 });
 
 test("pending reads are served if a leader is elected in time", () => {
@@ -336,7 +346,7 @@ test("pending reads are served if a leader is elected in time", () => {
   for (const member of cluster.members.values()) member.now += 1_000;
   b.advance(0);
   b.raft.requestRead(1);
-  b.turn();
+  b.endIteration();
   cluster.member("A").advance(0);
   cluster.settle();
   assert.equal(cluster.member("A").raft.role, "leader");
@@ -354,7 +364,7 @@ test("a slow disk does not turn one campaign into many terms", () => {
 
 test("a bootstrapped log starts in its base's term, with no vote cast", () => {
   const cluster = new TestCluster({ letters: "" });
-  const a = cluster.add("A", configurationOfLetters({ voters: "AB" }), (disk) => {
+  const a = cluster.add("A", createConfiguration({ voters: "AB" }), (disk) => {
     disk.reset({ ...disk.base, lastIncludedIndex: 1, lastIncludedTerm: 1 });
   });
   assert.deepEqual([a.raft.term, a.raft.votedFor, a.raft.lastIndex, a.raft.commitIndex], [1, undefined, 1, 1]);
@@ -376,19 +386,19 @@ test("a restarted member learns the lease clock from heartbeats and continues it
   a.propose("x");
   cluster.settle();
   // Nothing is written for a long time, so only heartbeats carry the clock.
-  const pass = (ms: number): void => {
-    for (let passed = 0; passed < ms; passed += 50) {
+  const runFor = (ms: number): void => {
+    for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 50) {
       cluster.advance(50);
       cluster.settle();
     }
   };
-  pass(5_000);
+  runFor(5_000);
   const b = cluster.member("B");
   assert.ok(Math.abs(b.raft.leaseClock() - a.raft.leaseClock()) <= 50);
   b.crash();
   b.restart();
   assert.ok(a.raft.leaseClock() - b.raft.leaseClock() > 4_000, "the log holds only the time of its last entry");
-  pass(200);
+  runFor(200);
   assert.ok(Math.abs(b.raft.leaseClock() - a.raft.leaseClock()) <= 50);
   const before = a.raft.leaseClock();
   const entry = cluster.elect("B").propose("y");
@@ -396,60 +406,74 @@ test("a restarted member learns the lease clock from heartbeats and continues it
 });
 
 test("a restarted member counts elapsed time on the same machine, but not on another", () => {
-  const then = { now: 1_000.5, wallNow: 9_000_000, origin: "one start" };
-  const begun = sealEntry(termStartRecord(then), { index: 7, term: 3, clockMs: 40_000, kind: "empty", featureLevel: 1 });
-  const mark = markOf(begun)!;
-  assert.deepEqual(mark, { term: 3, clockMs: 40_000, ...then });
-  const here = { now: 6_000.75, wallNow: 9_005_001, origin: "one start" };
-  assert.equal(readingSince(mark, 3, here), 45_000.25);
+  const atTermStart = { now: 1_000.5, wallNow: 9_000_000, origin: "one start" };
+  const termStart = sealEntry(termStartRecord(atTermStart), {
+    index: 7,
+    term: 3,
+    clockMs: 40_000,
+    kind: "empty",
+    featureLevel: 1,
+  });
+  const mark = decodeClockMark(termStart)!;
+  assert.deepEqual(mark, { term: 3, clockMs: 40_000, ...atTermStart });
+  const current = { now: 6_000.75, wallNow: 9_005_001, origin: "one start" };
+  assert.equal(readingSince(mark, 3, current), 45_000.25);
   assert.equal(
-    readingSince(mark, 3, { ...here, origin: "another" }),
+    readingSince(mark, 3, { ...current, origin: "another" }),
     undefined,
     "the clock belongs to another machine, or to an earlier boot of this one",
   );
-  assert.equal(readingSince(mark, 4, here), undefined, "another leader's clock may be behind");
-  assert.equal(readingSince(mark, 3, { ...here, now: 900 }), undefined, "a clock that moved backward was restarted");
+  assert.equal(readingSince(mark, 4, current), undefined, "another leader's clock may be behind");
+  assert.equal(readingSince(mark, 3, { ...current, now: 900 }), undefined, "a clock that moved backward was restarted");
   assert.equal(
-    readingSince({ ...mark, origin: "" }, 3, { ...here, origin: "" }),
+    readingSince({ ...mark, origin: "" }, 3, { ...current, origin: "" }),
     undefined,
     "clocks without an origin cannot be compared",
   );
   assert.equal(
-    readingSince(mark, 3, { ...here, wallNow: 99_000_000 }),
+    readingSince(mark, 3, { ...current, wallNow: 99_000_000 }),
     45_000.25,
     "setting the wall clock forward expires no lease",
   );
   assert.equal(
-    readingSince(mark, 3, { ...here, now: 900_000 }),
+    readingSince(mark, 3, { ...current, now: 900_000 }),
     45_001,
     "the monotonic clock may belong to a cloned machine, so the wall clock limits the elapsed time",
   );
   assert.equal(
-    readingSince(mark, 3, { ...here, wallNow: 8_000_000 }),
+    readingSince(mark, 3, { ...current, wallNow: 8_000_000 }),
     undefined,
     "a wall clock that was set back cannot limit the elapsed time",
   );
   assert.equal(
-    markOf(
-      sealEntry(termStartRecord({ ...then, origin: "" }), { index: 7, term: 3, clockMs: 40_000, kind: "empty", featureLevel: 1 }),
+    decodeClockMark(
+      sealEntry(termStartRecord({ ...atTermStart, origin: "" }), {
+        index: 7,
+        term: 3,
+        clockMs: 40_000,
+        kind: "empty",
+        featureLevel: 1,
+      }),
     ),
     undefined,
   );
   assert.equal(
-    markOf(sealEntry(termStartRecord(then), { index: 7, term: 3, clockMs: 40_000, kind: "command", featureLevel: 1 })),
+    decodeClockMark(
+      sealEntry(termStartRecord(atTermStart), { index: 7, term: 3, clockMs: 40_000, kind: "command", featureLevel: 1 }),
+    ),
     undefined,
   );
 });
 
 test("a delayed lease clock reading sets a member's clock back by at most its delay, and never below its log", () => {
   const clock = new LeaseClock(500, 0);
-  clock.onHeard(600, 50);
+  clock.onLeaderReading(600, 50);
   assert.equal(clock.now(60), 610);
-  assert.equal(clock.told(60.5), 610);
-  clock.onHeard(605, 70);
+  assert.equal(clock.heartbeatReading(60.5), 610);
+  clock.onLeaderReading(605, 70);
   assert.equal(clock.now(70), 605);
   clock.onReceived(700, 80);
-  clock.onHeard(650, 90);
+  clock.onLeaderReading(650, 90);
   assert.equal(clock.now(90), 710);
 });
 
@@ -471,7 +495,7 @@ test("a follower with a stalled disk still accepts entries past its commit index
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   const entries = [1, 2, 3, 4, 5].map((index) => commandEntry({ index, term: 1 }));
-  const append = { kind: "AppendEntries", from: idOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0 } as const;
+  const append = { kind: "AppendEntries", from: memberIdOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0 } as const;
   a.step({ ...append, commitIndex: 2, entries: entries.slice(0, 2) });
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [2, 2]);
   // The leader got no reply, so it resends from the same index.
@@ -494,9 +518,18 @@ test("a follower with a stalled disk still accepts entries past its commit index
 test("a follower requests a read index without waiting for its disk", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
-  a.step({ kind: "Heartbeat", from: idOf("B"), to: a.id, term: 7, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 });
+  a.step({
+    kind: "Heartbeat",
+    from: memberIdOf("B"),
+    to: a.id,
+    term: 7,
+    commitIndex: 0,
+    leaderCommitIndex: 0,
+    round: 1,
+    clockMs: 0,
+  });
   a.raft.requestRead(1);
-  a.turn();
+  a.endIteration();
   assert.ok(cluster.messages.some(({ kind, term }) => kind === "ReadIndex" && term === 7));
   // All other messages expose the term, so they wait until it is persisted.
   assert.deepEqual(

@@ -16,7 +16,7 @@ import {
   campaign,
   isSticky,
   onElectionTimeout,
-  onLeaderHeard,
+  onLeaderContact,
   onOwnVotePersisted,
   onRequestVote,
   onRequestVoteReply,
@@ -26,7 +26,7 @@ import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { onAppendEntries, onHeartbeat } from "./follower.ts";
-import { leaseUntil, noticeSuspension } from "./leader-lease.ts";
+import { leaseUntil, detectSuspension } from "./leader-lease.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import {
   changeAddresses,
@@ -48,13 +48,13 @@ import {
   onLogRead,
   onSnapshotSent,
   onUnreachable,
-  wasHeardLately,
+  isRecentlyActive,
   retryReplication,
   sendDeadline,
 } from "./replication.ts";
-import { appendOwn, becomeFollower } from "./roles.ts";
-import { hastenElectionTimer, resetElectionTimer } from "./election-timer.ts";
-import { beginSnapshotInstall, isWanted, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
+import { appendAsLeader, becomeFollower } from "./roles.ts";
+import { shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
+import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
 
@@ -145,7 +145,7 @@ export class Raft {
   /** The snapshot offered by the leader, or undefined if none is ahead of this member. */
   get pendingSnapshot(): SnapshotMeta | undefined {
     const { pendingSnapshot } = this.#state;
-    return pendingSnapshot !== undefined && isWanted(this.#state, pendingSnapshot.lastIncludedIndex)
+    return pendingSnapshot !== undefined && isSnapshotNeeded(this.#state, pendingSnapshot.lastIncludedIndex)
       ? pendingSnapshot
       : undefined;
   }
@@ -155,12 +155,12 @@ export class Raft {
    * though the log does not need one. Installing the next snapshot clears it. Until then the caller
    * must apply nothing.
    */
-  get wantsState(): boolean {
-    return this.#state.wantsState;
+  get needsSnapshot(): boolean {
+    return this.#state.needsSnapshot;
   }
 
-  set wantsState(wanted: boolean) {
-    this.#state.wantsState = wanted;
+  set needsSnapshot(value: boolean) {
+    this.#state.needsSnapshot = value;
   }
 
   /** Whether this member is the leader and has committed an entry in its term, so that it may serve reads. */
@@ -172,7 +172,7 @@ export class Raft {
    * Whether this member is a ready leader and the only member, in which case it cannot be deposed
    * however long it stalls.
    */
-  get isAlone(): boolean {
+  get isSoleMember(): boolean {
     const { ready, progress, configuration, id } = this.#state;
     return ready && progress.size === 0 && isSoleVoter(configuration, id);
   }
@@ -201,7 +201,7 @@ export class Raft {
     const state = this.#state;
     if (now > state.now) state.now = now;
     state.wallNow = wallNow;
-    noticeSuspension(state, wallNow);
+    detectSuspension(state, wallNow);
     if (state.role === "leader") {
       expireTransfer(state);
       checkQuorum(state);
@@ -234,7 +234,7 @@ export class Raft {
     const { from, to, term } = message;
     if (to !== state.id || from === state.id || !Number.isSafeInteger(term) || term < 0 || term > TERM_MAX) return;
     if (term > state.term && !this.#adoptTerm(message)) return;
-    if (term < state.term && !this.#isHeardThoughOld(message)) return;
+    if (term < state.term && !this.#onStaleMessage(message)) return;
     switch (message.kind) {
       case "RequestVote":
         return onRequestVote(state, message);
@@ -279,7 +279,7 @@ export class Raft {
    * index may be requested in any term, and a candidate gets a rejection. A stale leader is
    * informed of the current term.
    */
-  #isHeardThoughOld(message: Message): boolean {
+  #onStaleMessage(message: Message): boolean {
     const { id: from, term } = this.#state;
     const { from: to } = message;
     switch (message.kind) {
@@ -315,7 +315,7 @@ export class Raft {
     // A term has at most one leader (Raft 5.2), so if this member knows a different one, the sender
     // was not elected.
     if (state.role === "leader" || (state.leader !== undefined && state.leader !== message.from)) return;
-    onLeaderHeard(state, message.from);
+    onLeaderContact(state, message.from);
     if (message.kind === "Heartbeat") onHeartbeat(state, message);
     else if (message.kind === "TimeoutNow") onTimeoutNow(state);
     else if (message.kind === "InstallSnapshot") onInstallSnapshot(state, message);
@@ -324,14 +324,14 @@ export class Raft {
 
   /**
    * Appends an entry on the leader. Returns undefined if the proposal is rejected: see
-   * proposalRefusal().
+   * proposalRejection().
    *
    * `record` must reserve ENTRY_HEADER_BYTES before its payload for the header. The log takes
    * ownership of the record, and the caller must not modify it afterward.
    */
   propose(record: Uint8Array, kind: "command" | "empty"): Entry | undefined {
-    if (this.proposalRefusal() !== undefined) return undefined;
-    return appendOwn(this.#state, record, kind, undefined);
+    if (this.proposalRejection() !== undefined) return undefined;
+    return appendAsLeader(this.#state, record, kind, undefined);
   }
 
   /**
@@ -342,7 +342,7 @@ export class Raft {
     const progress = this.#state.progress.get(peer);
     if (progress === undefined) return;
     progress.commitAwaited = Math.max(progress.commitAwaited, index);
-    this.#state.hurry(progress);
+    this.#state.expedite(progress);
     if (index <= this.#state.commitIndex) this.#state.flushNeeded = true;
   }
 
@@ -351,7 +351,7 @@ export class Raft {
    * accepted entry may exceed the byte limit, since a very large entry could otherwise never be
    * proposed.
    */
-  proposalRefusal(): "notLeader" | "transferring" | "overloaded" | undefined {
+  proposalRejection(): "notLeader" | "transferring" | "overloaded" | undefined {
     const state = this.#state;
     if (state.role !== "leader") return "notLeader";
     if (state.transfer !== undefined) return "transferring";
@@ -367,12 +367,12 @@ export class Raft {
    * caller decides whether a learner has caught up enough to be promoted.
    */
   proposeConfiguration(change: ConfigurationChange): string | undefined {
-    return this.#configurationRefusal() ?? this.#appendChange(changeConfiguration(this.#state.configuration, change));
+    return this.#configurationRejection() ?? this.#appendChange(changeConfiguration(this.#state.configuration, change));
   }
 
   /** Proposes new addresses for one member, under the same conditions. Voters and learners are unchanged. */
   proposeAddresses(id: MemberId, change: AddressChange): string | undefined {
-    return this.#configurationRefusal() ?? this.#appendChange(changeAddresses(this.#state.configuration, id, change));
+    return this.#configurationRejection() ?? this.#appendChange(changeAddresses(this.#state.configuration, id, change));
   }
 
   /**
@@ -380,10 +380,10 @@ export class Raft {
    * new level. The caller must have verified that all members support it.
    */
   proposeFeatureLevel(featureLevel: number): string | undefined {
-    return this.#configurationRefusal() ?? this.#appendChange(raiseFeatureLevel(this.#state.configuration, featureLevel));
+    return this.#configurationRejection() ?? this.#appendChange(raiseFeatureLevel(this.#state.configuration, featureLevel));
   }
 
-  #configurationRefusal(): string | undefined {
+  #configurationRejection(): string | undefined {
     const state = this.#state;
     if (state.role !== "leader") return "this member is not the leader";
     if (state.transfer !== undefined) return "a leadership transfer is in progress";
@@ -420,13 +420,13 @@ export class Raft {
    * leader only that long, so it caps the leader lease, including one that is already confirmed.
    * The caller must set it before any peer can confirm a round.
    */
-  boundLease(stickinessMsMin: number): void {
+  limitLease(stickinessMsMin: number): void {
     this.#state.lease.stickinessMsMin = stickinessMsMin;
   }
 
   /** Limits the size of the entries held back for a member that is not needed for the quorum. */
-  boundHeld(bytesMax: number): void {
-    this.#state.heldBytesMax = bytesMax;
+  limitBatchBytes(bytesMax: number): void {
+    this.#state.batchBytesMax = bytesMax;
   }
 
   /**
@@ -486,13 +486,13 @@ export class Raft {
    *
    * Returns undefined if the snapshot is no longer needed. Otherwise `resetLog` indicates whether
    * the log must be discarded, and nothing is appended until onSnapshotInstalled() or
-   * abandonSnapshotInstall() is called.
+   * abortSnapshotInstall() is called.
    */
   beginSnapshotInstall(meta: SnapshotMeta): { readonly resetLog: boolean } | undefined {
     return beginSnapshotInstall(this.#state, meta);
   }
 
-  abandonSnapshotInstall(): void {
+  abortSnapshotInstall(): void {
     this.#state.installingSnapshot = false;
   }
 
@@ -510,9 +510,9 @@ export class Raft {
   }
 
   /** Like onUnreachable(), for a broken connection. If the peer was the leader, the election starts early. */
-  onLinkBroken(peer: MemberId): void {
+  onConnectionLost(peer: MemberId): void {
     onUnreachable(this.#state, peer);
-    hastenElectionTimer(this.#state, peer);
+    shortenElectionTimer(this.#state, peer);
   }
 
   /**
@@ -569,7 +569,7 @@ export class Raft {
     const progress = this.#state.progress.get(id);
     if (progress === undefined) return undefined;
     const { matchIndex, nextIndex, state } = progress;
-    return { id, matchIndex, nextIndex, state, active: wasHeardLately(this.#state, progress) };
+    return { id, matchIndex, nextIndex, state, active: isRecentlyActive(this.#state, progress) };
   }
 
   /** The last heartbeat round that this member sent. */
@@ -581,7 +581,7 @@ export class Raft {
    * Returns whether the member is this leader itself or has acknowledged a heartbeat round later
    * than `round`.
    */
-  hasAnsweredAfter(id: MemberId, round: number): boolean {
+  hasRespondedAfter(id: MemberId, round: number): boolean {
     return id === this.id || (this.#state.progress.get(id)?.roundConfirmed ?? 0) > round;
   }
 

@@ -12,8 +12,8 @@
  */
 import { onRoundConfirmed } from "./leader-lease.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
-import { PENDING_READS_MAX } from "./options.ts";
-import { agreedValue } from "./quorum.ts";
+import { RAFT_PENDING_READS_MAX } from "./options.ts";
+import { quorumValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 import type { ReadIndexBatch, Round } from "./read-queue.ts";
 
@@ -22,22 +22,22 @@ const NO_BATCHES: readonly ReadIndexBatch[] = [];
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */
 export function requestRead(state: RaftState, requestId: number): void {
   const { reads } = state;
-  if (reads.count >= PENDING_READS_MAX) {
+  if (reads.count >= RAFT_PENDING_READS_MAX) {
     state.readStates.push({ requestId, index: undefined });
     return;
   }
   reads.count++;
-  waitingBatch(state).own.push(requestId);
+  waitingBatch(state).local.push(requestId);
   state.flushNeeded = true;
 }
 
 /** Enqueues a read forwarded by a peer. A non-leader ignores the request, and the peer retries. */
 export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { reads } = state;
-  if (state.role !== "leader" || reads.count >= PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
+  if (state.role !== "leader" || reads.count >= RAFT_PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
   reads.count++;
   const progress = state.progress.get(message.from);
-  if (progress !== undefined) state.hurry(progress);
+  if (progress !== undefined) state.expedite(progress);
   waitingBatch(state).remote.push({ from: message.from, requestId: message.requestId });
   state.flushNeeded = true;
 }
@@ -47,7 +47,7 @@ export function onReadIndexReply(state: RaftState, message: ReadIndexReply): voi
   const forward = state.reads.forwards.get(message.requestId);
   if (forward === undefined || message.from !== state.leader || !Number.isSafeInteger(message.index)) return;
   state.reads.forwards.delete(message.requestId);
-  answer(state, forward.batches, message.index);
+  completeReads(state, forward.batches, message.index);
 }
 
 /** Starts a round for the waiting reads, or forwards them to the leader. Called once per iteration. */
@@ -63,7 +63,7 @@ export function flushReads(state: RaftState): void {
     const requestId = reads.nextForwardId++;
     const batches = reads.waiting;
     reads.waiting = [];
-    reads.forwards.set(requestId, { askedAt: (batches[0] as ReadIndexBatch).askedAt, batches });
+    reads.forwards.set(requestId, { sentAt: (batches[0] as ReadIndexBatch).sentAt, batches });
     state.send({ kind: "ReadIndex", from: state.id, to: state.leader, term: state.term, requestId });
   }
 }
@@ -72,7 +72,7 @@ export function flushReads(state: RaftState): void {
 export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] = NO_BATCHES): void {
   const { reads, now, id: from, term } = state;
   const round = ++state.round;
-  const clockMs = state.leaseClock.told(now);
+  const clockMs = state.leaseClock.heartbeatReading(now);
   const leaderCommitIndex = state.commitIndex;
   for (const progress of state.progress.values()) {
     const commitIndex = Math.min(progress.matchIndex, leaderCommitIndex);
@@ -87,14 +87,14 @@ export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] 
 export function confirmRounds(state: RaftState): void {
   const { rounds } = state.reads;
   if (rounds.length === 0) return;
-  const confirmed = agreedValue(state.configuration, (id) =>
+  const confirmed = quorumValue(state.configuration, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),
   );
   let count = 0;
   while (count < rounds.length && (rounds[count] as Round).round <= confirmed) {
     const { round, sentAt, index, batches } = rounds[count] as Round;
     onRoundConfirmed(state, round, sentAt);
-    answer(state, batches, index);
+    completeReads(state, batches, index);
     count++;
   }
   if (count > 0) rounds.splice(0, count);
@@ -103,73 +103,73 @@ export function confirmRounds(state: RaftState): void {
 /** Fails the reads that have waited for an election timeout. */
 export function expireReads(state: RaftState): void {
   const { reads, now } = state;
-  const before = now - state.timing.electionTimeoutMs;
-  while (reads.waiting.length > 0 && (reads.waiting[0] as ReadIndexBatch).askedAt <= before) {
-    answer(state, [reads.waiting.shift() as ReadIndexBatch], undefined);
+  const cutoff = now - state.timing.electionTimeoutMs;
+  while (reads.waiting.length > 0 && (reads.waiting[0] as ReadIndexBatch).sentAt <= cutoff) {
+    completeReads(state, [reads.waiting.shift() as ReadIndexBatch], undefined);
   }
-  while (reads.rounds.length > 0 && oldest(reads.rounds[0] as Round) <= before)
-    answer(state, (reads.rounds.shift() as Round).batches, undefined);
+  while (reads.rounds.length > 0 && oldestRequestTime(reads.rounds[0] as Round) <= cutoff)
+    completeReads(state, (reads.rounds.shift() as Round).batches, undefined);
   for (const [requestId, forward] of reads.forwards) {
-    if (forward.askedAt > before) break;
+    if (forward.sentAt > cutoff) break;
     reads.forwards.delete(requestId);
-    answer(state, forward.batches, undefined);
+    completeReads(state, forward.batches, undefined);
   }
 }
 
 /** Returns the next time at which expireReads() has work to do. */
 export function readDeadline(state: RaftState): number {
   const { reads, timing } = state;
-  let askedAt = Number.POSITIVE_INFINITY;
-  if (reads.waiting.length > 0) askedAt = (reads.waiting[0] as ReadIndexBatch).askedAt;
-  if (reads.rounds.length > 0) askedAt = Math.min(askedAt, oldest(reads.rounds[0] as Round));
+  let requestedAt = Number.POSITIVE_INFINITY;
+  if (reads.waiting.length > 0) requestedAt = (reads.waiting[0] as ReadIndexBatch).sentAt;
+  if (reads.rounds.length > 0) requestedAt = Math.min(requestedAt, oldestRequestTime(reads.rounds[0] as Round));
   for (const forward of reads.forwards.values()) {
-    askedAt = Math.min(askedAt, forward.askedAt);
+    requestedAt = Math.min(requestedAt, forward.sentAt);
     break;
   }
-  return askedAt + timing.electionTimeoutMs;
+  return requestedAt + timing.electionTimeoutMs;
 }
 
 /**
  * Handles a change of role or leader. In-flight reads complete with undefined, while local reads
  * for which nothing has been sent yet keep waiting.
  */
-export function failReadsUnderWay(state: RaftState): void {
+export function failInFlightReads(state: RaftState): void {
   const { reads } = state;
-  for (const round of reads.rounds) answer(state, round.batches, undefined);
+  for (const round of reads.rounds) completeReads(state, round.batches, undefined);
   reads.rounds = [];
-  for (const forward of reads.forwards.values()) answer(state, forward.batches, undefined);
+  for (const forward of reads.forwards.values()) completeReads(state, forward.batches, undefined);
   reads.forwards.clear();
   for (const batch of reads.waiting) {
     reads.count -= batch.remote.length;
     batch.remote.length = 0;
   }
-  reads.waiting = reads.waiting.filter((batch) => batch.own.length > 0);
+  reads.waiting = reads.waiting.filter((batch) => batch.local.length > 0);
   if (reads.waiting.length > 0) state.flushNeeded = true;
 }
 
 function waitingBatch(state: RaftState): ReadIndexBatch {
   const { waiting } = state.reads;
   let batch = waiting.at(-1);
-  if (batch?.askedAt !== state.now) {
-    batch = { askedAt: state.now, own: [], remote: [] };
+  if (batch?.sentAt !== state.now) {
+    batch = { sentAt: state.now, local: [], remote: [] };
     waiting.push(batch);
   }
   return batch;
 }
 
-function oldest(round: Round): number {
-  return round.batches[0]?.askedAt ?? round.sentAt;
+function oldestRequestTime(round: Round): number {
+  return round.batches[0]?.sentAt ?? round.sentAt;
 }
 
 /** Completes reads. An undefined index is reported only to local reads, and peers are left to time out. */
-function answer(state: RaftState, batches: readonly ReadIndexBatch[], index: number | undefined): void {
+function completeReads(state: RaftState, batches: readonly ReadIndexBatch[], index: number | undefined): void {
   for (const batch of batches) {
-    for (const requestId of batch.own) state.readStates.push({ requestId, index });
+    for (const requestId of batch.local) state.readStates.push({ requestId, index });
     if (index !== undefined) {
       for (const { from, requestId } of batch.remote) {
         state.send({ kind: "ReadIndexReply", from: state.id, to: from, term: state.term, requestId, index });
       }
     }
-    state.reads.count -= batch.own.length + batch.remote.length;
+    state.reads.count -= batch.local.length + batch.remote.length;
   }
 }

@@ -3,9 +3,9 @@ import type { MemberId } from "./configuration.ts";
 
 /** Reads that arrived at the same time. */
 export interface ReadIndexBatch {
-  readonly askedAt: number;
+  readonly sentAt: number;
   /** Local reads, by the caller's request IDs. */
-  readonly own: number[];
+  readonly local: number[];
   /** Reads forwarded by peers. */
   readonly remote: { readonly from: MemberId; readonly requestId: number }[];
 }
@@ -19,8 +19,8 @@ export interface Round {
   readonly batches: readonly ReadIndexBatch[];
 }
 
-interface Forward {
-  readonly askedAt: number;
+interface ForwardedRead {
+  readonly sentAt: number;
   readonly batches: readonly ReadIndexBatch[];
 }
 
@@ -31,8 +31,8 @@ interface Forward {
 export class ReadQueue {
   waiting: ReadIndexBatch[] = [];
   rounds: Round[] = [];
-  readonly forwards: Map<number, Forward> = new Map();
-  /** The number of reads in all stages, at most PENDING_READS_MAX. */
+  readonly forwards: Map<number, ForwardedRead> = new Map();
+  /** The number of reads in all stages, at most RAFT_PENDING_READS_MAX. */
   count = 0;
   /**
    * The ID of the next request to the leader. It starts at a random number so that a late reply to

@@ -1,7 +1,7 @@
 /** Tests a follower whose disk has lost acknowledged entries, for example after a volume rollback. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { commandEntry, idOf, TestCluster, textOf, TIMING } from "./test/cluster.ts";
+import { commandEntry, memberIdOf, TestCluster, entryText, TIMING } from "./test/cluster.ts";
 
 for (const isIdle of [true, false]) {
   test(`a follower that has lost its tail catches up under the same ${isIdle ? "idle" : "busy"} leader`, () => {
@@ -17,7 +17,7 @@ for (const isIdle of [true, false]) {
     else leader.propose("more");
     cluster.advance(TIMING.heartbeatMs);
     cluster.settle();
-    assert.deepEqual(follower.disk.entries.map(textOf), leader.disk.entries.map(textOf));
+    assert.deepEqual(follower.disk.entries.map(entryText), leader.disk.entries.map(entryText));
 
     cluster.member("C").crash();
     const entry = leader.propose("needs B")!;
@@ -31,7 +31,7 @@ test("a heartbeat does not commit entries that the lost tail had replaced", () =
   const old = [1, 2].map((index) => commandEntry({ index, term: 1 }, "replaced"));
   member.step({
     kind: "AppendEntries",
-    from: idOf("B"),
+    from: memberIdOf("B"),
     to: member.id,
     term: 1,
     prevLogIndex: 0,
@@ -41,7 +41,7 @@ test("a heartbeat does not commit entries that the lost tail had replaced", () =
   });
   member.step({
     kind: "Heartbeat",
-    from: idOf("C"),
+    from: memberIdOf("C"),
     to: member.id,
     term: 2,
     commitIndex: 2,

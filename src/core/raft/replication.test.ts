@@ -1,7 +1,7 @@
 /** Members that the quorum does not need receive their entries slightly later, in batches. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { configurationOfLetters, idOf, letterOf, TestCluster, TIMING, type TestMember } from "./test/cluster.ts";
+import { createConfiguration, memberIdOf, letterOf, TestCluster, TIMING, type TestMember } from "./test/cluster.ts";
 
 const BATCH_DELAY_MS = 4;
 
@@ -9,11 +9,11 @@ const BATCH_DELAY_MS = 4;
  * Returns a leader that has just sent an entry to all members. `write` returns the recipients of
  * the next one.
  */
-function writing(voters: string, learners = ""): { cluster: TestCluster; leader: TestMember; write: () => string } {
+function startWriting(voters: string, learners = ""): { cluster: TestCluster; leader: TestMember; write: () => string } {
   const timing = { ...TIMING, batchDelayMs: BATCH_DELAY_MS };
   const cluster = new TestCluster({
     letters: voters + learners,
-    configuration: configurationOfLetters({ voters, learners }),
+    configuration: createConfiguration({ voters, learners }),
     timing,
   });
   const leader = cluster.elect("A");
@@ -28,7 +28,7 @@ function writing(voters: string, learners = ""): { cluster: TestCluster; leader:
   return { cluster, leader, write };
 }
 
-for (const [voters, learners, quick] of [
+for (const [voters, learners, fastPeers] of [
   ["AB", "", "B"],
   ["ABC", "", "B"],
   ["ABCD", "", "BC"],
@@ -37,8 +37,8 @@ for (const [voters, learners, quick] of [
   ["A", "B", ""],
 ] as const) {
   test(`the voters ${voters} commit immediately, and the remaining voters and learners "${learners}" follow after the delay`, () => {
-    const { cluster, leader, write } = writing(voters, learners);
-    assert.deepEqual([write(), write()], [quick, quick]);
+    const { cluster, leader, write } = startWriting(voters, learners);
+    assert.deepEqual([write(), write()], [fastPeers, fastPeers]);
     assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
     assert.ok(leader.raft.nextDeadline() <= leader.now + BATCH_DELAY_MS);
     cluster.advance(BATCH_DELAY_MS);
@@ -49,7 +49,7 @@ for (const [voters, learners, quick] of [
 }
 
 test("if the fast member fails, one write waits for the delay, and then the other member takes its place", () => {
-  const { cluster, leader, write } = writing("ABC");
+  const { cluster, leader, write } = startWriting("ABC");
   cluster.member("B").crash();
   write();
   assert.equal(leader.raft.commitIndex, leader.raft.lastIndex - 1);
@@ -60,13 +60,13 @@ test("if the fast member fails, one write waits for the delay, and then the othe
 });
 
 test("a member gets all held entries immediately when it requests a read index or awaits a commit", () => {
-  for (const way of ["read", "commit"]) {
-    const { cluster, leader, write } = writing("ABC");
+  for (const trigger of ["read", "commit"]) {
+    const { cluster, leader, write } = startWriting("ABC");
     write();
     const lagging = cluster.member("C");
-    if (way === "read") lagging.raft.requestRead(1);
-    else leader.raft.awaitCommit(idOf("C"), leader.raft.lastIndex);
-    for (const member of [lagging, leader]) member.turn();
+    if (trigger === "read") lagging.raft.requestRead(1);
+    else leader.raft.awaitCommit(memberIdOf("C"), leader.raft.lastIndex);
+    for (const member of [lagging, leader]) member.endIteration();
     cluster.settle();
     assert.equal(lagging.raft.commitIndex, leader.raft.lastIndex);
     assert.match(write(), /C/);
@@ -74,7 +74,7 @@ test("a member gets all held entries immediately when it requests a read index o
 });
 
 test("nothing is held back while the leader's own disk lags", () => {
-  const { cluster, leader } = writing("ABC");
+  const { cluster, leader } = startWriting("ABC");
   const run = (): void => {
     while (cluster.deliverOne() !== undefined || cluster.member("B").persist() || cluster.member("C").persist());
   };
@@ -88,16 +88,16 @@ test("nothing is held back while the leader's own disk lags", () => {
 });
 
 test("a leadership transfer does not wait for the delay", () => {
-  const { cluster, leader, write } = writing("ABC");
+  const { cluster, leader, write } = startWriting("ABC");
   write();
-  assert.equal(leader.raft.transferLeadership(idOf("C")), undefined);
-  leader.turn();
+  assert.equal(leader.raft.transferLeadership(memberIdOf("C")), undefined);
+  leader.endIteration();
   cluster.settle();
   assert.equal(cluster.member("C").raft.role, "leader");
 });
 
 test("a leader awaits its disk only once a follower has acknowledged, and a follower only for committed entries", () => {
-  const { cluster, leader } = writing("ABC");
+  const { cluster, leader } = startWriting("ABC");
   const [b, c] = [cluster.member("B"), cluster.member("C")];
   const deliver = (): void => {
     while (cluster.deliverOne() !== undefined);
@@ -119,7 +119,7 @@ test("a leader awaits its disk only once a follower has acknowledged, and a foll
 });
 
 test("followers learn immediately of the first commit after an idle period, but not of the next", () => {
-  const { cluster, leader, write } = writing("ABC");
+  const { cluster, leader, write } = startWriting("ABC");
   const lags = (): number[] => ["B", "C"].map((letter) => leader.raft.commitIndex - cluster.member(letter).raft.commitIndex);
   cluster.advance(20);
   cluster.settle();
@@ -130,8 +130,8 @@ test("followers learn immediately of the first commit after an idle period, but 
 });
 
 test("held-back entries never exceed their byte limit", () => {
-  const { leader, write } = writing("ABC");
+  const { leader, write } = startWriting("ABC");
   const bytes = leader.raft.entries(leader.raft.lastIndex, leader.raft.lastIndex, 1)[0]!.record.byteLength;
-  leader.raft.boundHeld(2 * bytes);
+  leader.raft.limitBatchBytes(2 * bytes);
   assert.deepEqual([write(), write(), write()], ["B", "B", "BC"]);
 });

@@ -16,9 +16,9 @@ import { isJoint } from "./membership.ts";
 
 const NO_ENTRIES: readonly Entry[] = [];
 /** A member that has not responded for this long is probably down. */
-const SILENT_MS = 30_000;
+const PEER_SILENT_MS = 30_000;
 /** Entries that follow this much idle time count as an isolated write rather than part of a stream. */
-const PAUSE_MS = 20;
+const REPLICATION_IDLE_MS = 20;
 
 /** Sends every member the entries that it lacks, subject to flow control. */
 export function flushReplication(state: RaftState): void {
@@ -46,15 +46,15 @@ export function retryReplication(state: RaftState): void {
 
 /** Updates a follower's progress from its response to an append. */
 export function onAppendEntriesReply(state: RaftState, message: AppendEntriesReply): void {
-  const progress = heardFrom(state, message.from);
+  const progress = recordContact(state, message.from);
   if (progress === undefined) return;
   if (message.success) onAccepted(state, progress, message.index);
-  else onRefused(state, progress, message);
+  else onRejected(state, progress, message);
 }
 
 /** Records that a member has confirmed a heartbeat round. */
 export function onHeartbeatReply(state: RaftState, message: HeartbeatReply): void {
-  const progress = heardFrom(state, message.from);
+  const progress = recordContact(state, message.from);
   if (progress === undefined || !(message.round <= state.round) || message.round <= progress.roundConfirmed) return;
   progress.roundConfirmed = message.round;
   confirmRounds(state);
@@ -69,9 +69,9 @@ export function onLogRead(state: RaftState, to: MemberId, from: number, entries:
   if (progress.nextIndex !== from || progress.state === "snapshot") return;
   // The log may have changed since the read was issued, so send only the entries that it still
   // contains.
-  const held = entries.findIndex((entry, i) => entry.index !== from + i || state.log.termAt(entry.index) !== entry.term);
-  const sendable = held === -1 ? entries : entries.slice(0, held);
-  if (sendable.length === 0) askForSnapshot(state, progress);
+  const firstMismatch = entries.findIndex((entry, i) => entry.index !== from + i || state.log.termAt(entry.index) !== entry.term);
+  const sendable = firstMismatch === -1 ? entries : entries.slice(0, firstMismatch);
+  if (sendable.length === 0) requestSnapshot(state, progress);
   else sendEntries(state, progress, sendable);
 }
 
@@ -82,7 +82,7 @@ export function onLogRead(state: RaftState, to: MemberId, from: number, entries:
 export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex: number | undefined): void {
   const progress = state.progress.get(to);
   if (progress === undefined) return;
-  progress.snapshotUnderWay = false;
+  progress.snapshotInFlight = false;
   if (progress.state !== "snapshot") return;
   const next = lastIncludedIndex === undefined ? 0 : Math.min(lastIncludedIndex, state.log.lastIndex);
   progress.becomeProbe(next + 1);
@@ -109,11 +109,11 @@ export function onUnreachable(state: RaftState, peer: MemberId): void {
 }
 
 /** Returns whether the leader has heard from the member within the last election timeout. */
-export function wasHeardLately({ now, timing }: RaftState, { heardAt }: Progress): boolean {
+export function isRecentlyActive({ now, timing }: RaftState, { heardAt }: Progress): boolean {
   return heardAt + timing.electionTimeoutMs > now;
 }
 
-function heardFrom(state: RaftState, id: MemberId): Progress | undefined {
+function recordContact(state: RaftState, id: MemberId): Progress | undefined {
   if (state.role !== "leader") return undefined;
   const progress = state.progress.get(id);
   if (progress !== undefined) progress.heardAt = state.now;
@@ -131,11 +131,11 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
   }
   // A follower that was waiting for a snapshot can resume replication once the log contains its
   // next entry.
-  const found =
+  const canReplicate =
     progress.state === "probe"
       ? index === progress.matchIndex
       : progress.state === "snapshot" && isInLog(state, progress.matchIndex + 1);
-  if (found) {
+  if (canReplicate) {
     progress.becomeReplicate();
     progress.advancedAt = state.now;
   }
@@ -145,7 +145,7 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
   continueTransfer(state);
 }
 
-function onRefused(state: RaftState, progress: Progress, { index, conflictIndex, conflictTerm }: AppendEntriesReply): void {
+function onRejected(state: RaftState, progress: Progress, { index, conflictIndex, conflictTerm }: AppendEntriesReply): void {
   // A rejection is stale if it predates the match, or the position that is being probed.
   if (!(index >= progress.matchIndex) || progress.state === "snapshot") return;
   state.flushNeeded = true;
@@ -183,17 +183,17 @@ function sendTo(state: RaftState, progress: Progress): void {
   const { log, limits } = state;
   progress.entriesDue = Number.POSITIVE_INFINITY;
   if (progress.state === "snapshot") return;
-  if (mayWait(state, progress)) {
+  if (canDelayAppend(state, progress)) {
     // The delayed append will carry the commit index.
     progress.entriesDue = progress.entriesSentAt + state.timing.batchDelayMs;
     progress.commitDue = Number.POSITIVE_INFINITY;
     return;
   }
-  const isSilent = progress.state === "probe" && progress.heardAt + SILENT_MS <= state.now;
+  const isSilent = progress.state === "probe" && progress.heardAt + PEER_SILENT_MS <= state.now;
   // The in-flight limits also bound this loop.
   while (!isSilent && !progress.paused && progress.logReadFrom === 0 && !progress.inflight.full) {
     if (!isInLog(state, progress.nextIndex) || log.termAt(progress.nextIndex - 1) === undefined) {
-      askForSnapshot(state, progress);
+      requestSnapshot(state, progress);
       return;
     }
     if (progress.nextIndex > log.lastIndex) break;
@@ -229,13 +229,13 @@ function sendTo(state: RaftState, progress: Progress): void {
  * batchDelayMs. The member that acknowledges that write is then ahead and becomes one of the fast
  * ones.
  */
-function mayWait(state: RaftState, progress: Progress): boolean {
+function canDelayAppend(state: RaftState, progress: Progress): boolean {
   const { now, log, configuration } = state;
-  if (now >= progress.entriesSentAt + state.timing.batchDelayMs || now < progress.hurriedUntil) return false;
+  if (now >= progress.entriesSentAt + state.timing.batchDelayMs || now < progress.expeditedUntil) return false;
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
   // The quorum then relies on the leader's own disk, which must be keeping up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
-  if (log.slice(progress.nextIndex, log.lastIndex, state.heldBytesMax).at(-1)?.index !== log.lastIndex) return false;
+  if (log.slice(progress.nextIndex, log.lastIndex, state.batchBytesMax).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;
   let ahead = configuration.incoming.includes(state.id) ? 1 : 0;
   for (const other of state.progress.values())
@@ -244,14 +244,14 @@ function mayWait(state: RaftState, progress: Progress): boolean {
 }
 
 /** Returns whether a member has acknowledged more than another, or as much but sooner. There are no ties. */
-function isAhead(one: Progress, other: Progress): boolean {
-  if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex;
-  return one.advancedAt === other.advancedAt ? one.id < other.id : one.advancedAt < other.advancedAt;
+function isAhead(a: Progress, b: Progress): boolean {
+  if (a.matchIndex !== b.matchIndex) return a.matchIndex > b.matchIndex;
+  return a.advancedAt === b.advancedAt ? a.id < b.id : a.advancedAt < b.advancedAt;
 }
 
 function sendEntries(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
   sendAppend(state, progress, entries);
-  progress.isAfterPause = state.now >= progress.entriesSentAt + PAUSE_MS;
+  progress.isAfterIdle = state.now >= progress.entriesSentAt + REPLICATION_IDLE_MS;
   progress.entriesSentAt = state.now;
   if (progress.state === "probe") {
     progress.paused = true;
@@ -288,20 +288,20 @@ function sendCommit(state: RaftState, progress: Progress): void {
   const commitIndex = Math.min(progress.matchIndex, state.commitIndex);
   if (progress.commitIndexSent >= commitIndex) return;
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;
-  if (!awaited && !progress.isAfterPause && state.now < progress.commitDue) {
+  if (!awaited && !progress.isAfterIdle && state.now < progress.commitDue) {
     progress.commitDue = Math.min(progress.commitDue, state.now + COMMIT_DELAY_MS);
     return;
   }
   progress.commitDue = Number.POSITIVE_INFINITY;
   progress.commitIndexSent = commitIndex;
   const { id: from, term, commitIndex: leaderCommitIndex } = state;
-  const clockMs = state.leaseClock.told(state.now);
+  const clockMs = state.leaseClock.heartbeatReading(state.now);
   state.send({ kind: "Heartbeat", from, to: progress.id, term, commitIndex, leaderCommitIndex, round: 0, clockMs });
 }
 
-function askForSnapshot(state: RaftState, progress: Progress): void {
+function requestSnapshot(state: RaftState, progress: Progress): void {
   progress.becomeSnapshot();
-  if (progress.snapshotUnderWay) return;
-  progress.snapshotUnderWay = true;
+  if (progress.snapshotInFlight) return;
+  progress.snapshotInFlight = true;
   state.snapshotSends.push({ to: progress.id });
 }

@@ -11,7 +11,7 @@ import { dropLease } from "./leader-lease.ts";
 import { termStartRecord } from "./lease-clock.ts";
 import { Inflight, Progress } from "./progress.ts";
 import { isTransferTarget } from "./quorum.ts";
-import { failReadsUnderWay, startRound } from "./read-index.ts";
+import { failInFlightReads, startRound } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 
 /** Becomes a follower in the current term or a later one. A later term clears the vote. */
@@ -55,7 +55,7 @@ export function becomeLeader(state: RaftState): void {
   syncProgress(state);
   // A leader never commits entries from earlier terms by counting replicas (Raft 5.4.2, 8). It
   // appends an empty entry in its own term, and committing that commits the earlier ones.
-  const entry = appendOwn(state, termStartRecord(state.machineTime), "empty", undefined);
+  const entry = appendAsLeader(state, termStartRecord(state.machineTime), "empty", undefined);
   state.termStartIndex = entry.index;
   state.retryDue = state.now + state.timing.heartbeatMs;
   startRound(state);
@@ -65,7 +65,7 @@ export function becomeLeader(state: RaftState): void {
  * Appends an entry proposed by the leader itself (Raft 5.3). The header is written in place, before
  * the payload.
  */
-export function appendOwn(
+export function appendAsLeader(
   state: RaftState,
   record: Uint8Array,
   kind: EntryKind,
@@ -102,7 +102,7 @@ function syncProgress(state: RaftState): void {
 }
 
 function leaveRole(state: RaftState): void {
-  failReadsUnderWay(state);
+  failInFlightReads(state);
   state.election.votes.clear();
   state.progress.clear();
   state.transfer = undefined;

@@ -16,7 +16,7 @@
  */
 import { assert } from "../assert.ts";
 import { isWellFormed } from "./configuration-codec.ts";
-import { accept } from "./follower.ts";
+import { acknowledgeAppend } from "./follower.ts";
 import type { InstallSnapshot, SnapshotMeta } from "./message.ts";
 import { becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
@@ -26,19 +26,19 @@ import type { RaftState } from "./state.ts";
  * acknowledges its position instead.
  */
 export function onInstallSnapshot(state: RaftState, { from, snapshot }: InstallSnapshot): void {
-  if (!isMeta(snapshot) || snapshot.lastIncludedTerm > state.term) return;
-  if (!isWanted(state, snapshot.lastIncludedIndex)) accept(state, from, state.commitIndex);
+  if (!isValidMeta(snapshot) || snapshot.lastIncludedTerm > state.term) return;
+  if (!isSnapshotNeeded(state, snapshot.lastIncludedIndex)) acknowledgeAppend(state, from, state.commitIndex);
   else if (!state.installingSnapshot) state.pendingSnapshot = snapshot;
 }
 
 /** Returns whether this member needs a snapshot that ends at this index. */
-export function isWanted(state: RaftState, index: number): boolean {
-  return state.wantsState ? index >= state.appliedIndex : index > state.commitIndex;
+export function isSnapshotNeeded(state: RaftState, index: number): boolean {
+  return state.needsSnapshot ? index >= state.appliedIndex : index > state.commitIndex;
 }
 
 /** Returns undefined if the snapshot is no longer needed. */
 export function beginSnapshotInstall(state: RaftState, meta: SnapshotMeta): { readonly resetLog: boolean } | undefined {
-  if (state.installingSnapshot || state.role === "leader" || !isWanted(state, meta.lastIncludedIndex)) return undefined;
+  if (state.installingSnapshot || state.role === "leader" || !isSnapshotNeeded(state, meta.lastIncludedIndex)) return undefined;
   const resetLog = state.log.termAt(meta.lastIncludedIndex) !== meta.lastIncludedTerm;
   // This iteration's entries would be written after the reset, so reject the snapshot for now and
   // let the leader offer it again. Committed entries after the snapshot must never be discarded.
@@ -54,7 +54,7 @@ export function beginSnapshotInstall(state: RaftState, meta: SnapshotMeta): { re
 export function onSnapshotInstalled(state: RaftState, meta: SnapshotMeta, logReset: boolean): void {
   const { lastIncludedIndex: index, lastIncludedTerm: term, configuration, clockMs } = meta;
   state.installingSnapshot = false;
-  state.wantsState = false;
+  state.needsSnapshot = false;
   if (logReset) {
     assert(state.role !== "leader" && index >= state.commitIndex, "a snapshot must not discard later committed entries");
     state.log.reset({ index, term });
@@ -72,10 +72,10 @@ export function onSnapshotInstalled(state: RaftState, meta: SnapshotMeta, logRes
   state.appliedIndex = Math.max(state.appliedIndex, index);
   if (state.pendingSnapshot !== undefined && state.pendingSnapshot.lastIncludedIndex <= state.commitIndex)
     state.pendingSnapshot = undefined;
-  if (state.leader !== undefined && state.role === "follower") accept(state, state.leader, index);
+  if (state.leader !== undefined && state.role === "follower") acknowledgeAppend(state, state.leader, index);
 }
 
-function isMeta({ lastIncludedIndex, lastIncludedTerm, configuration, clockMs }: SnapshotMeta): boolean {
+function isValidMeta({ lastIncludedIndex, lastIncludedTerm, configuration, clockMs }: SnapshotMeta): boolean {
   return (
     Number.isSafeInteger(lastIncludedIndex) &&
     lastIncludedIndex >= 1 &&

@@ -84,7 +84,7 @@ export class RaftState {
    * Set if this member's state machine has diverged, so that it needs a snapshot even if its log is
    * up to date. The log itself is kept.
    */
-  wantsState = false;
+  needsSnapshot = false;
 
   #voteUnsaved = false;
   #votePersisted = true;
@@ -97,7 +97,7 @@ export class RaftState {
   /** Whether this iteration may have produced messages to send. */
   flushNeeded = false;
   /** Limit on the total size of the entries held back for one member. */
-  heldBytesMax: number = Number.POSITIVE_INFINITY;
+  batchBytesMax: number = Number.POSITIVE_INFINITY;
 
   constructor(options: RaftOptions) {
     const { id, recovered, now } = options;
@@ -128,7 +128,7 @@ export class RaftState {
     this.wallNow = options.wallNow ?? 0;
     const { clockMark } = options;
     const reading = clockMark === undefined ? undefined : readingSince(clockMark, this.log.lastTerm, this.machineTime);
-    if (reading !== undefined) this.leaseClock.onHeard(reading, now);
+    if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);
     this.election = new ElectionState(now + this.timing.electionTimeoutMs);
     this.reads = new ReadQueue(options.random);
   }
@@ -194,12 +194,12 @@ export class RaftState {
       this.messages.push(message);
       return;
     }
-    const waits =
+    const waitsForDisk =
       (message.kind === "RequestVote" && !message.preVote) ||
       (message.kind === "RequestVoteReply" && !message.preVote) ||
       (message.kind === "AppendEntriesReply" && message.success) ||
       (!this.#votePersisted && this.role !== "leader");
-    (waits ? this.messagesAfterPersist : this.messages).push(message);
+    (waitsForDisk ? this.messagesAfterPersist : this.messages).push(message);
   }
 
   /**
@@ -230,8 +230,8 @@ export class RaftState {
    * Records that one of this peer's callers is waiting for the log, which temporarily stops entries
    * from being held back for it.
    */
-  hurry(progress: Progress): void {
-    progress.hurriedUntil = this.now + this.timing.heartbeatMs;
+  expedite(progress: Progress): void {
+    progress.expeditedUntil = this.now + this.timing.heartbeatMs;
     if (progress.entriesDue < Number.POSITIVE_INFINITY) this.flushNeeded = true;
   }
 

@@ -20,7 +20,7 @@ export function transferLeadership(state: RaftState, to: MemberId | undefined): 
   if (state.role !== "leader") return "this member is not the leader";
   if (state.transfer !== undefined) return to === state.transfer.to ? undefined : "a leadership transfer is in progress";
   if (to === state.id) return "this member is already the leader";
-  const target = to === undefined ? furthest(state) : state.progress.get(to);
+  const target = to === undefined ? bestTransferTarget(state) : state.progress.get(to);
   if (target === undefined) return to === undefined ? "no other voter is active" : `member ${to} not found`;
   if (!isTransferTarget(state.configuration, target.id)) return `member ${target.id} is not a voter`;
   state.transfer = { to: target.id, deadline: state.now + state.timing.electionTimeoutMs, sent: false };
@@ -47,8 +47,8 @@ export function expireTransfer(state: RaftState): void {
  * When a leader steps down, instructs the most up-to-date voter to campaign if it has the entire
  * log, so that the cluster does not have to wait for an election timeout.
  */
-export function handOver(state: RaftState): void {
-  const target = furthest(state);
+export function transferOnStepDown(state: RaftState): void {
+  const target = bestTransferTarget(state);
   if (target !== undefined && target.matchIndex === state.log.lastIndex && !isJoint(state.configuration))
     sendTimeoutNow(state, target.id);
 }
@@ -62,17 +62,17 @@ function sendTimeoutNow(state: RaftState, to: MemberId): void {
  * Returns the voter with the longest log among those heard from within an election timeout. Voters
  * that are being probed, as after a broken connection, rank last.
  */
-function furthest(state: RaftState): Progress | undefined {
+function bestTransferTarget(state: RaftState): Progress | undefined {
   let best: Progress | undefined;
   for (const progress of state.progress.values()) {
     if (!isTransferTarget(state.configuration, progress.id)) continue;
     if (progress.heardAt + state.timing.electionTimeoutMs <= state.now) continue;
-    if (best === undefined || isFurther(progress, best)) best = progress;
+    if (best === undefined || isBetterTarget(progress, best)) best = progress;
   }
   return best;
 }
 
-function isFurther(one: Progress, other: Progress): boolean {
-  const isReached = one.state === "replicate";
-  return isReached === (other.state === "replicate") ? one.matchIndex > other.matchIndex : isReached;
+function isBetterTarget(a: Progress, b: Progress): boolean {
+  const isReplicating = a.state === "replicate";
+  return isReplicating === (b.state === "replicate") ? a.matchIndex > b.matchIndex : isReplicating;
 }

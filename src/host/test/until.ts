@@ -1,9 +1,9 @@
 /** Waits until the condition holds. Rejects if that takes longer than `waitMsMax`. */
-export async function until(holds: () => boolean | Promise<boolean>, waitMsMax = 30_000): Promise<void> {
-  const endMs = performance.now() + waitMsMax;
+export async function until(condition: () => boolean | Promise<boolean>, waitMsMax = 30_000): Promise<void> {
+  const deadline = performance.now() + waitMsMax;
   // oxlint-disable-next-line no-await-in-loop -- looked at again and again
-  while (!(await holds())) {
-    if (performance.now() > endMs) throw new Error(`timed out waiting for condition: ${String(holds)}`);
+  while (!(await condition())) {
+    if (performance.now() > deadline) throw new Error(`timed out waiting for condition: ${String(condition)}`);
     // oxlint-disable-next-line no-await-in-loop -- looked at again and again
     await new Promise((resolve) => setImmediate(resolve));
   }

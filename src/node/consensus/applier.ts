@@ -4,40 +4,40 @@
  * disk.
  */
 import { assert } from "../../core/assert.ts";
-import { BATCH_HEADER_BYTES, BATCH_VERSION, callersOf, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_VERSION, readBatchCallers, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
-import type { TurnPart } from "../context/node-part.ts";
-import type { CopyLag } from "../stored/copy-lag.ts";
+import type { PolledComponent } from "../context/node-part.ts";
+import type { CheckpointLag } from "../stored/copy-lag.ts";
 import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
 
 /** Records per slice, about a millisecond of work. */
-const SLICE_RECORDS = 1_000;
+const APPLY_SLICE_RECORDS = 1_000;
 /** Approximate apply budget per iteration, so that heartbeats are never late. */
-const TURN_MS_MAX = 5;
-const READ_BYTES_MAX: number = 4 << 20;
+const APPLY_ITERATION_MS_MAX = 5;
+const APPLY_READ_BYTES_MAX: number = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
 
 export interface ApplierOptions {
   readonly raft: Raft;
   readonly storage: Storage;
   readonly state: ReplicatedState;
-  readonly copyLag: CopyLag | undefined;
+  readonly copyLag: CheckpointLag | undefined;
   now(): number;
   /** Returns whether applying is suspended because a snapshot is to replace diverged state. */
-  isHeld(): boolean;
+  isSuspended(): boolean;
   /** See Reads.hasCaughtUp. */
   hasCaughtUp(): boolean;
   /** Maximum number of records applied per iteration. */
-  readonly turnRecordsMax?: number | undefined;
+  readonly iterationRecordsMax?: number | undefined;
   /** Called before the first entry of a new term is applied. */
   onTerm(term: number): void;
   /** Returns the local call, if any, that is waiting for a batch's results. */
   callOf(header: BatchHeader): CallId | undefined;
-  deliveryOf?(header: BatchHeader): ResultDelivery | undefined;
+  getDelivery?(header: BatchHeader): ResultDelivery | undefined;
   onResults(header: BatchHeader, results: Uint8Array): void;
   onConfiguration(): void;
   /** The state has changed. */
@@ -71,18 +71,18 @@ export function readCommands(entry: Entry): EntryCommands {
     commands: payload.subarray(BATCH_HEADER_BYTES),
     count: header.commands,
     session: header.session,
-    callers: callersOf(payload),
+    callers: readBatchCallers(payload),
     featureLevel,
   };
 }
 
-export class Applier implements TurnPart {
+export class Applier implements PolledComponent {
   readonly #options: ApplierOptions;
   readonly #state: ReplicatedState;
   /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
-  #replaced = 0;
+  #stateGeneration = 0;
   /** The entry being applied. */
-  #current: { readonly entry: Entry; readonly wanted: BatchHeader | undefined } | undefined;
+  #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
@@ -103,7 +103,7 @@ export class Applier implements TurnPart {
 
   /** Called when a snapshot has replaced the state. */
   onStateReplaced(): void {
-    this.#replaced++;
+    this.#stateGeneration++;
     this.#isReplaced = true;
     this.#current = undefined;
     this.#block = [];
@@ -127,9 +127,9 @@ export class Applier implements TurnPart {
     // Writes may be waiting for a new term or for catch-up, and have already been polled in this
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
-    if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#hurryCommit(raft);
+    if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#expediteCommit(raft);
     this.#state.onApplied();
-    if (!this.#isCaughtUp) this.#noteCaughtUp(now);
+    if (!this.#isCaughtUp) this.#checkCaughtUp(now);
     this.#options.onApplied();
   }
 
@@ -137,14 +137,14 @@ export class Applier implements TurnPart {
    * Broadcasts the commit immediately, because the deleted key may be a lock that a member is
    * waiting for.
    */
-  #hurryCommit(raft: Raft): void {
+  #expediteCommit(raft: Raft): void {
     const { incoming, learners } = raft.configuration;
     for (const member of [...incoming, ...learners]) raft.awaitCommit(member, this.#state.appliedIndex);
     this.#options.wake();
   }
 
   /** Starts the work that was deferred until this node first caught up. */
-  #noteCaughtUp(now: number): void {
+  #checkCaughtUp(now: number): void {
     if (!this.#options.hasCaughtUp() || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
     if (this.#state.onCaughtUp(now)) this.#options.wake();
@@ -153,16 +153,16 @@ export class Applier implements TurnPart {
   /** Applies for about one iteration's budget. Returns whether more can be applied immediately. */
   #run(): boolean {
     const { raft, now } = this.#options;
-    if (!this.#state.isReady || this.#options.isHeld()) return false;
-    const until = now() + TURN_MS_MAX;
-    let left = this.#options.turnRecordsMax ?? Number.POSITIVE_INFINITY;
+    if (!this.#state.isReady || this.#options.isSuspended()) return false;
+    const deadline = now() + APPLY_ITERATION_MS_MAX;
+    let remaining = this.#options.iterationRecordsMax ?? Number.POSITIVE_INFINITY;
     for (;;) {
       if (this.#current !== undefined) {
-        if (left <= 0) return true;
-        const slice = Math.min(SLICE_RECORDS, left);
-        left -= slice;
+        if (remaining <= 0) return true;
+        const slice = Math.min(APPLY_SLICE_RECORDS, remaining);
+        remaining -= slice;
         if (!this.#state.step(slice)) {
-          if (now() >= until) return true;
+          if (now() >= deadline) return true;
           continue;
         }
         this.#finish(this.#current);
@@ -175,8 +175,8 @@ export class Applier implements TurnPart {
       }
       const entry = this.#peek(next);
       // Completing the copy schedules another iteration.
-      if (entry === undefined || this.#options.copyLag?.isTooLong === true) return false;
-      if (now() >= until) return true;
+      if (entry === undefined || this.#options.copyLag?.blocksApply === true) return false;
+      if (now() >= deadline) return true;
       this.#at++;
       this.#begin(entry);
     }
@@ -192,7 +192,7 @@ export class Applier implements TurnPart {
     }
     const { header, commands, count, session, callers, featureLevel } = readCommands(entry);
     const call = header === undefined ? undefined : this.#options.callOf(header);
-    const asked = {
+    const stateEntry = {
       index: entry.index,
       term: entry.term,
       clockMs: entry.clockMs,
@@ -202,15 +202,15 @@ export class Applier implements TurnPart {
       callers,
       featureLevel,
     };
-    this.#state.begin(asked, call, call === undefined ? undefined : this.#options.deliveryOf?.(header!));
-    this.#current = { entry, wanted: call === undefined ? undefined : header };
+    this.#state.begin(stateEntry, call, call === undefined ? undefined : this.#options.getDelivery?.(header!));
+    this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 
-  #finish({ entry, wanted }: { readonly entry: Entry; readonly wanted: BatchHeader | undefined }): void {
+  #finish({ entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
     this.#current = undefined;
     this.#options.copyLag?.onApplied(entry.record.byteLength);
     assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
-    if (wanted !== undefined) this.#options.onResults(wanted, this.#state.results());
+    if (awaitedBatch !== undefined) this.#options.onResults(awaitedBatch, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();
     this.#options.raft.onApplied(entry.index);
   }
@@ -223,7 +223,7 @@ export class Applier implements TurnPart {
     const entry = this.#block[this.#at];
     if (entry?.index === index) return entry;
     const { raft } = this.#options;
-    this.#block = raft.entries(index, raft.commitIndex, READ_BYTES_MAX);
+    this.#block = raft.entries(index, raft.commitIndex, APPLY_READ_BYTES_MAX);
     this.#at = 0;
     if (this.#block.length === 0) this.#read(index);
     return this.#block[0];
@@ -233,11 +233,11 @@ export class Applier implements TurnPart {
     if (this.#reading) return;
     this.#reading = true;
     const { raft, storage } = this.#options;
-    const replaced = this.#replaced;
-    storage.read({ from, through: raft.commitIndex, bytesMax: READ_BYTES_MAX }).then(
+    const generation = this.#stateGeneration;
+    storage.read({ from, through: raft.commitIndex, bytesMax: APPLY_READ_BYTES_MAX }).then(
       (entries) => {
         this.#reading = false;
-        if (replaced === this.#replaced) {
+        if (generation === this.#stateGeneration) {
           this.#block = entries;
           this.#at = 0;
         }

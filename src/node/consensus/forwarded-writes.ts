@@ -9,31 +9,31 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { COMMAND_BYTES_MAX } from "../../core/kv/limits.ts";
-import { UrgentFirst } from "./urgent-first.ts";
+import { TwoPriorityQueue } from "./urgent-first.ts";
 import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../stored/quota.ts";
 
 /** Maximum bytes of forwarded but unapplied batches per member. The last batch may overshoot. */
 export const FORWARDED_BYTES_MAX: number = 8 << 20;
 /** Maximum number of inflows that the leader remembers per member and term. */
-const INFLOWS_MAX = 128;
+const FORWARD_STREAMS_MAX = 128;
 /**
  * Largest record that a leader accepts. A caller seals a batch after 256 KiB, and the last command
  * may be 16 MiB. The limit is the same on all members, regardless of what each allows its own
  * callers.
  */
-const RECORD_BYTES_MAX = COMMAND_BYTES_MAX + (2 << 20);
+const FORWARDED_RECORD_BYTES_MAX = COMMAND_BYTES_MAX + (2 << 20);
 
 /**
  * What the leader of `term` has received from one boot of another member. Urgent batches have a
  * separate inflow, so that they get through while other batches are under backpressure.
  */
-interface Inflow {
+interface InboundStream {
   readonly term: number;
   readonly bootId: number;
   readonly isUrgent: boolean;
   /** The next expected ordinal. */
-  next: number;
+  nextOrdinal: number;
   acked: number;
   ackedAt: number;
 }
@@ -47,7 +47,7 @@ interface ForwardedBatch {
 export interface ForwardedWritesOptions {
   readonly resendMs: number;
   /** Checks proposals against the available space. Default: unlimited. */
-  readonly space?: Pick<Quota, "shortOf" | "withoutGrowth" | "onProposed"> | undefined;
+  readonly quota?: Pick<Quota, "checkSpace" | "withoutGrowth" | "onProposed"> | undefined;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
 }
 
@@ -58,9 +58,9 @@ export class ForwardedWrites {
    * batch from one may arrive on a connection that is read late, long after its caller learned that
    * it was applied, and must not be accepted again.
    */
-  readonly #inflows = new Map<MemberId, Inflow[]>();
+  readonly #streams = new Map<MemberId, InboundStream[]>();
   /** Batches waiting to be proposed. */
-  waiting: UrgentFirst<ForwardedBatch> = new UrgentFirst();
+  waiting: TwoPriorityQueue<ForwardedBatch> = new TwoPriorityQueue();
   /** Their total size, by member. */
   readonly #waitingBytes = new Map<MemberId, number>();
   /** The term in which they arrived, and the only one in which they may be proposed. */
@@ -72,22 +72,22 @@ export class ForwardedWrites {
 
   /** Returns whether there is nothing to propose or acknowledge. */
   isIdle(): boolean {
-    return this.#inflows.size === 0;
+    return this.#streams.size === 0;
   }
 
   /** Handles a forwarded batch. Only the leader of the batch's term accepts it, once and in order. */
-  take(from: MemberId, frame: Uint8Array, raft: Raft): void {
+  receive(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const forward = decodeForward(frame);
     if (forward === undefined || raft.role !== "leader" || forward.term !== raft.term) return;
     const { record } = forward;
-    if (record.byteLength < BATCH_PREFIX_BYTES || record.byteLength > RECORD_BYTES_MAX) return;
+    if (record.byteLength < BATCH_PREFIX_BYTES || record.byteLength > FORWARDED_RECORD_BYTES_MAX) return;
     const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES));
     if (header === undefined || header.origin !== from) return;
-    if (this.#term !== raft.term) this.#begin(raft.term);
-    const inflow = this.#inflow(from, forward, header.bootId);
-    if (forward.ordinal !== inflow.next) {
+    if (this.#term !== raft.term) this.#startTerm(raft.term);
+    const stream = this.#getStream(from, forward, header.bootId);
+    if (forward.ordinal !== stream.nextOrdinal) {
       // The ordinal is a duplicate or follows a gap. Tell the forwarder which one is expected.
-      inflow.acked = -1;
+      stream.acked = -1;
       return;
     }
     if (header.commands > 0) {
@@ -98,23 +98,23 @@ export class ForwardedWrites {
       this.#waitingBytes.set(from, bytes + record.byteLength);
       this.waiting.add({ from, commands: header.commands, record }, forward.isUrgent);
     }
-    inflow.next++;
+    stream.nextOrdinal++;
   }
 
   /** Proposes the first queued batch. Returns false if Raft accepts no more. */
   propose(raft: Raft): boolean {
     assert(raft.term === this.#term, "a forwarded batch is proposed only in the term in which it arrived");
     const { from, commands, record } = this.waiting.first!;
-    const { space } = this.#options;
+    const { quota } = this.#options;
     // The rejection goes through the log, so that the forwarder responds to its caller from there
     // and later batches stay in order.
-    const isShort = space !== undefined && space.shortOf(record, commands) !== "none";
-    const admitted = (isShort ? space.withoutGrowth(record, commands) : undefined) ?? record;
+    const lacksSpace = quota !== undefined && quota.checkSpace(record, commands) !== "none";
+    const admitted = (lacksSpace ? quota.withoutGrowth(record, commands) : undefined) ?? record;
     const entry = raft.propose(admitted, "command");
     if (entry === undefined) return false;
     this.waiting.removeFirst();
     this.#waitingBytes.set(from, this.#waitingBytes.get(from)! - record.byteLength);
-    space?.onProposed(entry.index, admitted, commands);
+    quota?.onProposed(entry.index, admitted, commands);
     raft.awaitCommit(from, entry.index);
     return true;
   }
@@ -122,41 +122,41 @@ export class ForwardedWrites {
   /** Drops batches from earlier terms and sends acknowledgments to the forwarders. */
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader" || raft.term !== this.#term) {
-      this.#begin(raft.term);
+      this.#startTerm(raft.term);
       return;
     }
-    for (const [origin, inflows] of this.#inflows) {
-      for (const inflow of inflows) {
-        if (inflow.acked === inflow.next) continue;
+    for (const [origin, streams] of this.#streams) {
+      for (const stream of streams) {
+        if (stream.acked === stream.nextOrdinal) continue;
         // The origin learns that its batches were accepted when it applies them, so an
         // acknowledgment is needed only if that is slow or the origin resends.
-        if (inflow.acked !== -1 && now - inflow.ackedAt < this.#options.resendMs / 4) continue;
-        inflow.acked = inflow.next;
-        inflow.ackedAt = now;
-        this.#options.send(origin, "urgent", encodeForwardAck(inflow));
+        if (stream.acked !== -1 && now - stream.ackedAt < this.#options.resendMs / 4) continue;
+        stream.acked = stream.nextOrdinal;
+        stream.ackedAt = now;
+        this.#options.send(origin, "urgent", encodeForwardAck(stream));
       }
     }
   }
 
-  #begin(term: number): void {
+  #startTerm(term: number): void {
     this.#term = term;
-    this.waiting = new UrgentFirst();
+    this.waiting = new TwoPriorityQueue();
     this.#waitingBytes.clear();
-    this.#inflows.clear();
+    this.#streams.clear();
   }
 
-  #inflow(from: MemberId, { term, isUrgent }: ForwardFrame, bootId: number): Inflow {
-    let inflows = this.#inflows.get(from);
-    if (inflows === undefined) {
-      inflows = [];
-      this.#inflows.set(from, inflows);
+  #getStream(from: MemberId, { term, isUrgent }: ForwardFrame, bootId: number): InboundStream {
+    let streams = this.#streams.get(from);
+    if (streams === undefined) {
+      streams = [];
+      this.#streams.set(from, streams);
     }
-    let inflow = inflows.find((one) => one.bootId === bootId && one.isUrgent === isUrgent);
-    if (inflow === undefined) {
-      inflow = { term, bootId, isUrgent, next: 1, acked: 1, ackedAt: 0 };
-      inflows.push(inflow);
-      if (inflows.length > INFLOWS_MAX) inflows.shift();
+    let stream = streams.find((candidate) => candidate.bootId === bootId && candidate.isUrgent === isUrgent);
+    if (stream === undefined) {
+      stream = { term, bootId, isUrgent, nextOrdinal: 1, acked: 1, ackedAt: 0 };
+      streams.push(stream);
+      if (streams.length > FORWARD_STREAMS_MAX) streams.shift();
     }
-    return inflow;
+    return stream;
   }
 }

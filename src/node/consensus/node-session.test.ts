@@ -8,9 +8,9 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import { foundingMeta } from "../members/founding.ts";
-import { NODE_SESSION_LIFE_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
-import { OwnWrites } from "./own-writes.ts";
+import { createInitialBase } from "../members/founding.ts";
+import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
+import { InternalWrites } from "./own-writes.ts";
 import { Proposals } from "./proposals.ts";
 
 const MEMBER = "00000000000000aa";
@@ -22,17 +22,17 @@ class Member {
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
     applied: { index: 1, term: 1, clockMs: 0 },
   });
-  readonly answers: Map<number, ResultReader> = new Map();
+  readonly responses: Map<number, ResultReader> = new Map();
   readonly failures: EngineError[] = [];
   /** The session numbers of each proposed batch. */
   readonly sessions: (BatchSession | undefined)[] = [];
   readonly proposals: Proposals;
   readonly raft: Raft;
-  readonly #own = new OwnWrites();
-  #seen: number;
+  readonly #internalWrites = new InternalWrites();
+  #lastSeenIndex: number;
 
   constructor({ withSession = true } = {}) {
-    const base = foundingMeta([
+    const base = createInitialBase([
       { id: MEMBER, name: "a", peerAddress: "", clientAddresses: [], incarnation: "1", promotable: false },
     ]);
     this.raft = new Raft({
@@ -53,21 +53,21 @@ class Member {
     this.raft.advance(0, 0);
     this.persist();
     assert.equal(this.raft.role, "leader");
-    this.#seen = this.raft.lastIndex;
+    this.#lastSeenIndex = this.raft.lastIndex;
     const session = new NodeSession({
       now: () => this.now,
-      write: (write) => this.proposals.add({ ...write, call: this.#own.add(write) }, this.now),
+      write: (write) => this.proposals.add({ ...write, call: this.#internalWrites.add(write) }, this.now),
     });
     this.proposals = new Proposals({
       memberId: () => MEMBER,
       bootId: 1,
       resendMs: 500,
       isHeld: () => false,
-      isLed: () => true,
+      hasLeader: () => true,
       session: withSession ? session : undefined,
       send: () => true,
       fail: (call, error) => {
-        if (!this.#own.failed(call, error)) this.failures.push(error);
+        if (!this.#internalWrites.reject(call, error)) this.failures.push(error);
       },
     });
   }
@@ -95,8 +95,8 @@ class Member {
     this.now += 2;
     this.proposals.poll(this.raft, this.now);
     this.persist();
-    for (const entry of this.raft.entries(this.#seen + 1, this.raft.lastIndex, 1 << 30)) {
-      this.#seen = entry.index;
+    for (const entry of this.raft.entries(this.#lastSeenIndex + 1, this.raft.lastIndex, 1 << 30)) {
+      this.#lastSeenIndex = entry.index;
       if (entry.kind === "command") this.sessions.push(readBatchHeader(entryPayload(entry))!.session);
     }
   }
@@ -105,7 +105,7 @@ class Member {
    * If `isTold` is false, entries are applied as if they had arrived in a snapshot, so the
    * proposals do not see their results.
    */
-  apply({ isTold = true, clockMs = this.now } = {}): void {
+  apply({ isTold: deliversResults = true, clockMs = this.now } = {}): void {
     for (const entry of this.raft.entries(this.kv.appliedIndex + 1, this.raft.commitIndex, 1 << 30)) {
       const payload = entryPayload(entry);
       const header = entry.kind === "command" ? readBatchHeader(payload) : undefined;
@@ -117,22 +117,22 @@ class Member {
       );
       while (!this.kv.step(100));
       const results = this.kv.results();
-      const call = header === undefined || !isTold ? undefined : this.proposals.callOf(header);
+      const call = header === undefined || !deliversResults ? undefined : this.proposals.findCall(header);
       if (call === undefined || this.proposals.onApplied(header!, results)) continue;
-      if (!this.#own.done(call, results)) this.answers.set(call, new ResultReader(results));
+      if (!this.#internalWrites.resolve(call, results)) this.responses.set(call, new ResultReader(results));
     }
-    if (!isTold) this.proposals.onStateReplaced();
+    if (!deliversResults) this.proposals.onStateReplaced();
   }
 
-  go(): void {
+  proposeAndApply(): void {
     this.propose();
     this.apply();
   }
 
   revisionsOf(call: number): number[] {
-    const reader = this.answers.get(call)!;
+    const reader = this.responses.get(call)!;
     const revisions: number[] = [];
-    while (reader.next()) revisions.push(reader.refusal === undefined ? reader.revision : -1);
+    while (reader.next()) revisions.push(reader.rejection === undefined ? reader.revision : -1);
     return revisions;
   }
 }
@@ -140,12 +140,12 @@ class Member {
 test("the first write has no session, and writes after the session opens are numbered consecutively", () => {
   const member = new Member();
   member.put(1);
-  member.go();
+  member.proposeAndApply();
   member.put(2, 3);
   member.put(3, 2);
-  member.go();
+  member.proposeAndApply();
   member.put(4);
-  member.go();
+  member.proposeAndApply();
   const [, , second, third, fourth] = member.sessions;
   assert.deepEqual(member.sessions.slice(0, 2), [undefined, undefined]);
   assert.deepEqual([second?.sequence, second?.acked, third?.sequence, third?.acked], [1, 0, 4, 0]);
@@ -156,13 +156,13 @@ for (const isInSnapshot of [true, false]) {
   test(`a batch that a snapshot ${isInSnapshot ? "holds" : "does not hold"} gets the same response as without the snapshot`, () => {
     const member = new Member();
     member.put(1);
-    member.go();
+    member.proposeAndApply();
     member.put(2, 2);
     member.propose();
-    if (isInSnapshot) member.apply({ isTold: false });
+    if (isInSnapshot) member.apply({ deliversResults: false });
     else member.proposals.onStateReplaced();
     member.put(3);
-    member.go();
+    member.proposeAndApply();
     assert.deepEqual(member.failures, []);
     assert.deepEqual([member.revisionsOf(2), member.revisionsOf(3)], [[3, 4], [5]]);
     assert.deepEqual(member.sessions[2], member.sessions[3], "the retried batch has the same sequence numbers");
@@ -174,7 +174,7 @@ test("a sessionless batch overtaken by a snapshot reports that it may have been 
   const member = new Member({ withSession: false });
   member.put(1);
   member.propose();
-  member.apply({ isTold: false });
+  member.apply({ deliversResults: false });
   assert.deepEqual(
     member.failures.map(({ code, mayHaveApplied }) => [code, mayHaveApplied]),
     [["UNAVAILABLE", true]],
@@ -184,42 +184,42 @@ test("a sessionless batch overtaken by a snapshot reports that it may have been 
 test("a batch whose session has expired is reproposed without a session", () => {
   const member = new Member();
   member.put(1);
-  member.go();
+  member.proposeAndApply();
   member.put(2);
   member.propose();
-  member.apply({ clockMs: NODE_SESSION_LIFE_MS * 2 });
-  assert.equal(member.answers.has(2), false);
-  member.go();
+  member.apply({ clockMs: NODE_SESSION_TTL_MS * 2 });
+  assert.equal(member.responses.has(2), false);
+  member.proposeAndApply();
   assert.deepEqual(member.revisionsOf(2), [3]);
   member.put(3);
-  member.go();
+  member.proposeAndApply();
   member.put(4);
-  member.go();
+  member.proposeAndApply();
   assert.notEqual(member.sessions.at(-1), undefined, "a new session is opened later");
 });
 
 test("a batch that may have been applied before its session expired is not applied again", () => {
   const member = new Member();
   member.put(1);
-  member.go();
+  member.proposeAndApply();
   member.put(2);
   member.propose();
-  member.apply({ isTold: false });
+  member.apply({ deliversResults: false });
   member.propose();
-  member.apply({ clockMs: NODE_SESSION_LIFE_MS * 2 });
-  const reader = member.answers.get(2)!;
+  member.apply({ clockMs: NODE_SESSION_TTL_MS * 2 });
+  const reader = member.responses.get(2)!;
   assert(reader.next());
-  assert.equal(reader.refusal?.code, "sessionGone");
+  assert.equal(reader.rejection?.code, "sessionNotFound");
   assert.equal(member.kv.revision, 3);
 });
 
 test("the timeout of a retried batch reports that it may have been applied", () => {
   const member = new Member();
   member.put(1);
-  member.go();
+  member.proposeAndApply();
   member.put(2);
   member.propose();
-  member.apply({ isTold: false });
+  member.apply({ deliversResults: false });
   member.proposals.expire(2_000_000);
   assert.deepEqual(
     member.failures.map(({ code, mayHaveApplied }) => [code, mayHaveApplied]),
@@ -230,14 +230,14 @@ test("the timeout of a retried batch reports that it may have been applied", () 
 test("a batch has no session if the session was idle for half its lifetime or the batch exceeds its window", () => {
   const member = new Member();
   member.put(1);
-  member.go();
-  member.now += NODE_SESSION_LIFE_MS;
+  member.proposeAndApply();
+  member.now += NODE_SESSION_TTL_MS;
   member.put(2);
-  member.go();
+  member.proposeAndApply();
   assert.equal(member.sessions[2], undefined);
   member.put(3, NODE_SESSION_WINDOW);
   member.put(4);
-  member.go();
+  member.proposeAndApply();
   const [third, fourth] = member.sessions.slice(-2);
   assert.equal(third?.sequence, 1);
   assert.equal(fourth, undefined);

@@ -10,10 +10,10 @@
 import { assert } from "../../core/assert.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { REFUSALS } from "../../core/kv/refusals.ts";
+import { REJECTION_CODES } from "../../core/kv/refusals.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import type { OwnWrite } from "../context/internal-write.ts";
+import type { InternalWrite } from "../context/internal-write.ts";
 
 /**
  * Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such
@@ -21,14 +21,14 @@ import type { OwnWrite } from "../context/internal-write.ts";
  */
 export const NODE_SESSION_WINDOW = 16_384;
 /** How long the cluster retains the session of a stopped node. */
-export const NODE_SESSION_LIFE_MS = 120_000;
+export const NODE_SESSION_TTL_MS = 120_000;
 /** Retry delay after a failure to open a session. */
-const RETRY_MS = 1_000;
-const OPEN_TIMEOUT_MS = 10_000;
-const GONE: number = REFUSALS.indexOf("sessionGone") + 1;
+const NODE_SESSION_RETRY_MS = 1_000;
+const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
+const SESSION_EXPIRED_CODE: number = REJECTION_CODES.indexOf("sessionNotFound") + 1;
 
 /** The sequence numbers of a batch's commands. */
-export interface Stamp {
+export interface SequenceRange {
   readonly session: { readonly high: number; readonly low: number };
   readonly first: number;
   readonly count: number;
@@ -38,20 +38,20 @@ export interface Stamp {
 
 export interface NodeSessionOptions {
   now(): number;
-  write(write: OwnWrite): void;
+  write(write: InternalWrite): void;
 }
 
 /** One session per boot of a node. */
 export class NodeSession {
   readonly #options: NodeSessionOptions;
-  #session: Stamp["session"] | undefined;
+  #session: SequenceRange["session"] | undefined;
   #next = 1;
   #acked = 0;
   /** Stamps in sequence order. Those before `#head` are settled. */
-  #stamps: Stamp[] = [];
+  #ranges: SequenceRange[] = [];
   #head = 0;
   /** The session is guaranteed to exist until this time. If idle any longer, it may have expired. */
-  #goodUntil = 0;
+  #validUntil = 0;
   #isOpening = false;
   #retryAt = Number.NEGATIVE_INFINITY;
 
@@ -61,15 +61,15 @@ export class NodeSession {
 
   /** Called before proposing a write. Opens a session, for this write or later ones, if there is none. */
   prepare(now: number): void {
-    if (this.#session !== undefined && now >= this.#goodUntil) this.#drop();
+    if (this.#session !== undefined && now >= this.#validUntil) this.#reset();
     if (this.#session !== undefined || this.#isOpening || now < this.#retryAt) return;
     this.#isOpening = true;
     const batch = new CommandBatch(64);
-    batch.openSession({ window: NODE_SESSION_WINDOW, lifeMs: NODE_SESSION_LIFE_MS });
+    batch.openSession({ window: NODE_SESSION_WINDOW, lifeMs: NODE_SESSION_TTL_MS });
     this.#options.write({
       record: batch.finish(),
       commands: 1,
-      timeoutMs: OPEN_TIMEOUT_MS,
+      timeoutMs: NODE_SESSION_OPEN_TIMEOUT_MS,
       done: (results) => this.#onOpened(now, results),
       failed: (error) => this.#onFailed(error),
     });
@@ -79,40 +79,40 @@ export class NodeSession {
    * Assigns the next sequence numbers to the batch's commands. Returns undefined if they must go
    * unnumbered.
    */
-  stamp(record: Uint8Array, commands: number, now: number): Stamp | undefined {
+  assign(record: Uint8Array, commands: number, now: number): SequenceRange | undefined {
     const session = this.#session;
     if (session === undefined || this.#next + commands - 1 > this.#acked + NODE_SESSION_WINDOW) return undefined;
     const first = this.#next;
     assert(first > this.#acked, "an acknowledged sequence number is never reused");
     writeBatchSession(record, { high: session.high, low: session.low, sequence: first, acked: this.#acked });
     this.#next += commands;
-    const stamp = { session, first, count: commands, sentAt: now, isSettled: false };
-    this.#stamps.push(stamp);
-    return stamp;
+    const range = { session, first, count: commands, sentAt: now, isSettled: false };
+    this.#ranges.push(range);
+    return range;
   }
 
   /** Returns whether the stamp's session still exists, as far as this node knows. */
-  holds(stamp: Stamp): boolean {
-    return stamp.session === this.#session;
+  isCurrent(range: SequenceRange): boolean {
+    return range.session === this.#session;
   }
 
   /** Removes the sequence numbers from the record. */
-  unstamp(record: Uint8Array, stamp: Stamp): void {
+  unassign(record: Uint8Array, range: SequenceRange): void {
     writeBatchSession(record, undefined);
-    this.settle(stamp);
+    this.settle(range);
   }
 
   /** Marks the stamp's results as no longer needed. */
-  settle(stamp: Stamp): void {
-    stamp.isSettled = true;
-    if (stamp.session !== this.#session) return;
-    while (this.#head < this.#stamps.length && this.#stamps[this.#head]!.isSettled) {
-      const { first, count } = this.#stamps[this.#head++]!;
+  settle(range: SequenceRange): void {
+    range.isSettled = true;
+    if (range.session !== this.#session) return;
+    while (this.#head < this.#ranges.length && this.#ranges[this.#head]!.isSettled) {
+      const { first, count } = this.#ranges[this.#head++]!;
       assert(first === this.#acked + 1, "sequence numbers are acknowledged in order, without gaps");
       this.#acked = first + count - 1;
     }
-    if (this.#head < 1_024 && this.#head < this.#stamps.length) return;
-    this.#stamps = this.#stamps.slice(this.#head);
+    if (this.#head < 1_024 && this.#head < this.#ranges.length) return;
+    this.#ranges = this.#ranges.slice(this.#head);
     this.#head = 0;
   }
 
@@ -120,12 +120,12 @@ export class NodeSession {
    * Handles a batch's results. Returns whether they only report that its session has expired, in
    * which case a batch that was proposed just once was not applied.
    */
-  isGone(stamp: Stamp, results: Uint8Array): boolean {
-    if (results.length > 4 && results[4] === GONE) {
-      if (this.holds(stamp)) this.#drop();
+  isExpired(range: SequenceRange, results: Uint8Array): boolean {
+    if (results.length > 4 && results[4] === SESSION_EXPIRED_CODE) {
+      if (this.isCurrent(range)) this.#reset();
       return true;
     }
-    if (this.holds(stamp)) this.#goodUntil = Math.max(this.#goodUntil, stamp.sentAt + NODE_SESSION_LIFE_MS / 2);
+    if (this.isCurrent(range)) this.#validUntil = Math.max(this.#validUntil, range.sentAt + NODE_SESSION_TTL_MS / 2);
     return false;
   }
 
@@ -134,23 +134,23 @@ export class NodeSession {
     this.#isOpening = false;
     const reader = new ResultReader(results);
     const session = reader.next() ? reader.session : undefined;
-    if (session === undefined) this.#retryAt = this.#options.now() + RETRY_MS;
+    if (session === undefined) this.#retryAt = this.#options.now() + NODE_SESSION_RETRY_MS;
     else {
       this.#session = session;
-      this.#goodUntil = sentAt + NODE_SESSION_LIFE_MS / 2;
+      this.#validUntil = sentAt + NODE_SESSION_TTL_MS / 2;
     }
   }
 
   #onFailed(_error: EngineError): void {
     this.#isOpening = false;
-    this.#retryAt = this.#options.now() + RETRY_MS;
+    this.#retryAt = this.#options.now() + NODE_SESSION_RETRY_MS;
   }
 
-  #drop(): void {
+  #reset(): void {
     this.#session = undefined;
     this.#next = 1;
     this.#acked = 0;
-    this.#stamps = [];
+    this.#ranges = [];
     this.#head = 0;
   }
 }

@@ -12,7 +12,7 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
   await assert.rejects(engine.put("early", ""), { code: "TIMEOUT", mayHaveApplied: true, isRetryable: false });
   await cluster.clock.advance(4_000);
 
-  const begun = cluster.clock.now().getTime();
+  const startedAt = cluster.clock.now().getTime();
   const calls = [
     () => engine.put("a", "2"),
     () => engine.increment("a"),
@@ -28,14 +28,14 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
   ];
   const unavailable = { code: "UNAVAILABLE", details: { reason: "noQuorum" }, mayHaveApplied: false, isRetryable: true };
   for (const call of calls) await assert.rejects(call, unavailable);
-  assert.ok(cluster.clock.now().getTime() - begun < 100);
+  assert.ok(cluster.clock.now().getTime() - startedAt < 100);
   assert.equal(await engine.count({ prefix: "a" }, { consistency: "eventual" }), 1);
   assert.equal((await engine.get("a", { consistency: "eventual", stalenessMsMax: 60_000 }))?.text(), "1");
 
-  const patient = engine.increment("a", 1, { timeoutMs: 60_000 });
+  const longTimeoutCall = engine.increment("a", 1, { timeoutMs: 60_000 });
   await cluster.clock.advance(1_000);
   await cluster.settle();
-  assert.equal(await patient, 2);
+  assert.equal(await longTimeoutCall, 2);
 
   // The next outage is timed from its own start, so a call waits through an election.
   await cluster.crash((await cluster.leader()).name);

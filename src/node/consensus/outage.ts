@@ -10,7 +10,7 @@ import { EngineError } from "../../errors.ts";
 import type { NodeStatus, ToNode } from "../context/boundary.ts";
 import { NOT_CAUGHT_UP } from "./reads.ts";
 
-export class Outage {
+export class QuorumOutage {
   #since: number | undefined;
   #hasCaughtUp = false;
 
@@ -21,18 +21,18 @@ export class Outage {
   }
 
   /** Returns the error to fail the call with immediately, or undefined if it may wait. */
-  refusal(call: ToNode, now: number): EngineError | undefined {
-    if (this.#since === undefined || now - this.#since <= patienceMs(call, this.#hasCaughtUp)) return undefined;
+  rejection(call: ToNode, now: number): EngineError | undefined {
+    if (this.#since === undefined || now - this.#since <= toleratedOutageMs(call, this.#hasCaughtUp)) return undefined;
     const message = `no quorum for ${Math.ceil(now - this.#since)} ms, which exceeds the call's timeout`;
-    const isEarly = !this.#hasCaughtUp && "consistency" in call && call.consistency === "eventual";
-    return new EngineError("UNAVAILABLE", isEarly ? `${message}. ${NOT_CAUGHT_UP}` : message, { reason: "noQuorum" });
+    const isCatchingUp = !this.#hasCaughtUp && "consistency" in call && call.consistency === "eventual";
+    return new EngineError("UNAVAILABLE", isCatchingUp ? `${message}. ${NOT_CAUGHT_UP}` : message, { reason: "noQuorum" });
   }
 }
 
 /** Returns the longest outage during which the call is still admitted. */
-function patienceMs(call: ToNode, hasCaughtUp: boolean): number {
+function toleratedOutageMs(call: ToNode, hasCaughtUp: boolean): number {
   const { kind } = call;
-  if (kind === "write" || kind === "members" || kind === "accounts" || kind === "moveLeader" || kind === "changeMember")
+  if (kind === "write" || kind === "members" || kind === "authInfo" || kind === "moveLeader" || kind === "changeMember")
     return call.timeoutMs;
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;

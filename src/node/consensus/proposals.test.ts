@@ -4,14 +4,14 @@ import { BATCH_PREFIX_BYTES, readBatchHeader, writeBatchHeader } from "../../cor
 import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import { foundingMeta } from "../members/founding.ts";
+import { createInitialBase } from "../members/founding.ts";
 import { decodeForward, decodeForwardAck, encodeForward, encodeForwardAck } from "../frames/peer-frames.ts";
 import { Proposals } from "./proposals.ts";
 
 const LEADER = "00000000000000aa";
 const FOLLOWER = "00000000000000bb";
 
-const member = (id: string): Parameters<typeof foundingMeta>[0][number] => ({
+const member = (id: string): Parameters<typeof createInitialBase>[0][number] => ({
   id,
   name: id,
   peerAddress: "",
@@ -21,8 +21,8 @@ const member = (id: string): Parameters<typeof foundingMeta>[0][number] => ({
 });
 
 /** Returns a sole-voter leader to which another member forwards batches. */
-function leading(uncommittedBytesMax?: number): Raft {
-  const raft = recovered([LEADER], uncommittedBytesMax);
+function createLeader(uncommittedBytesMax?: number): Raft {
+  const raft = createRaft([LEADER], uncommittedBytesMax);
   raft.advance(0, 0);
   persist(raft);
   assert.equal(raft.role, "leader");
@@ -30,8 +30,8 @@ function leading(uncommittedBytesMax?: number): Raft {
 }
 
 /** Returns a follower of the other member. */
-function following(): Raft {
-  const raft = recovered([LEADER, FOLLOWER]);
+function createFollower(): Raft {
+  const raft = createRaft([LEADER, FOLLOWER]);
   raft.step({
     kind: "Heartbeat",
     from: FOLLOWER,
@@ -46,8 +46,8 @@ function following(): Raft {
   return raft;
 }
 
-function recovered(ids: readonly string[], uncommittedBytesMax?: number): Raft {
-  const base = foundingMeta(ids.map(member));
+function createRaft(ids: readonly string[], uncommittedBytesMax?: number): Raft {
+  const base = createInitialBase(ids.map(member));
   return new Raft({
     id: LEADER,
     recovered: {
@@ -75,32 +75,32 @@ function persist(raft: Raft): void {
   }
 }
 
-interface Told {
+interface Recorded {
   /** The ordinals of the forwarded batches. */
   readonly forwards: number[];
   readonly acks: { readonly bootId: number; readonly next: number }[];
   readonly failures: EngineError[];
 }
 
-function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; readonly told: Told } {
-  const told: Told = { forwards: [], acks: [], failures: [] };
+function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; readonly recorded: Recorded } {
+  const recorded: Recorded = { forwards: [], acks: [], failures: [] };
   const proposals = new Proposals({
     memberId: () => LEADER,
     bootId: 1,
     resendMs: 500,
     isHeld: () => false,
-    isLed: () => true,
-    isCopyBehind: isCopyBehind ?? (() => false),
+    hasLeader: () => true,
+    isCheckpointLagging: isCopyBehind ?? (() => false),
     send: (_to, _lane, [frame, record]) => {
       const forwarded = record === undefined ? undefined : decodeForward(Buffer.concat([frame!, record]));
-      if (forwarded !== undefined) told.forwards.push(forwarded.ordinal);
+      if (forwarded !== undefined) recorded.forwards.push(forwarded.ordinal);
       const ack = decodeForwardAck(frame!);
-      if (ack !== undefined) told.acks.push({ bootId: ack.bootId, next: ack.next });
+      if (ack !== undefined) recorded.acks.push({ bootId: ack.bootId, next: ack.nextOrdinal });
       return true;
     },
-    fail: (_call, error) => told.failures.push(error),
+    fail: (_call, error) => recorded.failures.push(error),
   });
-  return { proposals, told };
+  return { proposals, recorded };
 }
 
 function forward(term: number, ordinal: number, bootId: number, bytes = 100, isUrgent = false): Uint8Array {
@@ -110,8 +110,8 @@ function forward(term: number, ordinal: number, bootId: number, bytes = 100, isU
 }
 
 test("a leader does not re-accept a batch from an earlier boot after one from a later boot", () => {
-  const raft = leading();
-  const { proposals, told } = create();
+  const raft = createLeader();
+  const { proposals, recorded } = create();
   const { term } = raft;
   // 1. The first boot forwards a batch. Its caller learns that it was applied, and the process
   //    exits.
@@ -127,14 +127,14 @@ test("a leader does not re-accept a batch from an earlier boot after one from a 
   proposals.onForward(FOLLOWER, forward(term, 2, 200), raft);
   proposals.poll(raft, 0);
   assert.equal(raft.lastIndex, applied + 2, "each batch of the later boot is in the log once");
-  assert.deepEqual(told.acks, [
+  assert.deepEqual(recorded.acks, [
     { bootId: 100, next: 2 },
     { bootId: 200, next: 3 },
   ]);
 });
 
 test("a leader accepts forwarded batches only in order and only for its own term", () => {
-  const raft = leading();
+  const raft = createLeader();
   const { proposals } = create();
   const { term, lastIndex } = raft;
   proposals.onForward(FOLLOWER, forward(term, 2, 100), raft);
@@ -149,7 +149,7 @@ test("a leader accepts forwarded batches only in order and only for its own term
 });
 
 test("a leader accepts the largest batch that any member may send, even if its own callers have a lower limit", () => {
-  const raft = leading();
+  const raft = createLeader();
   const { proposals } = create();
   const { lastIndex } = raft;
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 17 << 20), raft);
@@ -158,7 +158,7 @@ test("a leader accepts the largest batch that any member may send, even if its o
 });
 
 test("lost proposals are reproposed in order, however many there are", () => {
-  const raft = leading();
+  const raft = createLeader();
   const { proposals } = create();
   const count = 200_000;
   for (let call = 1; call <= count; call++)
@@ -170,8 +170,8 @@ test("lost proposals are reproposed in order, however many there are", () => {
 });
 
 test("the result of a batch forwarded twice does not imply that the leader received the batches in between", () => {
-  const raft = following();
-  const { proposals, told } = create();
+  const raft = createFollower();
+  const { proposals, recorded } = create();
   const add = (call: number): void =>
     proposals.add({ call, record: new Uint8Array(BATCH_PREFIX_BYTES), commands: 1, timeoutMs: 10_000, inSessions: true }, 0);
   add(1);
@@ -181,38 +181,38 @@ test("the result of a batch forwarded twice does not imply that the leader recei
   // after it are lost.
   proposals.onStateReplaced();
   proposals.poll(raft, 0);
-  assert.deepEqual(told.forwards, [1, 2, 3, 4]);
+  assert.deepEqual(recorded.forwards, [1, 2, 3, 4]);
   proposals.onApplied({ sequence: 1 }, new Uint8Array(0));
-  told.forwards.length = 0;
+  recorded.forwards.length = 0;
   proposals.poll(raft, 1_000);
   // The leader accepts batches only in order, so without batch 2 it would accept no later ones in
   // this term.
-  assert.ok(told.forwards.includes(2), `resent: ${told.forwards.join(", ")}`);
+  assert.ok(recorded.forwards.includes(2), `resent: ${recorded.forwards.join(", ")}`);
 });
 
 test("a timed-out write is known not to be applied only if it was never proposed", () => {
-  const raft = leading();
-  const { proposals, told } = create();
+  const raft = createLeader();
+  const { proposals, recorded } = create();
   proposals.add({ call: 1, record: new Uint8Array(BATCH_PREFIX_BYTES), commands: 1, timeoutMs: 10 }, 0);
   proposals.expire(10);
   proposals.add({ call: 2, record: new Uint8Array(BATCH_PREFIX_BYTES), commands: 1, timeoutMs: 10 }, 20);
   proposals.poll(raft, 20);
   proposals.expire(30);
   assert.deepEqual(
-    told.failures.map(({ code, mayHaveApplied }) => `${code} ${mayHaveApplied}`),
+    recorded.failures.map(({ code, mayHaveApplied }) => `${code} ${mayHaveApplied}`),
     ["TIMEOUT false", "TIMEOUT true"],
   );
 });
 
 /** Returns the origin of each batch after the given log index: "own 1" or "forwarded 1". */
-function proposed(raft: Raft, after: number): string[] {
+function proposedBatches(raft: Raft, after: number): string[] {
   return raft.entries(after + 1, raft.lastIndex, 1e9).map((entry) => {
     const { origin, sequence } = readBatchHeader(entryPayload(entry))!;
     return `${origin === LEADER ? "own" : "forwarded"} ${sequence}`;
   });
 }
 
-const own = (call: number, bytes = 100, isUrgent = false): Parameters<Proposals["add"]>[0] => ({
+const localWrite = (call: number, bytes = 100, isUrgent = false): Parameters<Proposals["add"]>[0] => ({
   call,
   record: new Uint8Array(BATCH_PREFIX_BYTES + bytes),
   commands: 1,
@@ -221,11 +221,11 @@ const own = (call: number, bytes = 100, isUrgent = false): Parameters<Proposals[
 });
 
 test("under backpressure, a leader alternates between its own callers and other members", () => {
-  const raft = leading(1);
+  const raft = createLeader(1);
   const { proposals } = create();
   const { lastIndex } = raft;
   for (let i = 1; i <= 3; i++) {
-    proposals.add(own(i), 0);
+    proposals.add(localWrite(i), 0);
     proposals.onForward(FOLLOWER, forward(raft.term, i, 100), raft);
   }
   // Raft accepts one entry at a time.
@@ -234,57 +234,57 @@ test("under backpressure, a leader alternates between its own callers and other 
     assert.equal(raft.lastIndex, lastIndex + 1 + now);
     persist(raft);
   }
-  assert.deepEqual(proposed(raft, lastIndex), ["own 1", "forwarded 1", "own 2", "forwarded 2", "own 3", "forwarded 3"]);
+  assert.deepEqual(proposedBatches(raft, lastIndex), ["own 1", "forwarded 1", "own 2", "forwarded 2", "own 3", "forwarded 3"]);
 });
 
 test("urgent writes are proposed first and do not wait for the record store", () => {
-  const raft = leading();
+  const raft = createLeader();
   let isBehind = true;
   const { proposals } = create(() => isBehind);
   const { lastIndex } = raft;
-  proposals.add(own(1), 0);
+  proposals.add(localWrite(1), 0);
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100), raft);
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
-  proposals.add(own(2, 100, true), 0);
+  proposals.add(localWrite(2, 100, true), 0);
   proposals.poll(raft, 0);
-  assert.deepEqual(proposed(raft, lastIndex), ["own 2", "forwarded 1"]);
+  assert.deepEqual(proposedBatches(raft, lastIndex), ["own 2", "forwarded 1"]);
   persist(raft);
   isBehind = false;
   proposals.poll(raft, 1);
-  assert.deepEqual(proposed(raft, lastIndex + 2).toSorted(), ["forwarded 1", "own 1"]);
+  assert.deepEqual(proposedBatches(raft, lastIndex + 2).toSorted(), ["forwarded 1", "own 1"]);
 });
 
 test("a member limits its unapplied forwarded bytes, but always forwards urgent writes", () => {
-  const raft = following();
-  const { proposals, told } = create();
-  for (let call = 1; call <= 10; call++) proposals.add(own(call, 3 << 20), 0);
+  const raft = createFollower();
+  const { proposals, recorded } = create();
+  for (let call = 1; call <= 10; call++) proposals.add(localWrite(call, 3 << 20), 0);
   proposals.poll(raft, 0);
-  assert.deepEqual(told.forwards, [1, 2, 3]);
-  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, next: 4 })[0]!);
+  assert.deepEqual(recorded.forwards, [1, 2, 3]);
+  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, nextOrdinal: 4 })[0]!);
   proposals.poll(raft, 1);
-  assert.equal(told.forwards.length, 3, "batches that the leader has received may still be queued there");
-  proposals.add(own(11, 100, true), 1);
+  assert.equal(recorded.forwards.length, 3, "batches that the leader has received may still be queued there");
+  proposals.add(localWrite(11, 100, true), 1);
   proposals.poll(raft, 2);
-  assert.equal(told.forwards.length, 4);
+  assert.equal(recorded.forwards.length, 4);
   proposals.onApplied({ sequence: 1 }, new Uint8Array(0));
   proposals.poll(raft, 3);
-  assert.equal(told.forwards.length, 5);
+  assert.equal(recorded.forwards.length, 5);
 });
 
 test("a leader with no capacity for another member's large writes still accepts its urgent ones", () => {
-  const raft = leading();
-  const { proposals, told } = create(() => true);
+  const raft = createLeader();
+  const { proposals, recorded } = create(() => true);
   const { lastIndex } = raft;
   // The other member's callers time out and write again, while the leader still holds the abandoned
   // batches.
   for (let ordinal = 1; ordinal <= 4; ordinal++) proposals.onForward(FOLLOWER, forward(raft.term, ordinal, 100, 3 << 20), raft);
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
   proposals.poll(raft, 0);
-  assert.deepEqual(proposed(raft, lastIndex), ["forwarded 1"]);
+  assert.deepEqual(proposedBatches(raft, lastIndex), ["forwarded 1"]);
   persist(raft);
   proposals.poll(raft, 1_000);
   assert.deepEqual(
-    told.acks.map(({ next }) => next),
+    recorded.acks.map(({ next }) => next),
     [4, 2],
     "the fourth large batch must be resent, and the urgent one was received",
   );

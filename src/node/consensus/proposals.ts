@@ -26,12 +26,12 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import type { CallId } from "../context/boundary.ts";
-import type { PendingCalls, TurnPart } from "../context/node-part.ts";
-import type { NodeSession, Stamp } from "./node-session.ts";
+import type { PendingCalls, PolledComponent } from "../context/node-part.ts";
+import type { NodeSession, SequenceRange } from "./node-session.ts";
 import type { Quota } from "../stored/quota.ts";
 import { decodeForwardAck, encodeForward } from "../frames/peer-frames.ts";
 import { FORWARDED_BYTES_MAX, ForwardedWrites } from "./forwarded-writes.ts";
-import { UrgentFirst } from "./urgent-first.ts";
+import { TwoPriorityQueue } from "./urgent-first.ts";
 import { WideWrites } from "./wide-writes.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 
@@ -50,12 +50,12 @@ interface Batch extends ResultDelivery {
   /** Position among the batches forwarded in that term, or 0 if proposed locally. */
   ordinal: number;
   /** The commands' sequence numbers in this node's session. */
-  stamp: Stamp | undefined;
+  sequenceRange: SequenceRange | undefined;
   /**
    * Whether the batch may already have been applied. If so, it keeps its sequence numbers, and a
    * failure reports the ambiguity to the caller.
    */
-  isAgain: boolean;
+  mayHaveApplied: boolean;
 }
 
 export interface ProposalsOptions {
@@ -69,7 +69,7 @@ export interface ProposalsOptions {
    */
   readonly pendingBytesMax?: number;
   /** Checks proposals against the available space. Default: unlimited. */
-  readonly space?: Pick<Quota, "shortOf" | "error" | "withoutGrowth" | "onProposed">;
+  readonly quota?: Pick<Quota, "checkSpace" | "error" | "withoutGrowth" | "onProposed">;
   /** Assigns sequence numbers to commands. Default: unnumbered. */
   readonly session?: NodeSession | undefined;
   /** Returns whether the state is holding back callers' writes (ReplicatedState.holdsCalls). */
@@ -78,11 +78,11 @@ export interface ProposalsOptions {
    * Returns whether the on-disk copy of the state lags so far that a leader stops proposing.
    * Default: never.
    */
-  isCopyBehind?(): boolean;
+  isCheckpointLagging?(): boolean;
   /** Returns whether the thread of a call has too many unread results. Default: it never has. */
-  isBehind?(call: CallId): boolean;
+  isCallerBehind?(call: CallId): boolean;
   /** Returns whether this node knows a leader. */
-  isLed(): boolean;
+  hasLeader(): boolean;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
   fail(call: CallId, error: EngineError): void;
 }
@@ -94,40 +94,40 @@ export interface ProposalsOptions {
 interface Lane {
   readonly isUrgent: boolean;
   /** The ordinal of the next batch. */
-  next: number;
+  nextOrdinal: number;
   /** Batches not yet acknowledged by the leader, in ordinal order. */
   sent: { readonly sequence: number; readonly ordinal: number }[];
 }
 
-const PENDING_BYTES_MAX = 256 << 20;
+const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;
 /**
  * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
  * much, so that other writes can neither expire leases nor lock out an administrator.
  */
-const RESERVED_BYTES = 4 << 20;
+const PROPOSAL_RESERVED_BYTES = 4 << 20;
 /**
  * Maximum batching delay. While a replication round is in flight, the leader accumulates writes for
  * the next, because a group costs about as much as a single write. The cap lets geographically
  * distant members pipeline several rounds.
  */
-const HELD_MS_MAX = 1;
-const NOTHING = new UrgentFirst<never>();
+const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
+const EMPTY_QUEUE = new TwoPriorityQueue<never>();
 
-export class Proposals implements TurnPart, PendingCalls {
+export class Proposals implements PolledComponent, PendingCalls {
   readonly #options: ProposalsOptions;
   /** Sequence numbers of the batches waiting to be proposed or forwarded. */
-  readonly #waiting = new UrgentFirst<number>();
-  readonly #wide = new WideWrites();
+  readonly #waiting = new TwoPriorityQueue<number>();
+  readonly #wideWrites = new WideWrites();
   readonly #batches = new Map<number, Batch>();
   readonly #calls = new Map<CallId, number>();
   /** Writes forwarded by other members while this node is leader. */
-  readonly #others: ForwardedWrites;
+  readonly #forwarded: ForwardedWrites;
   /** Alternates between local and forwarded writes. */
-  #isOthersTurn = false;
+  #isForwardedNext = false;
   /** The batches forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
-    { isUrgent: true, next: 1, sent: [] },
-    { isUrgent: false, next: 1, sent: [] },
+    { isUrgent: true, nextOrdinal: 1, sent: [] },
+    { isUrgent: false, nextOrdinal: 1, sent: [] },
   ];
   #forwardTerm = 0;
   #forwardTo: MemberId | undefined;
@@ -142,7 +142,7 @@ export class Proposals implements TurnPart, PendingCalls {
    * Set when a local caller writes. Internal writes need no session, because applying them twice is
    * harmless.
    */
-  #wantsSession = false;
+  #needsSession = false;
   /**
    * Nothing is forwarded until this node first catches up. Before that it has no session, so a
    * snapshot would hide the outcome of its writes.
@@ -151,7 +151,7 @@ export class Proposals implements TurnPart, PendingCalls {
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
-    this.#others = new ForwardedWrites(options);
+    this.#forwarded = new ForwardedWrites(options);
   }
 
   get pending(): number {
@@ -159,25 +159,25 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /** The number of writes that failed without a result from the log. The node adds those that it rejects without a quorum. */
-  failed = 0;
+  failedCount = 0;
 
   /** Returns whether nothing is queued, awaiting resend, or accepted on behalf of other members. */
   isIdle(): boolean {
-    return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#awaitsAck() && this.#others.isIdle();
+    return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#hasUnacked() && this.#forwarded.isIdle();
   }
 
   /** Returns whether any forwarded batch is still unacknowledged. */
-  #awaitsAck(): boolean {
+  #hasUnacked(): boolean {
     return this.#lanes[0].sent.length > 0 || this.#lanes[1].sent.length > 0;
   }
 
-  #laneOf({ isUrgent }: { readonly isUrgent: boolean }): Lane {
+  #getLane({ isUrgent }: { readonly isUrgent: boolean }): Lane {
     return this.#lanes[isUrgent ? 0 : 1];
   }
 
   /** The next time to resend an unacknowledged batch or release a delayed one. */
   deadline(): number {
-    return this.#wide.mayAdmit && this.#wide.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
+    return this.#wideWrites.mayAdmit && this.#wideWrites.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
   }
 
   add(
@@ -188,14 +188,15 @@ export class Proposals implements TurnPart, PendingCalls {
       readonly timeoutMs: number;
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
-      readonly isOfAccounts?: boolean | undefined;
+      readonly isAuthChange?: boolean | undefined;
       readonly isWide?: boolean | undefined;
       readonly isRelayed?: boolean | undefined;
     },
     now: number,
   ): void {
-    const { pendingBytesMax = PENDING_BYTES_MAX } = this.#options;
-    const reservedBytes = call.isOfAccounts === true ? 2 * RESERVED_BYTES : call.isUrgent === true ? RESERVED_BYTES : 0;
+    const { pendingBytesMax = PROPOSAL_PENDING_BYTES_DEFAULT } = this.#options;
+    const reservedBytes =
+      call.isAuthChange === true ? 2 * PROPOSAL_RESERVED_BYTES : call.isUrgent === true ? PROPOSAL_RESERVED_BYTES : 0;
     // Internal writes are exempt, because they are small and few.
     if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax + reservedBytes) {
       this.#options.fail(
@@ -208,7 +209,7 @@ export class Proposals implements TurnPart, PendingCalls {
       );
       return;
     }
-    if (call.call >= 0 && call.inSessions !== true) this.#wantsSession = true;
+    if (call.call >= 0 && call.inSessions !== true) this.#needsSession = true;
     const sequence = this.#nextSequence++;
     this.#pendingBytes += call.record.byteLength;
     this.#batches.set(sequence, {
@@ -222,36 +223,36 @@ export class Proposals implements TurnPart, PendingCalls {
       record: call.record,
       term: 0,
       ordinal: 0,
-      stamp: undefined,
-      isAgain: false,
+      sequenceRange: undefined,
+      mayHaveApplied: false,
       isUrgent: call.isUrgent === true,
       isWide: call.isWide === true,
       isRelayed: call.isRelayed === true,
     });
     this.#calls.set(call.call, sequence);
     const isHeldBack =
-      call.call >= 0 && call.isUrgent !== true && this.#wide.holdsBack(call.call, sequence, call.isWide === true);
+      call.call >= 0 && call.isUrgent !== true && this.#wideWrites.holdIfNeeded(call.call, sequence, call.isWide === true);
     if (!isHeldBack) this.#waiting.add(sequence, call.isUrgent === true);
   }
 
   /** Some batches wait until earlier wide ones have been applied. */
   get hasHeldBack(): boolean {
-    return this.#wide.hasHeldBack;
+    return this.#wideWrites.hasHeldBack;
   }
 
-  deliveryOf(header: { readonly sequence: number }): ResultDelivery | undefined {
+  getDelivery(header: { readonly sequence: number }): ResultDelivery | undefined {
     const batch = this.#batches.get(header.sequence);
-    if (batch?.isWide !== true || this.#wide.isGuaranteed(batch.call, header.sequence)) return batch;
+    if (batch?.isWide !== true || this.#wideWrites.isGuaranteed(batch.call, header.sequence)) return batch;
     return { isWide: false, isRelayed: batch.isRelayed };
   }
 
   cancel(call: CallId): void {
     const sequence = this.#calls.get(call);
-    if (sequence !== undefined) this.#forget(sequence);
+    if (sequence !== undefined) this.#remove(sequence);
   }
 
   /** Returns the call waiting for this batch's results, if any. */
-  callOf(header: { readonly origin: MemberId; readonly bootId: number; readonly sequence: number }): CallId | undefined {
+  findCall(header: { readonly origin: MemberId; readonly bootId: number; readonly sequence: number }): CallId | undefined {
     if (header.origin !== this.#options.memberId() || header.bootId !== this.#options.bootId) return undefined;
     return this.#batches.get(header.sequence)?.call;
   }
@@ -264,25 +265,25 @@ export class Proposals implements TurnPart, PendingCalls {
     const batch = this.#batches.get(header.sequence);
     // If the batch was forwarded twice in this term, the applied copy may be the first, which
     // implies nothing about the batches between the two.
-    if (batch !== undefined && batch.ordinal > 0 && batch.term === this.#forwardTerm && !batch.isAgain)
-      this.#release(this.#laneOf(batch), batch.ordinal);
+    if (batch !== undefined && batch.ordinal > 0 && batch.term === this.#forwardTerm && !batch.mayHaveApplied)
+      this.#acknowledge(this.#getLane(batch), batch.ordinal);
     const { session } = this.#options;
-    const isGone = batch?.stamp !== undefined && session!.isGone(batch.stamp, results);
-    if (isGone && !batch.isAgain) {
-      this.#unplace(batch);
+    const isSessionExpired = batch?.sequenceRange !== undefined && session!.isExpired(batch.sequenceRange, results);
+    if (isSessionExpired && !batch.mayHaveApplied) {
+      this.#markQueued(batch);
       batch.record = batch.record.slice();
-      session!.unstamp(batch.record, batch.stamp!);
-      batch.stamp = undefined;
-      this.#waiting.addAgain([header.sequence]);
+      session!.unassign(batch.record, batch.sequenceRange!);
+      batch.sequenceRange = undefined;
+      this.#waiting.requeue([header.sequence]);
       return true;
     }
-    if (batch?.isWide === true) this.#wide.onResult(batch.call, results.length);
-    this.#forget(header.sequence);
+    if (batch?.isWide === true) this.#wideWrites.onResult(batch.call, results.length);
+    this.#remove(header.sequence);
     return false;
   }
 
   /** Marks the batch as queued again, and no longer in any log. */
-  #unplace(batch: Batch): void {
+  #markQueued(batch: Batch): void {
     if (batch.ordinal > 0 && batch.term === this.#forwardTerm) this.#forwardBytes -= batch.record.byteLength;
     assert(this.#forwardBytes >= 0, "a forwarded batch is released once");
     batch.term = 0;
@@ -290,11 +291,11 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /** Records that the leader has received the lane's batches through this ordinal. */
-  #release({ sent }: Lane, ordinal: number): void {
-    let taken = 0;
-    while (taken < sent.length && sent[taken]!.ordinal <= ordinal) taken++;
-    if (taken > 0) sent.splice(0, taken);
-    if (!this.#awaitsAck()) this.#resendAt = Number.POSITIVE_INFINITY;
+  #acknowledge({ sent }: Lane, ordinal: number): void {
+    let acked = 0;
+    while (acked < sent.length && sent[acked]!.ordinal <= ordinal) acked++;
+    if (acked > 0) sent.splice(0, acked);
+    if (!this.#hasUnacked()) this.#resendAt = Number.POSITIVE_INFINITY;
   }
 
   /**
@@ -302,15 +303,15 @@ export class Proposals implements TurnPart, PendingCalls {
    * been seen can never be applied, so they are reproposed.
    */
   onTermApplied(term: number): void {
-    const again: number[] = [];
+    const retries: number[] = [];
     for (const [sequence, batch] of this.#batches) {
       if (batch.term === 0 || batch.term >= term) continue;
-      this.#unplace(batch);
+      this.#markQueued(batch);
       // Copy, because a socket or a pending disk write may still reference the old bytes.
       batch.record = batch.record.slice();
-      again.push(sequence);
+      retries.push(sequence);
     }
-    this.#waiting.addAgain(again);
+    this.#waiting.requeue(retries);
     if (this.#forwardTerm < term) this.#resetForwarding(0, undefined);
   }
 
@@ -319,14 +320,14 @@ export class Proposals implements TurnPart, PendingCalls {
    * proposed. Numbered batches are reproposed. The rest fail as possibly applied.
    */
   onStateReplaced(): void {
-    const again: number[] = [];
+    const retries: number[] = [];
     for (const [sequence, batch] of this.#batches) {
       if (batch.term === 0) continue;
-      if (batch.stamp !== undefined || batch.inSessions === true) {
-        this.#unplace(batch);
+      if (batch.sequenceRange !== undefined || batch.inSessions === true) {
+        this.#markQueued(batch);
         batch.record = batch.record.slice();
-        batch.isAgain = true;
-        again.push(sequence);
+        batch.mayHaveApplied = true;
+        retries.push(sequence);
         continue;
       }
       this.#fail(
@@ -339,21 +340,21 @@ export class Proposals implements TurnPart, PendingCalls {
         ),
       );
     }
-    this.#waiting.addAgain(again);
+    this.#waiting.requeue(retries);
   }
 
   /** Submits queued batches to Raft if this node is leader, and otherwise forwards them. */
   poll(raft: Raft, now: number): void {
-    if (this.#wide.hasHeldBack)
-      for (const sequence of this.#wide.admit((call) => this.#options.isBehind?.(call) === true))
+    if (this.#wideWrites.hasHeldBack)
+      for (const sequence of this.#wideWrites.admit((call) => this.#options.isCallerBehind?.(call) === true))
         this.#waiting.add(sequence, false);
     const isHeld = this.#options.isHeld();
     this.#heldUntil = Number.POSITIVE_INFINITY;
-    if (!isHeld && this.#waiting.length > 0 && this.#wantsSession && raft.leader !== undefined) {
-      this.#wantsSession = false;
+    if (!isHeld && this.#waiting.length > 0 && this.#needsSession && raft.leader !== undefined) {
+      this.#needsSession = false;
       this.#options.session?.prepare(now);
     }
-    if (!this.#others.isIdle()) this.#others.poll(raft, now);
+    if (!this.#forwarded.isIdle()) this.#forwarded.poll(raft, now);
     if (raft.role === "leader") this.#proposeAll(raft, now, isHeld);
     else if (!isHeld && raft.leader !== undefined) this.#forwardAll(raft, raft.leader, now);
     if (!isHeld && now >= this.#resendAt) this.#resend(raft, now);
@@ -366,23 +367,23 @@ export class Proposals implements TurnPart, PendingCalls {
    */
   #proposeAll(raft: Raft, now: number, isHeld: boolean): void {
     assert(raft.role === "leader", "only a leader proposes");
-    const others = this.#others.waiting;
-    const own = isHeld || this.#isGathering(raft, now) ? NOTHING : this.#waiting;
-    while (own.length + others.length > 0 && raft.proposalRefusal() === undefined) {
-      const isUrgent = own.hasUrgent || others.hasUrgent;
-      if (!isUrgent && this.#options.isCopyBehind?.() === true) break;
-      const isOthers = isUrgent ? !own.hasUrgent : own.length === 0 || (this.#isOthersTurn && others.length > 0);
-      if (!(isOthers ? this.#others.propose(raft) : this.#propose(own.first!, raft, now))) break;
-      if (!isOthers) own.removeFirst();
-      this.#isOthersTurn = !isOthers;
+    const forwarded = this.#forwarded.waiting;
+    const local = isHeld || this.#isBatching(raft, now) ? EMPTY_QUEUE : this.#waiting;
+    while (local.length + forwarded.length > 0 && raft.proposalRejection() === undefined) {
+      const isUrgent = local.hasUrgent || forwarded.hasUrgent;
+      if (!isUrgent && this.#options.isCheckpointLagging?.() === true) break;
+      const isForwarded = isUrgent ? !local.hasUrgent : local.length === 0 || (this.#isForwardedNext && forwarded.length > 0);
+      if (!(isForwarded ? this.#forwarded.propose(raft) : this.#propose(local.first!, raft, now))) break;
+      if (!isForwarded) local.removeFirst();
+      this.#isForwardedNext = !isForwarded;
     }
   }
 
   /** Returns whether local writes are being held for the next round. */
-  #isGathering(raft: Raft, now: number): boolean {
+  #isBatching(raft: Raft, now: number): boolean {
     if (this.#waiting.length === 0) return false;
-    if (raft.lastIndex > raft.commitIndex && now < this.#proposedAt + HELD_MS_MAX) {
-      this.#heldUntil = this.#proposedAt + HELD_MS_MAX;
+    if (raft.lastIndex > raft.commitIndex && now < this.#proposedAt + PROPOSAL_BATCH_DELAY_MS_MAX) {
+      this.#heldUntil = this.#proposedAt + PROPOSAL_BATCH_DELAY_MS_MAX;
       return true;
     }
     this.#proposedAt = now;
@@ -392,11 +393,11 @@ export class Proposals implements TurnPart, PendingCalls {
   /** Returns false if Raft accepts no more. The quota may also propose entries to free space. */
   #propose(sequence: number, raft: Raft, now: number): boolean {
     const batch = this.#batches.get(sequence);
-    if (batch === undefined || !this.#hasRoom(batch, sequence)) return true;
+    if (batch === undefined || !this.#admit(batch, sequence)) return true;
     this.#writeHeader(batch, sequence, now);
     const entry = raft.propose(batch.record, "command");
     if (entry === undefined) return false;
-    this.#options.space?.onProposed(entry.index, batch.record, batch.commands);
+    this.#options.quota?.onProposed(entry.index, batch.record, batch.commands);
     batch.term = entry.term;
     return true;
   }
@@ -409,11 +410,11 @@ export class Proposals implements TurnPart, PendingCalls {
       const sequence = this.#waiting.first!;
       this.#waiting.removeFirst();
       const batch = this.#batches.get(sequence);
-      if (batch === undefined || !this.#hasRoom(batch, sequence)) continue;
+      if (batch === undefined || !this.#admit(batch, sequence)) continue;
       this.#writeHeader(batch, sequence, now);
       batch.term = raft.term;
-      const lane = this.#laneOf(batch);
-      batch.ordinal = lane.next++;
+      const lane = this.#getLane(batch);
+      batch.ordinal = lane.nextOrdinal++;
       lane.sent.push({ sequence, ordinal: batch.ordinal });
       this.#forwardBytes += batch.record.byteLength;
       this.#options.send(leader, "bulk", encodeForward(batch));
@@ -426,15 +427,15 @@ export class Proposals implements TurnPart, PendingCalls {
    * batch was never proposed in a term that could still commit it, so the rejection truly has no
    * effect.
    */
-  #hasRoom(batch: Batch, sequence: number): boolean {
-    const { space } = this.#options;
-    const short = space?.shortOf(batch.record, batch.commands) ?? "none";
-    if (short === "none") return true;
+  #admit(batch: Batch, sequence: number): boolean {
+    const { quota } = this.#options;
+    const excess = quota?.checkSpace(batch.record, batch.commands) ?? "none";
+    if (excess === "none") return true;
     // A batch that may already have been applied is rejected through the log, the only place where
     // its original result is known.
-    const record = short === "some" || batch.isAgain ? space!.withoutGrowth(batch.record, batch.commands) : undefined;
+    const record = excess === "some" || batch.mayHaveApplied ? quota!.withoutGrowth(batch.record, batch.commands) : undefined;
     if (record === undefined) {
-      this.#fail(sequence, space!.error());
+      this.#fail(sequence, quota!.error());
       return false;
     }
     this.#pendingBytes += record.byteLength - batch.record.byteLength;
@@ -444,23 +445,23 @@ export class Proposals implements TurnPart, PendingCalls {
 
   #writeHeader(batch: Batch, sequence: number, now: number): void {
     const { memberId, bootId, session } = this.#options;
-    if (session !== undefined) this.#number(batch, session, now);
+    if (session !== undefined) this.#assignSequences(batch, session, now);
     writeBatchHeader(batch.record, { origin: memberId(), bootId, sequence, commands: batch.commands });
   }
 
-  #number(batch: Batch, session: NodeSession, now: number): void {
-    const { stamp } = batch;
+  #assignSequences(batch: Batch, session: NodeSession, now: number): void {
+    const { sequenceRange } = batch;
     // The session has expired and the batch was never applied, so renumber it.
-    if (stamp !== undefined && !batch.isAgain && !session.holds(stamp)) {
-      session.unstamp(batch.record, stamp);
-      batch.stamp = undefined;
+    if (sequenceRange !== undefined && !batch.mayHaveApplied && !session.isCurrent(sequenceRange)) {
+      session.unassign(batch.record, sequenceRange);
+      batch.sequenceRange = undefined;
     }
-    if (batch.inSessions !== true) batch.stamp ??= session.stamp(batch.record, batch.commands, now);
+    if (batch.inSessions !== true) batch.sequenceRange ??= session.assign(batch.record, batch.commands, now);
   }
 
   /** Resends all unacknowledged batches in order. The leader ignores duplicates. */
   #resend(raft: Raft, now: number): void {
-    this.#resendAt = this.#awaitsAck() ? now + this.#options.resendMs : Number.POSITIVE_INFINITY;
+    this.#resendAt = this.#hasUnacked() ? now + this.#options.resendMs : Number.POSITIVE_INFINITY;
     const term = this.#forwardTerm;
     const leader = this.#forwardTo;
     if (term !== raft.term || raft.leader !== leader || leader === undefined) return;
@@ -482,36 +483,36 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /** Called when a peer connection is reestablished. Frames sent to the leader on the old one may be lost. */
-  onLinkUp(peer: MemberId, now: number): void {
-    if (peer === this.#forwardTo && this.#awaitsAck()) this.#resendAt = now;
+  onPeerConnected(peer: MemberId, now: number): void {
+    if (peer === this.#forwardTo && this.#hasUnacked()) this.#resendAt = now;
   }
 
   onForwardAck(frame: Uint8Array): void {
     const ack = decodeForwardAck(frame);
     if (ack === undefined || ack.term !== this.#forwardTerm || ack.bootId !== this.#options.bootId) return;
-    this.#release(this.#laneOf(ack), ack.next - 1);
+    this.#acknowledge(this.#getLane(ack), ack.nextOrdinal - 1);
   }
 
   /** Handles a batch forwarded by another member. */
   onForward(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    this.#others.take(from, frame, raft);
+    this.#forwarded.receive(from, frame, raft);
   }
 
   expire(now: number): number {
     let next = Number.POSITIVE_INFINITY;
     for (const [sequence, batch] of this.#batches) {
       if (batch.deadline <= now) {
-        const proposed = batch.term !== 0 || batch.isAgain;
-        const waitedFor = proposed ? "quorum" : this.#options.isLed() ? "queue" : "leader";
+        const wasProposed = batch.term !== 0 || batch.mayHaveApplied;
+        const waitedFor = wasProposed ? "quorum" : this.#options.hasLeader() ? "queue" : "leader";
         this.#fail(
           sequence,
           new EngineError(
             "TIMEOUT",
-            proposed
+            wasProposed
               ? `no response from a quorum within ${batch.timeoutMs} ms: the write may have been applied; read before retrying`
               : `no leader accepted the write within ${batch.timeoutMs} ms: nothing was changed`,
             { timeoutMs: batch.timeoutMs, waitedFor },
-            { mayHaveApplied: proposed },
+            { mayHaveApplied: wasProposed },
           ),
         );
       } else if (batch.deadline < next) next = batch.deadline;
@@ -521,35 +522,35 @@ export class Proposals implements TurnPart, PendingCalls {
     return next;
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
-    for (const [sequence, batch] of this.#batches) this.#fail(sequence, make(batch.term !== 0 || batch.isAgain));
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const [sequence, batch] of this.#batches) this.#fail(sequence, createError(batch.term !== 0 || batch.mayHaveApplied));
   }
 
   #fail(sequence: number, error: EngineError): void {
     const batch = this.#batches.get(sequence);
     assert(batch !== undefined, "a write fails at most once");
-    this.#forget(sequence);
-    this.failed += batch.commands;
+    this.#remove(sequence);
+    this.failedCount += batch.commands;
     this.#options.fail(batch.call, error);
   }
 
-  #forget(sequence: number): void {
+  #remove(sequence: number): void {
     const batch = this.#batches.get(sequence);
     if (batch === undefined) return;
-    this.#unplace(batch);
+    this.#markQueued(batch);
     this.#batches.delete(sequence);
     this.#calls.delete(batch.call);
-    this.#wide.forget(batch.call, sequence);
+    this.#wideWrites.remove(batch.call, sequence);
     this.#pendingBytes -= batch.record.byteLength;
     assert(this.#pendingBytes >= 0, "a batch releases no more bytes than it reserved");
-    if (batch.stamp !== undefined) this.#options.session!.settle(batch.stamp);
+    if (batch.sequenceRange !== undefined) this.#options.session!.settle(batch.sequenceRange);
   }
 
   #resetForwarding(term: number, to: MemberId | undefined): void {
     this.#forwardTerm = term;
     this.#forwardTo = to;
     for (const lane of this.#lanes) {
-      lane.next = 1;
+      lane.nextOrdinal = 1;
       lane.sent = [];
     }
     this.#forwardBytes = 0;

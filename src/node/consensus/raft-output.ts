@@ -10,11 +10,11 @@ import type { LostTail, Ready, Vote } from "../../core/raft/ready.ts";
 import { asEngineError } from "../../errors.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 import type { Reads } from "./reads.ts";
 import type { Snapshots } from "../stored/snapshots.ts";
 
-const URGENT: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
+const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "RequestVote",
   "RequestVoteReply",
   "Heartbeat",
@@ -26,38 +26,38 @@ const URGENT: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
 ]);
 
 /** Threshold for logging a slow sync, which also limits the warnings to one per second. */
-const SLOW_SYNC_MS = 1_000;
+const SLOW_SYNC_WARNING_MS = 1_000;
 
 /**
  * The node does not sync on its own thread while any lease or key has less TTL remaining than this.
  * A renewal counts from the iteration that proposes it, so one stuck behind a stall would be too
  * late.
  */
-const LEASE_MS_MIN = 5_000;
+const INLINE_APPEND_TTL_MS_MIN = 5_000;
 
 /**
  * Fraction of the log's reserve that entries held back for a follower may occupy, usually half a
  * megabyte or more. If all disks fill up, the follower must still have space for them, or it could
  * never reach the deletions that follow.
  */
-const HELD_SHARE = 1 / 16;
+const HELD_ENTRIES_RESERVE_FRACTION = 1 / 16;
 
 /** A log write to report to Raft once it is durable. */
-interface Persisted {
+interface PersistedWrite {
   readonly vote: Vote | undefined;
   readonly last: { readonly index: number; readonly term: number } | undefined;
 }
 
-export class RaftOutput implements TurnPart {
+export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
   readonly #snapshots: Snapshots;
-  #persisted: Persisted[] = [];
+  #persisted: PersistedWrite[] = [];
   #persisting = 0;
   /** Submission times of the in-flight log writes, oldest first. Storage limits their number. */
-  #began: number[] = [];
+  #writeStartTimes: number[] = [];
   #heldMessages: Message[] = [];
-  #warnedOfMs = 0;
+  #lastWarnedSyncMs = 0;
 
   constructor({
     context,
@@ -75,11 +75,11 @@ export class RaftOutput implements TurnPart {
 
   /** Start time of the oldest in-flight write, or Infinity if there is none. */
   get writingSince(): number {
-    return this.#began[0] ?? Number.POSITIVE_INFINITY;
+    return this.#writeStartTimes[0] ?? Number.POSITIVE_INFINITY;
   }
 
   /** Reports to Raft the log writes that became durable since the last iteration. */
-  settle(raft: Raft): void {
+  reportPersisted(raft: Raft): void {
     if (this.#persisted.length === 0) return;
     for (const { vote, last } of this.#persisted.splice(0)) {
       if (vote !== undefined) raft.onVotePersisted(vote);
@@ -97,29 +97,29 @@ export class RaftOutput implements TurnPart {
 
   poll(raft: Raft, now: number): void {
     const { state, storage } = this.#context;
-    raft.boundHeld(storage.reserveBytes * HELD_SHARE);
+    raft.limitBatchBytes(storage.reserveBytes * HELD_ENTRIES_RESERVE_FRACTION);
     while (raft.hasReady()) {
       const ready = raft.takeReady();
       // Must precede any send. A response on another member may depend on the new commit index, and
       // a local lease read must not lag behind it.
-      state.onRaftMoved(raft);
+      state.onRaftAdvanced(raft);
       for (const message of ready.messages) this.#send(message);
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
-      if (!this.#persistAtOnce(ready, raft)) this.#persist(ready, now);
+      if (!this.#persistInline(ready, raft)) this.#persist(ready, now);
       for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
       for (const { to, from, through, bytesMax } of ready.logReads) {
         storage.read({ from, through, bytesMax }).then(
-          (entries) => this.#context.later(() => this.#context.raft?.onLogRead(to, from, entries)),
-          () => this.#context.later(() => this.#context.raft?.onLogRead(to, from, [])),
+          (entries) => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, entries)),
+          () => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, [])),
         );
       }
       for (const { to } of ready.snapshotSends) this.#snapshots.send(to, raft, now);
-      for (const lost of ready.lostTails) this.#warnOfLostTail(lost, raft);
+      for (const lostTail of ready.lostTails) this.#warnLostTail(lostTail, raft);
     }
   }
 
-  #warnOfLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
+  #warnLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
     const name = raft.configuration.members.find(({ id }) => id === member)?.name ?? member;
     const message = "member lost log entries that it had acknowledged; resending them. Check that its disk honors fsync";
     this.#context.post({ kind: "log", level: "warn", message, fields: { member: name, acknowledgedIndex } });
@@ -130,18 +130,18 @@ export class RaftOutput implements TurnPart {
    * and responds to their callers. With other members this is unsafe, because a stalled sync would
    * stop heartbeats.
    */
-  #persistAtOnce({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
-    if (!raft.isAlone || vote !== undefined || messagesAfterPersist.length > 0) return false;
+  #persistInline({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
+    if (!raft.isSoleMember || vote !== undefined || messagesAfterPersist.length > 0) return false;
     const { state, storage } = this.#context;
     // Nothing already durable may wait behind this sync. Callers would also be unable to read
     // shared memory.
     if (this.#persisting > 0 || this.#persisted.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
-    if ((state.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + LEASE_MS_MIN) return false;
-    if (storage.appendAtOnce?.(entries) !== true) return false;
+    if ((state.nextExpiry() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
+    if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });
-    this.#warnOfSlowSync();
+    this.#warnIfSyncSlow();
     return true;
   }
 
@@ -159,8 +159,8 @@ export class RaftOutput implements TurnPart {
     const entry = entries.at(-1);
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
     this.#persisting++;
-    this.#began.push(now);
-    assert(this.#began.length === this.#persisting, "each write in flight has a start time");
+    this.#writeStartTimes.push(now);
+    assert(this.#writeStartTimes.length === this.#persisting, "each write in flight has a start time");
     this.#context.storage.append({ vote, entries }).then(
       () => this.#onPersisted({ vote, last }, messages),
       // Raft assumes that these entries are being persisted. They are not, so this node can make no
@@ -174,9 +174,9 @@ export class RaftOutput implements TurnPart {
    * else is waiting for the disk, so an append usually costs a follower one iteration instead of
    * two.
    */
-  #onPersisted(persisted: Persisted, messages: readonly Message[]): void {
+  #onPersisted(persisted: PersistedWrite, messages: readonly Message[]): void {
     this.#persisting--;
-    this.#began.shift();
+    this.#writeStartTimes.shift();
     this.#persisted.push(persisted);
     try {
       for (const message of messages) this.#send(message);
@@ -184,15 +184,15 @@ export class RaftOutput implements TurnPart {
     } catch (error) {
       return this.#context.fail(asEngineError(error));
     }
-    this.#warnOfSlowSync();
+    this.#warnIfSyncSlow();
     if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#context.wake();
   }
 
   /** Warns once per slow sync, even if several writes shared it. */
-  #warnOfSlowSync(): void {
+  #warnIfSyncSlow(): void {
     const { syncMs } = this.#context.storage;
-    if (syncMs < SLOW_SYNC_MS || syncMs === this.#warnedOfMs) return;
-    this.#warnedOfMs = syncMs;
+    if (syncMs < SLOW_SYNC_WARNING_MS || syncMs === this.#lastWarnedSyncMs) return;
+    this.#lastWarnedSyncMs = syncMs;
     const fields = { syncMs: Math.round(syncMs) };
     this.#context.post({ kind: "log", level: "warn", message: "slow log sync", fields });
     this.#context.wake();
@@ -200,6 +200,6 @@ export class RaftOutput implements TurnPart {
 
   #send(message: Message): void {
     const frame = encodeRaftMessage(message);
-    this.#context.transport?.send(message.to, URGENT.has(message.kind) ? "urgent" : "bulk", frame);
+    this.#context.transport?.send(message.to, URGENT_KINDS.has(message.kind) ? "urgent" : "bulk", frame);
   }
 }

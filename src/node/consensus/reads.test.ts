@@ -4,8 +4,8 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { Reads } from "./reads.ts";
 
 test("held reads do not request a node iteration", () => {
-  const asked: number[] = [];
-  const raft = { leaseUntil: () => 0, requestRead: (id: number) => asked.push(id) } as unknown as Raft;
+  const requested: number[] = [];
+  const raft = { leaseUntil: () => 0, requestRead: (id: number) => requested.push(id) } as unknown as Raft;
   let isHeld = true;
   const reads = new Reads({
     applied: () => ({ index: 0, revision: 1 }),
@@ -20,5 +20,5 @@ test("held reads do not request a node iteration", () => {
   assert.equal(reads.deadline(raft), Number.POSITIVE_INFINITY, "a deadline in the past would cause a busy loop");
   isHeld = false;
   reads.poll(raft, 110);
-  assert.equal(asked.length, 1);
+  assert.equal(requested.length, 1);
 });

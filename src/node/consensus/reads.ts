@@ -9,7 +9,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import { ANY_STALENESS, type CallId, type Consistency } from "../context/boundary.ts";
-import type { PendingCalls, TurnPart } from "../context/node-part.ts";
+import type { PendingCalls, PolledComponent } from "../context/node-part.ts";
 import { EngineError } from "../../errors.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 
@@ -37,13 +37,13 @@ export interface ReadsOptions {
   wallNow(): number;
 }
 
-interface Group {
+interface ReadBatch {
   readonly reads: readonly PendingRead[];
   readonly at: number;
   readonly wallAt: number;
 }
 
-interface Fresh {
+interface Freshness {
   readonly at: number;
   readonly wallAt: number;
   readonly index: number;
@@ -53,34 +53,34 @@ export const NOT_CAUGHT_UP =
   "This member has not caught up since it started. To read its local state anyway, set stalenessMsMax: Infinity";
 
 /** Request ID of the startup read index. */
-const START_REQUEST = 1;
+const STARTUP_REQUEST_ID = 1;
 
-export class Reads implements TurnPart, PendingCalls {
+export class Reads implements PolledComponent, PendingCalls {
   readonly #options: ReadsOptions;
   /** New reads, and reads to retry. */
   #arrived: PendingRead[] = [];
   /** Reads waiting for their read index, by request ID. */
-  readonly #asked = new Map<number, Group>();
+  readonly #awaitingIndex = new Map<number, ReadBatch>();
   /** Reads waiting for this node to apply an index or revision. */
-  #applying: { readonly read: PendingRead; readonly index: number }[] = [];
+  #awaitingApply: { readonly read: PendingRead; readonly index: number }[] = [];
   readonly #cancelled = new Set<CallId>();
-  #nextRequest = START_REQUEST + 1;
+  #nextRequestId = STARTUP_REQUEST_ID + 1;
   /**
    * Everything committed by time `at` is at or below `index`. Both timestamps are from when the
    * read index was requested.
    */
-  #fresh: Fresh = { at: Number.NEGATIVE_INFINITY, wallAt: Number.NEGATIVE_INFINITY, index: 0 };
+  #freshness: Freshness = { at: Number.NEGATIVE_INFINITY, wallAt: Number.NEGATIVE_INFINITY, index: 0 };
   /** The first read index since startup. No earlier process has applied more. */
   #startIndex: number | undefined;
   #isStartRequested = false;
-  #askAt = 0;
+  #retryAt = 0;
   /**
    * Whether the state is holding back the reads in #arrived. Releasing them schedules an iteration
    * automatically.
    */
   #isHeld = false;
   readonly #retryMs: number;
-  #pending = 0;
+  #pendingCount = 0;
 
   constructor(options: ReadsOptions & { readonly retryMs: number }) {
     this.#options = options;
@@ -98,7 +98,7 @@ export class Reads implements TurnPart, PendingCalls {
 
   /** The next time to retry reads that found no leader. */
   deadline(raft: Raft): number {
-    return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartIndex(raft) ? this.#askAt : Number.POSITIVE_INFINITY;
+    return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartIndex(raft) ? this.#retryAt : Number.POSITIVE_INFINITY;
   }
 
   #needsStartIndex(raft: Raft): boolean {
@@ -106,12 +106,12 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   add(read: PendingRead): void {
-    this.#pending++;
+    this.#pendingCount++;
     this.#arrived.push(read);
   }
 
   cancel(call: CallId): void {
-    if (this.#pending > 0) this.#cancelled.add(call);
+    if (this.#pendingCount > 0) this.#cancelled.add(call);
   }
 
   /**
@@ -119,49 +119,49 @@ export class Reads implements TurnPart, PendingCalls {
    * arrived.
    */
   poll(raft: Raft, now: number): void {
-    if (this.#needsStartIndex(raft) && now >= this.#askAt) {
+    if (this.#needsStartIndex(raft) && now >= this.#retryAt) {
       this.#isStartRequested = true;
-      raft.requestRead(START_REQUEST);
+      raft.requestRead(STARTUP_REQUEST_ID);
     }
-    const held = this.#options.isHeld();
-    this.#isHeld = held;
+    const isHeld = this.#options.isHeld();
+    this.#isHeld = isHeld;
     const linearizable: PendingRead[] = [];
     const arrived = this.#arrived;
     this.#arrived = [];
     for (const read of arrived) {
-      if (read.consistency === "eventual" && this.#isFresh(read, raft, now)) this.#await(read, this.#freshIndex(read));
-      else if (held) this.#arrived.push(read);
+      if (read.consistency === "eventual" && this.#isFresh(read, raft, now)) this.#serveWhenApplied(read, this.#freshIndex(read));
+      else if (isHeld) this.#arrived.push(read);
       // The leader lease is valid, so the response must reflect everything committed as of now.
-      else if (read.consistency === "lease" && raft.leaseUntil() > now) this.#await(read, raft.commitIndex);
+      else if (read.consistency === "lease" && raft.leaseUntil() > now) this.#serveWhenApplied(read, raft.commitIndex);
       else linearizable.push(read);
     }
     if (linearizable.length === 0) return;
-    if (now < this.#askAt) {
+    if (now < this.#retryAt) {
       this.#arrived = linearizable;
       return;
     }
-    const id = this.#nextRequest++;
-    this.#asked.set(id, { reads: linearizable, at: now, wallAt: this.#options.wallNow() });
+    const id = this.#nextRequestId++;
+    this.#awaitingIndex.set(id, { reads: linearizable, at: now, wallAt: this.#options.wallNow() });
     raft.requestRead(id);
   }
 
   onReadState(state: { readonly requestId: number; readonly index: number | undefined }, now: number): void {
     this.#startIndex ??= state.index;
-    if (state.requestId === START_REQUEST) {
+    if (state.requestId === STARTUP_REQUEST_ID) {
       this.#isStartRequested = false;
-      if (state.index === undefined) this.#askAt = now + this.#retryMs;
+      if (state.index === undefined) this.#retryAt = now + this.#retryMs;
     }
-    const group = this.#asked.get(state.requestId);
-    if (group === undefined) return;
-    this.#asked.delete(state.requestId);
+    const batch = this.#awaitingIndex.get(state.requestId);
+    if (batch === undefined) return;
+    this.#awaitingIndex.delete(state.requestId);
     if (state.index === undefined) {
       // No leader could provide a read index. Retry the reads until their deadlines.
-      this.#arrived = this.#arrived.concat(group.reads);
-      this.#askAt = now + this.#retryMs;
+      this.#arrived = this.#arrived.concat(batch.reads);
+      this.#retryAt = now + this.#retryMs;
       return;
     }
-    if (group.at > this.#fresh.at) this.#fresh = { at: group.at, wallAt: group.wallAt, index: state.index };
-    for (const read of group.reads) this.#await(read, state.index);
+    if (batch.at > this.#freshness.at) this.#freshness = { at: batch.at, wallAt: batch.wallAt, index: state.index };
+    for (const read of batch.reads) this.#serveWhenApplied(read, state.index);
   }
 
   /**
@@ -174,45 +174,45 @@ export class Reads implements TurnPart, PendingCalls {
     if (stalenessMsMax === undefined) return this.#startIndex !== undefined;
     if (stalenessMsMax === ANY_STALENESS) return true;
     if (raft.leaseUntil() > now) {
-      this.#fresh = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
+      this.#freshness = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
       return true;
     }
-    return now - this.#fresh.at <= stalenessMsMax && this.#options.wallNow() - this.#fresh.wallAt <= stalenessMsMax;
+    return now - this.#freshness.at <= stalenessMsMax && this.#options.wallNow() - this.#freshness.wallAt <= stalenessMsMax;
   }
 
   #freshIndex({ stalenessMsMax }: PendingRead): number {
-    if (stalenessMsMax !== undefined) return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;
+    if (stalenessMsMax !== undefined) return stalenessMsMax === ANY_STALENESS ? 0 : this.#freshness.index;
     assert(this.#startIndex !== undefined, "an eventual read waits for the startup read index");
     return this.#startIndex;
   }
 
-  #await(read: PendingRead, index: number): void {
+  #serveWhenApplied(read: PendingRead, index: number): void {
     const applied = this.#options.applied();
     if (applied.index >= index && applied.revision >= read.minRevision) this.#serve(read);
-    else this.#applying.push({ read, index });
+    else this.#awaitingApply.push({ read, index });
   }
 
   /** Called when the state has changed. */
   onApplied(): void {
-    if (this.#applying.length === 0) return;
+    if (this.#awaitingApply.length === 0) return;
     const applied = this.#options.applied();
-    const waiting = this.#applying;
-    this.#applying = [];
-    for (const each of waiting) {
-      if (applied.index >= each.index && applied.revision >= each.read.minRevision) this.#serve(each.read);
-      else this.#applying.push(each);
+    const waiting = this.#awaitingApply;
+    this.#awaitingApply = [];
+    for (const waiter of waiting) {
+      if (applied.index >= waiter.index && applied.revision >= waiter.read.minRevision) this.#serve(waiter.read);
+      else this.#awaitingApply.push(waiter);
     }
   }
 
   #serve(read: PendingRead): void {
-    this.#pending--;
+    this.#pendingCount--;
     if (this.#cancelled.delete(read.call)) return;
     read.serve();
   }
 
   expire(now: number): number {
     let next = Number.POSITIVE_INFINITY;
-    if (this.#pending === 0) {
+    if (this.#pendingCount === 0) {
       this.#cancelled.clear();
       return next;
     }
@@ -221,26 +221,26 @@ export class Reads implements TurnPart, PendingCalls {
         next = Math.min(next, read.deadline);
         return true;
       }
-      this.#pending--;
-      if (!this.#cancelled.delete(read.call)) this.#options.fail(read.call, this.#timedOut(read, waitedFor));
+      this.#pendingCount--;
+      if (!this.#cancelled.delete(read.call)) this.#options.fail(read.call, this.#timeoutError(read, waitedFor));
       return false;
     };
     this.#arrived = this.#arrived.filter((read) => keep(read, "leader"));
-    for (const [id, group] of this.#asked) {
-      const reads = group.reads.filter((read) => keep(read, "quorum"));
-      if (reads.length === 0) this.#asked.delete(id);
-      else if (reads.length < group.reads.length) this.#asked.set(id, { ...group, reads });
+    for (const [id, batch] of this.#awaitingIndex) {
+      const reads = batch.reads.filter((read) => keep(read, "quorum"));
+      if (reads.length === 0) this.#awaitingIndex.delete(id);
+      else if (reads.length < batch.reads.length) this.#awaitingIndex.set(id, { ...batch, reads });
     }
-    this.#applying = this.#applying.filter(({ read }) => keep(read, "queue"));
+    this.#awaitingApply = this.#awaitingApply.filter(({ read }) => keep(read, "queue"));
     // All canceled reads that were still pending are now gone. The remaining IDs belong to reads
     // that were served before being canceled.
     this.#cancelled.clear();
-    if (this.#arrived.length > 0) next = Math.min(next, Math.max(now + 1, this.#askAt));
+    if (this.#arrived.length > 0) next = Math.min(next, Math.max(now + 1, this.#retryAt));
     return next;
   }
 
   /** `waitedFor` is "queue" if this node has not applied what the response must reflect. */
-  #timedOut(
+  #timeoutError(
     { minRevision, timeoutMs, consistency, stalenessMsMax }: PendingRead,
     waitedFor: "leader" | "quorum" | "queue",
   ): EngineError {
@@ -253,21 +253,21 @@ export class Reads implements TurnPart, PendingCalls {
           : revision < minRevision
             ? `this node did not reach revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
             : `this node did not apply the read index within ${timeoutMs} ms: its applied index is ${index}`;
-    const isEarly = consistency === "eventual" && stalenessMsMax === undefined && !this.hasCaughtUp;
-    return new EngineError("TIMEOUT", isEarly ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
+    const isCatchingUp = consistency === "eventual" && stalenessMsMax === undefined && !this.hasCaughtUp;
+    return new EngineError("TIMEOUT", isCatchingUp ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     const reads = [
       ...this.#arrived,
-      ...[...this.#asked.values()].flatMap((group) => group.reads),
-      ...this.#applying.map(({ read }) => read),
+      ...[...this.#awaitingIndex.values()].flatMap((batch) => batch.reads),
+      ...this.#awaitingApply.map(({ read }) => read),
     ];
     this.#arrived = [];
-    this.#asked.clear();
-    this.#applying = [];
-    this.#pending = 0;
-    for (const read of reads) if (!this.#cancelled.has(read.call)) this.#options.fail(read.call, make(false));
+    this.#awaitingIndex.clear();
+    this.#awaitingApply = [];
+    this.#pendingCount = 0;
+    for (const read of reads) if (!this.#cancelled.has(read.call)) this.#options.fail(read.call, createError(false));
     this.#cancelled.clear();
   }
 }

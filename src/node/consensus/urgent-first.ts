@@ -1,19 +1,19 @@
 import { assert } from "../../core/assert.ts";
 
 /** A two-priority queue: urgent elements come first, and each priority is FIFO. */
-export class UrgentFirst<T> {
+export class TwoPriorityQueue<T> {
   #elements: (T | undefined)[] = [];
   /** Index of the first element. */
   #head = 0;
   /** The number of urgent elements. */
-  #urgent = 0;
+  #urgentCount = 0;
 
   get length(): number {
     return this.#elements.length - this.#head;
   }
 
   get hasUrgent(): boolean {
-    return this.#urgent > 0;
+    return this.#urgentCount > 0;
   }
 
   get first(): T | undefined {
@@ -21,24 +21,24 @@ export class UrgentFirst<T> {
   }
 
   add(element: T, isUrgent: boolean): void {
-    if (isUrgent) this.#elements.splice(this.#head + this.#urgent++, 0, element);
+    if (isUrgent) this.#elements.splice(this.#head + this.#urgentCount++, 0, element);
     else this.#elements.push(element);
   }
 
   /** Requeues elements at the front. None of them counts as urgent. */
-  addAgain(elements: readonly T[]): void {
+  requeue(elements: readonly T[]): void {
     if (elements.length === 0) return;
     this.#elements = [...elements, ...this.#elements.slice(this.#head)];
     this.#head = 0;
-    this.#urgent = 0;
+    this.#urgentCount = 0;
   }
 
   /** Removes the first element. The queue must not be empty. */
   removeFirst(): void {
     assert(this.length > 0, "nothing is removed from an empty queue");
     this.#elements[this.#head++] = undefined;
-    if (this.#urgent > 0) this.#urgent--;
-    assert(this.#urgent <= this.length, "the urgent elements are a prefix of the queue");
+    if (this.#urgentCount > 0) this.#urgentCount--;
+    assert(this.#urgentCount <= this.length, "the urgent elements are a prefix of the queue");
     if (this.#head === this.#elements.length) {
       this.#elements.length = 0;
       this.#head = 0;
@@ -48,12 +48,12 @@ export class UrgentFirst<T> {
     }
   }
 
-  /** Keeps only the elements for which `isWanted` returns true. */
-  filter(isWanted: (element: T) => boolean): void {
-    const urgent = this.#elements.slice(this.#head, this.#head + this.#urgent).filter((element) => isWanted(element!));
-    const others = this.#elements.slice(this.#head + this.#urgent).filter((element) => isWanted(element!));
+  /** Keeps only the elements for which `predicate` returns true. */
+  filter(predicate: (element: T) => boolean): void {
+    const urgent = this.#elements.slice(this.#head, this.#head + this.#urgentCount).filter((element) => predicate(element!));
+    const others = this.#elements.slice(this.#head + this.#urgentCount).filter((element) => predicate(element!));
     this.#elements = urgent.concat(others);
     this.#head = 0;
-    this.#urgent = urgent.length;
+    this.#urgentCount = urgent.length;
   }
 }

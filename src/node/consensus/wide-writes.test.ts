@@ -4,13 +4,13 @@ import { WideWrites } from "./wide-writes.ts";
 
 test("the window of wide writes grows while their results are small, and one large result closes it", () => {
   const writes = new WideWrites();
-  for (let sequence = 1; sequence <= 2_000; sequence++) writes.holdsBack(sequence, sequence, true);
+  for (let sequence = 1; sequence <= 2_000; sequence++) writes.holdIfNeeded(sequence, sequence, true);
   const round = (resultBytes: number): number => {
     const admitted = writes.admit(() => false);
     assert.equal(admitted.filter((sequence) => writes.isGuaranteed(sequence, sequence)).length, 4);
     for (const sequence of admitted) {
       writes.onResult(sequence, resultBytes);
-      writes.forget(sequence, sequence);
+      writes.remove(sequence, sequence);
     }
     return admitted.length;
   };

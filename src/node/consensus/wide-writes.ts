@@ -7,13 +7,13 @@
 import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import type { CallId } from "../context/boundary.ts";
-import { ownerOf } from "../context/call-ids.ts";
+import { threadOfCall } from "../context/call-ids.ts";
 
 /**
  * This many writes per thread may have a result of the maximum size. The rest of the window is admitted
  * on the evidence of earlier small results, and is truncated if the thread falls far behind after all.
  */
-const GUARANTEED_MAX = 4;
+const WIDE_WRITES_GUARANTEED_MAX = 4;
 
 interface ThreadWrites {
   /** By sequence, in order. */
@@ -37,16 +37,16 @@ export class WideWrites {
   }
 
   /** Returns true if the batch must wait until admit() returns it. */
-  holdsBack(call: CallId, sequence: number, isWide: boolean): boolean {
-    const known = this.#threads.get(ownerOf(call));
-    if (!isWide && (known === undefined || known.heldBack.size === 0)) return false;
-    const thread = known ?? {
+  holdIfNeeded(call: CallId, sequence: number, isWide: boolean): boolean {
+    const existing = this.#threads.get(threadOfCall(call));
+    if (!isWide && (existing === undefined || existing.heldBack.size === 0)) return false;
+    const thread = existing ?? {
       heldBack: new Map(),
       inFlight: new Set(),
       guaranteed: new Set(),
-      window: new WideWindow(GUARANTEED_MAX),
+      window: new WideWindow(WIDE_WRITES_GUARANTEED_MAX),
     };
-    this.#threads.set(ownerOf(call), thread);
+    this.#threads.set(threadOfCall(call), thread);
     thread.heldBack.set(sequence, { call, isWide });
     return true;
   }
@@ -59,7 +59,7 @@ export class WideWrites {
       for (const [sequence, { call, isWide }] of heldBack) {
         if (isWide && (inFlight.size >= window.size || isBehind(call))) break;
         if (isWide) inFlight.add(sequence);
-        if (isWide && guaranteed.size < GUARANTEED_MAX) guaranteed.add(sequence);
+        if (isWide && guaranteed.size < WIDE_WRITES_GUARANTEED_MAX) guaranteed.add(sequence);
         heldBack.delete(sequence);
         admitted.push(sequence);
       }
@@ -69,22 +69,22 @@ export class WideWrites {
 
   /** Returns whether the batch is a wide one whose result must not be truncated. */
   isGuaranteed(call: CallId, sequence: number): boolean {
-    return this.#threads.get(ownerOf(call))?.guaranteed.has(sequence) === true;
+    return this.#threads.get(threadOfCall(call))?.guaranteed.has(sequence) === true;
   }
 
   onResult(call: CallId, bytes: number): void {
-    this.#threads.get(ownerOf(call))?.window.onResult(bytes);
+    this.#threads.get(threadOfCall(call))?.window.onResult(bytes);
   }
 
   /** The batch was applied or abandoned. */
-  forget(call: CallId, sequence: number): void {
-    const thread = this.#threads.get(ownerOf(call));
+  remove(call: CallId, sequence: number): void {
+    const thread = this.#threads.get(threadOfCall(call));
     if (thread === undefined) return;
     thread.heldBack.delete(sequence);
     thread.inFlight.delete(sequence);
     thread.guaranteed.delete(sequence);
     assert(thread.guaranteed.size <= thread.inFlight.size, "only a write in flight has a guaranteed result");
     this.mayAdmit = true;
-    if (thread.heldBack.size + thread.inFlight.size === 0) this.#threads.delete(ownerOf(call));
+    if (thread.heldBack.size + thread.inFlight.size === 0) this.#threads.delete(threadOfCall(call));
   }
 }

@@ -7,7 +7,7 @@
 import type { MessagePort } from "node:worker_threads";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
-import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import type { AuthChange } from "../../core/kv/accounts/account-change.ts";
 import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
@@ -16,10 +16,10 @@ import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { WireError } from "../../errors.ts";
 import type { BackupDescription } from "../../storage/backup/format.ts";
-import type { CallTimes } from "../../core/time-histogram.ts";
+import type { LatencyCounts } from "../../core/time-histogram.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import type { PeerTraffic } from "../../transport/transport.ts";
-import type { AccountLimit } from "../../core/kv/accounts/account-limits.ts";
+import type { UsageLimit } from "../../core/kv/accounts/account-limits.ts";
 
 export type Consistency = "linearizable" | "lease" | "eventual";
 
@@ -45,7 +45,7 @@ export type ToNode =
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
       /** An administrator's change to users and roles. The batch stays in order but has reserved capacity. */
-      readonly isOfAccounts?: boolean | undefined;
+      readonly isAuthChange?: boolean | undefined;
       /** The batch has a wide command (core/kv/commands/wide-commands.ts). */
       readonly isWide?: boolean | undefined;
       /** The results go to a remote client, which reads their omitted values at its own pace. */
@@ -137,7 +137,7 @@ export type ToNode =
   | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
   | { readonly kind: "watchProgress"; readonly watch: CallId }
   /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
-  | { readonly kind: "taken"; readonly reader: CallId; readonly bytes: number }
+  | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
   /**
    * Cancels whatever the caller started under this ID. A call gets no response, and a write not yet
    * proposed is dropped. A watch, backup, lease keep-alive or range pin ends.
@@ -147,7 +147,7 @@ export type ToNode =
   /** Sets the client addresses that this member advertises. No response. */
   | { readonly kind: "announce"; readonly clientAddresses: readonly string[] }
   /** Sets the certificates for future peer connections. No response. */
-  | { readonly kind: "renewLinks"; readonly tls: TlsConfig }
+  | { readonly kind: "reloadPeerTls"; readonly tls: TlsConfig }
   /** Reports this process's certificate status, for inclusion in inspections. No response. */
   | {
       readonly kind: "certificates";
@@ -184,7 +184,7 @@ export type ToNode =
    * data/application-pulse.ts for `pulse`.
    */
   | {
-      readonly kind: "keep";
+      readonly kind: "keepAlive";
       readonly call: CallId;
       readonly lease: string;
       readonly ttlMs: number;
@@ -197,17 +197,17 @@ export type ToNode =
       readonly caller?: Caller | undefined;
     }
   /** Subscribes to the auth store: a full copy, then every change until the call is canceled. */
-  | { readonly kind: "followAccounts"; readonly call: CallId }
+  | { readonly kind: "subscribeAuth"; readonly call: CallId }
   /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
-  | { readonly kind: "accounts"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
+  | { readonly kind: "authInfo"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
   /** Looks up the authors of these revisions, as far as this node has applied them. */
   | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
-  /** Inspects the node. Per-user and per-prefix limits are included only with `limitsOf`. */
+  /** Inspects the node. Per-user and per-prefix limits are included only with `limitsFor`. */
   | {
       readonly kind: "inspect";
       readonly call: CallId;
       readonly timeoutMs: number;
-      readonly limitsOf?: "all" | { readonly user: string } | undefined;
+      readonly limitsFor?: "all" | { readonly user: string } | undefined;
     }
   /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
@@ -226,14 +226,14 @@ export type ToNode =
  * has caught up they cannot prove that auth is disabled. "all": auth was enabled when this member
  * last knew. "data": the member is new and knows nothing yet.
  */
-export type AccountsDoubt = "all" | "data" | "none";
+export type AuthStaleness = "all" | "data" | "none";
 
 /** Updates sent to each thread that subscribes to the auth store. */
-export type AccountsNews =
+export type AuthUpdate =
   /** `texts` come from Accounts.copy() and replace the thread's entire copy. */
-  | { readonly kind: "copy"; readonly texts: readonly string[]; readonly doubt: AccountsDoubt }
+  | { readonly kind: "copy"; readonly texts: readonly string[]; readonly staleness: AuthStaleness }
   /** `ageMs` is the time since the change was proposed. */
-  | { readonly kind: "change"; readonly change: AccountChange; readonly caller: Caller | undefined; readonly ageMs: number }
+  | { readonly kind: "change"; readonly change: AuthChange; readonly caller: Caller | undefined; readonly ageMs: number }
   | { readonly kind: "caughtUp" };
 
 export interface MembersState {
@@ -245,7 +245,7 @@ export interface MembersState {
 }
 
 /** Watch events, as sent by the node. */
-export type Watched = FromNode & { readonly kind: "watched" };
+export type WatchUpdate = FromNode & { readonly kind: "watchUpdate" };
 
 export type NodePhase = "locking" | "replaying" | "loading" | "joining" | "catchingUp";
 
@@ -285,8 +285,8 @@ export interface NodeStatus {
    * One message per unreachable peer, for example "n2 at 10.0.0.2:2380: nobody listens there
    * (ECONNREFUSED)".
    */
-  readonly linkProblems: readonly string[];
-  /** The members that `linkProblems` describes. */
+  readonly peerProblems: readonly string[];
+  /** The members that `peerProblems` describes. */
   readonly unreachableMembers?: readonly string[];
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
@@ -319,7 +319,7 @@ export interface NodeInspection {
   /** One entry per peer to which this member maintains a connection. */
   readonly peers: readonly PeerTraffic[];
   /** Undefined if there is no disk. */
-  readonly diskTimes: { readonly sync: CallTimes; readonly commit: CallTimes } | undefined;
+  readonly diskTimes: { readonly sync: LatencyCounts; readonly commit: LatencyCounts } | undefined;
   readonly certificates: readonly CertificateStatus[];
   /** Set if auth is enabled but the peer port also admits non-members. */
   readonly peerPortWarning: string | undefined;
@@ -334,20 +334,20 @@ export interface NodeInspection {
  * One member's usage counters for a limit. Operations are counted since the limit was set or the
  * member started.
  */
-export interface LimitUse {
+export interface LimitUsage {
   readonly watches: number;
   readonly operations: number;
-  readonly refusedOperations: number;
+  readonly rejectedOperations: number;
 }
 
-export interface LimitInspection extends AccountLimit {
+export interface LimitInspection extends UsageLimit {
   /** Both are undefined if the limit covers neither, or while they are being counted. */
   readonly keys: number | undefined;
   readonly bytes: number | undefined;
   /** Each is present only if its limit is set. */
   readonly held?: { readonly leases?: number; readonly sessions?: number };
   /** Filled in by the caller's thread, since the node does not know it. */
-  readonly use?: LimitUse;
+  readonly usage?: LimitUsage;
 }
 
 /** One member's view of the cluster's feature level. */
@@ -397,9 +397,9 @@ export type FromNode =
       readonly fields: Readonly<Record<string, string | number | boolean>>;
     }
   | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
-  | { readonly kind: "answers"; readonly call: CallId; readonly answers: Uint8Array }
-  /** `leftOut` holds the packed reads that were not served and must be resubmitted. */
-  | { readonly kind: "read"; readonly call: CallId; readonly answers: Uint8Array; readonly leftOut?: Uint8Array }
+  | { readonly kind: "queryResults"; readonly call: CallId; readonly results: Uint8Array }
+  /** `omitted` holds the packed reads that were not served and must be resubmitted. */
+  | { readonly kind: "read"; readonly call: CallId; readonly results: Uint8Array; readonly omitted?: Uint8Array }
   | {
       readonly kind: "range";
       readonly call: CallId;
@@ -410,9 +410,9 @@ export type FromNode =
       readonly revision: number;
     }
   | { readonly kind: "members"; readonly call: CallId; readonly members: MembersState }
-  | { readonly kind: "accountsNews"; readonly call: CallId; readonly news: AccountsNews }
+  | { readonly kind: "authUpdate"; readonly call: CallId; readonly update: AuthUpdate }
   | {
-      readonly kind: "accounts";
+      readonly kind: "authInfo";
       readonly call: CallId;
       readonly isEnabled: boolean;
       readonly revision: number;
@@ -422,7 +422,7 @@ export type FromNode =
   /** A name is empty if the author is not a user or is no longer known. */
   | { readonly kind: "authors"; readonly call: CallId; readonly authors: readonly string[] }
   /** The "moveLeader" transfer has completed. */
-  | { readonly kind: "moved"; readonly call: CallId }
+  | { readonly kind: "leaderMoved"; readonly call: CallId }
   /** The "changeMember" change has taken effect. */
   | { readonly kind: "memberChanged"; readonly call: CallId }
   /** Ordered by expiry, earliest first. */
@@ -431,7 +431,7 @@ export type FromNode =
       readonly kind: "lease";
       readonly call: CallId;
       /** Keys are included only on request, packed as described in reads/lease-reads.ts. */
-      readonly found:
+      readonly info:
         | { readonly ttlMs: number; readonly remainingMs: number; readonly keys: Uint8Array; readonly count: number }
         | undefined;
     }
@@ -455,11 +455,11 @@ export type FromNode =
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
-  | { readonly kind: "watching"; readonly call: CallId; readonly revision: number }
+  | { readonly kind: "watchCreated"; readonly call: CallId; readonly revision: number }
   | {
-      readonly kind: "watched";
+      readonly kind: "watchUpdate";
       readonly call: CallId;
-      readonly what: "events" | "progress" | "reset" | "ended";
+      readonly type: "events" | "progress" | "reset" | "ended";
       readonly revision: number;
       readonly bytes: Uint8Array;
       readonly count: number;
@@ -486,16 +486,16 @@ export const SHARED_WALL_OFFSET = 3;
 /** 1 while eventual reads may be served from shared memory. */
 export const SHARED_OPEN = 4;
 /** Version of the node's auth store. Incremented before any later revision becomes readable. */
-export const SHARED_ACCOUNTS_VERSION = 5;
+export const SHARED_AUTH_VERSION = 5;
 /** 1 while the node leads a single-member cluster. Cleared before anything is sent to another member. */
-export const SHARED_ALONE = 6;
+export const SHARED_SINGLE_MEMBER = 6;
 
 /** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {
   post(messages: readonly ToNode[]): void;
   onMessages(receive: (messages: readonly FromNode[]) => void): void;
   /** Calls back once when the node's thread exits, including after a clean close. */
-  onGone(gone: (reason: string | undefined) => void): void;
+  onExit(listener: (reason: string | undefined) => void): void;
   ref(): void;
   unref(): void;
   /** Terminates the thread unconditionally. */

@@ -8,14 +8,14 @@ import type { CallId } from "./boundary.ts";
  * IDs per thread, starting at this value times the thread's number. At a million batches per second
  * they last half a year.
  */
-export const ATTACHMENT_IDS: number = 2 ** 44;
+export const CALL_IDS_PER_THREAD: number = 2 ** 44;
 
 /**
  * Returns the number of the thread that owns an ID, 0 being the thread that opened the node. The
  * node's own IDs are negative and belong to no thread.
  */
-export function ownerOf(id: CallId): number {
-  return id < ATTACHMENT_IDS ? 0 : Math.floor(id / ATTACHMENT_IDS);
+export function threadOfCall(id: CallId): number {
+  return id < CALL_IDS_PER_THREAD ? 0 : Math.floor(id / CALL_IDS_PER_THREAD);
 }
 
 /** Maximum number of threads attached to a node, in addition to the one that opened it. */

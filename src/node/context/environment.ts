@@ -33,17 +33,17 @@ export interface Environment {
   /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
   /** Called at the end of each iteration. */
-  readonly onTurn?: (() => void) | undefined;
+  readonly onIteration?: (() => void) | undefined;
   /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */
   openStateMachine?(): Promise<StateMachine>;
   /**
    * Gives the environment's owner read-only access to the node's internals, for checks between
    * iterations.
    */
-  observe?(look: () => NodeInside): void;
+  observe?(getInternals: () => NodeInternals): void;
 }
 
-export interface NodeInside {
+export interface NodeInternals {
   /** Undefined before bootstrap and after the node has stopped. */
   readonly raft: Raft | undefined;
   /** Undefined if the node has a custom state machine. */

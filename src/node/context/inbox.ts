@@ -7,7 +7,7 @@ import type { Lane } from "../../transport/transport.ts";
 import type { ToNode } from "./boundary.ts";
 
 /** Maximum number of frames, and of calls, per iteration. */
-const TURN_INPUTS_MAX = 10_000;
+const ITERATION_INPUTS_MAX = 10_000;
 
 export interface PeerFrame {
   readonly from: MemberId;
@@ -25,8 +25,8 @@ export class Inbox {
    * This iteration's calls and how many have been served, so that the rest can still get a response
    * if it aborts.
    */
-  #turnCalls: readonly ToNode[] = [];
-  #turnCallsTaken = 0;
+  #currentCalls: readonly ToNode[] = [];
+  #nextCallIndex = 0;
 
   addFrame(frame: PeerFrame): void {
     this.#frames.push(frame);
@@ -43,17 +43,17 @@ export class Inbox {
 
   /** Takes this iteration's share and returns its frames. Calls are consumed individually with nextCall(). */
   gather(): readonly PeerFrame[] {
-    const calls = this.#calls.length > TURN_INPUTS_MAX ? this.#calls.splice(0, TURN_INPUTS_MAX) : this.#calls;
+    const calls = this.#calls.length > ITERATION_INPUTS_MAX ? this.#calls.splice(0, ITERATION_INPUTS_MAX) : this.#calls;
     if (calls === this.#calls) this.#calls = [];
-    this.#turnCalls = calls;
-    this.#turnCallsTaken = 0;
-    const frames = this.#frames.length > TURN_INPUTS_MAX ? this.#frames.splice(0, TURN_INPUTS_MAX) : this.#frames;
+    this.#currentCalls = calls;
+    this.#nextCallIndex = 0;
+    const frames = this.#frames.length > ITERATION_INPUTS_MAX ? this.#frames.splice(0, ITERATION_INPUTS_MAX) : this.#frames;
     if (frames === this.#frames) this.#frames = [];
     return frames;
   }
 
   /** Returns this iteration's next call, or undefined after the last. */
   nextCall(): ToNode | undefined {
-    return this.#turnCalls[this.#turnCallsTaken++];
+    return this.#currentCalls[this.#nextCallIndex++];
   }
 }

@@ -1,7 +1,7 @@
 /** A write that a node or a client makes on its own behalf, such as a lease renewal. */
 import type { EngineError } from "../../errors.ts";
 
-export interface OwnWrite {
+export interface InternalWrite {
   /** A command batch with space reserved for its headers. */
   readonly record: Uint8Array;
   readonly commands: number;

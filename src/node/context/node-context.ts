@@ -14,7 +14,7 @@ import type { Environment } from "./environment.ts";
 import type { NodeOptions } from "./node-options.ts";
 import type { ReplicatedState } from "./replicated-state.ts";
 
-export type LifePhase = "open" | "closing" | "failed" | "closed";
+export type LifecyclePhase = "open" | "closing" | "failed" | "closed";
 
 export interface NodeContext {
   readonly environment: Environment;
@@ -23,7 +23,7 @@ export interface NodeContext {
   readonly state: ReplicatedState;
   readonly bootId: number;
   readonly identity: Identity;
-  readonly phase: LifePhase;
+  readonly phase: LifecyclePhase;
   /** The cause of the "failed" phase. */
   readonly failure: EngineError | undefined;
   /** Undefined before bootstrap and after the node has stopped. */
@@ -37,7 +37,7 @@ export interface NodeContext {
   /** Schedules an iteration. */
   readonly wake: () => void;
   /** Runs a function in the next iteration. For events that occur between iterations. */
-  readonly later: (run: () => void) => void;
+  readonly defer: (callback: () => void) => void;
   /** Stops the node, but not the process, and reports the error. */
   readonly fail: (error: EngineError) => void;
 }
@@ -60,9 +60,9 @@ export interface Identity {
    * configuration but does not know whether all others have. A "joining" node is not yet a member
    * and does not know its cluster. An "active" member participates normally.
    */
-  readonly phase: "founding" | "pending" | "joining" | "active";
+  readonly phase: "bootstrapping" | "pending" | "joining" | "active";
   /** The initial configuration, once known. */
-  readonly founding: SnapshotMeta | undefined;
+  readonly initialBase: SnapshotMeta | undefined;
   /** What the log replicates: a custom state machine, or the key-value store if undefined. */
   readonly state?: "user" | undefined;
   /**
@@ -71,18 +71,18 @@ export interface Identity {
    */
   readonly joinedIndex?: number | undefined;
   /**
-   * The peer address that this member last advertised. `isGiven` is whether it came from the
-   * options, and `isOwn` whether it was a local IP address. The configuration may list a different
+   * The peer address that this member last advertised. `isConfigured` is whether it came from the
+   * options, and `isLocal` whether it was a local IP address. The configuration may list a different
    * one, such as a name from the bootstrap list or an address set by an operator.
    */
-  readonly advertised?: { readonly address: string; readonly isGiven: boolean; readonly isOwn: boolean } | undefined;
+  readonly advertised?: { readonly address: string; readonly isConfigured: boolean; readonly isLocal: boolean } | undefined;
   /**
    * If this member was removed, the addresses of the remaining members, which it contacts to
    * rejoin. Otherwise undefined.
    */
   readonly removedFrom?: readonly string[] | undefined;
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
-  readonly hasWrongData?: true | undefined;
+  readonly isDiverged?: true | undefined;
   /**
    * Auth was enabled when this member last knew, so after a restart it serves no clients until it
    * has caught up.

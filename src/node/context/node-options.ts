@@ -1,14 +1,14 @@
 /** Node options: validated, with defaults applied, and plain data that can be sent to another thread. */
 import type { Consistency } from "./boundary.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
-import type { LinkSecurity } from "../../transport/peer-tls.ts";
+import type { PeerSecurity } from "../../transport/peer-tls.ts";
 
 export interface PeerListener {
   readonly listen: string;
   readonly advertise: string;
   /** False if no advertised address was configured, in which case it is the listen address. */
   readonly isAdvertised: boolean;
-  readonly tls: LinkSecurity | undefined;
+  readonly tls: PeerSecurity | undefined;
 }
 
 export interface NodeOptions {
@@ -43,7 +43,7 @@ export interface NodeOptions {
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly consistency: Consistency;
-  /** History retention while this node is leader. See HistoryRules. */
+  /** History retention while this node is leader. See RetentionPolicy. */
   readonly historyMs: number;
   readonly historyRevisionsMin: number;
   readonly historyRevisionsMax: number;
@@ -63,7 +63,7 @@ export interface NodeOptions {
   readonly requestBytesMax: number;
   readonly watchersMax: number;
   /** Maximum size of one entry's results. Default: ANSWER_BYTES_MAX. */
-  readonly answerBytesMax?: number;
+  readonly responseBytesMax?: number;
   /**
    * A new snapshot is taken once the log after the last one exceeds both this size and that
    * snapshot's size.
@@ -74,14 +74,14 @@ export interface NodeOptions {
    * Maximum records applied, and read, per iteration regardless of remaining time. Simulations need
    * it because virtual time does not advance within an iteration.
    */
-  readonly turnRecordsMax?: number;
+  readonly iterationRecordsMax?: number;
   /** Interval between divergence checks. Simulations cannot wait ten minutes. */
-  readonly dataCheckMs?: number;
+  readonly corruptionCheckMs?: number;
   /**
    * Revisions with up to this many events are delivered to watches unfragmented. Simulations lower
    * it because their revisions are small.
    */
-  readonly watchPartEvents?: number;
+  readonly watchFragmentEvents?: number;
   /**
    * Where the key-value data is stored: the built-in record store, a module's record store, or
    * memory with snapshots.

@@ -11,20 +11,20 @@ import type { CallId } from "./boundary.ts";
 export type FrameHandlers = Readonly<Record<number, (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void>>;
 
 /** A component implements only the methods that it needs. */
-export interface NodePart extends Partial<TurnPart>, Partial<PendingCalls> {
+export interface NodeComponent extends Partial<PolledComponent>, Partial<PendingCalls> {
   /** Stops the component's timers and background work. May be called twice. */
   stop?(): void;
 }
 
-export function hasTurn(part: NodePart): part is TurnPart {
-  return part.poll !== undefined;
+export function isPolled(component: NodeComponent): component is PolledComponent {
+  return component.poll !== undefined;
 }
 
 /**
  * A component that runs in each iteration. It is polled only while Raft is running, from bootstrap
  * until the node stops.
  */
-export interface TurnPart {
+export interface PolledComponent {
   /**
    * Returns whether poll() would do nothing and deadline() would be Infinity, so that the node can
    * skip this component.
@@ -49,8 +49,8 @@ export interface PendingCalls {
   /** Fails the calls that have timed out. Returns the next deadline, on the node's clock. */
   expire(now: number): number;
   /**
-   * Fails all calls with the error from `make` when the node stops. `mayHaveApplied` is whether a
+   * Fails all calls with the error from `createError` when the node stops. `mayHaveApplied` is whether a
    * write may have been applied.
    */
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void;
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void;
 }

@@ -1,11 +1,11 @@
 /** Explains an error with the peers that a node cannot reach. */
 
 /** Maximum number of problems listed in an error. */
-const NAMED_MAX = 3;
+const PEER_PROBLEMS_LISTED_MAX = 3;
 
 /** Appends the peer connection problems to a message. */
-export function withProblems(message: string, problems: readonly string[]): string {
+export function withPeerProblems(message: string, problems: readonly string[]): string {
   if (problems.length === 0) return message;
-  const more = problems.length > NAMED_MAX ? `; and ${problems.length - NAMED_MAX} more` : "";
-  return `${message}. Cannot connect to ${problems.slice(0, NAMED_MAX).join("; ")}${more}`;
+  const more = problems.length > PEER_PROBLEMS_LISTED_MAX ? `; and ${problems.length - PEER_PROBLEMS_LISTED_MAX} more` : "";
+  return `${message}. Cannot connect to ${problems.slice(0, PEER_PROBLEMS_LISTED_MAX).join("; ")}${more}`;
 }

@@ -6,14 +6,14 @@
 import type { BatchSession } from "../../core/batch.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
-import type { SpaceRefusal } from "../../core/kv/commands/no-space.ts";
+import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import type { AccountsDoubt, CallId, FromNode, ToNode } from "./boundary.ts";
+import type { AuthStaleness, CallId, FromNode, ToNode } from "./boundary.ts";
 import type { CallHandlers, CallKind } from "./call-table.ts";
 import type { PendingCalls } from "./node-part.ts";
-import type { OwnWrite } from "./internal-write.ts";
+import type { InternalWrite } from "./internal-write.ts";
 
 /**
  * A committed entry. Without `commands`, only its clock matters. Its bytes must not be modified
@@ -46,7 +46,7 @@ export type NodeCall =
   | "write"
   | "members"
   | "announce"
-  | "renewLinks"
+  | "reloadPeerTls"
   | "certificates"
   | "moveLeader"
   | "changeMember"
@@ -72,7 +72,7 @@ export interface StateHost {
    */
   read(call: ReadCall, now: number, serve: () => void): void;
   /** Proposes an internal write, now or as soon as there is a leader. */
-  write(write: OwnWrite): void;
+  write(write: InternalWrite): void;
   /**
    * Returns this member's reading of the lease clock, which a leader stamps on the entries that it
    * proposes.
@@ -83,9 +83,9 @@ export interface StateHost {
   /** Empty until the cluster has been bootstrapped. */
   clusterId(): string;
   /** Returns what this member could not know about the auth store when it was opened. */
-  accountsDoubt(): AccountsDoubt;
+  authStaleness(): AuthStaleness;
   /** Persists whether auth is enabled. */
-  noteAuth(isEnabled: boolean): void;
+  saveAuthEnabled(isEnabled: boolean): void;
 }
 
 export type ReadCall = Pick<
@@ -107,11 +107,11 @@ export interface ReplicatedState extends PendingCalls {
   /** Returns the results of the entry just finished, if they were requested. May be called only once. */
   results(): Uint8Array<ArrayBuffer>;
   /** Reports that results of this size are being sent to a call's thread. */
-  onAnswered?(call: CallId, bytes: number): void;
+  onResultsSent?(call: CallId, bytes: number): void;
   /** Returns whether the thread of a call has too many unread results to be sent a long one. */
-  isBehind?(call: CallId): boolean;
+  isCallerBehind?(call: CallId): boolean;
   /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
-  nextDue(): number | undefined;
+  nextExpiry(): number | undefined;
   /**
    * Does a slice of memory maintenance between entries. Returns true when there is nothing left to
    * do for now.
@@ -131,7 +131,7 @@ export interface ReplicatedState extends PendingCalls {
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
    * understand, or undefined if the state has no such rejections.
    */
-  withoutGrowth(record: Uint8Array, commands: number, refusal: SpaceRefusal): Uint8Array | undefined;
+  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array | undefined;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.
@@ -141,9 +141,9 @@ export interface ReplicatedState extends PendingCalls {
    * Builds the batch with which a leader enforces history retention by age or count. Undefined if
    * nothing is due at this lease clock reading.
    */
-  upkeep(clockMs: number): StateBatch | undefined;
-  /** The lease clock reading at which upkeep() will next have something to propose, absent other changes. */
-  readonly upkeepAt: number;
+  autoCompaction(clockMs: number): StateBatch | undefined;
+  /** The lease clock reading at which autoCompaction() will next have something to propose, absent other changes. */
+  readonly autoCompactionAt: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */
   readonly kv?: KvMachine;
   /**
@@ -152,9 +152,9 @@ export interface ReplicatedState extends PendingCalls {
    */
   snapshot(): SnapshotSource | undefined;
   /** Starts building a new state from a stream, alongside the current one. */
-  beginRestoring(meta: SnapshotMeta): StateRestoring;
+  beginRestore(meta: SnapshotMeta): StateRestorer;
   /** Replaces the current state with the restored one. The log already references its snapshot. */
-  replace(restored: StateRestoring, meta: SnapshotMeta): void;
+  replace(restored: StateRestorer, meta: SnapshotMeta): void;
   /**
    * Returns what a caller's thread needs to read without going through the node. Later additions
    * arrive as separate messages.
@@ -164,7 +164,7 @@ export interface ReplicatedState extends PendingCalls {
    * Called when Raft's commit index or leader lease changes, before any message that depends on the
    * change is sent.
    */
-  onRaftMoved(raft: Raft): void;
+  onRaftAdvanced(raft: Raft): void;
   onApplied(): void;
   /**
    * Publishes what callers' threads read without going through the node. If `raft` is undefined,
@@ -190,9 +190,9 @@ export interface ReplicatedState extends PendingCalls {
   readonly expireAt: number;
   /**
    * Marks the data as diverged or as trustworthy again. Diverged data is never served, and calls
-   * waiting for it fail with the error from `make`. replace() also restores trust.
+   * waiting for it fail with the error from `createError`. replace() also restores trust.
    */
-  trust?(isRight: boolean, make: (mayHaveApplied: boolean) => EngineError): void;
+  setTrusted?(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void;
   /** Called when the node has stopped. */
   close(): Promise<void>;
 }
@@ -208,7 +208,7 @@ export interface SnapshotSource {
 }
 
 /** A new state being built from a stream. */
-export interface StateRestoring {
+export interface StateRestorer {
   /** Consumes the next bytes. Returns a description of the problem if they are invalid. */
   write(bytes: Uint8Array): string | undefined;
   /** Ends the stream. Returns a description of the problem if it is invalid. */

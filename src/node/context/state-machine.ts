@@ -49,7 +49,7 @@ export interface StateMachine {
    * produced, and the stream must be read to its end. Nothing is applied or read until the promise
    * resolves. If it rejects, the node stops.
    */
-  restore(pieces: AsyncIterable<Uint8Array>): Promise<void>;
+  restore(chunks: AsyncIterable<Uint8Array>): Promise<void>;
   /** Called when the node closes. */
   close?(): void | Promise<void>;
 }

@@ -5,15 +5,15 @@ import type { Clock, Timer } from "../../host/clock.ts";
  * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is
  * replaced instead.
  */
-const POSTPONED_MS_MIN = 20;
+const TIMER_POSTPONE_MS_MIN = 20;
 
-export class TurnTimer {
+export class IterationTimer {
   readonly #clock: Clock;
   readonly #wake: () => void;
   #timer: Timer | undefined;
-  #at = Number.POSITIVE_INFINITY;
+  #deadline = Number.POSITIVE_INFINITY;
   /** The timer's original time, before any postponement. */
-  #setFor = 0;
+  #originalDeadline = 0;
 
   constructor(clock: Clock, wake: () => void) {
     this.#clock = clock;
@@ -21,21 +21,21 @@ export class TurnTimer {
   }
 
   /** Reschedules the next iteration for the given clock time, or for never if Infinity. */
-  set(at: number, now: number): void {
-    if (at === this.#at) return;
+  set(deadline: number, now: number): void {
+    if (deadline === this.#deadline) return;
     // Every message from the leader moves a follower's deadline, usually later.
-    const isLater = at > this.#at && at < Number.POSITIVE_INFINITY;
-    if (isLater && this.#setFor > now + POSTPONED_MS_MIN && this.#timer?.postpone !== undefined) {
-      this.#timer.postpone(at - now);
-      this.#at = at;
+    const isLater = deadline > this.#deadline && deadline < Number.POSITIVE_INFINITY;
+    if (isLater && this.#originalDeadline > now + TIMER_POSTPONE_MS_MIN && this.#timer?.postpone !== undefined) {
+      this.#timer.postpone(deadline - now);
+      this.#deadline = deadline;
       return;
     }
     this.cancel();
-    this.#at = at;
-    this.#setFor = at;
-    if (at === Number.POSITIVE_INFINITY) return;
-    this.#timer = this.#clock.setTimer(Math.max(0, at - now), () => {
-      this.#at = Number.POSITIVE_INFINITY;
+    this.#deadline = deadline;
+    this.#originalDeadline = deadline;
+    if (deadline === Number.POSITIVE_INFINITY) return;
+    this.#timer = this.#clock.setTimer(Math.max(0, deadline - now), () => {
+      this.#deadline = Number.POSITIVE_INFINITY;
       this.#wake();
     });
   }
@@ -43,6 +43,6 @@ export class TurnTimer {
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-    this.#at = Number.POSITIVE_INFINITY;
+    this.#deadline = Number.POSITIVE_INFINITY;
   }
 }

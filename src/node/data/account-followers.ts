@@ -3,78 +3,78 @@
  * then every change, in order with all other messages, so by the time it sees a response or event
  * it has all earlier permission changes.
  */
-import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import type { AuthChange } from "../../core/kv/accounts/account-change.ts";
 import { asciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import { SHARED_ACCOUNTS_VERSION, type AccountsDoubt, type AccountsNews, type CallId } from "../context/boundary.ts";
+import { SHARED_AUTH_VERSION, type AuthStaleness, type AuthUpdate, type CallId } from "../context/boundary.ts";
 import type { Call } from "../context/call-table.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { NodeMachine } from "../stored/node-machine.ts";
 
 /** One per key-value node. */
-export class AccountFollowers {
+export class AuthSubscribers {
   readonly #host: StateHost;
   /** At most one call per thread. */
-  readonly #followers = new Set<CallId>();
+  readonly #subscribers = new Set<CallId>();
   #machine: NodeMachine;
-  #doubt: AccountsDoubt;
+  #staleness: AuthStaleness;
   #isCaughtUp = false;
 
   constructor(host: StateHost, machine: NodeMachine) {
     this.#host = host;
-    this.#doubt = host.accountsDoubt();
+    this.#staleness = host.authStaleness();
     this.#machine = machine;
     this.replace(machine);
   }
 
-  follow(call: CallId): void {
-    this.#followers.add(call);
-    this.#host.post({ kind: "accountsNews", call, news: this.#copy() });
+  subscribe(call: CallId): void {
+    this.#subscribers.add(call);
+    this.#host.post({ kind: "authUpdate", call, update: this.#fullCopy() });
   }
 
   cancel(call: CallId): void {
-    this.#followers.delete(call);
+    this.#subscribers.delete(call);
   }
 
-  list({ call, list }: Call<"accounts">): void {
-    const { accounts } = this.#machine.kv;
-    const users = list === "users" ? Array.from(accounts.users(), ({ name, roles }) => asciiJson({ user: name, roles })) : [];
-    const texts = list === "roles" ? Array.from(accounts.roles(), ({ text }) => text) : users;
-    const revision = accounts.revision + accounts.revisionOffset(this.#host.clusterId());
-    this.#host.post({ kind: "accounts", call, isEnabled: accounts.isEnabled, revision, texts });
+  list({ call, list }: Call<"authInfo">): void {
+    const { authStore } = this.#machine.kv;
+    const users = list === "users" ? Array.from(authStore.users(), ({ name, roles }) => asciiJson({ user: name, roles })) : [];
+    const texts = list === "roles" ? Array.from(authStore.roles(), ({ text }) => text) : users;
+    const revision = authStore.revision + authStore.revisionOffset(this.#host.clusterId());
+    this.#host.post({ kind: "authInfo", call, isEnabled: authStore.isEnabled, revision, texts });
   }
 
   /** Called when a snapshot has replaced the state. */
   replace(machine: NodeMachine): void {
     this.#machine = machine;
-    machine.kv.onAccountsChanged = (change, caller) => this.#onChange(change, caller);
+    machine.kv.onAuthChanged = (change, caller) => this.#onChange(change, caller);
     this.#publish();
-    if (this.#followers.size > 0) this.#tell(this.#copy());
+    if (this.#subscribers.size > 0) this.#broadcast(this.#fullCopy());
   }
 
   onCaughtUp(): void {
     this.#isCaughtUp = true;
     this.#publish();
-    if (this.#doubt !== "none") this.#tell({ kind: "caughtUp" });
-    this.#doubt = "none";
+    if (this.#staleness !== "none") this.#broadcast({ kind: "caughtUp" });
+    this.#staleness = "none";
   }
 
-  #onChange(change: AccountChange, caller: Caller | undefined): void {
+  #onChange(change: AuthChange, caller: Caller | undefined): void {
     this.#publish();
-    this.#tell({ kind: "change", change, caller, ageMs: Math.max(0, this.#host.leaseClock() - this.#machine.kv.clockMs) });
+    this.#broadcast({ kind: "change", change, caller, ageMs: Math.max(0, this.#host.leaseClock() - this.#machine.kv.clockMs) });
   }
 
   #publish(): void {
     const { table, kv } = this.#machine;
-    table.setShared(SHARED_ACCOUNTS_VERSION, kv.accounts.version);
-    if (this.#isCaughtUp) this.#host.noteAuth(kv.accounts.isEnabled);
+    table.setShared(SHARED_AUTH_VERSION, kv.authStore.version);
+    if (this.#isCaughtUp) this.#host.saveAuthEnabled(kv.authStore.isEnabled);
   }
 
-  #copy(): AccountsNews {
-    return { kind: "copy", texts: this.#machine.kv.accounts.copy(), doubt: this.#doubt };
+  #fullCopy(): AuthUpdate {
+    return { kind: "copy", texts: this.#machine.kv.authStore.copy(), staleness: this.#staleness };
   }
 
-  #tell(news: AccountsNews): void {
-    for (const call of this.#followers) this.#host.post({ kind: "accountsNews", call, news });
+  #broadcast(update: AuthUpdate): void {
+    for (const call of this.#subscribers) this.#host.post({ kind: "authUpdate", call, update });
   }
 }

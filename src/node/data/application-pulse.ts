@@ -3,21 +3,21 @@
  * node checks it before renewing leases, so that a hung application does not keep them forever.
  */
 
-export class AppPulse {
+export class AppHeartbeat {
   readonly buffer: SharedArrayBuffer;
-  readonly #stamp: BigInt64Array;
+  readonly #timestamp: BigInt64Array;
 
   constructor(buffer: SharedArrayBuffer = new SharedArrayBuffer(8)) {
     this.buffer = buffer;
-    this.#stamp = new BigInt64Array(buffer);
+    this.#timestamp = new BigInt64Array(buffer);
   }
 
   /** Records that the application's thread is running. `now` is on the process-wide monotonic clock. */
-  stamp(now: number): void {
-    Atomics.store(this.#stamp, 0, BigInt(Math.floor(now * 1_000)));
+  beat(now: number): void {
+    Atomics.store(this.#timestamp, 0, BigInt(Math.floor(now * 1_000)));
   }
 
   lagMs(now: number): number {
-    return now - Number(Atomics.load(this.#stamp, 0)) / 1_000;
+    return now - Number(Atomics.load(this.#timestamp, 0)) / 1_000;
   }
 }

@@ -62,17 +62,17 @@ test("a backup chunk is read on demand, and the backup's revision stays readable
     bytes: new Uint8Array(0),
     last: false,
   });
-  let taken = 0;
+  let receivedBytes = 0;
   for (let call = 2; ; call++) {
     calls.onBackup({ kind: "backup", call, backup: 1, timeoutMs: 10 }, 0);
     run(calls);
-    const piece = posted.pop() as FromNode & { readonly kind: "backup" };
-    assert.deepEqual([posted.length, piece.call, piece.kind], [0, call, "backup"]);
-    assert.ok(piece.bytes.byteLength <= 130 << 10);
-    taken += piece.bytes.byteLength;
-    if (piece.last) break;
+    const chunk = posted.pop() as FromNode & { readonly kind: "backup" };
+    assert.deepEqual([posted.length, chunk.call, chunk.kind], [0, call, "backup"]);
+    assert.ok(chunk.bytes.byteLength <= 130 << 10);
+    receivedBytes += chunk.bytes.byteLength;
+    if (chunk.last) break;
   }
-  assert.ok(taken > 500_000);
+  assert.ok(receivedBytes > 500_000);
   calls.cancel(1);
   assert.equal(calls.expireAt, Number.POSITIVE_INFINITY);
 });

@@ -10,15 +10,15 @@
  * writers barely notice it.
  */
 import { assert } from "../../core/assert.ts";
-import { readSnapshot, type SnapshotReading } from "../../core/kv/snapshots/writing.ts";
-import type { HashReading } from "../../core/kv/reads/hash.ts";
+import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/writing.ts";
+import type { KvHasher } from "../../core/kv/reads/hash.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
 import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { readRefusal } from "./ranges.ts";
+import { readRejectionError } from "./ranges.ts";
 
 /** Maximum number of concurrent backups per node. Further ones are rejected. */
 export const BACKUPS_MAX = 4;
@@ -30,35 +30,35 @@ const HASHES_MAX = 64;
  * One chunk per iteration, a few tenths of a millisecond of work. Each chunk crosses two threads,
  * at a fixed cost equivalent to a few tens of kilobytes.
  */
-const PIECE_BYTES = 128 << 10;
-const HASH_RECORDS = 1_000;
+const BACKUP_CHUNK_BYTES = 128 << 10;
+const HASH_SLICE_RECORDS = 1_000;
 /** Under write load, pause for this many milliseconds per millisecond spent on a chunk. */
-const PAUSE_FACTOR = 9;
-const PAUSE_MS_MAX = 5;
+const BACKUP_PAUSE_FACTOR = 9;
+const BACKUP_PAUSE_MS_MAX = 5;
 /** The node counts as under write load if it applied an entry this recently. */
-const BUSY_MS = 100;
+const BACKUP_BUSY_WINDOW_MS = 100;
 
 type HashCall = ToNode & { readonly kind: "hash" };
 type BackupCall = ToNode & { readonly kind: "backup" };
 
-interface Hashing {
+interface PendingHash {
   readonly call: HashCall;
   readonly deadline: number;
-  reading: HashReading | undefined;
+  reader: KvHasher | undefined;
 }
 
 interface Backup {
-  readonly reading: SnapshotReading;
-  isOver: boolean;
+  readonly reader: SnapshotSerializer;
+  isFinished: boolean;
   usedAt: number;
 }
 
-interface Piece {
+interface ChunkRequest {
   readonly call: BackupCall;
   readonly deadline: number;
 }
 
-function tooSlow(max: number): EngineError {
+function backupTooSlowError(max: number): EngineError {
   const message = `backup aborted: it retained more than ${max} bytes of compacted history`;
   return new EngineError("OVERLOADED", message, { limit: "heldBytes", max, retryAfterMs: 0 });
 }
@@ -77,15 +77,15 @@ export class MaintenanceCalls {
   readonly #now: () => number;
   #machine: KvMachine;
   /** Only the first is in progress. */
-  readonly #hashes: Hashing[] = [];
+  readonly #hashes: PendingHash[] = [];
   readonly #backups = new Map<CallId, Backup>();
   /**
    * Backups aborted for retaining too much history, with the limit that they exceeded. Each remains
    * until its caller cancels it.
    */
-  readonly #givenUp = new Map<CallId, number>();
+  readonly #aborted = new Map<CallId, number>();
   /** Bounded by the limit on callers' pending calls. */
-  #pieces: Piece[] = [];
+  #chunkRequests: ChunkRequest[] = [];
   /** Under write load, no chunk is read before this time. */
   #pausedUntil = 0;
   #busyUntil = 0;
@@ -99,12 +99,12 @@ export class MaintenanceCalls {
   }
 
   onHash(call: HashCall, now: number): void {
-    if (this.#hashes.length >= HASHES_MAX) return this.#refuse(call.call, "hashes", HASHES_MAX);
-    this.#hashes.push({ call, deadline: now + call.timeoutMs, reading: undefined });
+    if (this.#hashes.length >= HASHES_MAX) return this.#reject(call.call, "hashes", HASHES_MAX);
+    this.#hashes.push({ call, deadline: now + call.timeoutMs, reader: undefined });
   }
 
   onBackup(call: BackupCall, now: number): void {
-    this.#pieces.push({ call, deadline: now + call.timeoutMs });
+    this.#chunkRequests.push({ call, deadline: now + call.timeoutMs });
   }
 
   /** Number of backups in progress. */
@@ -113,13 +113,13 @@ export class MaintenanceCalls {
   }
 
   /** Aborts the oldest backup (held-history.ts). Returns false if there is none. */
-  giveUpOldest(max: number): boolean {
-    for (const [id, { isOver }] of this.#backups) {
-      if (isOver) continue;
-      const asked = this.#pieces.filter(({ call }) => call.backup === id);
+  abortOldest(max: number): boolean {
+    for (const [id, { isFinished }] of this.#backups) {
+      if (isFinished) continue;
+      const requests = this.#chunkRequests.filter(({ call }) => call.backup === id);
       this.cancel(id);
-      this.#givenUp.set(id, max);
-      for (const { call } of asked) this.#fail(call.call, tooSlow(max));
+      this.#aborted.set(id, max);
+      for (const { call } of requests) this.#fail(call.call, backupTooSlowError(max));
       return true;
     }
     return false;
@@ -127,14 +127,15 @@ export class MaintenanceCalls {
 
   /** Cancels a hash, a chunk request, or the backup that this call started along with all its chunks. */
   cancel(id: CallId): void {
-    const hash = this.#hashes.findIndex(({ call }) => call.call === id);
-    if (hash >= 0) this.#hashes.splice(hash, 1)[0]!.reading?.cancel();
-    if (this.#pieces.length > 0) this.#pieces = this.#pieces.filter(({ call }) => call.call !== id && call.backup !== id);
-    this.#givenUp.delete(id);
+    const position = this.#hashes.findIndex(({ call }) => call.call === id);
+    if (position >= 0) this.#hashes.splice(position, 1)[0]!.reader?.cancel();
+    if (this.#chunkRequests.length > 0)
+      this.#chunkRequests = this.#chunkRequests.filter(({ call }) => call.call !== id && call.backup !== id);
+    this.#aborted.delete(id);
     const backup = this.#backups.get(id);
     if (backup === undefined) return;
     this.#backups.delete(id);
-    if (!backup.isOver) backup.reading.cancel();
+    if (!backup.isFinished) backup.reader.cancel();
   }
 
   /**
@@ -147,39 +148,39 @@ export class MaintenanceCalls {
   }
 
   #stepHash(): boolean {
-    const hashing = this.#hashes[0];
-    if (hashing === undefined) return false;
-    const { call } = hashing;
-    if (hashing.reading === undefined) {
-      const begun = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
-      if ("refused" in begun) {
+    const pending = this.#hashes[0];
+    if (pending === undefined) return false;
+    const { call } = pending;
+    if (pending.reader === undefined) {
+      const started = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
+      if ("rejected" in started) {
         this.#hashes.shift();
-        this.#fail(call.call, readRefusal(begun, call.revision));
+        this.#fail(call.call, readRejectionError(started, call.revision));
         return this.#hashes.length > 0;
       }
-      hashing.reading = begun;
+      pending.reader = started;
     }
-    const { reading } = hashing;
-    if (!reading.step(HASH_RECORDS)) return true;
+    const { reader } = pending;
+    if (!reader.step(HASH_SLICE_RECORDS)) return true;
     this.#hashes.shift();
-    const { hash, revision } = reading;
+    const { hash, revision } = reader;
     this.#post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#machine.readableFrom });
     return this.#hashes.length > 0;
   }
 
   #stepBackup(now: number): boolean {
-    if (this.#pieces.length === 0) return false;
+    if (this.#chunkRequests.length === 0) return false;
     const { appliedIndex } = this.#machine;
-    if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + BUSY_MS;
+    if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + BACKUP_BUSY_WINDOW_MS;
     this.#appliedIndex = appliedIndex;
     if (this.#isPaused(now)) return false;
     const { applying } = this.#machine;
-    const at = this.#pieces.findIndex(({ call }) => call.backup !== 0 || !applying);
-    if (at < 0) return false;
-    const [{ call }] = this.#pieces.splice(at, 1) as [Piece];
-    if (call.backup === 0) this.#begin(call, now);
-    else this.#read(call, now);
-    return this.#pieces.length > 0 && !this.#isPaused(now);
+    const position = this.#chunkRequests.findIndex(({ call }) => call.backup !== 0 || !applying);
+    if (position < 0) return false;
+    const [{ call }] = this.#chunkRequests.splice(position, 1) as [ChunkRequest];
+    if (call.backup === 0) this.#startBackup(call, now);
+    else this.#readChunk(call, now);
+    return this.#chunkRequests.length > 0 && !this.#isPaused(now);
   }
 
   #isPaused(now: number): boolean {
@@ -188,22 +189,22 @@ export class MaintenanceCalls {
 
   /** The latest time for the next step(). */
   get deadline(): number {
-    return this.#pieces.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
+    return this.#chunkRequests.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
   }
 
-  #begin(call: BackupCall, now: number): void {
+  #startBackup(call: BackupCall, now: number): void {
     assert(!this.#machine.applying, "a backup starts between entries");
-    if (this.#backups.size >= BACKUPS_MAX) return this.#refuse(call.call, "backups", BACKUPS_MAX);
+    if (this.#backups.size >= BACKUPS_MAX) return this.#reject(call.call, "backups", BACKUPS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
-    this.#backups.set(call.call, { reading: readSnapshot(this.#machine), isOver: false, usedAt: now });
+    this.#backups.set(call.call, { reader: readSnapshot(this.#machine), isFinished: false, usedAt: now });
     const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
     this.#post({ kind: "backup", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }
 
-  #read(call: BackupCall, now: number): void {
+  #readChunk(call: BackupCall, now: number): void {
     const backup = this.#backups.get(call.backup);
-    const heldMax = this.#givenUp.get(call.backup);
-    if (heldMax !== undefined) return this.#fail(call.call, tooSlow(heldMax));
+    const retainedBytesMax = this.#aborted.get(call.backup);
+    if (retainedBytesMax !== undefined) return this.#fail(call.call, backupTooSlowError(retainedBytesMax));
     if (backup === undefined) {
       const timeoutMs = BACKUP_IDLE_MS;
       this.#fail(
@@ -217,11 +218,11 @@ export class MaintenanceCalls {
     }
     backup.usedAt = now;
     // A slice can be empty if it scanned many records and included none.
-    const began = this.#now();
-    const bytes = backup.isOver ? undefined : backup.reading.read(BACKUP_SLICE_BYTES_MAX, PIECE_BYTES);
-    const ended = this.#now();
-    this.#pausedUntil = ended + Math.min(PAUSE_MS_MAX, (ended - began) * PAUSE_FACTOR);
-    if (bytes === undefined) backup.isOver = true;
+    const startedAt = this.#now();
+    const bytes = backup.isFinished ? undefined : backup.reader.read(BACKUP_SLICE_BYTES_MAX, BACKUP_CHUNK_BYTES);
+    const endedAt = this.#now();
+    this.#pausedUntil = endedAt + Math.min(BACKUP_PAUSE_MS_MAX, (endedAt - startedAt) * BACKUP_PAUSE_FACTOR);
+    if (bytes === undefined) backup.isFinished = true;
     this.#post({
       kind: "backup",
       call: call.call,
@@ -236,26 +237,26 @@ export class MaintenanceCalls {
    * old state and keep it in memory.
    */
   replace(machine: KvMachine): void {
-    for (const hashing of this.#hashes) {
-      hashing.reading?.cancel();
-      hashing.reading = undefined;
+    for (const pending of this.#hashes) {
+      pending.reader?.cancel();
+      pending.reader = undefined;
     }
     this.#machine = machine;
   }
 
   /** The latest time for the next expire(). */
   get expireAt(): number {
-    let at = Number.POSITIVE_INFINITY;
-    for (const { deadline } of this.#hashes) at = Math.min(at, deadline);
-    for (const { deadline } of this.#pieces) at = Math.min(at, deadline);
-    for (const { usedAt } of this.#backups.values()) at = Math.min(at, usedAt + BACKUP_IDLE_MS);
-    return at;
+    let earliest = Number.POSITIVE_INFINITY;
+    for (const { deadline } of this.#hashes) earliest = Math.min(earliest, deadline);
+    for (const { deadline } of this.#chunkRequests) earliest = Math.min(earliest, deadline);
+    for (const { usedAt } of this.#backups.values()) earliest = Math.min(earliest, usedAt + BACKUP_IDLE_MS);
+    return earliest;
   }
 
   /** Fails calls that have timed out and aborts idle backups. Returns the next deadline. */
   expire(now: number): number {
     if (now < this.expireAt) return this.expireAt;
-    for (const { call, deadline } of [...this.#hashes, ...this.#pieces]) {
+    for (const { call, deadline } of [...this.#hashes, ...this.#chunkRequests]) {
       if (deadline > now) continue;
       this.cancel(call.call);
       const { timeoutMs } = call;
@@ -268,15 +269,15 @@ export class MaintenanceCalls {
     return this.expireAt;
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
-    for (const { call } of [...this.#hashes, ...this.#pieces]) {
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const { call } of [...this.#hashes, ...this.#chunkRequests]) {
       this.cancel(call.call);
-      this.#fail(call.call, make(false));
+      this.#fail(call.call, createError(false));
     }
     for (const id of [...this.#backups.keys()]) this.cancel(id);
   }
 
-  #refuse(call: CallId, limit: string, max: number): void {
+  #reject(call: CallId, limit: string, max: number): void {
     this.#fail(
       call,
       new EngineError("OVERLOADED", `too many concurrent ${limit} on this node (limit ${max})`, {

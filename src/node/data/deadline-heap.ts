@@ -1,15 +1,15 @@
 /** A binary min-heap ordered by deadline, with removal of arbitrary items. It has no timer of its own. */
 import { assert } from "../../core/assert.ts";
 
-/** An item with a deadline. The heap stores its position in `heapAt`. */
-export interface Timed {
+/** An item with a deadline. The heap stores its position in `heapIndex`. */
+export interface DeadlineItem {
   /** Must not change while the item is in a heap. */
   deadline: number;
   /** -1 while not in a heap. */
-  heapAt: number;
+  heapIndex: number;
 }
 
-export class DeadlineHeap<T extends Timed> {
+export class DeadlineHeap<T extends DeadlineItem> {
   readonly #heap: T[] = [];
 
   get size(): number {
@@ -22,51 +22,51 @@ export class DeadlineHeap<T extends Timed> {
   }
 
   /** Adds an item, which must not be in any heap. */
-  add(timed: T): void {
-    assert(timed.heapAt === -1, "an item is in at most one heap");
-    this.#heap.push(timed);
-    this.#up(timed, this.#heap.length - 1);
+  add(item: T): void {
+    assert(item.heapIndex === -1, "an item is in at most one heap");
+    this.#heap.push(item);
+    this.#siftUp(item, this.#heap.length - 1);
   }
 
   /** Removes an item if it is in this heap. */
-  remove(timed: T): void {
-    const at = timed.heapAt;
-    if (at < 0 || this.#heap[at] !== timed) return;
-    timed.heapAt = -1;
+  remove(item: T): void {
+    const index = item.heapIndex;
+    if (index < 0 || this.#heap[index] !== item) return;
+    item.heapIndex = -1;
     const last = this.#heap.pop()!;
-    if (last === timed) return;
-    this.#up(last, at);
-    this.#down(last, last.heapAt);
+    if (last === item) return;
+    this.#siftUp(last, index);
+    this.#siftDown(last, last.heapIndex);
   }
 
-  #up(timed: T, from: number): void {
-    let at = from;
-    while (at > 0) {
-      const above = (at - 1) >>> 1;
-      const other = this.#heap[above]!;
-      if (other.deadline <= timed.deadline) break;
-      this.#place(other, at);
-      at = above;
+  #siftUp(item: T, from: number): void {
+    let index = from;
+    while (index > 0) {
+      const parent = (index - 1) >>> 1;
+      const other = this.#heap[parent]!;
+      if (other.deadline <= item.deadline) break;
+      this.#set(other, index);
+      index = parent;
     }
-    this.#place(timed, at);
+    this.#set(item, index);
   }
 
-  #down(timed: T, from: number): void {
-    let at = from;
+  #siftDown(item: T, from: number): void {
+    let index = from;
     for (;;) {
-      let below = 2 * at + 1;
-      if (below >= this.#heap.length) break;
-      if (below + 1 < this.#heap.length && this.#heap[below + 1]!.deadline < this.#heap[below]!.deadline) below++;
-      const other = this.#heap[below]!;
-      if (other.deadline >= timed.deadline) break;
-      this.#place(other, at);
-      at = below;
+      let child = 2 * index + 1;
+      if (child >= this.#heap.length) break;
+      if (child + 1 < this.#heap.length && this.#heap[child + 1]!.deadline < this.#heap[child]!.deadline) child++;
+      const other = this.#heap[child]!;
+      if (other.deadline >= item.deadline) break;
+      this.#set(other, index);
+      index = child;
     }
-    this.#place(timed, at);
+    this.#set(item, index);
   }
 
-  #place(timed: T, at: number): void {
-    this.#heap[at] = timed;
-    timed.heapAt = at;
+  #set(item: T, index: number): void {
+    this.#heap[index] = item;
+    item.heapIndex = index;
   }
 }

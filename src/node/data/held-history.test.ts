@@ -9,12 +9,12 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { FromNode } from "../context/boundary.ts";
-import { HeldHistory } from "./held-history.ts";
+import { PinnedHistoryLimiter } from "./held-history.ts";
 import { MaintenanceCalls } from "./backups-and-hashes.ts";
 
 const KEY = new TextEncoder().encode("k");
 const VALUE_BYTES = 10_000;
-const LOOK_MS = 1_000;
+const CHECK_INTERVAL_MS = 1_000;
 
 function apply(machine: KvMachine, fill: (batch: CommandBatch) => void, count: number): void {
   const batch = new CommandBatch();
@@ -44,31 +44,31 @@ test("a backup that pins too much history is aborted with an error, and the hist
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
   const calls = new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 });
-  const held = new HeldHistory([calls], 50 * VALUE_BYTES);
+  const pinned = new PinnedHistoryLimiter([calls], 50 * VALUE_BYTES);
   overwrite(machine, 2);
   for (const call of [1, 2]) {
     calls.onBackup({ kind: "backup", call, backup: 0, timeoutMs: 10 }, 0);
     while (calls.step(0));
   }
   overwrite(machine, 40);
-  held.poll(machine, LOOK_MS);
+  pinned.poll(machine, CHECK_INTERVAL_MS);
   assert.equal(calls.backups, 2, "the backups are within the limit");
   overwrite(machine, 20);
-  assert.ok(machine.heldBytes > 50 * VALUE_BYTES);
+  assert.ok(machine.retainedBytes > 50 * VALUE_BYTES);
   calls.onBackup({ kind: "backup", call: 3, backup: 1, timeoutMs: 10 }, 0);
-  held.poll(machine, 2 * LOOK_MS - 1);
+  pinned.poll(machine, 2 * CHECK_INTERVAL_MS - 1);
   assert.equal(calls.backups, 2, "the amount is checked only once a second");
-  held.poll(machine, 2 * LOOK_MS);
+  pinned.poll(machine, 2 * CHECK_INTERVAL_MS);
   assert.equal(calls.backups, 1);
-  held.poll(machine, 3 * LOOK_MS);
+  pinned.poll(machine, 3 * CHECK_INTERVAL_MS);
   assert.equal(calls.backups, 0, "the other backup pins just as much");
   while (!machine.maintain(1_000));
-  assert.ok(machine.heldBytes < 3 * VALUE_BYTES);
+  assert.ok(machine.retainedBytes < 3 * VALUE_BYTES);
   calls.onBackup({ kind: "backup", call: 4, backup: 2, timeoutMs: 10 }, 0);
   while (calls.step(0));
-  const told = posted.filter((message) => message.kind === "failed");
+  const failures = posted.filter((message) => message.kind === "failed");
   assert.deepEqual(
-    told.map(({ call, error }) => [call, error.code, (error.details as { readonly limit: string }).limit]),
+    failures.map(({ call, error }) => [call, error.code, (error.details as { readonly limit: string }).limit]),
     [
       [3, "OVERLOADED", "heldBytes"],
       [4, "OVERLOADED", "heldBytes"],
@@ -77,16 +77,16 @@ test("a backup that pins too much history is aborted with an error, and the hist
 });
 
 test("no further reader is aborted while the pinned history is shrinking", () => {
-  let given = 0;
-  const readers = { giveUpOldest: (): boolean => (given += 1) > 0 };
-  const held = new HeldHistory([readers], 10);
-  const poll = (heldBytes: number, now: number): void => held.poll({ heldBytes, usedBytes: 0 }, now);
+  let aborted = 0;
+  const readers = { abortOldest: (): boolean => (aborted += 1) > 0 };
+  const pinned = new PinnedHistoryLimiter([readers], 10);
+  const poll = (retainedBytes: number, now: number): void => pinned.poll({ retainedBytes, usedBytes: 0 }, now);
   poll(100, 0);
-  poll(90, LOOK_MS);
-  poll(80, 2 * LOOK_MS);
-  assert.equal(given, 1);
-  poll(85, 3 * LOOK_MS);
-  assert.equal(given, 2);
-  held.poll({ heldBytes: 1_000, usedBytes: 1_000 }, 4 * LOOK_MS);
-  assert.equal(given, 2, "readers may pin as many bytes as the data uses");
+  poll(90, CHECK_INTERVAL_MS);
+  poll(80, 2 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 1);
+  poll(85, 3 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 2);
+  pinned.poll({ retainedBytes: 1_000, usedBytes: 1_000 }, 4 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 2, "readers may pin as many bytes as the data uses");
 });

@@ -5,45 +5,45 @@
  */
 
 /** Readers may retain as much as the current data size, and at least this much. */
-const HELD_BYTES_MIN = 256 << 20;
+const PINNED_HISTORY_BYTES_MIN = 256 << 20;
 /**
  * Interval between checks. It gives the last aborted reader's history time to be freed, so that the
  * next is not aborted prematurely.
  */
-const LOOK_MS = 1_000;
+const PINNED_HISTORY_CHECK_MS = 1_000;
 
 /** A set of long-running readers of the state. */
 export interface LongReaders {
   /** Aborts the oldest reader. Returns false if there is none. */
-  giveUpOldest(max: number): boolean;
+  abortOldest(max: number): boolean;
 }
 
-export interface HeldState {
-  readonly heldBytes: number;
+export interface PinnedHistoryUsage {
+  readonly retainedBytes: number;
   readonly usedBytes: number;
 }
 
-export class HeldHistory {
+export class PinnedHistoryLimiter {
   readonly #readers: readonly LongReaders[];
   readonly #bytesMin: number;
-  #lookAt = 0;
-  #seenBytes = 0;
+  #nextCheckAt = 0;
+  #previousBytes = 0;
 
   /** Readers earlier in the list are aborted first. */
-  constructor(readers: readonly LongReaders[], bytesMin: number = HELD_BYTES_MIN) {
+  constructor(readers: readonly LongReaders[], bytesMin: number = PINNED_HISTORY_BYTES_MIN) {
     this.#readers = readers;
     this.#bytesMin = bytesMin;
   }
 
   /** Called once per iteration while there are readers. */
-  poll(state: HeldState, now: number): void {
-    if (now < this.#lookAt) return;
-    this.#lookAt = now + LOOK_MS;
-    const { heldBytes, usedBytes } = state;
-    const isFalling = heldBytes < this.#seenBytes;
-    this.#seenBytes = heldBytes;
+  poll(state: PinnedHistoryUsage, now: number): void {
+    if (now < this.#nextCheckAt) return;
+    this.#nextCheckAt = now + PINNED_HISTORY_CHECK_MS;
+    const { retainedBytes, usedBytes } = state;
+    const isFalling = retainedBytes < this.#previousBytes;
+    this.#previousBytes = retainedBytes;
     const max = Math.max(this.#bytesMin, usedBytes);
-    if (heldBytes <= max || isFalling) return;
-    for (const readers of this.#readers) if (readers.giveUpOldest(max)) return;
+    if (retainedBytes <= max || isFalling) return;
+    for (const readers of this.#readers) if (readers.abortOldest(max)) return;
   }
 }

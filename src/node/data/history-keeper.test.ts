@@ -6,14 +6,14 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
-import { HistoryKeeper, type HistoryRules } from "./history-keeper.ts";
+import { AutoCompactor, type RetentionPolicy } from "./history-keeper.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);
-const BOUNDS = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+const LIMITS = { revisionsMax: 100_000, bytesMax: 67_108_864 };
 
-function rules(more: Partial<HistoryRules>): HistoryRules {
-  return { ms: 60_000, revisionsMin: 0, ...BOUNDS, ...more };
+function rules(overrides: Partial<RetentionPolicy>): RetentionPolicy {
+  return { ageMs: 60_000, revisionsMin: 0, ...LIMITS, ...overrides };
 }
 
 function create(): KvMachine {
@@ -34,39 +34,42 @@ function put(machine: KvMachine, clockMs: number, count = 1): void {
 
 test("history is compacted within a sixtieth of the retention period after it expires, and never before", () => {
   const machine = create();
-  const keeper = new HistoryKeeper(rules({}), machine);
-  const madeAt: number[] = [0, 0];
+  const compactor = new AutoCompactor(rules({}), machine);
+  const createdAt: number[] = [0, 0];
   for (let clockMs = 0; clockMs < 300_000; clockMs += 700) {
     put(machine, clockMs);
-    madeAt[machine.revision] = clockMs;
-    keeper.note(machine);
-    const batch = keeper.upkeep(machine, clockMs);
+    createdAt[machine.revision] = clockMs;
+    compactor.observe(machine);
+    const batch = compactor.nextBatch(machine, clockMs);
     if (batch !== undefined) apply(machine, clockMs, batch);
     // The state as of a minute ago is still readable.
-    const then = madeAt.findLastIndex((at) => at <= clockMs - 60_000);
-    assert.ok(machine.readableFrom <= Math.max(1, then), `at ${clockMs} from ${machine.readableFrom}, not ${then}`);
-    if (clockMs > 62_100) assert.ok(madeAt[machine.readableFrom + 1]! > clockMs - 62_100, "expired history is compacted");
+    const minuteAgoRevision = createdAt.findLastIndex((at) => at <= clockMs - 60_000);
+    assert.ok(
+      machine.readableFrom <= Math.max(1, minuteAgoRevision),
+      `at ${clockMs} from ${machine.readableFrom}, not ${minuteAgoRevision}`,
+    );
+    if (clockMs > 62_100) assert.ok(createdAt[machine.readableFrom + 1]! > clockMs - 62_100, "expired history is compacted");
   }
   assert.ok(machine.readableFrom > 300);
 });
 
 test("without further writes, all but the last revisions are compacted on time, and then the keeper goes idle", () => {
   const machine = create();
-  const keeper = new HistoryKeeper(rules({ revisionsMin: 3 }), machine);
+  const compactor = new AutoCompactor(rules({ revisionsMin: 3 }), machine);
   put(machine, 1_000, 50);
-  keeper.note(machine);
+  compactor.observe(machine);
   put(machine, 1_001, 50);
-  keeper.note(machine);
+  compactor.observe(machine);
   let now = 1_001;
   for (let i = 0; i < 10; i++) {
-    const at = keeper.dueAt(machine);
+    const at = compactor.dueAt(machine);
     if (at === Number.POSITIVE_INFINITY) break;
     assert.ok(at > now, "the next deadline is later");
     now = at;
-    const batch = keeper.upkeep(machine, now);
+    const batch = compactor.nextBatch(machine, now);
     if (batch !== undefined) apply(machine, now, batch);
   }
-  assert.equal(keeper.dueAt(machine), Number.POSITIVE_INFINITY);
+  assert.equal(compactor.dueAt(machine), Number.POSITIVE_INFINITY);
   assert.equal(machine.readableFrom, machine.revision - 3);
   assert.ok(now <= 1_001 + 62_000);
 });
@@ -74,9 +77,9 @@ test("without further writes, all but the last revisions are compacted on time, 
 test("a keeper treats history of unknown age as new", () => {
   const machine = create();
   put(machine, 1_000_000, 100);
-  const keeper = new HistoryKeeper(rules({}), machine);
-  assert.equal(keeper.upkeep(machine, 1_059_999), undefined);
-  const batch = keeper.upkeep(machine, 1_060_000);
+  const compactor = new AutoCompactor(rules({}), machine);
+  assert.equal(compactor.nextBatch(machine, 1_059_999), undefined);
+  const batch = compactor.nextBatch(machine, 1_060_000);
   assert.ok(batch !== undefined);
   apply(machine, 1_060_000, batch);
   assert.equal(machine.readableFrom, machine.revision);
@@ -85,24 +88,24 @@ test("a keeper treats history of unknown age as new", () => {
 test("changed limits are proposed immediately, and unlimited history is kept forever", () => {
   const machine = create();
   put(machine, 0, 100);
-  const all = {
-    ms: Number.POSITIVE_INFINITY,
+  const unlimited = {
+    ageMs: Number.POSITIVE_INFINITY,
     revisionsMin: 0,
     revisionsMax: Number.MAX_SAFE_INTEGER,
     bytesMax: Number.MAX_SAFE_INTEGER,
   };
-  const keeper = new HistoryKeeper(all, machine);
-  assert.equal(keeper.keepsAll, true);
-  const batch = keeper.upkeep(machine, 0);
+  const compactor = new AutoCompactor(unlimited, machine);
+  assert.equal(compactor.isManualOnly, true);
+  const batch = compactor.nextBatch(machine, 0);
   assert.ok(batch !== undefined);
   apply(machine, 0, batch);
   assert.equal(machine.history.revisionsMax, Number.MAX_SAFE_INTEGER);
-  assert.equal(keeper.dueAt(machine), Number.POSITIVE_INFINITY);
-  const bounded = new HistoryKeeper(rules({ revisionsMax: 10 }), machine);
-  assert.equal(bounded.keepsAll, false);
-  apply(machine, 0, bounded.upkeep(machine, 0)!);
+  assert.equal(compactor.dueAt(machine), Number.POSITIVE_INFINITY);
+  const limited = new AutoCompactor(rules({ revisionsMax: 10 }), machine);
+  assert.equal(limited.isManualOnly, false);
+  apply(machine, 0, limited.nextBatch(machine, 0)!);
   assert.equal(machine.readableFrom, machine.revision - 9);
-  assert.equal(bounded.upkeep(machine, 0), undefined);
+  assert.equal(limited.nextBatch(machine, 0), undefined);
 });
 
 test("all members compact the same history by age, even across leader changes", async () => {

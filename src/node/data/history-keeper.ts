@@ -16,12 +16,12 @@ import type { NodeOptions } from "../context/node-options.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
 /** History retention policy. */
-export interface HistoryRules {
+export interface RetentionPolicy {
   /**
    * History younger than this is retained, subject to the other limits. Infinity disables
    * compaction by age.
    */
-  readonly ms: number;
+  readonly ageMs: number;
   /** Number of recent revisions retained regardless of age. */
   readonly revisionsMin: number;
   readonly revisionsMax: number;
@@ -30,9 +30,9 @@ export interface HistoryRules {
 }
 
 /** Returns the retention policy from a node's options. */
-export function historyRules(options: NodeOptions): HistoryRules {
+export function toRetentionPolicy(options: NodeOptions): RetentionPolicy {
   const { historyMs, historyRevisionsMin, historyRevisionsMax, historyBytesMax } = options;
-  return { ms: historyMs, revisionsMin: historyRevisionsMin, revisionsMax: historyRevisionsMax, bytesMax: historyBytesMax };
+  return { ageMs: historyMs, revisionsMin: historyRevisionsMin, revisionsMax: historyRevisionsMax, bytesMax: historyBytesMax };
 }
 
 interface Sample {
@@ -41,27 +41,27 @@ interface Sample {
 }
 
 /** Number of samples per retention period. History outlives the period by at most one sampling interval. */
-const PARTS = 60;
-const SAMPLES_MAX: number = PARTS + 4;
-const STEP_MS_MIN = 10;
+const HISTORY_SAMPLES_PER_PERIOD = 60;
+const HISTORY_SAMPLES_MAX: number = HISTORY_SAMPLES_PER_PERIOD + 4;
+const HISTORY_SAMPLE_INTERVAL_MS_MIN = 10;
 
 /** One per node. */
-export class HistoryKeeper {
-  readonly #rules: HistoryRules;
-  readonly #stepMs: number;
+export class AutoCompactor {
+  readonly #policy: RetentionPolicy;
+  readonly #sampleIntervalMs: number;
   /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
 
-  constructor(rules: HistoryRules, machine: KvMachine) {
-    this.#rules = rules;
-    this.#stepMs = Math.max(STEP_MS_MIN, rules.ms / PARTS);
+  constructor(policy: RetentionPolicy, machine: KvMachine) {
+    this.#policy = policy;
+    this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, policy.ageMs / HISTORY_SAMPLES_PER_PERIOD);
     this.reset(machine);
   }
 
   /** Whether history is removed only by manual compaction. */
-  get keepsAll(): boolean {
-    const { ms, revisionsMax, bytesMax } = this.#rules;
-    return ms === Number.POSITIVE_INFINITY && revisionsMax === Number.MAX_SAFE_INTEGER && bytesMax === Number.MAX_SAFE_INTEGER;
+  get isManualOnly(): boolean {
+    const { ageMs, revisionsMax, bytesMax } = this.#policy;
+    return ageMs === Number.POSITIVE_INFINITY && revisionsMax === Number.MAX_SAFE_INTEGER && bytesMax === Number.MAX_SAFE_INTEGER;
   }
 
   /** Called when the state has been replaced. */
@@ -70,54 +70,54 @@ export class HistoryKeeper {
   }
 
   /** Called after entries are applied. Very cheap. */
-  note({ clockMs, revision }: KvMachine): void {
-    if (clockMs >= this.#samples.at(-1)!.clockMs + this.#stepMs) this.#take(clockMs, revision);
+  observe({ clockMs, revision }: KvMachine): void {
+    if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, revision);
   }
 
   /**
-   * Returns the lease clock reading at which upkeep() will next have work, absent other changes, or
+   * Returns the lease clock reading at which nextBatch() will next have work, absent other changes, or
    * Infinity for never.
    */
   dueAt(machine: KvMachine): number {
-    const { ms, revisionsMin } = this.#rules;
-    if (this.#bounds(machine)) return 0;
+    const { ageMs, revisionsMin } = this.#policy;
+    if (this.#limitsDiffer(machine)) return 0;
     const { readableFrom, revision } = machine;
-    if (ms === Number.POSITIVE_INFINITY || revision - revisionsMin <= readableFrom) return Number.POSITIVE_INFINITY;
+    if (ageMs === Number.POSITIVE_INFINITY || revision - revisionsMin <= readableFrom) return Number.POSITIVE_INFINITY;
     const last = this.#samples.at(-1)!;
     // Revisions since the last sample must be sampled soon, even if no more writes arrive.
-    const sampledAt = last.revision < revision ? last.clockMs + this.#stepMs : Number.POSITIVE_INFINITY;
+    const sampledAt = last.revision < revision ? last.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
     for (const sample of this.#samples) {
-      if (sample.revision > readableFrom) return Math.min(sample.clockMs + ms, sampledAt);
+      if (sample.revision > readableFrom) return Math.min(sample.clockMs + ageMs, sampledAt);
     }
     return sampledAt;
   }
 
   /** Returns what a leader should propose at this lease clock reading, if anything. */
-  upkeep(machine: KvMachine, clockMs: number): StateBatch | undefined {
+  nextBatch(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
-    const { ms, revisionsMin, revisionsMax, bytesMax } = this.#rules;
+    const { ageMs, revisionsMin, revisionsMax, bytesMax } = this.#policy;
     const batch = new CommandBatch(128);
-    if (this.#bounds(machine)) batch.limitHistory({ revisionsMax, bytesMax });
-    if (clockMs >= this.#samples.at(-1)!.clockMs + this.#stepMs) this.#take(clockMs, machine.revision);
-    let old = 0;
+    if (this.#limitsDiffer(machine)) batch.limitHistory({ revisionsMax, bytesMax });
+    if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
+    let expiredRevision = 0;
     for (const sample of this.#samples) {
-      if (sample.clockMs <= clockMs - ms) old = sample.revision;
+      if (sample.clockMs <= clockMs - ageMs) expiredRevision = sample.revision;
     }
-    const revision = Math.min(old, machine.revision - revisionsMin);
+    const revision = Math.min(expiredRevision, machine.revision - revisionsMin);
     if (revision > machine.readableFrom) batch.compact(revision);
     const commands = batch.count;
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
   }
 
   /** Returns whether the state's limits differ from this policy. */
-  #bounds({ history }: KvMachine): boolean {
-    return history.revisionsMax !== this.#rules.revisionsMax || history.bytesMax !== this.#rules.bytesMax;
+  #limitsDiffer({ history }: KvMachine): boolean {
+    return history.revisionsMax !== this.#policy.revisionsMax || history.bytesMax !== this.#policy.bytesMax;
   }
 
-  #take(clockMs: number, revision: number): void {
+  #addSample(clockMs: number, revision: number): void {
     this.#samples.push({ clockMs, revision });
     // Only the newest of the sufficiently old samples is needed.
-    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.#rules.ms) this.#samples.shift();
-    if (this.#samples.length > SAMPLES_MAX) this.#samples.shift();
+    while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.#policy.ageMs) this.#samples.shift();
+    if (this.#samples.length > HISTORY_SAMPLES_MAX) this.#samples.shift();
   }
 }

@@ -7,7 +7,7 @@ import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { growth, withoutGrowth, type SpaceRefusal } from "../../core/kv/commands/no-space.ts";
+import { classifyGrowth, rejectGrowth, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import { boundBytes } from "../../core/bytes.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -18,7 +18,7 @@ import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import {
-  SHARED_ALONE,
+  SHARED_SINGLE_MEMBER,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
   SHARED_LEASE_UNTIL,
@@ -29,13 +29,13 @@ import {
   type ToNode,
 } from "../context/boundary.ts";
 import type { Call } from "../context/call-table.ts";
-import { HeldHistory } from "./held-history.ts";
-import { HistoryKeeper, type HistoryRules } from "./history-keeper.ts";
-import { Keeper } from "./lease-keeper.ts";
-import { LeaseReads } from "./lease-queries.ts";
+import { PinnedHistoryLimiter } from "./held-history.ts";
+import { AutoCompactor, type RetentionPolicy } from "./history-keeper.ts";
+import { KeepAliveManager } from "./lease-keeper.ts";
+import { LeaseQueries } from "./lease-queries.ts";
 import { MaintenanceCalls } from "./backups-and-hashes.ts";
-import { MachineRestoring, type NodeMachine } from "../stored/node-machine.ts";
-import { Ranges } from "./ranges.ts";
+import { MachineRestorer, type NodeMachine } from "../stored/node-machine.ts";
+import { RangeReads } from "./ranges.ts";
 import type {
   ReplicatedState,
   ResultDelivery,
@@ -44,25 +44,25 @@ import type {
   StateEntry,
   StateHost,
   SnapshotSource,
-  StateRestoring,
+  StateRestorer,
 } from "../context/replicated-state.ts";
-import { BoundWarning } from "../../host/bound-warning.ts";
+import { LimitWarning } from "../../host/bound-warning.ts";
 import { NodeWatches } from "./watches.ts";
-import { AccountFollowers } from "./account-followers.ts";
+import { AuthSubscribers } from "./account-followers.ts";
 
 /** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
-const CATCH_UP_MS_MAX = 5_000;
+const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
 
-const MAINTAIN_RECORDS = 1_000;
+const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** Results are sent complete until this many bytes are unread. Beyond that, the caller reads their long values itself. */
 const PUSHED_VALUE_BYTES_MAX: number = 3 << 20;
 /**
- * Budget for watch interval keys per allowed watch, with a total of at least WATCHED_BYTES_MIN.
+ * Budget for watch interval keys per allowed watch, with a total of at least WATCH_KEY_BYTES_MIN.
  * Ordinary keys never reach it, but maximum-length keys would otherwise use many times a watch's
  * expected memory.
  */
-const WATCHED_BYTES = 1_024;
-const WATCHED_BYTES_MIN: number = 1 << 20;
+const WATCH_KEY_BYTES_PER_WATCH = 1_024;
+const WATCH_KEY_BYTES_MIN: number = 1 << 20;
 
 export interface KvStateOptions {
   readonly machine: NodeMachine;
@@ -71,11 +71,11 @@ export interface KvStateOptions {
   readonly random: Random;
   readonly watchersMax: number;
   /** Maximum size of one entry's results. */
-  readonly answerBytesMax: number;
-  readonly history: HistoryRules;
+  readonly responseBytesMax: number;
+  readonly history: RetentionPolicy;
   /** See NodeOptions for both. */
-  readonly turnRecordsMax?: number | undefined;
-  readonly watchPartEvents?: number | undefined;
+  readonly iterationRecordsMax?: number | undefined;
+  readonly watchFragmentEvents?: number | undefined;
 }
 
 export class KvState implements ReplicatedState {
@@ -83,78 +83,80 @@ export class KvState implements ReplicatedState {
   readonly #host: StateHost;
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #watchers: BoundWarning;
-  readonly #answerBytesMax: number;
+  readonly #watchLimit: LimitWarning;
+  readonly #responseBytesMax: number;
   #machine: NodeMachine;
-  readonly #watching: NodeWatches;
-  readonly #ranges: Ranges;
-  readonly #leases: LeaseReads;
-  readonly #keeper: Keeper;
-  readonly #accounts: AccountFollowers;
+  readonly #watches: NodeWatches;
+  readonly #ranges: RangeReads;
+  readonly #leases: LeaseQueries;
+  readonly #keepAlives: KeepAliveManager;
+  readonly #authSubscribers: AuthSubscribers;
   readonly #maintenance: MaintenanceCalls;
-  readonly #held: HeldHistory;
-  readonly #history: HistoryKeeper;
+  readonly #pinnedHistory: PinnedHistoryLimiter;
+  readonly #compactor: AutoCompactor;
   /** Whether onCaughtUp() has been called. */
   #caughtUp = false;
-  #earlyWatches: (ToNode & { readonly kind: "watch" })[] = [];
+  #deferredWatches: (ToNode & { readonly kind: "watch" })[] = [];
   /** Total size of their intervals. */
-  #earlyBytes = 0;
+  #deferredBytes = 0;
   /** How many bytes of omitted values are added to the results of the current entry. */
   #valueBytesMax = 0;
   #wallOffset = Number.NaN;
   /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
-  #refusal: ((mayHaveApplied: boolean) => EngineError) | undefined;
+  #createDivergedError: ((mayHaveApplied: boolean) => EngineError) | undefined;
   /** The table whose growth is reported to callers' threads. */
-  #growing: NodeMachine["table"] | undefined;
+  #sharedTable: NodeMachine["table"] | undefined;
 
   constructor(options: KvStateOptions) {
-    const { machine, host, clock, random, watchersMax, answerBytesMax, history, turnRecordsMax, watchPartEvents } = options;
+    const { machine, host, clock, random, watchersMax, responseBytesMax, history, iterationRecordsMax, watchFragmentEvents } =
+      options;
     this.#machine = machine;
-    this.#answerBytesMax = answerBytesMax;
-    this.#history = new HistoryKeeper(history, machine.kv);
+    this.#responseBytesMax = responseBytesMax;
+    this.#compactor = new AutoCompactor(history, machine.kv);
     this.#host = host;
     this.#clock = clock;
     this.#random = random;
-    this.#watchers = new BoundWarning(watchersMax);
-    this.#watching = new NodeWatches(machine.kv, (message) => host.post(message), watchPartEvents);
-    this.#ranges = new Ranges(machine.kv, (message) => host.post(message), { answerBytesMax, turnRecordsMax });
+    this.#watchLimit = new LimitWarning(watchersMax);
+    this.#watches = new NodeWatches(machine.kv, (message) => host.post(message), watchFragmentEvents);
+    this.#ranges = new RangeReads(machine.kv, (message) => host.post(message), { responseBytesMax, iterationRecordsMax });
     const post = (message: FromNode): void => host.post(message);
-    this.#leases = new LeaseReads({
+    this.#leases = new LeaseQueries({
       machine: machine.kv,
       now: () => clock.now(),
       clockMs: () => host.leaseClock(),
       post,
-      answerBytesMax,
+      responseBytesMax,
       unread: this.#ranges.unread,
     });
-    this.#keeper = new Keeper({ clock, write: (write) => host.write(write), post });
-    this.#accounts = new AccountFollowers(host, machine);
+    this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
+    this.#authSubscribers = new AuthSubscribers(host, machine);
     this.#maintenance = new MaintenanceCalls({
       machine: machine.kv,
       now: () => clock.now(),
       post,
       featureLevel: () => host.featureLevel(),
     });
-    this.#held = new HeldHistory([this.#maintenance, this.#ranges]);
+    this.#pinnedHistory = new PinnedHistoryLimiter([this.#maintenance, this.#ranges]);
     this.handlers = this.#createHandlers();
   }
 
   #createHandlers(): StateHandlers {
-    const isRefused = ({ call }: { readonly call: CallId }): boolean => {
-      if (this.#refusal !== undefined) this.#host.post({ kind: "failed", call, error: toWire(this.#refusal(false)) });
-      return this.#refusal !== undefined;
+    const rejectIfDiverged = ({ call }: { readonly call: CallId }): boolean => {
+      if (this.#createDivergedError !== undefined)
+        this.#host.post({ kind: "failed", call, error: toWire(this.#createDivergedError(false)) });
+      return this.#createDivergedError !== undefined;
     };
     const addRead = (call: Call<"read"> | Call<"range"> | Call<"readTxn">, now: number): void => {
-      if (!isRefused(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
+      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#ranges.add(call, now));
     };
     const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
-      if (!isRefused(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
+      if (!rejectIfDiverged(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
     };
     // A diverged member cannot catch up, and operators need its hash.
     const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"backup">, now: number, serve: () => void): void => {
-      if (this.#caughtUp || this.#refusal !== undefined) return serve();
+      if (this.#caughtUp || this.#createDivergedError !== undefined) return serve();
       this.#host.read(
-        { call, timeoutMs: Math.min(timeoutMs, CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
+        { call, timeoutMs: Math.min(timeoutMs, MAINTENANCE_CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
         now,
         serve,
       );
@@ -163,27 +165,27 @@ export class KvState implements ReplicatedState {
       read: addRead,
       range: addRead,
       readTxn: addRead,
-      taken: ({ reader, bytes }) => this.#ranges.unread.taken(reader, bytes),
+      consumed: ({ reader, bytes }) => this.#ranges.unread.onConsumed(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
-      followAccounts: ({ call }) => this.#accounts.follow(call),
-      accounts: (call, now) => {
+      subscribeAuth: ({ call }) => this.#authSubscribers.subscribe(call),
+      authInfo: (call, now) => {
         const read = { ...call, consistency: "linearizable", minRevision: 0 } as const;
-        if (!isRefused(call)) this.#host.read(read, now, () => this.#accounts.list(call));
+        if (!rejectIfDiverged(call)) this.#host.read(read, now, () => this.#authSubscribers.list(call));
       },
       authors: ({ call, revisions }) =>
         this.#host.post({ kind: "authors", call, authors: revisions.map((revision) => this.kv.authorOf(revision)) }),
       hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),
       backup: (call, now) => {
-        if (!isRefused(call)) whenCaughtUp(call, now, () => this.#maintenance.onBackup(call, now));
+        if (!rejectIfDiverged(call)) whenCaughtUp(call, now, () => this.#maintenance.onBackup(call, now));
       },
-      keep: (call) => {
-        if (this.#refusal === undefined) this.#keeper.keep(call);
+      keepAlive: (call) => {
+        if (this.#createDivergedError === undefined) this.#keepAlives.add(call);
         else this.#host.post({ kind: "lost", call: call.call });
       },
       watch: (call, now) => this.#watch(call, now),
-      watchCredit: ({ watches, bytes }) => this.#watching.credit(watches, bytes),
-      watchProgress: ({ watch }) => this.#watching.requestProgress(watch),
+      watchCredit: ({ watches, bytes }) => this.#watches.credit(watches, bytes),
+      watchProgress: ({ watch }) => this.#watches.requestProgress(watch),
     };
   }
 
@@ -212,10 +214,10 @@ export class KvState implements ReplicatedState {
     const { kv } = this.#machine;
     const { unread } = this.#ranges;
     // Every command that is not wide still has space for its result. A wide one has waited for its turn.
-    const isShort = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
+    const isCallerFarBehind = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
     const isPulled = call === undefined || delivery?.isRelayed === true;
-    this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#answerBytesMax - unread.roomFor(call));
-    kv.boundResults(isShort ? 0 : this.#answerBytesMax);
+    this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#responseBytesMax - unread.freeBytes(call));
+    kv.setResultBytesMax(isCallerFarBehind ? 0 : this.#responseBytesMax);
     kv.begin(entry, call !== undefined);
   }
 
@@ -227,22 +229,22 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.results(this.#valueBytesMax);
   }
 
-  onAnswered(call: CallId, bytes: number): void {
-    this.#ranges.unread.sent(call, bytes);
+  onResultsSent(call: CallId, bytes: number): void {
+    this.#ranges.unread.onSent(call, bytes);
     const pin = this.#machine.kv.pinOmittedValues();
-    if (pin !== undefined) this.#ranges.keepValues(call, pin, this.#clock.now());
+    if (pin !== undefined) this.#ranges.pinValues(call, pin, this.#clock.now());
   }
 
-  isBehind(call: CallId): boolean {
+  isCallerBehind(call: CallId): boolean {
     return this.#ranges.unread.isFarBehind(call);
   }
 
-  nextDue(): number | undefined {
+  nextExpiry(): number | undefined {
     return this.#machine.kv.nextDue();
   }
 
   maintain(): boolean {
-    return this.#machine.kv.maintain(MAINTAIN_RECORDS);
+    return this.#machine.kv.maintain(MAINTENANCE_SLICE_RECORDS);
   }
   get usedBytes(): number {
     return this.#machine.kv.usedBytes;
@@ -253,7 +255,7 @@ export class KvState implements ReplicatedState {
   }
 
   get watches(): number {
-    return this.#watching.count;
+    return this.#watches.count;
   }
 
   get keys(): number {
@@ -261,68 +263,68 @@ export class KvState implements ReplicatedState {
   }
 
   growth(record: Uint8Array, commands: number): "none" | "some" | "all" {
-    return growth(record, commands);
+    return classifyGrowth(record, commands);
   }
 
   growthCost(record: Uint8Array, commands: number): GrowthCost {
     return growthCost(record, commands, this.#machine.kv);
   }
 
-  withoutGrowth(record: Uint8Array, commands: number, refusal: SpaceRefusal): Uint8Array {
-    return withoutGrowth(record, commands, refusal);
+  withoutGrowth(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array {
+    return rejectGrowth(record, commands, rejection);
   }
 
-  upkeep(clockMs: number): StateBatch | undefined {
-    return this.#history.upkeep(this.#machine.kv, clockMs);
+  autoCompaction(clockMs: number): StateBatch | undefined {
+    return this.#compactor.nextBatch(this.#machine.kv, clockMs);
   }
 
-  get upkeepAt(): number {
-    return this.#history.dueAt(this.#machine.kv);
+  get autoCompactionAt(): number {
+    return this.#compactor.dueAt(this.#machine.kv);
   }
 
   compaction(bytes: number): StateBatch | undefined {
     const { kv } = this.#machine;
     // A manual compaction up to the current revision leaves no history to preserve.
-    if (this.#history.keepsAll && kv.readableFrom < kv.revision) return undefined;
-    const revision = kv.revisionFreeing(bytes);
+    if (this.#compactor.isManualOnly && kv.readableFrom < kv.revision) return undefined;
+    const revision = kv.revisionToFree(bytes);
     if (revision === 0) return undefined;
-    const freed = kv.bytesFreedBy(revision);
+    const freedBytes = kv.bytesFreedBy(revision);
     const batch = new CommandBatch(64);
     batch.freeHistory(revision);
-    return { record: batch.finish(), commands: 1, bytes: freed };
+    return { record: batch.finish(), commands: 1, bytes: freedBytes };
   }
   snapshot(): SnapshotSource {
     return readSnapshot(this.#machine.kv);
   }
 
-  beginRestoring(): StateRestoring {
-    return new MachineRestoring(this.#random);
+  beginRestore(): StateRestorer {
+    return new MachineRestorer(this.#random);
   }
 
   /** Replaces the entire state. */
-  replace(restored: StateRestoring): void {
-    assert(restored instanceof MachineRestoring, "key-value data is replaced by key-value data");
+  replace(restored: StateRestorer): void {
+    assert(restored instanceof MachineRestorer, "key-value data is replaced by key-value data");
     const { machine } = restored;
-    this.#refusal = undefined;
+    this.#createDivergedError = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
     this.#ranges.replace(machine.kv);
     this.#leases.replace(machine.kv);
     this.#maintenance.replace(machine.kv);
-    this.#watching.replace(machine.kv);
-    this.#history.reset(machine.kv);
-    this.#accounts.replace(machine);
+    this.#watches.replace(machine.kv);
+    this.#compactor.reset(machine.kv);
+    this.#authSubscribers.replace(machine);
     this.#host.post({ kind: "shared", shared: machine.table.share() });
     this.#shareGrowth();
   }
 
-  trust(isRight: boolean, make: (mayHaveApplied: boolean) => EngineError): void {
-    this.#refusal = isRight ? undefined : make;
-    if (isRight) return;
-    this.#ranges.failAll(make);
-    this.#leases.failAll(make);
-    this.#maintenance.failAll(make);
-    this.#keeper.loseAll();
+  setTrusted(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void {
+    this.#createDivergedError = isTrusted ? undefined : createError;
+    if (isTrusted) return;
+    this.#ranges.failAll(createError);
+    this.#leases.failAll(createError);
+    this.#maintenance.failAll(createError);
+    this.#keepAlives.markAllLost();
   }
 
   shared(): SharedTableHandle {
@@ -333,30 +335,30 @@ export class KvState implements ReplicatedState {
 
   #shareGrowth(): void {
     const { table } = this.#machine;
-    if (this.#growing === table) return;
-    this.#growing = table;
+    if (this.#sharedTable === table) return;
+    this.#sharedTable = table;
     table.onSharedGrowth((growth: SharedTableGrowth) => {
       if (this.#machine.table === table) this.#host.post({ kind: "sharedGrowth", growth });
     });
   }
 
-  onRaftMoved(raft: Raft): void {
+  onRaftAdvanced(raft: Raft): void {
     const { table } = this.#machine;
     // Must precede any send. A response on another member may depend on the new commit index, and a
     // local lease read must not lag behind it.
     table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
     if (raft.leaseUntil() === 0) table.setShared(SHARED_LEASE_UNTIL, 0);
-    if (!raft.isAlone) table.setShared(SHARED_ALONE, 0);
+    if (!raft.isSoleMember) table.setShared(SHARED_SINGLE_MEMBER, 0);
   }
 
   onApplied(): void {
     this.#machine.table.setShared(SHARED_APPLIED_INDEX, this.#machine.kv.appliedIndex);
-    this.#history.note(this.#machine.kv);
+    this.#compactor.observe(this.#machine.kv);
   }
 
   publish(raft: Raft | undefined): void {
     const { table, kv } = this.#machine;
-    if (raft === undefined || this.#refusal !== undefined) {
+    if (raft === undefined || this.#createDivergedError !== undefined) {
       table.setShared(SHARED_LEASE_UNTIL, 0);
       table.setShared(SHARED_OPEN, 0);
       return;
@@ -371,7 +373,7 @@ export class KvState implements ReplicatedState {
     // short suspends would go unnoticed.
     if (!(Math.abs(offset - this.#wallOffset) <= SUSPENSION_MS)) this.#wallOffset = offset;
     table.setShared(SHARED_WALL_OFFSET, this.#wallOffset);
-    table.setShared(SHARED_ALONE, raft.isAlone ? 1 : 0);
+    table.setShared(SHARED_SINGLE_MEMBER, raft.isSoleMember ? 1 : 0);
     table.setShared(SHARED_OPEN, this.#caughtUp ? 1 : 0);
   }
   /**
@@ -379,50 +381,50 @@ export class KvState implements ReplicatedState {
    * until the node first catches up. Later writes and reads from local callers queue behind it.
    */
   get holdsCalls(): boolean {
-    return this.#earlyWatches.length > 0;
+    return this.#deferredWatches.length > 0;
   }
 
   onCaughtUp(now: number): boolean {
     assert(!this.#caughtUp, "a node catches up for the first time only once");
     this.#caughtUp = true;
-    this.#accounts.onCaughtUp();
-    const early = this.#earlyWatches;
-    this.#earlyWatches = [];
-    this.#earlyBytes = 0;
-    for (const watch of early) this.#watching.add(watch, now);
-    return early.length > 0;
+    this.#authSubscribers.onCaughtUp();
+    const deferred = this.#deferredWatches;
+    this.#deferredWatches = [];
+    this.#deferredBytes = 0;
+    for (const watch of deferred) this.#watches.add(watch, now);
+    return deferred.length > 0;
   }
 
   #watch(call: ToNode & { readonly kind: "watch" }, now: number): void {
-    const { max } = this.#watchers;
-    const count = this.#watching.count + this.#earlyWatches.length;
-    if (this.#watchers.isDue(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
+    const { max } = this.#watchLimit;
+    const count = this.#watches.count + this.#deferredWatches.length;
+    if (this.#watchLimit.shouldWarn(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
     if (count >= max)
-      return this.#refuseWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "watchersMax", max });
+      return this.#rejectWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "watchersMax", max });
     const bytes = boundBytes(call.interval);
-    const bytesMax = Math.max(WATCHED_BYTES_MIN, max * WATCHED_BYTES);
-    if (this.#watching.keyBytes + this.#earlyBytes + bytes > bytesMax) {
+    const bytesMax = Math.max(WATCH_KEY_BYTES_MIN, max * WATCH_KEY_BYTES_PER_WATCH);
+    if (this.#watches.keyBytes + this.#deferredBytes + bytes > bytesMax) {
       const message = `the keys of this node's watches would exceed ${bytesMax} bytes`;
-      return this.#refuseWatch(call.call, message, { limit: "watchedBytes", max: bytesMax });
+      return this.#rejectWatch(call.call, message, { limit: "watchedBytes", max: bytesMax });
     }
-    if (this.#caughtUp) return this.#watching.add(call, now);
-    this.#earlyWatches.push(call);
-    this.#earlyBytes += bytes;
+    if (this.#caughtUp) return this.#watches.add(call, now);
+    this.#deferredWatches.push(call);
+    this.#deferredBytes += bytes;
   }
 
-  #refuseWatch(call: CallId, message: string, bound: { readonly limit: string; readonly max: number }): void {
-    const error = new EngineError("OVERLOADED", message, { ...bound, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
+  #rejectWatch(call: CallId, message: string, limit: { readonly limit: string; readonly max: number }): void {
+    const error = new EngineError("OVERLOADED", message, { ...limit, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
     this.#host.post({ kind: "failed", call, error: toWire(error) });
   }
 
   cancel(call: CallId): void {
-    if (this.#earlyWatches.length > 0) {
-      this.#earlyWatches = this.#earlyWatches.filter((watch) => watch.call !== call);
-      this.#earlyBytes = this.#earlyWatches.reduce((bytes, { interval }) => bytes + boundBytes(interval), 0);
+    if (this.#deferredWatches.length > 0) {
+      this.#deferredWatches = this.#deferredWatches.filter((watch) => watch.call !== call);
+      this.#deferredBytes = this.#deferredWatches.reduce((bytes, { interval }) => bytes + boundBytes(interval), 0);
     }
-    this.#watching.remove(call);
-    this.#keeper.release(call);
-    this.#accounts.cancel(call);
+    this.#watches.remove(call);
+    this.#keepAlives.release(call);
+    this.#authSubscribers.cancel(call);
     this.#ranges.cancel(call);
     this.#leases.cancel(call);
     this.#maintenance.cancel(call);
@@ -430,13 +432,13 @@ export class KvState implements ReplicatedState {
 
   pump(now: number): boolean {
     // Watches wait until the data is repaired. Operators can still request a hash.
-    if (this.#refusal !== undefined) return this.#maintenance.step(now);
-    const behind = this.#watching.pump(now);
-    const isRead = this.#ranges.step(() => this.#clock.now());
-    const isKept = this.#keeper.pump(now);
-    const isMaintained = this.#maintenance.step(now);
-    if (this.#maintenance.backups > 0 || this.#ranges.pinned > 0) this.#held.poll(this.#machine.kv, now);
-    return this.#leases.step() || isMaintained || isKept || isRead || behind;
+    if (this.#createDivergedError !== undefined) return this.#maintenance.step(now);
+    const hasMoreEvents = this.#watches.pump(now);
+    const hasMoreReads = this.#ranges.step(() => this.#clock.now());
+    const hasRenewals = this.#keepAlives.pump(now);
+    const hasMoreMaintenance = this.#maintenance.step(now);
+    if (this.#maintenance.backups > 0 || this.#ranges.pinned > 0) this.#pinnedHistory.poll(this.#machine.kv, now);
+    return this.#leases.step() || hasMoreMaintenance || hasRenewals || hasMoreReads || hasMoreEvents;
   }
 
   expire(now: number): number {
@@ -444,19 +446,19 @@ export class KvState implements ReplicatedState {
   }
 
   deadline(): number {
-    if (this.#refusal !== undefined) return this.#maintenance.deadline;
-    return Math.min(this.#watching.deadline, this.#keeper.nextAt, this.#maintenance.deadline);
+    if (this.#createDivergedError !== undefined) return this.#maintenance.deadline;
+    return Math.min(this.#watches.deadline, this.#keepAlives.nextAt, this.#maintenance.deadline);
   }
 
   get expireAt(): number {
     return Math.min(this.#ranges.pinned > 0 ? this.#ranges.expireAt : Number.POSITIVE_INFINITY, this.#maintenance.expireAt);
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
-    this.#ranges.failAll(make);
-    this.#leases.failAll(make);
-    this.#maintenance.failAll(make);
-    this.#keeper.stop();
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    this.#ranges.failAll(createError);
+    this.#leases.failAll(createError);
+    this.#maintenance.failAll(createError);
+    this.#keepAlives.stop();
   }
 
   close(): Promise<void> {

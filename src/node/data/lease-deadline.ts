@@ -13,19 +13,19 @@ import type { Clock } from "../../host/clock.ts";
 const DEADLINE = 0;
 const ELAPSED_OFFSET = 1;
 const WORDS = 2;
-/** Sentinel deadline that raise() never replaces, so that a lost lease stays lost. */
+/** Sentinel deadline that extend() never replaces, so that a lost lease stays lost. */
 const LOST = -(2n ** 62n);
 
 /**
  * Returns how much earlier than the members a holder considers its lease expired: a tenth of the
  * TTL, as for leader leases, but at least 50 ms and at most nine tenths of the TTL.
  */
-export function heldMarginMs(ttlMs: number): number {
+export function leaseMarginMs(ttlMs: number): number {
   return Math.min(Math.max(ttlMs / 10, SUSPENSION_MS), ttlMs * 0.9);
 }
 
 /** One instant, read from two clocks. */
-export interface Moment {
+export interface ClockReading {
   /** On the monotonic clock. */
   readonly now: number;
   /**
@@ -39,15 +39,15 @@ export interface Moment {
  * Reads the monotonic clock last. Otherwise a thread pause between the two reads would look like
  * sleep that a renewal has already accounted for, and would mask that much of the next suspend.
  */
-export function momentOf(clock: Clock): Moment {
+export function readClocks(clock: Clock): ClockReading {
   const elapsed = clock.elapsedNow?.() ?? clock.wallNow();
   return { now: clock.now(), elapsed };
 }
 
 /** Converts to whole microseconds, because shared memory is accessed as integer words. */
-const micros = (ms: number): bigint => BigInt(Math.floor(ms * 1_000));
+const toMicros = (ms: number): bigint => BigInt(Math.floor(ms * 1_000));
 
-export class HeldSlot {
+export class LeaseDeadline {
   readonly buffer: SharedArrayBuffer;
   readonly #words: BigInt64Array;
 
@@ -58,22 +58,22 @@ export class HeldSlot {
   }
 
   /**
-   * Records that a grant or renewal sent at `sent` was acknowledged. Never moves the deadline back
+   * Records that a grant or renewal sent at `sentAt` was acknowledged. Never moves the deadline back
    * or revives a lost lease.
    */
-  raise(sent: Moment, ttlMs: number): void {
-    const deadline = micros(sent.now + ttlMs - heldMarginMs(ttlMs));
+  extend(sentAt: ClockReading, ttlMs: number): void {
+    const deadline = toMicros(sentAt.now + ttlMs - leaseMarginMs(ttlMs));
     for (;;) {
-      const before = Atomics.load(this.#words, DEADLINE);
-      if (before === LOST || before >= deadline) return;
+      const previous = Atomics.load(this.#words, DEADLINE);
+      if (previous === LOST || previous >= deadline) return;
       // Store the offset first. A reader that pairs it with the old deadline gets no more time than
       // the old deadline allows.
-      Atomics.store(this.#words, ELAPSED_OFFSET, micros(sent.elapsed - sent.now));
-      if (Atomics.compareExchange(this.#words, DEADLINE, before, deadline) === before) return;
+      Atomics.store(this.#words, ELAPSED_OFFSET, toMicros(sentAt.elapsed - sentAt.now));
+      if (Atomics.compareExchange(this.#words, DEADLINE, previous, deadline) === previous) return;
     }
   }
 
-  lose(): void {
+  markLost(): void {
     Atomics.store(this.#words, DEADLINE, LOST);
   }
 
@@ -81,7 +81,7 @@ export class HeldSlot {
    * Returns the remaining time by whichever clock leaves less, or 0 once the lease can no longer be
    * relied on.
    */
-  remainingMs({ now, elapsed }: Moment): number {
+  remainingMs({ now, elapsed }: ClockReading): number {
     const deadline = Atomics.load(this.#words, DEADLINE);
     if (deadline === LOST || deadline === 0n) return 0;
     const sleptMs = elapsed - now - Number(Atomics.load(this.#words, ELAPSED_OFFSET)) / 1_000;

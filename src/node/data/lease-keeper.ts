@@ -15,89 +15,89 @@ import { RENEWED_LEASES_MAX } from "../../core/kv/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import type { Clock } from "../../host/clock.ts";
-import { AppPulse } from "./application-pulse.ts";
+import { AppHeartbeat } from "./application-pulse.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
-import { HeldSlot, momentOf, type Moment } from "./lease-deadline.ts";
-import type { OwnWrite } from "../context/internal-write.ts";
+import { DeadlineHeap, type DeadlineItem } from "./deadline-heap.ts";
+import { LeaseDeadline, readClocks, type ClockReading } from "./lease-deadline.ts";
+import type { InternalWrite } from "../context/internal-write.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. */
-const RENEW_AT = 1 / 3;
+const LEASE_RENEW_TTL_FRACTION = 1 / 3;
 /**
  * Fraction of the TTL after which a lease piggybacks on another's renewal, so that leases of
  * similar age converge into one batch.
  */
-const JOIN_AT = 1 / 6;
+const LEASE_PIGGYBACK_TTL_FRACTION = 1 / 6;
 /** Fraction of the TTL to wait before retrying a failed renewal. */
-const RETRY_AFTER = 1 / 12;
+const LEASE_RETRY_TTL_FRACTION = 1 / 12;
 
-export type KeepCall = ToNode & { readonly kind: "keep" };
+export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
 
 /** Minimum interval between checks of the leases. */
-const LOOKS_APART_MS = 20;
+const KEEP_ALIVE_CHECK_MS_MIN = 20;
 
 /** A lease's entry in one of the keeper's heaps. */
-interface KeptPlace extends Timed {
-  readonly kept: Kept;
+interface HeapEntry extends DeadlineItem {
+  readonly keepAlive: KeepAlive;
 }
 
-class Kept {
+class KeepAlive {
   readonly call: CallId;
   readonly lease: string;
   readonly ttlMs: number;
   readonly appLagMsMax: number;
-  readonly slot: HeldSlot;
-  readonly pulse: AppPulse;
+  readonly slot: LeaseDeadline;
+  readonly pulse: AppHeartbeat;
   readonly caller: Caller | undefined;
   dueAt = 0;
-  isUnderWay = false;
+  isInFlight = false;
   /** The next time to check the lease: when it is due for renewal, or at its holder's deadline. */
-  readonly look: KeptPlace;
+  readonly check: HeapEntry;
   /**
    * The earliest time at which the lease can join another's renewal. Not in a heap while a renewal
    * is in flight.
    */
-  readonly join: KeptPlace;
+  readonly piggyback: HeapEntry;
 
-  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse, caller }: KeepCall) {
+  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse, caller }: KeepAliveCall) {
     this.caller = caller;
     this.call = call;
     this.lease = lease;
     this.ttlMs = ttlMs;
     this.appLagMsMax = appLagMsMax;
-    this.slot = new HeldSlot(slot);
-    this.pulse = new AppPulse(pulse);
-    this.look = { kept: this, deadline: 0, heapAt: -1 };
-    this.join = { kept: this, deadline: 0, heapAt: -1 };
+    this.slot = new LeaseDeadline(slot);
+    this.pulse = new AppHeartbeat(pulse);
+    this.check = { keepAlive: this, deadline: 0, heapIndex: -1 };
+    this.piggyback = { keepAlive: this, deadline: 0, heapIndex: -1 };
   }
 }
 
-export interface KeeperOptions {
+export interface KeepAliveManagerOptions {
   readonly clock: Clock;
-  write(write: OwnWrite): void;
+  write(write: InternalWrite): void;
   post(message: FromNode): void;
 }
 
 /** One per node, for all of its callers' kept-alive leases. */
-export class Keeper {
-  readonly #options: KeeperOptions;
-  readonly #kept = new Map<number, Kept>();
-  readonly #looks = new DeadlineHeap<KeptPlace>();
-  readonly #joins = new DeadlineHeap<KeptPlace>();
+export class KeepAliveManager {
+  readonly #options: KeepAliveManagerOptions;
+  readonly #keepAlives = new Map<number, KeepAlive>();
+  readonly #checks = new DeadlineHeap<HeapEntry>();
+  readonly #piggybacks = new DeadlineHeap<HeapEntry>();
   /** The shortest TTL seen since the keeper was last empty. */
-  #shortestMs = Number.POSITIVE_INFINITY;
+  #shortestTtlMs = Number.POSITIVE_INFINITY;
   /** Offset of the wall clock from the monotonic clock when they last agreed. */
   #wallOffset = 0;
   #nextAt = Number.POSITIVE_INFINITY;
   #isStopped = false;
 
-  constructor(options: KeeperOptions) {
+  constructor(options: KeepAliveManagerOptions) {
     this.#options = options;
   }
 
   get count(): number {
-    return this.#kept.size;
+    return this.#keepAlives.size;
   }
 
   /** The next time that pump() has work. */
@@ -105,71 +105,71 @@ export class Keeper {
     return this.#nextAt;
   }
 
-  keep(call: KeepCall): void {
+  add(call: KeepAliveCall): void {
     if (this.#isStopped) return;
-    const kept = new Kept(call);
-    if (this.#kept.size === 0) this.#hasWallClockMoved();
-    this.#kept.set(kept.call, kept);
-    this.#shortestMs = Math.min(this.#shortestMs, kept.ttlMs);
-    this.#await(kept, call.sentAt + kept.ttlMs * RENEW_AT);
+    const keepAlive = new KeepAlive(call);
+    if (this.#keepAlives.size === 0) this.#hasWallClockMoved();
+    this.#keepAlives.set(keepAlive.call, keepAlive);
+    this.#shortestTtlMs = Math.min(this.#shortestTtlMs, keepAlive.ttlMs);
+    this.#scheduleRenewal(keepAlive, call.sentAt + keepAlive.ttlMs * LEASE_RENEW_TTL_FRACTION);
   }
 
   /** Stops renewing the lease. An in-flight renewal may still take effect. */
   release(call: CallId): void {
-    const kept = this.#kept.get(call);
-    if (kept !== undefined) this.#forget(kept);
+    const keepAlive = this.#keepAlives.get(call);
+    if (keepAlive !== undefined) this.#remove(keepAlive);
   }
 
-  #forget(kept: Kept): void {
-    this.#kept.delete(kept.call);
-    this.#looks.remove(kept.look);
-    this.#joins.remove(kept.join);
-    if (this.#kept.size === 0) this.#shortestMs = Number.POSITIVE_INFINITY;
-    assert(this.#joins.size <= this.#looks.size, "every lease that awaits renewal is also watched for expiry");
+  #remove(keepAlive: KeepAlive): void {
+    this.#keepAlives.delete(keepAlive.call);
+    this.#checks.remove(keepAlive.check);
+    this.#piggybacks.remove(keepAlive.piggyback);
+    if (this.#keepAlives.size === 0) this.#shortestTtlMs = Number.POSITIVE_INFINITY;
+    assert(this.#piggybacks.size <= this.#checks.size, "every lease that awaits renewal is also watched for expiry");
   }
 
   /** Reports all leases to their holders as lost, because the node no longer knows their state. */
-  loseAll(): void {
-    for (const kept of [...this.#kept.values()]) this.#lose(kept);
+  markAllLost(): void {
+    for (const keepAlive of [...this.#keepAlives.values()]) this.#markLost(keepAlive);
   }
 
   /** Stops all renewals when the node stops. The holders' deadlines then run out. */
   stop(): void {
     this.#isStopped = true;
-    for (const kept of this.#kept.values()) this.#forget(kept);
+    for (const keepAlive of this.#keepAlives.values()) this.#remove(keepAlive);
     this.#nextAt = Number.POSITIVE_INFINITY;
   }
 
   /** Renews the leases that are due. Returns whether there is anything to send. */
-  pump(turnNow: number): boolean {
-    const isInDoubt = this.#kept.size > 0 && this.#hasWallClockMoved();
-    if (turnNow < this.#nextAt && !isInDoubt) return false;
-    const moment = momentOf(this.#options.clock);
-    const { now } = moment;
-    if (isInDoubt) this.#doubtAll(now);
+  pump(iterationNow: number): boolean {
+    const hasClockJumped = this.#keepAlives.size > 0 && this.#hasWallClockMoved();
+    if (iterationNow < this.#nextAt && !hasClockJumped) return false;
+    const clocks = readClocks(this.#options.clock);
+    const { now } = clocks;
+    if (hasClockJumped) this.#recheckAll(now);
     let hasDue = false;
-    for (let look = this.#looks.first; look !== undefined && look.deadline <= now; look = this.#looks.first) {
-      const { kept } = look;
-      const remainingMs = kept.slot.remainingMs(moment);
+    for (let check = this.#checks.first; check !== undefined && check.deadline <= now; check = this.#checks.first) {
+      const { keepAlive } = check;
+      const remainingMs = keepAlive.slot.remainingMs(clocks);
       if (remainingMs === 0) {
-        this.#lose(kept);
+        this.#markLost(keepAlive);
         continue;
       }
-      const isDue = !kept.isUnderWay && kept.dueAt <= now;
-      if (isDue && isAlive(kept, now)) {
+      const isDue = !keepAlive.isInFlight && keepAlive.dueAt <= now;
+      if (isDue && isAppResponsive(keepAlive, now)) {
         hasDue = true;
         // The lease may have been skipped while its application was stalled.
-        if (kept.join.deadline > now) this.#joinAt(kept, now);
+        if (keepAlive.piggyback.deadline > now) this.#schedulePiggyback(keepAlive, now);
       }
       // The lease of a stalled application stays due, and is rechecked until the application runs
       // again.
-      const dueMs = isDue ? kept.ttlMs * RETRY_AFTER : kept.dueAt - now;
-      this.#lookAt(kept, now + Math.max(1, kept.isUnderWay ? remainingMs : Math.min(remainingMs, dueMs)));
+      const dueMs = isDue ? keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION : keepAlive.dueAt - now;
+      this.#scheduleCheck(keepAlive, now + Math.max(1, keepAlive.isInFlight ? remainingMs : Math.min(remainingMs, dueMs)));
     }
-    if (hasDue) this.#renew(moment);
-    const { first } = this.#looks;
+    if (hasDue) this.#renew(clocks);
+    const { first } = this.#checks;
     if (first === undefined) this.#nextAt = Number.POSITIVE_INFINITY;
-    else this.#nextAt = Math.max(first.deadline, now + Math.min(LOOKS_APART_MS, this.#shortestMs / 32));
+    else this.#nextAt = Math.max(first.deadline, now + Math.min(KEEP_ALIVE_CHECK_MS_MIN, this.#shortestTtlMs / 32));
     return hasDue;
   }
 
@@ -190,109 +190,114 @@ export class Keeper {
    * clock reveals the pause of a virtual machine that was stopped externally: its wall clock is
    * adjusted afterward, and only the cluster knows whether its leases expired.
    */
-  #doubtAll(now: number): void {
-    for (const kept of this.#kept.values()) {
-      if (!kept.isUnderWay) kept.dueAt = now;
-      this.#lookAt(kept, now);
+  #recheckAll(now: number): void {
+    for (const keepAlive of this.#keepAlives.values()) {
+      if (!keepAlive.isInFlight) keepAlive.dueAt = now;
+      this.#scheduleCheck(keepAlive, now);
     }
   }
 
-  #lookAt({ look }: Kept, at: number): void {
-    this.#looks.remove(look);
-    look.deadline = at;
-    this.#looks.add(look);
+  #scheduleCheck({ check }: KeepAlive, at: number): void {
+    this.#checks.remove(check);
+    check.deadline = at;
+    this.#checks.add(check);
   }
 
   /** Marks the lease as having no renewal in flight, with the next due at the given time. */
-  #await(kept: Kept, dueAt: number): void {
-    kept.isUnderWay = false;
-    kept.dueAt = dueAt;
-    this.#lookAt(kept, dueAt);
-    this.#joinAt(kept, dueAt - kept.ttlMs * (RENEW_AT - JOIN_AT));
+  #scheduleRenewal(keepAlive: KeepAlive, dueAt: number): void {
+    keepAlive.isInFlight = false;
+    keepAlive.dueAt = dueAt;
+    this.#scheduleCheck(keepAlive, dueAt);
+    this.#schedulePiggyback(keepAlive, dueAt - keepAlive.ttlMs * (LEASE_RENEW_TTL_FRACTION - LEASE_PIGGYBACK_TTL_FRACTION));
     this.#nextAt = Math.min(this.#nextAt, dueAt);
   }
 
-  #joinAt({ join }: Kept, at: number): void {
-    this.#joins.remove(join);
-    join.deadline = at;
-    this.#joins.add(join);
+  #schedulePiggyback({ piggyback }: KeepAlive, at: number): void {
+    this.#piggybacks.remove(piggyback);
+    piggyback.deadline = at;
+    this.#piggybacks.add(piggyback);
   }
 
-  #renew(sent: Moment): void {
-    const { now } = sent;
-    const renewed: Kept[] = [];
+  #renew(sentAt: ClockReading): void {
+    const { now } = sentAt;
+    const renewed: KeepAlive[] = [];
     let timeoutMs = Number.POSITIVE_INFINITY;
-    for (let join = this.#joins.first; join !== undefined && join.deadline <= now; join = this.#joins.first) {
-      const { kept } = join;
-      assert(!kept.isUnderWay, "a lease has at most one renewal in flight");
-      if (!isAlive(kept, now)) {
-        this.#joinAt(kept, now + Math.max(1, kept.ttlMs * RETRY_AFTER));
+    for (
+      let piggyback = this.#piggybacks.first;
+      piggyback !== undefined && piggyback.deadline <= now;
+      piggyback = this.#piggybacks.first
+    ) {
+      const { keepAlive } = piggyback;
+      assert(!keepAlive.isInFlight, "a lease has at most one renewal in flight");
+      if (!isAppResponsive(keepAlive, now)) {
+        this.#schedulePiggyback(keepAlive, now + Math.max(1, keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION));
         continue;
       }
-      this.#joins.remove(join);
-      kept.isUnderWay = true;
-      const remainingMs = kept.slot.remainingMs(sent);
-      this.#lookAt(kept, now + Math.max(1, remainingMs));
+      this.#piggybacks.remove(piggyback);
+      keepAlive.isInFlight = true;
+      const remainingMs = keepAlive.slot.remainingMs(sentAt);
+      this.#scheduleCheck(keepAlive, now + Math.max(1, remainingMs));
       timeoutMs = Math.min(timeoutMs, remainingMs);
-      renewed.push(kept);
+      renewed.push(keepAlive);
       if (renewed.length === RENEWED_LEASES_MAX) break;
     }
     // A command has a single caller. Usually all leases belong to the application.
-    const byCaller = new Map<string | undefined, Kept[]>();
-    for (const kept of renewed) {
-      if (byCaller.get(kept.caller?.text)?.push(kept) === undefined) byCaller.set(kept.caller?.text, [kept]);
+    const byCaller = new Map<string | undefined, KeepAlive[]>();
+    for (const keepAlive of renewed) {
+      if (byCaller.get(keepAlive.caller?.text)?.push(keepAlive) === undefined) byCaller.set(keepAlive.caller?.text, [keepAlive]);
     }
-    for (const ofCaller of byCaller.values()) this.#send(ofCaller, sent, timeoutMs);
+    for (const group of byCaller.values()) this.#send(group, sentAt, timeoutMs);
   }
 
-  #send(renewed: readonly Kept[], sent: Moment, timeoutMs: number): void {
+  #send(renewed: readonly KeepAlive[], sentAt: ClockReading, timeoutMs: number): void {
     const batch = new CommandBatch();
     batch.renewLeases(renewed.map(({ lease }) => lease));
     const { caller } = renewed[0]!;
-    if (caller !== undefined) batch.calledBy(caller);
+    if (caller !== undefined) batch.setCaller(caller);
     this.#options.write({
       record: batch.finish(),
       commands: 1,
       // After this the lease can no longer be relied on anyway.
       timeoutMs: Math.max(1, timeoutMs),
-      done: (results) => this.#onRenewed(renewed, sent, results),
+      done: (results) => this.#onRenewed(renewed, sentAt, results),
       failed: () => this.#onFailed(renewed),
     });
   }
 
-  #onRenewed(renewed: readonly Kept[], sent: Moment, results: Uint8Array): void {
+  #onRenewed(renewed: readonly KeepAlive[], sentAt: ClockReading, results: Uint8Array): void {
     const reader = new ResultReader(results);
     if (!reader.next()) return this.#onFailed(renewed);
     // A lease that its holder is no longer permitted to renew is lost, as if it had expired.
-    if (reader.refusal !== undefined && reader.refusal.code !== "writeDenied") return this.#onFailed(renewed);
-    for (const [place, kept] of renewed.entries()) {
-      if (this.#kept.get(kept.call) !== kept) continue;
-      const ttlMs = reader.renewedTtlMs(place);
+    if (reader.rejection !== undefined && reader.rejection.code !== "writeDenied") return this.#onFailed(renewed);
+    for (const [position, keepAlive] of renewed.entries()) {
+      if (this.#keepAlives.get(keepAlive.call) !== keepAlive) continue;
+      const ttlMs = reader.renewedTtlMs(position);
       if (ttlMs === 0) {
-        this.#lose(kept);
+        this.#markLost(keepAlive);
         continue;
       }
-      kept.slot.raise(sent, ttlMs);
-      this.#await(kept, sent.now + ttlMs * RENEW_AT);
+      keepAlive.slot.extend(sentAt, ttlMs);
+      this.#scheduleRenewal(keepAlive, sentAt.now + ttlMs * LEASE_RENEW_TTL_FRACTION);
     }
   }
 
   /** The node had no leader or was overloaded. Retries the renewal until the holder's deadline. */
-  #onFailed(renewed: readonly Kept[]): void {
+  #onFailed(renewed: readonly KeepAlive[]): void {
     if (this.#isStopped) return;
-    const { now } = momentOf(this.#options.clock);
-    for (const kept of renewed) {
-      if (this.#kept.get(kept.call) === kept) this.#await(kept, now + kept.ttlMs * RETRY_AFTER);
+    const { now } = readClocks(this.#options.clock);
+    for (const keepAlive of renewed) {
+      if (this.#keepAlives.get(keepAlive.call) === keepAlive)
+        this.#scheduleRenewal(keepAlive, now + keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION);
     }
   }
 
-  #lose(kept: Kept): void {
-    kept.slot.lose();
-    this.#forget(kept);
-    this.#options.post({ kind: "lost", call: kept.call });
+  #markLost(keepAlive: KeepAlive): void {
+    keepAlive.slot.markLost();
+    this.#remove(keepAlive);
+    this.#options.post({ kind: "lost", call: keepAlive.call });
   }
 }
 
-function isAlive(kept: Kept, now: number): boolean {
-  return kept.pulse.lagMs(now) <= kept.appLagMsMax;
+function isAppResponsive(keepAlive: KeepAlive, now: number): boolean {
+  return keepAlive.pulse.lagMs(now) <= keepAlive.appLagMsMax;
 }

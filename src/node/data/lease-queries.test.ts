@@ -8,10 +8,10 @@ import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../context/boundary.ts";
-import { LeaseReads, type LeaseCall } from "./lease-queries.ts";
-import { UnreadAnswers } from "./unread-answers.ts";
+import { LeaseQueries, type LeaseCall } from "./lease-queries.ts";
+import { UnreadResponses } from "./unread-answers.ts";
 
-const text = new TextEncoder();
+const encoder = new TextEncoder();
 const LEASE = "00000000000000ab";
 
 function begin(machine: KvMachine, build: (batch: CommandBatch) => void): void {
@@ -27,22 +27,22 @@ function machineWith(keys: number): KvMachine {
   begin(machine, (batch) => {
     batch.grantLease(LEASE, 5_000);
     for (let i = 0; i < keys; i++)
-      batch.put(text.encode(`k${String((i * 7) % keys).padStart(6, "0")}`), text.encode("v"), { lease: LEASE });
+      batch.put(encoder.encode(`k${String((i * 7) % keys).padStart(6, "0")}`), encoder.encode("v"), { lease: LEASE });
   });
   while (!machine.step(1_000));
   return machine;
 }
 
 function setUp(machine: KvMachine): {
-  readonly reads: LeaseReads;
+  readonly reads: LeaseQueries;
   readonly posted: FromNode[];
   readonly time: { now: number };
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
 } {
   const posted: FromNode[] = [];
   const time = { now: 0 };
-  const unread = new UnreadAnswers(1 << 20);
-  const reads = new LeaseReads({
+  const unread = new UnreadResponses(1 << 20);
+  const reads = new LeaseQueries({
     machine,
     now: () => time.now,
     clockMs: () => 2_500,
@@ -65,27 +65,27 @@ const get = (call: number, keys = true, lease = LEASE): LeaseCall => ({
 test("a lease with many keys is read in slices, and its remaining time follows the lease clock", () => {
   const { reads, posted } = setUp(machineWith(3_000));
   reads.add(get(1), 0);
-  let turns = 0;
-  while (reads.step()) turns++;
-  assert.ok(turns > 10, "no single iteration reads all keys");
-  const [answer] = posted;
-  assert.ok(answer?.kind === "lease" && answer.found !== undefined);
-  assert.deepEqual([answer.found.ttlMs, answer.found.remainingMs, answer.found.count], [5_000, 3_500, 3_000]);
-  const keys = unpackLeaseKeys(answer.found.keys, answer.found.count).map((key) => new TextDecoder().decode(key));
+  let iterations = 0;
+  while (reads.step()) iterations++;
+  assert.ok(iterations > 10, "no single iteration reads all keys");
+  const [response] = posted;
+  assert.ok(response?.kind === "lease" && response.info !== undefined);
+  assert.deepEqual([response.info.ttlMs, response.info.remainingMs, response.info.count], [5_000, 3_500, 3_000]);
+  const keys = unpackLeaseKeys(response.info.keys, response.info.count).map((key) => new TextDecoder().decode(key));
   assert.deepEqual(keys, keys.toSorted());
 });
 
 test("listing a lease's keys waits for a lagging thread, and requests without keys overtake it", () => {
   const { reads, posted, unread } = setUp(machineWith(3_000));
-  unread.sent(1, unread.roomFor(1) - 1);
+  unread.onSent(1, unread.freeBytes(1) - 1);
   for (const call of [get(1), get(2), get(3, false)]) reads.add(call, 0);
-  const answered = (): readonly unknown[] => {
+  const respondedCalls = (): readonly unknown[] => {
     while (reads.step());
-    return posted.map((answer) => answer.kind === "lease" && answer.call);
+    return posted.map((response) => response.kind === "lease" && response.call);
   };
-  assert.deepEqual(answered(), [1, 3]);
-  unread.taken(1, 1 << 20);
-  assert.deepEqual(answered(), [1, 3, 2]);
+  assert.deepEqual(respondedCalls(), [1, 3]);
+  unread.onConsumed(1, 1 << 20);
+  assert.deepEqual(respondedCalls(), [1, 3, 2]);
 });
 
 test("leases are listed in expiry order, and no iteration sorts many of them", () => {
@@ -96,14 +96,14 @@ test("leases are listed in expiry order, and no iteration sorts many of them", (
   while (!machine.step(1_000));
   const { reads, posted } = setUp(machine);
   reads.add({ ...get(1), kind: "leases" } as LeaseCall, 0);
-  let turns = 1;
-  while (reads.step()) turns++;
-  assert.ok(turns > 5);
-  const [answer] = posted;
-  assert.ok(answer?.kind === "leases");
-  const listed = Array.from({ length: answer.count }, (_, at) => leaseFromWords(answer.idHigh[at]!, answer.idLow[at]!));
+  let iterations = 1;
+  while (reads.step()) iterations++;
+  assert.ok(iterations > 5);
+  const [response] = posted;
+  assert.ok(response?.kind === "leases");
+  const listed = Array.from({ length: response.count }, (_, at) => leaseFromWords(response.idHigh[at]!, response.idLow[at]!));
   const byDue = ids.map((id, at) => ({ id, ttlMs: id === LEASE ? 5_000 : ttlMs(at) }));
-  byDue.sort((one, other) => one.ttlMs - other.ttlMs || (one.id < other.id ? -1 : 1));
+  byDue.sort((a, b) => a.ttlMs - b.ttlMs || (a.id < b.id ? -1 : 1));
   assert.deepEqual(
     listed,
     byDue.map(({ id }) => id),
@@ -121,7 +121,7 @@ test("leases are read only between entries, and a missing lease is reported as m
   assert.equal(posted.length, 0);
   while (!machine.step(2));
   reads.step();
-  assert.deepEqual(posted[0], { kind: "lease", call: 1, found: undefined });
+  assert.deepEqual(posted[0], { kind: "lease", call: 1, info: undefined });
   assert.ok(posted[1]?.kind === "leases" && posted[1].count === 0);
 });
 
@@ -152,5 +152,5 @@ test("when a snapshot replaces the state, a lease read restarts", () => {
   reads.step();
   reads.replace(machineWith(5));
   while (reads.step());
-  assert.ok(posted[0]?.kind === "lease" && posted[0].found?.count === 5);
+  assert.ok(posted[0]?.kind === "lease" && posted[0].info?.count === 5);
 });

@@ -6,54 +6,54 @@
  * the leader's by one message delay.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { LeaseListing, type LeaseReading } from "../../core/kv/reads/lease-reads.ts";
-import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
+import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.ts";
+import { RESULT_BYTES_MAX } from "../../core/kv/limits.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { unreadBytesOf } from "../context/call-table.ts";
-import type { UnreadAnswers } from "./unread-answers.ts";
+import { getUnreadBytes } from "../context/call-table.ts";
+import type { UnreadResponses } from "./unread-answers.ts";
 
-const SLICE_RECORDS = 500;
+const LEASE_QUERY_SLICE_RECORDS = 500;
 /** Listing work per slice, which takes under a millisecond. */
-const SLICE_COMPARISONS = 20_000;
-const TURN_MS_MAX = 2;
+const LEASE_LIST_SLICE_COMPARISONS = 20_000;
+const LEASE_QUERY_ITERATION_MS_MAX = 2;
 
 export type LeaseCall = ToNode & { readonly kind: "lease" | "leases" };
 
-interface Waiting {
+interface PendingQuery {
   readonly call: LeaseCall;
   readonly deadline: number;
-  reading: LeaseReading | LeaseListing | undefined;
+  reader: LeaseReader | LeaseLister | undefined;
 }
 
-export interface LeaseReadsOptions {
+export interface LeaseQueriesOptions {
   readonly machine: KvMachine;
   now(): number;
   /** Returns this member's reading of the lease clock. */
   clockMs(): number;
   post(message: FromNode): void;
-  /** Limit on the size of the keys in one response. Default: ANSWER_BYTES_MAX. */
-  readonly answerBytesMax?: number;
+  /** Limit on the size of the keys in one response. Default: RESULT_BYTES_MAX. */
+  readonly responseBytesMax?: number;
   /** Backpressure: large responses wait until their thread has consumed earlier ones. */
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
 }
 
-export class LeaseReads {
-  readonly #options: LeaseReadsOptions;
+export class LeaseQueries {
+  readonly #options: LeaseQueriesOptions;
   readonly #bytesMax: number;
   #machine: KvMachine;
   /** Bounded by the limit on callers' pending calls. */
-  #queue: Waiting[] = [];
+  #queue: PendingQuery[] = [];
 
-  constructor(options: LeaseReadsOptions) {
+  constructor(options: LeaseQueriesOptions) {
     this.#options = options;
     this.#machine = options.machine;
-    this.#bytesMax = options.answerBytesMax ?? ANSWER_BYTES_MAX;
+    this.#bytesMax = options.responseBytesMax ?? RESULT_BYTES_MAX;
   }
 
   /** Queues a call that may now read the state. */
   add(call: LeaseCall, now: number): void {
-    this.#queue.push({ call, deadline: now + call.timeoutMs, reading: undefined });
+    this.#queue.push({ call, deadline: now + call.timeoutMs, reader: undefined });
   }
 
   /**
@@ -63,89 +63,89 @@ export class LeaseReads {
   step(): boolean {
     if (this.#queue.length === 0) return false;
     const now = this.#options.now();
-    const held: Waiting[] = [];
-    let taken = 0;
-    while (taken < this.#queue.length) {
-      const waiting = this.#queue[taken]!;
-      if (now >= waiting.deadline) this.#timeOut(waiting);
-      else if (this.#mustWait(waiting)) held.push(waiting);
-      else if (!this.#answer(waiting)) break;
-      taken++;
-      if (this.#options.now() - now >= TURN_MS_MAX) break;
+    const blocked: PendingQuery[] = [];
+    let visited = 0;
+    while (visited < this.#queue.length) {
+      const query = this.#queue[visited]!;
+      if (now >= query.deadline) this.#timeOut(query);
+      else if (this.#mustWait(query)) blocked.push(query);
+      else if (!this.#respond(query)) break;
+      visited++;
+      if (this.#options.now() - now >= LEASE_QUERY_ITERATION_MS_MAX) break;
     }
-    this.#queue = held.concat(this.#queue.slice(taken));
-    return this.#queue.length > held.length && !this.#machine.applying;
+    this.#queue = blocked.concat(this.#queue.slice(visited));
+    return this.#queue.length > blocked.length && !this.#machine.applying;
   }
 
-  #mustWait({ call, reading }: Waiting): boolean {
-    return reading === undefined && (call.kind === "leases" || call.keys) && this.#options.unread.roomFor(call.call) <= 0;
+  #mustWait({ call, reader }: PendingQuery): boolean {
+    return reader === undefined && (call.kind === "leases" || call.keys) && this.#options.unread.freeBytes(call.call) <= 0;
   }
 
-  #post(answer: FromNode & { readonly kind: "lease" | "leases" }): void {
-    this.#options.unread.sent(answer.call, unreadBytesOf(answer));
-    this.#options.post(answer);
+  #post(response: FromNode & { readonly kind: "lease" | "leases" }): void {
+    this.#options.unread.onSent(response.call, getUnreadBytes(response));
+    this.#options.post(response);
   }
 
   /** Returns true once the response has been sent. */
-  #answer(waiting: Waiting): boolean {
-    const { call } = waiting;
+  #respond(query: PendingQuery): boolean {
+    const { call } = query;
     const machine = this.#machine;
-    if (waiting.reading === undefined) {
+    if (query.reader === undefined) {
       if (machine.applying) return false;
-      waiting.reading =
-        call.kind === "leases" ? new LeaseListing(machine.leaseColumns()) : machine.lease(call.lease, call.keys, this.#bytesMax);
-      if (waiting.reading === undefined) {
-        this.#options.post({ kind: "lease", call: call.call, found: undefined });
+      query.reader =
+        call.kind === "leases" ? new LeaseLister(machine.leaseColumns()) : machine.lease(call.lease, call.keys, this.#bytesMax);
+      if (query.reader === undefined) {
+        this.#options.post({ kind: "lease", call: call.call, info: undefined });
         return true;
       }
     }
-    if (waiting.reading instanceof LeaseListing) {
-      if (!waiting.reading.step(SLICE_COMPARISONS)) return false;
-      this.#post({ kind: "leases", call: call.call, ...waiting.reading.result() });
+    if (query.reader instanceof LeaseLister) {
+      if (!query.reader.step(LEASE_LIST_SLICE_COMPARISONS)) return false;
+      this.#post({ kind: "leases", call: call.call, ...query.reader.result() });
       return true;
     }
-    if (!waiting.reading.step(SLICE_RECORDS)) return false;
-    const answer = waiting.reading.result();
-    if (answer === "tooLarge") {
+    if (!query.reader.step(LEASE_QUERY_SLICE_RECORDS)) return false;
+    const result = query.reader.result();
+    if (result === "tooLarge") {
       this.#fail(
         call.call,
         new EngineError("OVERLOADED", "the lease's keys exceed the maximum response size: read the lease without its keys", {
-          limit: "answerBytes",
+          limit: "responseBytes",
           max: this.#bytesMax,
           retryAfterMs: 0,
         }),
       );
       return true;
     }
-    const { ttlMs, dueMs, keys, count } = answer;
+    const { ttlMs, dueMs, keys, count } = result;
     const remainingMs = Math.min(ttlMs, Math.max(0, dueMs - this.#options.clockMs()));
-    this.#post({ kind: "lease", call: call.call, found: { ttlMs, remainingMs, keys, count } });
+    this.#post({ kind: "lease", call: call.call, info: { ttlMs, remainingMs, keys, count } });
     return true;
   }
 
   cancel(call: CallId): void {
-    const at = this.#queue.findIndex((one) => one.call.call === call);
-    if (at >= 0) this.#queue.splice(at, 1)[0]!.reading?.cancel();
+    const position = this.#queue.findIndex((query) => query.call.call === call);
+    if (position >= 0) this.#queue.splice(position, 1)[0]!.reader?.cancel();
   }
 
   /** Called when a snapshot has replaced the state. All reads restart. */
   replace(machine: KvMachine): void {
-    for (const waiting of this.#queue) {
-      waiting.reading?.cancel();
-      waiting.reading = undefined;
+    for (const query of this.#queue) {
+      query.reader?.cancel();
+      query.reader = undefined;
     }
     this.#machine = machine;
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
-    for (const { call, reading } of this.#queue.splice(0)) {
-      reading?.cancel();
-      this.#fail(call.call, make(false));
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const { call, reader } of this.#queue.splice(0)) {
+      reader?.cancel();
+      this.#fail(call.call, createError(false));
     }
   }
 
-  #timeOut({ call, reading }: Waiting): void {
-    reading?.cancel();
+  #timeOut({ call, reader }: PendingQuery): void {
+    reader?.cancel();
     const { timeoutMs } = call;
     this.#fail(
       call.call,

@@ -12,7 +12,7 @@ import type { CallId } from "../context/boundary.ts";
 import { userQuotaError } from "../context/user-quota-error.ts";
 
 /** Idle time after which a scan loses its pin. It ends with COMPACTED if its revision is then freed. */
-const SCAN_IDLE_MS = 60_000;
+const SCAN_PIN_IDLE_MS = 60_000;
 
 interface ScanPin {
   readonly pin: Pin;
@@ -36,8 +36,8 @@ export class ScanPins {
 
   /** Records that the scan requested another page. */
   touch(scan: CallId, now: number): void {
-    const held = this.#pins.get(scan);
-    if (held !== undefined) held.usedAt = now;
+    const entry = this.#pins.get(scan);
+    if (entry !== undefined) entry.usedAt = now;
   }
 
   /**
@@ -45,7 +45,7 @@ export class ScanPins {
    * OVERLOADED if there are SCANS_MAX scans, or if the user's `quota` is used up. `pin` returns undefined if the revision cannot be
    * pinned.
    */
-  hold(scan: CallId, pin: () => Pin | undefined, now: number, quota?: UserQuota): number {
+  acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
     const count = quota === undefined ? 0 : (this.#counts.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX) {
@@ -55,21 +55,21 @@ export class ScanPins {
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
     }
-    const held = pin();
-    if (held !== undefined) this.#pins.set(scan, { pin: held, owner: quota?.owner, usedAt: now });
-    if (held !== undefined && quota !== undefined) this.#counts.set(quota.owner, count + 1);
-    return now + SCAN_IDLE_MS;
+    const acquired = createPin();
+    if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, owner: quota?.owner, usedAt: now });
+    if (acquired !== undefined && quota !== undefined) this.#counts.set(quota.owner, count + 1);
+    return now + SCAN_PIN_IDLE_MS;
   }
 
   release(scan: CallId): void {
-    const held = this.#pins.get(scan);
-    held?.pin.release();
+    const entry = this.#pins.get(scan);
+    entry?.pin.release();
     this.#pins.delete(scan);
-    if (held?.owner === undefined) return;
-    const left = this.#counts.get(held.owner)! - 1;
-    assert(left >= 0, "each of a user's scans is counted");
-    if (left === 0) this.#counts.delete(held.owner);
-    else this.#counts.set(held.owner, left);
+    if (entry?.owner === undefined) return;
+    const remaining = this.#counts.get(entry.owner)! - 1;
+    assert(remaining >= 0, "each of a user's scans is counted");
+    if (remaining === 0) this.#counts.delete(entry.owner);
+    else this.#counts.set(entry.owner, remaining);
   }
 
   releaseAll(): void {
@@ -89,7 +89,7 @@ export class ScanPins {
   expire(now: number): number {
     let next = Number.POSITIVE_INFINITY;
     for (const [scan, { usedAt }] of this.#pins) {
-      const idleAt = usedAt + SCAN_IDLE_MS;
+      const idleAt = usedAt + SCAN_PIN_IDLE_MS;
       if (idleAt <= now) this.release(scan);
       else next = Math.min(next, idleAt);
     }

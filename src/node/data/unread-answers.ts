@@ -5,10 +5,10 @@
  * wait with them. So their results omit long values, and wide writes wait before they are proposed.
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { ownerOf } from "../context/call-ids.ts";
+import { threadOfCall } from "../context/call-ids.ts";
 import type { CallId } from "../context/boundary.ts";
 
-export class UnreadAnswers {
+export class UnreadResponses {
   /** Per-thread limit. The last response may overshoot. */
   readonly #bytesMax: number;
   readonly #budgets = new Map<number, ByteBudget>();
@@ -21,8 +21,8 @@ export class UnreadAnswers {
    * Returns how many more bytes may be sent to this call's thread, or 0 or less if it must first
    * consume earlier responses.
    */
-  roomFor(call: CallId): number {
-    return this.#budgets.get(ownerOf(call))?.freeBytes ?? this.#bytesMax;
+  freeBytes(call: CallId): number {
+    return this.#budgets.get(threadOfCall(call))?.freeBytes ?? this.#bytesMax;
   }
 
   /**
@@ -30,21 +30,21 @@ export class UnreadAnswers {
    * threshold is 1.5 times the limit, because reads alone often reach the limit.
    */
   isFarBehind(call: CallId): boolean {
-    return this.roomFor(call) < -this.#bytesMax / 2;
+    return this.freeBytes(call) < -this.#bytesMax / 2;
   }
 
-  sent(call: CallId, bytes: number): void {
-    const owner = ownerOf(call);
-    let budget = this.#budgets.get(owner);
-    if (budget === undefined) this.#budgets.set(owner, (budget = new ByteBudget(this.#bytesMax)));
+  onSent(call: CallId, bytes: number): void {
+    const thread = threadOfCall(call);
+    let budget = this.#budgets.get(thread);
+    if (budget === undefined) this.#budgets.set(thread, (budget = new ByteBudget(this.#bytesMax)));
     budget.forceReserve(bytes);
   }
 
   /** Records that the thread consumed this many bytes. Infinity means that it has exited. */
-  taken(call: CallId, bytes: number): void {
-    const owner = ownerOf(call);
-    const budget = this.#budgets.get(owner);
+  onConsumed(call: CallId, bytes: number): void {
+    const thread = threadOfCall(call);
+    const budget = this.#budgets.get(thread);
     if (budget !== undefined && bytes < budget.bytes) budget.release(bytes);
-    else this.#budgets.delete(owner);
+    else this.#budgets.delete(thread);
   }
 }

@@ -7,12 +7,12 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { FromNode } from "../context/boundary.ts";
 import { NodeWatches } from "./watches.ts";
 
-const everything = { start: new Uint8Array(0), end: undefined };
+const allKeys = { start: new Uint8Array(0), end: undefined };
 
-const order = (watch: number, progressMs: number, creditBytes = 100_000): Parameters<NodeWatches["add"]>[0] => ({
+const watchRequest = (watch: number, progressMs: number, creditBytes = 100_000): Parameters<NodeWatches["add"]>[0] => ({
   kind: "watch",
   call: watch,
-  interval: everything,
+  interval: allKeys,
   fromRevision: undefined,
   initial: false,
   prevKv: false,
@@ -33,53 +33,54 @@ function put(machine: KvMachine): void {
 test("an event for 1,000 watches is packed once", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-  const watching = new NodeWatches(machine, (message) => posted.push(message));
-  for (let id = 1; id <= 1_000; id++) watching.add(order(id, 10_000), 0);
+  const watches = new NodeWatches(machine, (message) => posted.push(message));
+  for (let id = 1; id <= 1_000; id++) watches.add(watchRequest(id, 10_000), 0);
   posted.length = 0;
   put(machine);
-  watching.pump(1);
-  const told = posted.map((message) => (message.kind === "watched" ? message : assert.fail(message.kind)));
+  watches.pump(1);
+  const outputs = posted.map((message) => (message.kind === "watchUpdate" ? message : assert.fail(message.kind)));
   assert.deepEqual(
-    told.map(({ call }) => call).toSorted((one, other) => one - other),
+    outputs.map(({ call }) => call).toSorted((a, b) => a - b),
     Array.from({ length: 1_000 }, (_, i) => i + 1),
   );
-  assert.equal(new Set(told.map(({ bytes }) => bytes.buffer)).size, 1);
+  assert.equal(new Set(outputs.map(({ bytes }) => bytes.buffer)).size, 1);
 });
 
 test("a watch gets progress only after a whole idle interval", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-  const watching = new NodeWatches(machine, (message) => posted.push(message));
-  watching.add(order(1, 1_000), 0);
-  watching.add(order(2, 300), 0);
-  watching.remove(2);
+  const watches = new NodeWatches(machine, (message) => posted.push(message));
+  watches.add(watchRequest(1, 1_000), 0);
+  watches.add(watchRequest(2, 300), 0);
+  watches.remove(2);
   const progressAt: number[] = [];
   for (let now = 10; now <= 4_000; now += 10) {
     if (now === 700 || now === 1_500) put(machine);
     const before = posted.length;
-    watching.pump(now);
-    if (posted.slice(before).some((message) => message.kind === "watched" && message.what === "progress")) progressAt.push(now);
+    watches.pump(now);
+    if (posted.slice(before).some((message) => message.kind === "watchUpdate" && message.type === "progress"))
+      progressAt.push(now);
   }
   assert.deepEqual(progressAt, [2_500, 3_500]);
-  assert.equal(watching.deadline, 4_500);
+  assert.equal(watches.deadline, 4_500);
 });
 
 test("a watch gets no further progress until its reader consumes the last one", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-  const watching = new NodeWatches(machine, (message) => posted.push(message));
-  watching.add(order(1, 10, 640), 0);
-  const progress = (): number => posted.filter((message) => message.kind === "watched" && message.what === "progress").length;
-  for (let now = 0; now < 10_000; now += 10) watching.pump(now);
+  const watches = new NodeWatches(machine, (message) => posted.push(message));
+  watches.add(watchRequest(1, 10, 640), 0);
+  const progress = (): number => posted.filter((message) => message.kind === "watchUpdate" && message.type === "progress").length;
+  for (let now = 0; now < 10_000; now += 10) watches.pump(now);
   assert.equal(progress(), 10, "the credit of 640 bytes is enough for ten messages of 64 bytes");
-  watching.credit([1], [640]);
-  for (let now = 10_000; now < 20_000; now += 10) watching.pump(now);
+  watches.credit([1], [640]);
+  for (let now = 10_000; now < 20_000; now += 10) watches.pump(now);
   assert.equal(progress(), 20);
 });
 
 test("a watch without progress sets no deadline", () => {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
-  const watching = new NodeWatches(machine, () => {});
-  watching.add(order(1, 0), 5);
-  assert.equal(watching.deadline, Number.POSITIVE_INFINITY);
+  const watches = new NodeWatches(machine, () => {});
+  watches.add(watchRequest(1, 0), 5);
+  assert.equal(watches.deadline, Number.POSITIVE_INFINITY);
 });

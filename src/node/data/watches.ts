@@ -7,31 +7,31 @@ import { REVISION_PART_EVENTS, WatchHub } from "../../core/kv/watches/hub.ts";
 import type { FromNode, ToNode } from "../context/boundary.ts";
 import { DeadlineHeap } from "./deadline-heap.ts";
 
-const PUMP_RECORDS = 2_000;
+const WATCH_ITERATION_RECORDS_MAX = 2_000;
 /** Progress notifications may be this late, so that thousands of watches are checked infrequently. */
-const PROGRESS_STEP_MS = 20;
+const WATCH_PROGRESS_GRANULARITY_MS = 20;
 
 /** A watch that wants periodic progress notifications while it has no events. */
-interface ReadProgress {
+interface ProgressTimer {
   readonly id: number;
   readonly intervalMs: number;
   deadline: number;
-  heapAt: number;
+  heapIndex: number;
 }
 
 export class NodeWatches {
   readonly #post: (message: FromNode) => void;
-  readonly #progress = new Map<number, ReadProgress>();
-  readonly #deadlines = new DeadlineHeap<ReadProgress>();
+  readonly #progress = new Map<number, ProgressTimer>();
+  readonly #deadlines = new DeadlineHeap<ProgressTimer>();
   readonly #hub: WatchHub;
-  #askedAt = Number.NEGATIVE_INFINITY;
+  #progressCheckedAt = Number.NEGATIVE_INFINITY;
 
-  /** `partEvents` lowers the event count above which a revision is fragmented. */
-  constructor(machine: KvMachine, post: (message: FromNode) => void, partEvents: number = REVISION_PART_EVENTS) {
+  /** `fragmentEvents` lowers the event count above which a revision is fragmented. */
+  constructor(machine: KvMachine, post: (message: FromNode) => void, fragmentEvents: number = REVISION_PART_EVENTS) {
     this.#hub = new WatchHub(machine);
     this.#post = post;
-    const { partBounds } = this.#hub;
-    partBounds.events = Math.min(partBounds.events, partEvents);
+    const { partLimits } = this.#hub;
+    partLimits.events = Math.min(partLimits.events, fragmentEvents);
   }
 
   get count(): number {
@@ -47,21 +47,21 @@ export class NodeWatches {
     const { call: id, interval, fromRevision, initial, prevKv, only, onGap, progressMs, creditBytes } = message;
     const { revision } = this.#hub.add({ id, interval, fromRevision, initial, prevKv, only, onGap });
     this.#hub.credit(id, creditBytes);
-    this.#post({ kind: "watching", call: id, revision });
+    this.#post({ kind: "watchCreated", call: id, revision });
     if (progressMs === 0 || progressMs === Number.POSITIVE_INFINITY) return;
-    const progress = { id, intervalMs: progressMs, deadline: now + progressMs, heapAt: -1 };
+    const progress = { id, intervalMs: progressMs, deadline: now + progressMs, heapIndex: -1 };
     this.#progress.set(id, progress);
     this.#deadlines.add(progress);
   }
 
   remove(id: number): void {
     this.#hub.remove(id);
-    this.#forget(id);
+    this.#cancelProgress(id);
   }
 
   credit(ids: ArrayLike<number>, bytes: ArrayLike<number>): void {
-    const watches = this.#hub;
-    for (let i = 0; i < ids.length; i++) watches.credit(ids[i]!, bytes[i]!);
+    const hub = this.#hub;
+    for (let i = 0; i < ids.length; i++) hub.credit(ids[i]!, bytes[i]!);
   }
 
   requestProgress(id: number): void {
@@ -74,15 +74,15 @@ export class NodeWatches {
 
   /** Sends pending output. Returns whether more may be available immediately. */
   pump(now: number): boolean {
-    const watches = this.#hub;
-    if (watches.count === 0) return false;
-    if (now >= this.deadline) this.#askProgress(now);
-    for (const output of watches.pump(PUMP_RECORDS, now)) {
-      if (output.kind === "ended") this.#forget(output.id);
+    const hub = this.#hub;
+    if (hub.count === 0) return false;
+    if (now >= this.deadline) this.#requestDueProgress(now);
+    for (const output of hub.pump(WATCH_ITERATION_RECORDS_MAX, now)) {
+      if (output.kind === "ended") this.#cancelProgress(output.id);
       this.#post({
-        kind: "watched",
+        kind: "watchUpdate",
         call: output.id,
-        what: output.kind,
+        type: output.kind,
         revision: output.revision,
         bytes: output.bytes,
         count: output.count,
@@ -92,18 +92,18 @@ export class NodeWatches {
         more: output.more,
       });
     }
-    return this.#hub.behind;
+    return this.#hub.hasPendingWork;
   }
 
-  #askProgress(now: number): void {
-    const watches = this.#hub;
-    this.#askedAt = now;
+  #requestDueProgress(now: number): void {
+    const hub = this.#hub;
+    this.#progressCheckedAt = now;
     for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
       this.#deadlines.remove(due);
-      const silentSince = Math.max(watches.toldAt(due.id), due.deadline - due.intervalMs);
+      const silentSince = Math.max(hub.lastSentAt(due.id), due.deadline - due.intervalMs);
       const isSilent = silentSince + due.intervalMs <= now;
       // A watch without credit is not being read, so progress notifications would pile up.
-      if (isSilent && watches.hasCredit(due.id)) watches.requestProgress(due.id);
+      if (isSilent && hub.hasCredit(due.id)) hub.requestProgress(due.id);
       due.deadline = (isSilent ? now : silentSince) + due.intervalMs;
       // Guarantees that the loop terminates even with a very short interval.
       due.deadline = Math.max(due.deadline, now + 1);
@@ -111,7 +111,7 @@ export class NodeWatches {
     }
   }
 
-  #forget(id: number): void {
+  #cancelProgress(id: number): void {
     const progress = this.#progress.get(id);
     if (progress === undefined) return;
     this.#progress.delete(id);
@@ -121,6 +121,8 @@ export class NodeWatches {
   /** The latest time for the next pump(). */
   get deadline(): number {
     const { first } = this.#deadlines;
-    return first === undefined ? Number.POSITIVE_INFINITY : Math.max(first.deadline, this.#askedAt + PROGRESS_STEP_MS);
+    return first === undefined
+      ? Number.POSITIVE_INFINITY
+      : Math.max(first.deadline, this.#progressCheckedAt + WATCH_PROGRESS_GRANULARITY_MS);
   }
 }

@@ -5,11 +5,11 @@ import {
   decodeAnnounce,
   decodeFullDisk,
   decodeMoveLeader,
-  decodeMoveLeaderAnswer,
+  decodeMoveLeaderResponse,
   encodeAnnounce,
   encodeFullDisk,
   encodeMoveLeader,
-  encodeMoveLeaderAnswer,
+  encodeMoveLeaderResponse,
   isClientAddress,
   MOVE_OUTCOMES,
 } from "./cluster-frames.ts";
@@ -27,21 +27,23 @@ test("every frame round-trips", () => {
     plain,
   );
   fc.assert(fc.property(moves, (move) => assert.deepEqual(decodeMoveLeader(join(encodeMoveLeader(move))), move)));
-  const answers = fc.record(
+  const responses = fc.record(
     { bootId: fc.nat(2 ** 31), term: number, request: number, outcome: fc.constantFrom(...MOVE_OUTCOMES) },
     plain,
   );
   fc.assert(
-    fc.property(answers, (answer) => assert.deepEqual(decodeMoveLeaderAnswer(join(encodeMoveLeaderAnswer(answer))), answer)),
+    fc.property(responses, (response) =>
+      assert.deepEqual(decodeMoveLeaderResponse(join(encodeMoveLeaderResponse(response))), response),
+    ),
   );
-  const disks = fc.record({ lacks: fc.constantFrom("nothing", "disk", "quota"), usedBytes: number }, plain);
+  const disks = fc.record({ shortage: fc.constantFrom("nothing", "disk", "quota"), usedBytes: number }, plain);
   fc.assert(fc.property(disks, (disk) => assert.deepEqual(decodeFullDisk(join(encodeFullDisk(disk))), disk)));
 });
 
 test("an address is 1 to 256 bytes without whitespace or control characters", () => {
-  for (const good of ["http://10.0.0.1:2379", "https://[::1]:1", "http://prüfung:1", `http://${"x".repeat(249)}`])
-    assert.ok(isClientAddress(good), good);
-  for (const bad of [
+  for (const valid of ["http://10.0.0.1:2379", "https://[::1]:1", "http://prüfung:1", `http://${"x".repeat(249)}`])
+    assert.ok(isClientAddress(valid), valid);
+  for (const invalid of [
     "",
     " http://a",
     "http://a b",
@@ -53,11 +55,11 @@ test("an address is 1 to 256 bytes without whitespace or control characters", ()
     7,
     undefined,
   ])
-    assert.ok(!isClientAddress(bad), String(bad));
+    assert.ok(!isClientAddress(invalid), String(invalid));
 });
 
 test("hostile bytes decode to undefined without throwing", () => {
-  const decoders = [decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderAnswer];
+  const decoders = [decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderResponse];
   const property = fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
     for (const decode of decoders) decode(bytes);
   });
@@ -75,7 +77,7 @@ test("hostile bytes decode to undefined without throwing", () => {
     decodeMoveLeader(mutated);
   }
   assert.equal(decodeMoveLeader(move.subarray(0, 31)), undefined);
-  const answer = join(encodeMoveLeaderAnswer({ bootId: 1, term: 2, request: 3, outcome: "begun" }));
-  answer[1] = MOVE_OUTCOMES.length;
-  assert.equal(decodeMoveLeaderAnswer(answer), undefined);
+  const response = join(encodeMoveLeaderResponse({ bootId: 1, term: 2, request: 3, outcome: "started" }));
+  response[1] = MOVE_OUTCOMES.length;
+  assert.equal(decodeMoveLeaderResponse(response), undefined);
 });

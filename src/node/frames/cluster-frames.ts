@@ -3,7 +3,7 @@
  * peer-frames.ts, the first byte is the type. Decoders never throw and return undefined for
  * malformed input.
  */
-import { hexOfWords } from "../../core/bytes.ts";
+import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
 import { CLIENT_ADDRESSES_MAX } from "../../core/raft/configuration-codec.ts";
@@ -11,7 +11,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 
 export const FRAME_ANNOUNCE = 34;
 export const FRAME_MOVE_LEADER = 35;
-export const FRAME_MOVE_LEADER_ANSWER = 36;
+export const FRAME_MOVE_LEADER_RESPONSE = 36;
 export const FRAME_FULL_DISK = 37;
 export const FRAME_PRIORITY = 46;
 
@@ -30,12 +30,12 @@ export interface MoveLeaderFrame {
 }
 
 /** An outcome's index in this list is its wire value. */
-export const MOVE_OUTCOMES = ["begun", "unknown", "learner", "unreachable", "lagging", "nobody"] as const;
+export const MOVE_OUTCOMES = ["started", "unknown", "learner", "unreachable", "lagging", "noCandidate"] as const;
 
 /** The leader's decision. Only "begun" starts a transfer. The rest are rejections with no effect. */
 export type MoveOutcome = (typeof MOVE_OUTCOMES)[number];
 
-export interface MoveLeaderAnswerFrame {
+export interface MoveLeaderResponseFrame {
   readonly bootId: number;
   readonly term: number;
   readonly request: number;
@@ -43,7 +43,7 @@ export interface MoveLeaderAnswerFrame {
 }
 
 const MOVE_BYTES = 32;
-const ANSWER_BYTES = 24;
+const MOVE_RESPONSE_BYTES = 24;
 const FULL_DISK_BYTES = 16;
 
 /**
@@ -74,17 +74,17 @@ export function decodeAnnounce(frame: Uint8Array): readonly string[] | undefined
   const count = frame[1];
   if (count === undefined || count > CLIENT_ADDRESSES_MAX) return undefined;
   const addresses: string[] = [];
-  let at = 2;
+  let offset = 2;
   for (let i = 0; i < count; i++) {
-    const [low, high] = [frame[at], frame[at + 1]];
+    const [low, high] = [frame[offset], frame[offset + 1]];
     if (low === undefined || high === undefined) return undefined;
-    const end = at + 2 + low + (high << 8);
-    const address = end > frame.byteLength ? undefined : decodeText(frame.subarray(at + 2, end));
+    const end = offset + 2 + low + (high << 8);
+    const address = end > frame.byteLength ? undefined : decodeText(frame.subarray(offset + 2, end));
     if (!isClientAddress(address)) return undefined;
     addresses.push(address);
-    at = end;
+    offset = end;
   }
-  return at === frame.byteLength ? addresses : undefined;
+  return offset === frame.byteLength ? addresses : undefined;
 }
 
 export function encodeMoveLeader(move: MoveLeaderFrame): readonly Uint8Array[] {
@@ -105,27 +105,27 @@ export function encodeMoveLeader(move: MoveLeaderFrame): readonly Uint8Array[] {
 export function decodeMoveLeader(frame: Uint8Array): MoveLeaderFrame | undefined {
   if (frame.byteLength !== MOVE_BYTES) return undefined;
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
-  const named = view.getUint8(1);
+  const hasTarget = view.getUint8(1);
   const term = view.getFloat64(8, true);
   const request = view.getFloat64(16, true);
-  if (named > 1 || !isCount(term) || !isCount(request)) return undefined;
-  const to = hexOfWords(view.getUint32(28, true), view.getUint32(24, true));
-  return { bootId: view.getUint32(4, true), term, request, to: named === 1 ? to : undefined };
+  if (hasTarget > 1 || !isCount(term) || !isCount(request)) return undefined;
+  const to = wordsToHex(view.getUint32(28, true), view.getUint32(24, true));
+  return { bootId: view.getUint32(4, true), term, request, to: hasTarget === 1 ? to : undefined };
 }
 
-export function encodeMoveLeaderAnswer(answer: MoveLeaderAnswerFrame): readonly Uint8Array[] {
-  const frame = new Uint8Array(ANSWER_BYTES);
+export function encodeMoveLeaderResponse(response: MoveLeaderResponseFrame): readonly Uint8Array[] {
+  const frame = new Uint8Array(MOVE_RESPONSE_BYTES);
   const view = new DataView(frame.buffer);
-  frame[0] = FRAME_MOVE_LEADER_ANSWER;
-  frame[1] = MOVE_OUTCOMES.indexOf(answer.outcome);
-  view.setUint32(4, answer.bootId, true);
-  view.setFloat64(8, answer.term, true);
-  view.setFloat64(16, answer.request, true);
+  frame[0] = FRAME_MOVE_LEADER_RESPONSE;
+  frame[1] = MOVE_OUTCOMES.indexOf(response.outcome);
+  view.setUint32(4, response.bootId, true);
+  view.setFloat64(8, response.term, true);
+  view.setFloat64(16, response.request, true);
   return [frame];
 }
 
-export function decodeMoveLeaderAnswer(frame: Uint8Array): MoveLeaderAnswerFrame | undefined {
-  if (frame.byteLength !== ANSWER_BYTES) return undefined;
+export function decodeMoveLeaderResponse(frame: Uint8Array): MoveLeaderResponseFrame | undefined {
+  if (frame.byteLength !== MOVE_RESPONSE_BYTES) return undefined;
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const outcome = MOVE_OUTCOMES[view.getUint8(1)];
   const term = view.getFloat64(8, true);
@@ -138,18 +138,18 @@ export function decodeMoveLeaderAnswer(frame: Uint8Array): MoveLeaderAnswerFrame
  * What the sender has run out of, in wire value order. "quota" means that the disk has space but
  * the byte or key quota is exhausted.
  */
-const LACKS = ["nothing", "disk", "quota"] as const;
+const SHORTAGES = ["nothing", "disk", "quota"] as const;
 
 /** Reports whether the sender has free space, and the size of its files. */
 export interface FullDiskFrame {
-  readonly lacks: (typeof LACKS)[number];
+  readonly shortage: (typeof SHORTAGES)[number];
   readonly usedBytes: number;
 }
 
-export function encodeFullDisk({ lacks, usedBytes }: FullDiskFrame): readonly Uint8Array[] {
+export function encodeFullDisk({ shortage, usedBytes }: FullDiskFrame): readonly Uint8Array[] {
   const frame = new Uint8Array(FULL_DISK_BYTES);
   frame[0] = FRAME_FULL_DISK;
-  frame[1] = LACKS.indexOf(lacks);
+  frame[1] = SHORTAGES.indexOf(shortage);
   new DataView(frame.buffer).setFloat64(8, usedBytes, true);
   return [frame];
 }
@@ -158,12 +158,12 @@ export function decodeFullDisk(frame: Uint8Array): FullDiskFrame | undefined {
   if (frame.byteLength !== FULL_DISK_BYTES) return undefined;
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const usedBytes = view.getFloat64(8, true);
-  const lacks = LACKS[view.getUint8(1)];
-  return lacks === undefined || !isCount(usedBytes) ? undefined : { lacks, usedBytes };
+  const shortage = SHORTAGES[view.getUint8(1)];
+  return shortage === undefined || !isCount(usedBytes) ? undefined : { shortage, usedBytes };
 }
 
 /** Priorities range from 0 to this value. */
-export const PRIORITY_MAX = 100;
+export const LEADER_PRIORITY_MAX = 100;
 
 /** Reports the sender's leadership priority to the leader. */
 export function encodePriority(priority: number): readonly Uint8Array[] {
@@ -172,5 +172,5 @@ export function encodePriority(priority: number): readonly Uint8Array[] {
 
 export function decodePriority(frame: Uint8Array): number | undefined {
   const [, priority] = frame;
-  return frame.byteLength !== 2 || priority === undefined || priority > PRIORITY_MAX ? undefined : priority;
+  return frame.byteLength !== 2 || priority === undefined || priority > LEADER_PRIORITY_MAX ? undefined : priority;
 }

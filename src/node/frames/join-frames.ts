@@ -5,11 +5,11 @@
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord, MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
-import { parseMemberPlaces } from "../../host/address.ts";
+import { parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { checkMeta } from "./peer-frames.ts";
+import { parseSnapshotMeta } from "./peer-frames.ts";
 
-export interface JoinQuestion {
+export interface JoinRequest {
   /** The node's record for the configuration. */
   readonly record: MemberRecord;
   /** The kind of state that the node wants to replicate, as in Identity. */
@@ -25,7 +25,7 @@ export interface JoinQuestion {
   readonly featureLevel: number;
 }
 
-export type JoinAnswer =
+export type JoinResponse =
   /**
    * The node is a member as of the configuration at `index`, and its log starts from `founding`.
    * `id` differs from the one that the node generated if an operator added the member beforehand.
@@ -35,63 +35,68 @@ export type JoinAnswer =
       readonly clusterId: string;
       readonly id: MemberId;
       readonly index: number;
-      readonly founding: SnapshotMeta;
+      readonly initialBase: SnapshotMeta;
     }
   /** Members with the node's name have these incarnations, which it must list to replace them. */
   | { readonly kind: "lost"; readonly lost: readonly string[] }
   /** Redirect to the leader at this address. */
-  | { readonly kind: "ask"; readonly address: string }
+  | { readonly kind: "redirect"; readonly address: string }
   /** No decision yet, for example because there is no leader. */
   | { readonly kind: "wait"; readonly reason?: string }
-  | { readonly kind: "refused"; readonly reason: string };
+  | { readonly kind: "rejected"; readonly reason: string };
 
-const TEXT_LENGTH_MAX = 1_000;
+const JOIN_TEXT_LENGTH_MAX = 1_000;
 
-export function encodeJoinQuestion(question: JoinQuestion): Uint8Array {
-  return encodeJson(question);
+export function encodeJoinRequest(request: JoinRequest): Uint8Array {
+  return encodeJson(request);
 }
 
-export function decodeJoinQuestion(bytes: Uint8Array): JoinQuestion | undefined {
+export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
   const { record, state, replaces, lost, featureLevel } = decodeFields(bytes);
-  const known = decodeRecord(record);
-  if (known === undefined || !isFeatureLevel(featureLevel) || !isLost(lost) || (state !== undefined && state !== "user"))
+  const member = decodeApplicantRecord(record);
+  if (
+    member === undefined ||
+    !isFeatureLevel(featureLevel) ||
+    !isIncarnationList(lost) ||
+    (state !== undefined && state !== "user")
+  )
     return undefined;
-  return { record: known, state, replaces: replaces === true, lost, featureLevel };
+  return { record: member, state, replaces: replaces === true, lost, featureLevel };
 }
 
 /** Decodes the record that a non-member sends about itself, which has no client addresses. */
-export function decodeRecord(record: unknown): MemberRecord | undefined {
+export function decodeApplicantRecord(record: unknown): MemberRecord | undefined {
   if (typeof record !== "object" || record === null) return undefined;
   const { id, name, peerAddress, incarnation, promotable } = record as Readonly<Record<string, unknown>>;
-  if (!isMemberName(name) || !isText(peerAddress) || parseMemberPlaces(peerAddress) === undefined) return undefined;
+  if (!isMemberName(name) || !isText(peerAddress) || parseMemberEndpoints(peerAddress) === undefined) return undefined;
   if (!isMemberId(id) || !isMemberId(incarnation) || typeof promotable !== "boolean") return undefined;
-  const known: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
-  return isMemberRecord(known) ? known : undefined;
+  const member: MemberRecord = { id, name, peerAddress, clientAddresses: [], incarnation, promotable };
+  return isMemberRecord(member) ? member : undefined;
 }
 
-export function encodeJoinAnswer(answer: JoinAnswer): Uint8Array {
-  return encodeJson(answer);
+export function encodeJoinResponse(response: JoinResponse): Uint8Array {
+  return encodeJson(response);
 }
 
-export function decodeJoinAnswer(bytes: Uint8Array): JoinAnswer | undefined {
-  const { kind, clusterId, id, index, founding, address, reason, lost } = decodeFields(bytes);
-  if (kind === "lost") return isLost(lost) ? { kind, lost } : undefined;
+export function decodeJoinResponse(bytes: Uint8Array): JoinResponse | undefined {
+  const { kind, clusterId, id, index, founding: initialBase, address, reason, lost } = decodeFields(bytes);
+  if (kind === "lost") return isIncarnationList(lost) ? { kind, lost } : undefined;
   if (kind === "wait") return isText(reason) ? { kind, reason } : { kind };
-  if (kind === "ask") return isText(address) ? { kind, address } : undefined;
-  if (kind === "refused") return isText(reason) ? { kind, reason } : undefined;
-  const meta = checkMeta(founding);
+  if (kind === "redirect") return isText(address) ? { kind, address } : undefined;
+  if (kind === "rejected") return isText(reason) ? { kind, reason } : undefined;
+  const meta = parseSnapshotMeta(initialBase);
   if (kind !== "joined" || meta === undefined || !isMemberId(clusterId) || !isMemberId(id) || !Number.isSafeInteger(index))
     return undefined;
-  return { kind, clusterId, id, index: index as number, founding: meta };
+  return { kind, clusterId, id, index: index as number, initialBase: meta };
 }
 
-function isLost(value: unknown): value is readonly string[] {
+function isIncarnationList(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isText);
 }
 
 /** Returns whether the value is a string of 1 to 1,000 characters. */
 export function isText(value: unknown): value is string {
-  return typeof value === "string" && value !== "" && value.length <= TEXT_LENGTH_MAX;
+  return typeof value === "string" && value !== "" && value.length <= JOIN_TEXT_LENGTH_MAX;
 }
 
 /** Returns the fields of a JSON object, or none for any other input. */

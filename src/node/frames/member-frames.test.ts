@@ -5,11 +5,11 @@ import {
   decodeChangeMember,
   decodeDataHash,
   decodeRepaired,
-  decodeStateWanted,
+  decodeSnapshotRequest,
   encodeChangeMember,
   encodeDataHash,
   encodeRepaired,
-  encodeStateWanted,
+  encodeSnapshotRequest,
 } from "./member-frames.ts";
 
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
@@ -18,7 +18,7 @@ const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 test("data check and repair frames round-trip", () => {
   const hashes = fc.record({ term: number, round: number, revision: number, hash: fc.option(number, { nil: undefined }) });
   fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
-  fc.assert(fc.property(number, (index) => assert.equal(decodeStateWanted(join(encodeStateWanted(index))), index)));
+  fc.assert(fc.property(number, (index) => assert.equal(decodeSnapshotRequest(join(encodeSnapshotRequest(index))), index)));
   const repaired = { bootId: 3, request: 4 };
   assert.deepEqual(decodeRepaired(join(encodeRepaired(repaired))), repaired);
   const change = { ...repaired, change: { what: "repair", id: "0123456789abcdef" } } as const;
@@ -30,11 +30,11 @@ test("malformed frames are ignored", () => {
   fc.assert(
     fc.property(garbage, (bytes) => {
       assert.deepEqual(
-        [decodeDataHash(bytes), decodeRepaired(bytes), decodeStateWanted(bytes)],
+        [decodeDataHash(bytes), decodeRepaired(bytes), decodeSnapshotRequest(bytes)],
         [undefined, undefined, undefined],
       );
     }),
   );
-  const other = new TextEncoder().encode(`,${JSON.stringify({ version: 2, term: 1, round: 1, revision: 1, hash: 1 })}`);
-  assert.equal(decodeDataHash(other), undefined, "a hash of another version is not compared");
+  const otherVersion = new TextEncoder().encode(`,${JSON.stringify({ version: 2, term: 1, round: 1, revision: 1, hash: 1 })}`);
+  assert.equal(decodeDataHash(otherVersion), undefined, "a hash of another version is not compared");
 });

@@ -10,10 +10,10 @@ import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
 
 export const FRAME_CHANGE_MEMBER = 38;
-export const FRAME_CHANGE_REFUSED = 39;
+export const FRAME_CHANGE_REJECTED = 39;
 export const FRAME_REPAIRED = 43;
 export const FRAME_DATA_HASH = 44;
-export const FRAME_STATE_WANTED = 45;
+export const FRAME_SNAPSHOT_REQUEST = 45;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
@@ -24,14 +24,14 @@ export interface ChangeMemberFrame {
   readonly change: ClusterChange;
 }
 
-export interface ChangeRefusedFrame {
+export interface ChangeRejectedFrame {
   readonly bootId: number;
   readonly request: number;
   readonly reason: string;
 }
 
 /** A member's response to a repair request, confirming that its data is correct. */
-export type RepairedFrame = Omit<ChangeRefusedFrame, "reason">;
+export type RepairedFrame = Omit<ChangeRejectedFrame, "reason">;
 
 /**
  * One round of comparing all members' data at a revision. The leader of `term` numbers its rounds.
@@ -47,7 +47,7 @@ export interface DataHashFrame {
 /** Only hashes computed with the same algorithm are compared. */
 const HASH_VERSION = 1;
 
-const REASON_LENGTH_MAX = 1_000;
+const CHANGE_REJECTION_LENGTH_MAX = 1_000;
 
 export function encodeChangeMember({ bootId, request, change }: ChangeMemberFrame): readonly Uint8Array[] {
   return encode(FRAME_CHANGE_MEMBER, { bootId, request, ...change });
@@ -63,18 +63,19 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
   if (what === "add" && areDialable(peerAddress) && typeof promotable === "boolean")
     return { bootId, request, change: { what, id, peerAddress, promotable } };
   if (what === "update") return areDialable(peerAddress) ? { bootId, request, change: { what, id, peerAddress } } : undefined;
-  const known = CHANGES.find((change) => change === what);
-  return known === undefined ? undefined : { bootId, request, change: { what: known, id } };
+  const action = CHANGES.find((change) => change === what);
+  return action === undefined ? undefined : { bootId, request, change: { what: action, id } };
 }
 
-export function encodeChangeRefused({ bootId, request, reason }: ChangeRefusedFrame): readonly Uint8Array[] {
-  return encode(FRAME_CHANGE_REFUSED, { bootId, request, reason: reason.slice(0, REASON_LENGTH_MAX) });
+export function encodeChangeRejected({ bootId, request, reason }: ChangeRejectedFrame): readonly Uint8Array[] {
+  return encode(FRAME_CHANGE_REJECTED, { bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) });
 }
 
-export function decodeChangeRefused(frame: Uint8Array): ChangeRefusedFrame | undefined {
+export function decodeChangeRejected(frame: Uint8Array): ChangeRejectedFrame | undefined {
   const { bootId, request, reason } = decode(frame);
-  const isWhole = isCount(bootId) && isCount(request) && typeof reason === "string" && reason.length <= REASON_LENGTH_MAX;
-  return isWhole ? { bootId, request, reason } : undefined;
+  const isValid =
+    isCount(bootId) && isCount(request) && typeof reason === "string" && reason.length <= CHANGE_REJECTION_LENGTH_MAX;
+  return isValid ? { bootId, request, reason } : undefined;
 }
 
 export function encodeRepaired({ bootId, request }: RepairedFrame): readonly Uint8Array[] {
@@ -86,8 +87,8 @@ export function decodeRepaired(frame: Uint8Array): RepairedFrame | undefined {
   return isCount(bootId) && isCount(request) ? { bootId, request } : undefined;
 }
 
-export function encodeDataHash(told: DataHashFrame): readonly Uint8Array[] {
-  return encode(FRAME_DATA_HASH, { version: HASH_VERSION, ...told });
+export function encodeDataHash(report: DataHashFrame): readonly Uint8Array[] {
+  return encode(FRAME_DATA_HASH, { version: HASH_VERSION, ...report });
 }
 
 export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
@@ -97,11 +98,11 @@ export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
 }
 
 /** Requests the leader's full state as of entry `index` or later. */
-export function encodeStateWanted(index: number): readonly Uint8Array[] {
-  return encode(FRAME_STATE_WANTED, { index });
+export function encodeSnapshotRequest(index: number): readonly Uint8Array[] {
+  return encode(FRAME_SNAPSHOT_REQUEST, { index });
 }
 
-export function decodeStateWanted(frame: Uint8Array): number | undefined {
+export function decodeSnapshotRequest(frame: Uint8Array): number | undefined {
   const { index } = decode(frame);
   return isCount(index) ? index : undefined;
 }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import {
-  checkMeta,
+  parseSnapshotMeta,
   decodeForward,
   decodeForwardAck,
   decodeSnapshotAck,
@@ -14,11 +14,11 @@ import {
   encodeSnapshotBegin,
   encodeSnapshotChunk,
 } from "./peer-frames.ts";
-import { foundingMeta } from "../members/founding.ts";
+import { createInitialBase } from "../members/founding.ts";
 
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
-const meta = foundingMeta([
+const meta = createInitialBase([
   {
     id: "00000000000000aa",
     name: "n1",
@@ -43,11 +43,11 @@ test("every frame round-trips", () => {
       number,
       number,
       fc.uint8Array({ maxLength: 200 }),
-      fc.constantFrom("receiving", "installed", "refused"),
+      fc.constantFrom("receiving", "installed", "rejected"),
       (a, b, bytes, outcome) => {
         const forward = { term: a, ordinal: b, record: bytes, isUrgent: outcome !== "receiving" };
         assert.deepEqual(decodeForward(join(encodeForward(forward))), forward);
-        const ack = { term: a, next: b, bootId: 7, isUrgent: outcome === "refused" };
+        const ack = { term: a, nextOrdinal: b, bootId: 7, isUrgent: outcome === "rejected" };
         assert.deepEqual(decodeForwardAck(join(encodeForwardAck(ack))), ack);
         assert.deepEqual(decodeSnapshotChunk(join(encodeSnapshotChunk({ transfer: a, offset: b, bytes }))), {
           transfer: a,
@@ -90,9 +90,9 @@ test("hostile bytes decode to undefined without throwing", () => {
 });
 
 test("malformed snapshot metadata is rejected", () => {
-  assert.deepEqual(checkMeta(meta), meta);
+  assert.deepEqual(parseSnapshotMeta(meta), meta);
   const { configuration } = meta;
-  for (const wrong of [
+  for (const invalid of [
     null,
     7,
     {},
@@ -111,6 +111,6 @@ test("malformed snapshot metadata is rejected", () => {
     },
     { ...meta, configuration: { ...configuration, members: Array.from({ length: 65 }, () => configuration.members[0]) } },
   ]) {
-    assert.equal(checkMeta(wrong), undefined);
+    assert.equal(parseSnapshotMeta(invalid), undefined);
   }
 });

@@ -31,12 +31,12 @@ export interface ForwardFrame {
   readonly isUrgent: boolean;
 }
 
-/** The leader has accepted all batches below `next` in one of the two sequences. */
+/** The leader has accepted all batches below `nextOrdinal` in one of the two sequences. */
 export interface ForwardAckFrame {
   readonly term: number;
   readonly bootId: number;
   readonly isUrgent: boolean;
-  readonly next: number;
+  readonly nextOrdinal: number;
 }
 
 export interface SnapshotBeginFrame {
@@ -57,19 +57,19 @@ export interface SnapshotAckFrame {
   /** Number of contiguous bytes received. */
   readonly received: number;
   /** "installing" means that the receiver has everything and is writing it into place. */
-  readonly outcome: "receiving" | "installed" | "refused" | "installing";
+  readonly outcome: "receiving" | "installed" | "rejected" | "installing";
 }
 
-const OUTCOMES = ["receiving", "installed", "refused", "installing"] as const;
+const OUTCOMES = ["receiving", "installed", "rejected", "installing"] as const;
 
-function header(type: number, bytes: number): { readonly frame: Uint8Array; readonly view: DataView } {
+function createFrame(type: number, bytes: number): { readonly frame: Uint8Array; readonly view: DataView } {
   const frame = new Uint8Array(bytes);
   frame[0] = type;
   return { frame, view: new DataView(frame.buffer) };
 }
 
 export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
-  const { frame, view } = header(FRAME_FORWARD, 24);
+  const { frame, view } = createFrame(FRAME_FORWARD, 24);
   frame[1] = forward.isUrgent ? 1 : 0;
   view.setFloat64(8, forward.term, true);
   view.setFloat64(16, forward.ordinal, true);
@@ -86,11 +86,11 @@ export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
 }
 
 export function encodeForwardAck(ack: ForwardAckFrame): readonly Uint8Array[] {
-  const { frame, view } = header(FRAME_FORWARD_ACK, 24);
+  const { frame, view } = createFrame(FRAME_FORWARD_ACK, 24);
   frame[1] = ack.isUrgent ? 1 : 0;
   view.setUint32(4, ack.bootId, true);
   view.setFloat64(8, ack.term, true);
-  view.setFloat64(16, ack.next, true);
+  view.setFloat64(16, ack.nextOrdinal, true);
   return [frame];
 }
 
@@ -98,12 +98,14 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
   if (frame.byteLength !== 24) return undefined;
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const term = view.getFloat64(8, true);
-  const next = view.getFloat64(16, true);
-  return isCount(term) && isCount(next) ? { term, next, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1 } : undefined;
+  const nextOrdinal = view.getFloat64(16, true);
+  return isCount(term) && isCount(nextOrdinal)
+    ? { term, nextOrdinal, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1 }
+    : undefined;
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
-  const { frame, view } = header(FRAME_SNAPSHOT_BEGIN, 24);
+  const { frame, view } = createFrame(FRAME_SNAPSHOT_BEGIN, 24);
   view.setFloat64(8, begin.term, true);
   view.setFloat64(16, begin.transfer, true);
   // A clock mark is meaningful only on the machine that made it.
@@ -121,7 +123,7 @@ export function decodeSnapshotBegin(frame: Uint8Array): SnapshotBeginFrame | und
 }
 
 export function encodeSnapshotChunk(chunk: SnapshotChunkFrame): readonly Uint8Array[] {
-  const { frame, view } = header(FRAME_SNAPSHOT_CHUNK, 24);
+  const { frame, view } = createFrame(FRAME_SNAPSHOT_CHUNK, 24);
   view.setFloat64(8, chunk.transfer, true);
   view.setFloat64(16, chunk.offset, true);
   return [frame, chunk.bytes];
@@ -136,7 +138,7 @@ export function decodeSnapshotChunk(frame: Uint8Array): SnapshotChunkFrame | und
 }
 
 export function encodeSnapshotAck(ack: SnapshotAckFrame): readonly Uint8Array[] {
-  const { frame, view } = header(FRAME_SNAPSHOT_ACK, 24);
+  const { frame, view } = createFrame(FRAME_SNAPSHOT_ACK, 24);
   view.setUint8(1, OUTCOMES.indexOf(ack.outcome));
   view.setFloat64(8, ack.transfer, true);
   view.setFloat64(16, ack.received, true);
@@ -152,16 +154,16 @@ export function decodeSnapshotAck(frame: Uint8Array): SnapshotAckFrame | undefin
   return outcome !== undefined && isCount(transfer) && isCount(received) ? { transfer, received, outcome } : undefined;
 }
 
-function decodeShort(bytes: Uint8Array): object | undefined {
+function decodeBoundedJson(bytes: Uint8Array): object | undefined {
   return bytes.byteLength > PEER_JSON_BYTES_MAX ? undefined : decodeJson(bytes);
 }
 
 function decodeMeta(bytes: Uint8Array): SnapshotMeta | undefined {
-  return checkMeta(decodeShort(bytes));
+  return parseSnapshotMeta(decodeBoundedJson(bytes));
 }
 
 /** Validates snapshot metadata received from a peer. */
-export function checkMeta(value: unknown): SnapshotMeta | undefined {
+export function parseSnapshotMeta(value: unknown): SnapshotMeta | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   const meta = value as Record<string, unknown>;
   const { lastIncludedIndex, lastIncludedTerm, clockMs, configuration } = meta;
@@ -170,20 +172,26 @@ export function checkMeta(value: unknown): SnapshotMeta | undefined {
   if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
   if (typeof configuration !== "object" || configuration === null) return undefined;
   const { incoming, outgoing, learners, learnersNext, members, featureLevel } = configuration as Record<string, unknown>;
-  const ids = (list: unknown): list is string[] =>
+  const isIdList = (list: unknown): list is string[] =>
     Array.isArray(list) && list.length <= MEMBERS_MAX && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
   if (!isFeatureLevel(featureLevel)) return undefined;
-  if (!ids(incoming) || !ids(outgoing) || !ids(learners) || !ids(learnersNext)) return undefined;
+  if (!isIdList(incoming) || !isIdList(outgoing) || !isIdList(learners) || !isIdList(learnersNext)) return undefined;
   if (!Array.isArray(members) || members.length > MEMBERS_MAX) return undefined;
-  const text = (field: unknown): field is string => typeof field === "string" && field.length <= MEMBER_FIELD_LENGTH_MAX;
+  const isShortText = (field: unknown): field is string => typeof field === "string" && field.length <= MEMBER_FIELD_LENGTH_MAX;
   for (const member of members as readonly unknown[]) {
     if (typeof member !== "object" || member === null) return undefined;
     const record = member as Record<string, unknown>;
     const { id, name, peerAddress, clientAddresses, incarnation, promotable, isAdded } = record;
     if (isAdded !== undefined && isAdded !== true) return undefined;
-    if (!ids([id]) || !text(name) || !text(peerAddress) || !text(incarnation) || typeof promotable !== "boolean")
+    if (
+      !isIdList([id]) ||
+      !isShortText(name) ||
+      !isShortText(peerAddress) ||
+      !isShortText(incarnation) ||
+      typeof promotable !== "boolean"
+    )
       return undefined;
-    if (!Array.isArray(clientAddresses) || clientAddresses.length > CLIENT_ADDRESSES_MAX || !clientAddresses.every(text))
+    if (!Array.isArray(clientAddresses) || clientAddresses.length > CLIENT_ADDRESSES_MAX || !clientAddresses.every(isShortText))
       return undefined;
   }
   return {

@@ -7,12 +7,12 @@ import { writeBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 
-export class LeaderProposals implements TurnPart {
+export class LeaderProposals implements PolledComponent {
   readonly #context: NodeContext;
-  #dueProposed = 0;
-  #upkeep = { index: 0, term: 0 };
+  #expiryEntryIndex = 0;
+  #compactionEntry = { index: 0, term: 0 };
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -25,47 +25,47 @@ export class LeaderProposals implements TurnPart {
   poll(raft: Raft): void {
     assert(raft.role === "leader", "only a leader expires leases and compacts history");
     if (!raft.ready || this.#context.phase !== "open") return;
-    this.#proposeDue(raft);
-    this.#proposeUpkeep(raft);
+    this.#proposeExpiry(raft);
+    this.#proposeCompaction(raft);
   }
 
   /**
    * Proposes an empty entry when something is due on the lease clock, unless an in-flight entry
    * already carries the reading.
    */
-  #proposeDue(raft: Raft): void {
+  #proposeExpiry(raft: Raft): void {
     const { state } = this.#context;
-    const due = state.nextDue();
+    const dueAt = state.nextExpiry();
     if (
-      due === undefined ||
-      due > raft.leaseClock() ||
+      dueAt === undefined ||
+      dueAt > raft.leaseClock() ||
       raft.lastIndex > state.appliedIndex ||
-      this.#dueProposed === raft.lastIndex + 1
+      this.#expiryEntryIndex === raft.lastIndex + 1
     )
       return;
-    if (raft.propose(new Uint8Array(ENTRY_HEADER_BYTES), "empty") !== undefined) this.#dueProposed = raft.lastIndex;
+    if (raft.propose(new Uint8Array(ENTRY_HEADER_BYTES), "empty") !== undefined) this.#expiryEntryIndex = raft.lastIndex;
   }
 
   /**
    * Compacts history according to the age and limits in this node's options. At most one such entry
    * is in flight.
    */
-  #proposeUpkeep(raft: Raft): void {
+  #proposeCompaction(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
-    if (this.#upkeep.term === raft.term && state.appliedIndex < this.#upkeep.index) return;
-    const batch = state.upkeep(raft.leaseClock());
+    if (this.#compactionEntry.term === raft.term && state.appliedIndex < this.#compactionEntry.index) return;
+    const batch = state.autoCompaction(raft.leaseClock());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
     const entry = raft.propose(batch.record, "command");
-    if (entry !== undefined) this.#upkeep = entry;
+    if (entry !== undefined) this.#compactionEntry = entry;
   }
 
   deadline(raft: Raft, now: number): number {
     const { state, phase } = this.#context;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const due = Math.min(state.nextDue() ?? Number.POSITIVE_INFINITY, state.upkeepAt);
-    return due < Number.POSITIVE_INFINITY ? now + Math.max(1, due - raft.leaseClock()) : due;
+    const dueAt = Math.min(state.nextExpiry() ?? Number.POSITIVE_INFINITY, state.autoCompactionAt);
+    return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

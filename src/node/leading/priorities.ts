@@ -11,54 +11,54 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
-import { hasCaughtUp, isSettled } from "../members/member-changes.ts";
+import { hasCaughtUp, isConfigurationSettled } from "../members/member-changes.ts";
 
 /** Reporting interval. A report is valid for twice as long. All times are in election timeouts. */
-const TELL_EVERY = 1;
+const PRIORITY_REPORT_TIMEOUTS = 1;
 /** How long a member must have reported its priority without interruption. */
-const STEADY = 10;
+const PRIORITY_STEADY_TIMEOUTS = 10;
 /** Backoff after an attempt, doubling from the first value up to the second. */
-const PAUSE_MIN = 20;
-const PAUSE_MAX = 1_280;
+const PRIORITY_BACKOFF_TIMEOUTS_MIN = 20;
+const PRIORITY_BACKOFF_TIMEOUTS_MAX = 1_280;
 
-interface Told {
+interface PriorityReport {
   readonly priority: number;
   readonly since: number;
   readonly at: number;
 }
 
 /** One per node. */
-export class Priorities implements TurnPart {
+export class LeaderPriorities implements PolledComponent {
   readonly #context: NodeContext;
-  readonly #told = new Map<MemberId, Told>();
+  readonly #reports = new Map<MemberId, PriorityReport>();
   #term = 0;
-  #tellAt = 0;
-  #nextAt = 0;
-  #pause = PAUSE_MIN;
+  #reportAt = 0;
+  #nextAttemptAt = 0;
+  #backoff = PRIORITY_BACKOFF_TIMEOUTS_MIN;
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.role === "leader" ? this.#told.size === 0 : this.#context.options.priority === 0;
+    return raft.role === "leader" ? this.#reports.size === 0 : this.#context.options.priority === 0;
   }
 
   poll(raft: Raft, now: number): void {
-    if (raft.role === "leader") this.#lead(raft, now);
-    else if (now >= this.#tellAt) this.#tell(raft, now);
+    if (raft.role === "leader") this.#maybeTransfer(raft, now);
+    else if (now >= this.#reportAt) this.#report(raft, now);
   }
 
   deadline(raft: Raft): number {
-    return raft.role === "leader" ? Number.POSITIVE_INFINITY : this.#tellAt;
+    return raft.role === "leader" ? Number.POSITIVE_INFINITY : this.#reportAt;
   }
 
-  #tell(raft: Raft, now: number): void {
+  #report(raft: Raft, now: number): void {
     const { options, phase, storage, identity, send } = this.#context;
-    this.#tellAt = now + TELL_EVERY * options.electionTimeoutMs;
-    const canLead = phase === "open" && !storage.full && identity.hasWrongData !== true;
+    this.#reportAt = now + PRIORITY_REPORT_TIMEOUTS * options.electionTimeoutMs;
+    const canLead = phase === "open" && !storage.full && identity.isDiverged !== true;
     if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", encodePriority(options.priority));
   }
 
@@ -66,34 +66,36 @@ export class Priorities implements TurnPart {
   onPriority(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
     const priority = decodePriority(frame);
     if (priority === undefined || raft.role !== "leader") return;
-    if (raft.term !== this.#term) this.#told.clear();
+    if (raft.term !== this.#term) this.#reports.clear();
     this.#term = raft.term;
-    const before = this.#told.get(from);
-    const isSteady = before?.priority === priority && this.#counts(before, now);
-    this.#told.set(from, { priority, since: isSteady ? before.since : now, at: now });
+    const previous = this.#reports.get(from);
+    const isSteady = previous?.priority === priority && this.#isValid(previous, now);
+    this.#reports.set(from, { priority, since: isSteady ? previous.since : now, at: now });
   }
 
-  #counts({ at }: Told, now: number): boolean {
-    return now <= at + 2 * TELL_EVERY * this.#context.options.electionTimeoutMs;
+  #isValid({ at }: PriorityReport, now: number): boolean {
+    return now <= at + 2 * PRIORITY_REPORT_TIMEOUTS * this.#context.options.electionTimeoutMs;
   }
 
-  #lead(raft: Raft, now: number): void {
+  #maybeTransfer(raft: Raft, now: number): void {
     const { options, phase, identity, post } = this.#context;
     const { electionTimeoutMs } = options;
-    for (const [id, told] of this.#told) if (raft.term !== this.#term || !this.#counts(told, now)) this.#told.delete(id);
-    if (now < this.#nextAt || phase !== "open" || !raft.ready || !isSettled(raft)) return;
-    const isFit = ([id, { priority, since }]: readonly [MemberId, Told]): boolean =>
+    for (const [id, report] of this.#reports)
+      if (raft.term !== this.#term || !this.#isValid(report, now)) this.#reports.delete(id);
+    if (now < this.#nextAttemptAt || phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
+    const isEligible = ([id, { priority, since }]: readonly [MemberId, PriorityReport]): boolean =>
       priority > options.priority &&
-      now >= since + STEADY * electionTimeoutMs &&
+      now >= since + PRIORITY_STEADY_TIMEOUTS * electionTimeoutMs &&
       raft.configuration.incoming.includes(id) &&
       hasCaughtUp(raft, id);
-    const [first] = [...this.#told].filter(isFit).toSorted(([, one], [, other]) => other.priority - one.priority);
-    if (first === undefined || raft.transferLeadership(first[0]) !== undefined) return;
+    const [best] = [...this.#reports].filter(isEligible).toSorted(([, a], [, b]) => b.priority - a.priority);
+    if (best === undefined || raft.transferLeadership(best[0]) !== undefined) return;
     // Reset the backoff after a long enough stable period.
-    if (now >= this.#nextAt + PAUSE_MAX * electionTimeoutMs) this.#pause = PAUSE_MIN;
-    this.#nextAt = now + this.#pause * electionTimeoutMs;
-    this.#pause = nextBackoff(this.#pause, PAUSE_MIN, PAUSE_MAX);
-    const fields = { name: identity.name, to: first[0], priority: first[1].priority };
+    if (now >= this.#nextAttemptAt + PRIORITY_BACKOFF_TIMEOUTS_MAX * electionTimeoutMs)
+      this.#backoff = PRIORITY_BACKOFF_TIMEOUTS_MIN;
+    this.#nextAttemptAt = now + this.#backoff * electionTimeoutMs;
+    this.#backoff = nextBackoff(this.#backoff, PRIORITY_BACKOFF_TIMEOUTS_MIN, PRIORITY_BACKOFF_TIMEOUTS_MAX);
+    const fields = { name: identity.name, to: best[0], priority: best[1].priority };
     post({ kind: "log", level: "info", message: "transferring leadership to a member with a higher priority", fields });
   }
 }

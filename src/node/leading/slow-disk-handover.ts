@@ -12,20 +12,20 @@
 import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
 import type { FullMembers } from "../members/full-members.ts";
 
 /** Backoff between attempts in election timeouts, doubling from the first value up to the second. */
-const PAUSE_MIN = 2;
-const PAUSE_MAX = 64;
+const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
+const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
 
-export class SlowDiskHandover implements TurnPart {
+export class SlowDiskTransfer implements PolledComponent {
   readonly #context: NodeContext;
   readonly #output: RaftOutput;
   readonly #fullMembers: FullMembers;
-  #nextAt = 0;
-  #pause = PAUSE_MIN;
+  #nextAttemptAt = 0;
+  #backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
 
   constructor(context: NodeContext, output: RaftOutput, fullMembers: FullMembers) {
     this.#context = context;
@@ -39,7 +39,7 @@ export class SlowDiskHandover implements TurnPart {
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.role !== "leader" && this.#pause === PAUSE_MIN;
+    return raft.role !== "leader" && this.#backoff === SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
   }
 
   poll(raft: Raft, now: number): void {
@@ -50,21 +50,25 @@ export class SlowDiskHandover implements TurnPart {
     const isSlow = now >= this.#output.writingSince + electionTimeoutMs;
     if (!isSlow && !this.#isFull) {
       // Reset the backoff once the disk has been healthy for long enough.
-      if (this.#pause > PAUSE_MIN && now >= this.#nextAt + PAUSE_MAX * electionTimeoutMs) this.#pause = PAUSE_MIN;
+      if (
+        this.#backoff > SLOW_DISK_BACKOFF_TIMEOUTS_MIN &&
+        now >= this.#nextAttemptAt + SLOW_DISK_BACKOFF_TIMEOUTS_MAX * electionTimeoutMs
+      )
+        this.#backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
       return;
     }
-    if (raft.role !== "leader" || phase !== "open" || now < this.#nextAt) return;
+    if (raft.role !== "leader" || phase !== "open" || now < this.#nextAttemptAt) return;
     if (raft.transferLeadership(undefined) !== undefined) {
-      this.#nextAt = now + electionTimeoutMs; // No other member can take over.
+      this.#nextAttemptAt = now + electionTimeoutMs; // No other member can take over.
       return;
     }
-    this.#nextAt = now + this.#pause * electionTimeoutMs;
-    this.#pause = nextBackoff(this.#pause, PAUSE_MIN, PAUSE_MAX);
+    this.#nextAttemptAt = now + this.#backoff * electionTimeoutMs;
+    this.#backoff = nextBackoff(this.#backoff, SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX);
   }
 
   deadline(raft: Raft): number {
     if (raft.role !== "leader") return Number.POSITIVE_INFINITY;
     const slowAt = this.#output.writingSince + this.#context.options.electionTimeoutMs;
-    return Math.max(this.#isFull ? 0 : slowAt, this.#nextAt);
+    return Math.max(this.#isFull ? 0 : slowAt, this.#nextAttemptAt);
   }
 }

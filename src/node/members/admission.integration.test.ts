@@ -10,15 +10,15 @@ import { encodeSnapshotBegin } from "../frames/peer-frames.ts";
 import { LocalCluster } from "../test/local-cluster.ts";
 
 const NAMES = ["n1", "n2", "n3"];
-const SOON = { timeout: 60_000 };
+const TEST_OPTIONS = { timeout: 60_000 };
 
-test("a member connects to a new member that it learns of only through a snapshot", SOON, async (t) => {
+test("a member connects to a new member that it learns of only through a snapshot", TEST_OPTIONS, async (t) => {
   const cluster = await LocalCluster.create(NAMES, {
     electionTimeoutMs: 1_000,
     snapshotLogBytesMin: 1 << 16,
     logSegmentBytes: 1 << 16,
   });
-  t.after(() => cluster.end());
+  t.after(() => cluster.destroy());
   await Promise.all((await cluster.openAll()).map((engine) => engine.waitReady()));
   const n1 = cluster.engines.get("n1")!;
   await n1.cluster.moveLeader(n1.memberId);
@@ -30,7 +30,7 @@ test("a member connects to a new member that it learns of only through a snapsho
   rmSync(cluster.dataDir("n2"), { recursive: true });
   const n2 = await cluster.open("n2", { bootstrap: undefined, join: [cluster.bootstrap["n1"]!], ifWiped: "replace" });
   await n2.waitReady();
-  const raft = cluster.inside("n1").raft!;
+  const raft = cluster.internals("n1").raft!;
   await eventually(() => raft.progressOf(n2.memberId)?.matchIndex === raft.lastIndex);
   await n1.cluster.promote(n2.memberId);
   while (raft.termAt(raft.configurationIndex) !== undefined) await n1.put("k", "v".repeat(20_000));
@@ -41,28 +41,34 @@ test("a member connects to a new member that it learns of only through a snapsho
   await n3.put("k", "through n2", { timeoutMs: 10_000 });
 });
 
-test("a single peer cannot stop a member by sending an entry or snapshot of an unknown feature level", SOON, async (t) => {
-  const cluster = await LocalCluster.create(NAMES);
-  t.after(() => cluster.end());
-  const logged: string[] = [];
-  const engines = await Promise.all(NAMES.map((name) => cluster.open(name, { log: ({ message }) => logged.push(message) })));
-  await Promise.all(engines.map((engine) => engine.waitReady()));
-  const { configuration } = cluster.inside("n3").raft!;
-  const [n1, n2, n3] = NAMES.map((name) => configuration.members.find((member) => member.name === name)!);
-  await cluster.close("n3");
-  const featureLevel = FEATURE_LEVEL + 1;
-  const hello = { clusterId: engines[0]!.clusterId, memberId: n3!.id, incarnation: n3!.incarnation, featureLevel };
-  const peer = await new TestMember(3, hello).open();
-  t.after(() => peer.transport.close());
-  peer.transport.setPeers([n1!, n2!].map(({ id, peerAddress }) => ({ id, address: peerAddress })));
-  await Promise.all([n1!, n2!].map(({ id }) => peer.untilReport(`up ${id}`)));
+test(
+  "a single peer cannot stop a member by sending an entry or snapshot of an unknown feature level",
+  TEST_OPTIONS,
+  async (t) => {
+    const cluster = await LocalCluster.create(NAMES);
+    t.after(() => cluster.destroy());
+    const logged: string[] = [];
+    const engines = await Promise.all(NAMES.map((name) => cluster.open(name, { log: ({ message }) => logged.push(message) })));
+    await Promise.all(engines.map((engine) => engine.waitReady()));
+    const { configuration } = cluster.internals("n3").raft!;
+    const [n1, n2, n3] = NAMES.map((name) => configuration.members.find((member) => member.name === name)!);
+    await cluster.close("n3");
+    const featureLevel = FEATURE_LEVEL + 1;
+    const hello = { clusterId: engines[0]!.clusterId, memberId: n3!.id, incarnation: n3!.incarnation, featureLevel };
+    const peer = await new TestMember(3, hello).open();
+    t.after(() => peer.transport.close());
+    peer.transport.setPeers([n1!, n2!].map(({ id, peerAddress }) => ({ id, address: peerAddress })));
+    await Promise.all([n1!, n2!].map(({ id }) => peer.waitForReport(`up ${id}`)));
 
-  const entries = [sealEntry(new Uint8Array(ENTRY_HEADER_BYTES), { index: 2, term: 1, clockMs: 0, kind: "empty", featureLevel })];
-  const append = { from: peer.id, to: n1!.id, term: 1, prevLogIndex: 1, prevLogTerm: 1, commitIndex: 1, entries };
-  peer.transport.send(n1!.id, "bulk", encodeRaftMessage({ kind: "AppendEntries", ...append }));
-  const meta = { lastIncludedIndex: 99, lastIncludedTerm: 1, clockMs: 0, configuration: { ...configuration, featureLevel } };
-  peer.transport.send(n2!.id, "bulk", encodeSnapshotBegin({ term: 1, transfer: 1, meta }));
-  await sleep(200);
-  for (const engine of cluster.engines.values()) await engine.put("k", "v");
-  await eventually(() => logged.filter((message) => message.includes("too new")).length === 2);
-});
+    const entries = [
+      sealEntry(new Uint8Array(ENTRY_HEADER_BYTES), { index: 2, term: 1, clockMs: 0, kind: "empty", featureLevel }),
+    ];
+    const append = { from: peer.id, to: n1!.id, term: 1, prevLogIndex: 1, prevLogTerm: 1, commitIndex: 1, entries };
+    peer.transport.send(n1!.id, "bulk", encodeRaftMessage({ kind: "AppendEntries", ...append }));
+    const meta = { lastIncludedIndex: 99, lastIncludedTerm: 1, clockMs: 0, configuration: { ...configuration, featureLevel } };
+    peer.transport.send(n2!.id, "bulk", encodeSnapshotBegin({ term: 1, transfer: 1, meta }));
+    await sleep(200);
+    for (const engine of cluster.engines.values()) await engine.put("k", "v");
+    await eventually(() => logged.filter((message) => message.includes("too new")).length === 2);
+  },
+);

@@ -17,22 +17,22 @@ import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { areClientAddresses, decodeAnnounce, encodeAnnounce } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 
 /** One per node. */
-export class MemberAddresses implements TurnPart {
+export class MemberAddresses implements PolledComponent {
   readonly #context: NodeContext;
   /**
    * This member's addresses, as last reported by its server threads. While undefined, the recorded
    * ones are kept.
    */
-  #own: readonly string[] | undefined;
+  #localAddresses: readonly string[] | undefined;
   /** Leader only. Each member's announced addresses that are not yet in the log. */
   readonly #announced = new Map<MemberId, readonly string[]>();
   /** The last configuration that needed no change. There is nothing to do while it is in effect. */
-  #agreed: Configuration | undefined;
-  #toldTerm = -1;
-  #tellAt = 0;
+  #reconciled: Configuration | undefined;
+  #announcedTerm = -1;
+  #announceAt = 0;
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -41,9 +41,9 @@ export class MemberAddresses implements TurnPart {
   /** Sets this member's addresses. Invalid ones are ignored. */
   announce(addresses: readonly string[]): void {
     if (!areClientAddresses(addresses)) return;
-    this.#own = [...addresses];
-    this.#agreed = undefined;
-    this.#tellAt = 0;
+    this.#localAddresses = [...addresses];
+    this.#reconciled = undefined;
+    this.#announceAt = 0;
   }
 
   /** Handles a peer's announcement. The connection identifies the sender. */
@@ -52,57 +52,58 @@ export class MemberAddresses implements TurnPart {
     if (addresses === undefined || raft.role !== "leader") return;
     if (!raft.configuration.members.some(({ id }) => id === from)) return;
     this.#announced.set(from, addresses);
-    this.#agreed = undefined;
+    this.#reconciled = undefined;
   }
 
   /** Returns whether the configuration matches all announcements. */
   isIdle(raft: Raft): boolean {
-    return raft.configuration === this.#agreed && this.#announced.size === 0;
+    return raft.configuration === this.#reconciled && this.#announced.size === 0;
   }
 
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader") this.#announced.clear();
-    if (raft.configuration === this.#agreed || this.#context.phase !== "open") return;
+    if (raft.configuration === this.#reconciled || this.#context.phase !== "open") return;
     if (raft.role === "leader") this.#propose(raft);
-    else this.#tell(raft, now);
+    else this.#sendAnnouncement(raft, now);
   }
 
   #propose(raft: Raft): void {
     const { memberId } = this.#context.identity;
-    if (this.#own !== undefined) this.#announced.set(memberId, this.#own);
+    if (this.#localAddresses !== undefined) this.#announced.set(memberId, this.#localAddresses);
     for (const [id, clientAddresses] of this.#announced) {
       const recorded = raft.configuration.members.find((member) => member.id === id);
-      if (recorded !== undefined && !isSame(recorded.clientAddresses, clientAddresses)) {
+      if (recorded !== undefined && !areEqual(recorded.clientAddresses, clientAddresses)) {
         // Retried in a later iteration, once something has been committed or abandoned.
         if (raft.proposeAddresses(id, { clientAddresses }) !== undefined) return;
       }
       this.#announced.delete(id);
     }
-    this.#agreed = raft.configuration;
+    this.#reconciled = raft.configuration;
   }
 
-  #tell(raft: Raft, now: number): void {
+  #sendAnnouncement(raft: Raft, now: number): void {
     const { identity, options, send } = this.#context;
-    const recorded = this.#own === undefined ? undefined : raft.configuration.members.find(({ id }) => id === identity.memberId);
-    if (recorded === undefined || isSame(recorded.clientAddresses, this.#own!)) {
-      this.#agreed = raft.configuration;
+    const recorded =
+      this.#localAddresses === undefined ? undefined : raft.configuration.members.find(({ id }) => id === identity.memberId);
+    if (recorded === undefined || areEqual(recorded.clientAddresses, this.#localAddresses!)) {
+      this.#reconciled = raft.configuration;
       return;
     }
-    if (raft.leader === undefined || (this.#toldTerm === raft.term && now < this.#tellAt)) return;
-    this.#toldTerm = raft.term;
-    this.#tellAt = now + options.electionTimeoutMs;
-    send(raft.leader, "urgent", encodeAnnounce(this.#own!));
+    if (raft.leader === undefined || (this.#announcedTerm === raft.term && now < this.#announceAt)) return;
+    this.#announcedTerm = raft.term;
+    this.#announceAt = now + options.electionTimeoutMs;
+    send(raft.leader, "urgent", encodeAnnounce(this.#localAddresses!));
   }
 
   /** Whatever the leader is waiting for triggers an iteration automatically. */
   deadline(raft: Raft): number {
-    if (this.#own === undefined || raft.configuration === this.#agreed || this.#context.phase !== "open")
+    if (this.#localAddresses === undefined || raft.configuration === this.#reconciled || this.#context.phase !== "open")
       return Number.POSITIVE_INFINITY;
     if (raft.role === "leader" || raft.leader === undefined) return Number.POSITIVE_INFINITY;
-    return this.#toldTerm === raft.term ? this.#tellAt : 0;
+    return this.#announcedTerm === raft.term ? this.#announceAt : 0;
   }
 }
 
-function isSame(recorded: readonly string[], wanted: readonly string[]): boolean {
-  return recorded.length === wanted.length && recorded.every((address, i) => address === wanted[i]);
+function areEqual(recorded: readonly string[], announced: readonly string[]): boolean {
+  return recorded.length === announced.length && recorded.every((address, i) => address === announced[i]);
 }

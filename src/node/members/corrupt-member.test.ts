@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import type { LogRecord } from "../../client/settings.ts";
-import { segmentNumber } from "../../storage/log/segment.ts";
+import { parseSegmentNumber } from "../../storage/log/segment.ts";
 import { ObservedCluster } from "../../../test/simulation/observed-cluster.ts";
 import type { SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
@@ -13,14 +13,14 @@ const VALUE = "acknowledged";
  * Three stopped members. The write is only on the disks of `leader` and `damaged`, and has a
  * flipped bit on the latter.
  */
-async function afterCorruption(ifWiped: "refuse" | "replace", stop: "close" | "crash") {
+async function afterCorruption(ifWiped: "fail" | "replace", stop: "close" | "crash") {
   const logs: LogRecord[] = [];
   const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped, log: (record: LogRecord) => void logs.push(record) };
   const cluster = new ObservedCluster({ seed: 3, nodes: 3, engine });
   const { scheduler, nodes } = cluster;
-  const until = async (holds: () => boolean): Promise<void> => {
+  const until = async (condition: () => boolean): Promise<void> => {
     const deadline = scheduler.now + 30_000;
-    while (!holds()) await scheduler.advance(10).then(() => assert.ok(scheduler.now < deadline, String(holds)));
+    while (!condition()) await scheduler.advance(10).then(() => assert.ok(scheduler.now < deadline, String(condition)));
   };
   const call = async <T>(node: SimNode, run: (engine: NonNullable<SimNode["engine"]>) => Promise<T>): Promise<T> => {
     let result: Promise<T> | undefined;
@@ -43,29 +43,31 @@ async function afterCorruption(ifWiped: "refuse" | "replace", stop: "close" | "c
   cluster.crash(damaged);
   cluster.crash(leader);
   const { fileSystem } = damaged.disk;
-  const path = fileSystem.paths().findLast((each) => segmentNumber(each.slice(DISK_DIRECTORY.length + 1)) !== undefined)!;
+  const path = fileSystem
+    .paths()
+    .findLast((filePath) => parseSegmentNumber(filePath.slice(DISK_DIRECTORY.length + 1)) !== undefined)!;
   fileSystem.flipBit(path, Buffer.from(fileSystem.contents(path)).lastIndexOf(VALUE), 0);
   /** Returns the member's files in the given directory, by name. */
   const files = (directory = DISK_DIRECTORY): Record<string, string> =>
     Object.fromEntries(
       fileSystem
         .paths()
-        .filter((each) => each.startsWith(`${directory}/`) && !/spare|\.tmp$/.test(each))
-        .map((each) => [each.slice(directory.length), Buffer.from(fileSystem.contents(each)).toString("base64")]),
+        .filter((filePath) => filePath.startsWith(`${directory}/`) && !/spare|\.tmp$/.test(filePath))
+        .map((filePath) => [filePath.slice(directory.length), Buffer.from(fileSystem.contents(filePath)).toString("base64")]),
     );
-  const setAside = (): readonly string[] => [
-    ...new Set(fileSystem.paths().flatMap((each) => /^.*\/corrupt-\w+/.exec(each) ?? [])),
+  const quarantined = (): readonly string[] => [
+    ...new Set(fileSystem.paths().flatMap((filePath) => /^.*\/corrupt-\w+/.exec(filePath) ?? [])),
   ];
-  return { cluster, leader, damaged, lagging, logs, until, call, allReady, files, setAside };
+  return { cluster, leader, damaged, lagging, logs, until, call, allReady, files, quarantined };
 }
 
 for (const stop of ["close", "crash"] as const) {
   test(`after a ${stop}, a member whose last write has a flipped bit does not start, and the write survives`, async () => {
-    const { cluster, leader, damaged, lagging, until, call } = await afterCorruption("refuse", stop);
+    const { cluster, leader, damaged, lagging, until, call } = await afterCorruption("fail", stop);
     cluster.start(damaged);
     cluster.start(lagging);
-    await until(() => damaged.openingError !== undefined);
-    assert.match(damaged.openingError!.message, /is corrupt at byte \d+.*start with ifWiped: "replace"/);
+    await until(() => damaged.openError !== undefined);
+    assert.match(damaged.openError!.message, /is corrupt at byte \d+.*start with ifWiped: "replace"/);
     await cluster.scheduler.advance(3_000);
     cluster.start(leader);
     await until(() => lagging.engine?.state.kind === "ready");
@@ -74,7 +76,7 @@ for (const stop of ["close", "crash"] as const) {
 }
 
 test("a corrupt member keeps its files in place until a quorum of the others admits its replacement", async () => {
-  const { cluster, leader, damaged, lagging, logs, until, call, allReady, files, setAside } = await afterCorruption(
+  const { cluster, leader, damaged, lagging, logs, until, call, allReady, files, quarantined } = await afterCorruption(
     "replace",
     "close",
   );
@@ -89,30 +91,30 @@ test("a corrupt member keeps its files in place until a quorum of the others adm
 
   cluster.start(leader);
   await allReady();
-  await until(() => cluster.inside(damaged)!.raft!.isVoter());
+  await until(() => cluster.inspect(damaged)!.raft!.isVoter());
   assert.deepEqual(
-    setAside().map((directory) => files(directory)),
+    quarantined().map((directory) => files(directory)),
     [before],
   );
   assert.equal((await call(damaged, (client) => client.get("key", { consistency: "eventual" })))?.text(), VALUE);
 });
 
 test("a power failure at any step of the replacement loses no file, and the next start finishes it", async () => {
-  for (let operations = 0, wasCut = true; wasCut; operations++) {
-    const { cluster, leader, damaged, lagging, until, allReady, files, setAside } = await afterCorruption("replace", "close");
+  for (let operations = 0, lostPower = true; lostPower; operations++) {
+    const { cluster, leader, damaged, lagging, until, allReady, files, quarantined } = await afterCorruption("replace", "close");
     const before = files();
-    wasCut = false;
+    lostPower = false;
     damaged.disk.losePowerAfter(operations, () => {
-      wasCut = true;
+      lostPower = true;
       cluster.crash(damaged);
       cluster.start(damaged);
     });
     for (const node of [leader, damaged, lagging]) cluster.start(node);
-    await until(() => wasCut || cluster.inside(damaged)?.raft !== undefined);
+    await until(() => lostPower || cluster.inspect(damaged)?.raft !== undefined);
     damaged.disk.fileSystem.clearFaults();
     await allReady();
     assert.ok(
-      setAside().some((directory) => isDeepStrictEqual(files(directory), before)),
+      quarantined().some((directory) => isDeepStrictEqual(files(directory), before)),
       `after ${operations} operations`,
     );
   }

@@ -15,7 +15,7 @@ import type { Identity } from "../context/node-context.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkIdentity, decodeIdentity } from "./identity.ts";
 import { joiningIdentity } from "./joining.ts";
-import { RESTORED_LOG, advertisedBy, stateKind } from "./recovery.ts";
+import { RESTORED_LOG, toAdvertised, stateKind } from "./recovery.ts";
 
 export type Corruption = EngineError<"CORRUPT">;
 
@@ -33,19 +33,19 @@ export function replacementIdentity(
   options: NodeOptions,
   environment: Pick<Environment, "random" | "machineAddresses">,
 ): Identity {
-  const old = stored === undefined ? undefined : decodeIdentity(stored);
+  const previous = stored === undefined ? undefined : decodeIdentity(stored);
   const state = stateKind(options);
-  if (old !== undefined) checkIdentity(old, { name: options.name || undefined, bootstrap: undefined, state });
-  if (old?.restored !== undefined && old.phase !== "active") throw corruption;
+  if (previous !== undefined) checkIdentity(previous, { name: options.name || undefined, bootstrap: undefined, state });
+  if (previous?.restored !== undefined && previous.phase !== "active") throw corruption;
   // Under any other name, the replacement would join beside the old member instead of taking its vote.
-  const name = old?.name ?? options.name;
+  const name = previous?.name ?? options.name;
   if (name === "") throw corruption;
-  const known = old?.founding?.configuration.members.map((member) => [member.name, member.peerAddress] as const);
-  const bootstrap = options.bootstrap ?? old?.bootstrap ?? Object.fromEntries(known ?? []);
+  const initialMembers = previous?.initialBase?.configuration.members.map((member) => [member.name, member.peerAddress] as const);
+  const bootstrap = options.bootstrap ?? previous?.bootstrap ?? Object.fromEntries(initialMembers ?? []);
   if (options.join.length === 0 && Object.keys(bootstrap).every((other) => other === name)) throw corruption;
   // A crash can interrupt step 3. The same identity then finishes it, in the same subdirectory.
-  const identity = old?.phase === "joining" ? old : joiningIdentity({ name, state }, environment.random);
-  return { ...identity, bootstrap, advertised: advertisedBy(options.peer!, environment) };
+  const identity = previous?.phase === "joining" ? previous : joiningIdentity({ name, state }, environment.random);
+  return { ...identity, bootstrap, advertised: toAdvertised(options.peer!, environment) };
 }
 
 /** Adds to a CORRUPT error what the operator can do. Returns any other error unchanged. */

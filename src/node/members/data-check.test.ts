@@ -8,10 +8,10 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { encodeText } from "../../host/text.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { DataCheck } from "./data-check.ts";
+import { CorruptionCheck } from "./data-check.ts";
 
 /** The leader of a cluster with these members. */
-function leaderOf(...ids: readonly string[]): Raft {
+function fakeLeader(...ids: readonly string[]): Raft {
   return { role: "leader", id: "a", term: 1, configuration: { members: ids.map((id) => ({ id })) } } as unknown as Raft;
 }
 
@@ -36,22 +36,22 @@ test("a member left alone after a check started retains no history for it", () =
   const context = {
     state: { kv, revision: kv.revision },
     environment,
-    options: { dataCheckMs: 10 },
+    options: { corruptionCheckMs: 10 },
     identity: {},
     send: () => true,
   };
-  const check = new DataCheck(context as unknown as NodeContext, { onJudged: () => {}, isReceiving: () => false });
-  for (const now of [0, 10]) check.poll(leaderOf("a", "b"), now);
-  const free = (): void => {
+  const check = new CorruptionCheck(context as unknown as NodeContext, { onChecked: () => {}, isReceiving: () => false });
+  for (const now of [0, 10]) check.poll(fakeLeader("a", "b"), now);
+  const writeAndCompact = (): void => {
     write();
     apply(kv, (batch) => batch.compact(kv.revision));
     while (!kv.maintain(1_000));
   };
-  free();
+  writeAndCompact();
   assert.ok(kv.freedRevision < kv.compactRevision, "the hash is not complete");
-  const alone = leaderOf("a");
-  if (!check.isIdle(alone)) check.poll(alone, 20);
-  free();
+  const soleMember = fakeLeader("a");
+  if (!check.isIdle(soleMember)) check.poll(soleMember, 20);
+  writeAndCompact();
   assert.equal(kv.freedRevision, kv.compactRevision);
-  assert.ok(check.isIdle(alone));
+  assert.ok(check.isIdle(soleMember));
 });

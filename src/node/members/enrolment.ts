@@ -6,20 +6,20 @@ import { assert } from "../../core/assert.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
-import type { NodePart } from "../context/node-part.ts";
-import { decodeFoundingQuestion, encodeFoundingAnswer } from "../frames/founding-frames.ts";
+import type { NodeComponent } from "../context/node-part.ts";
+import { decodeBootstrapRequest, encodeBootstrapResponse } from "../frames/founding-frames.ts";
 import type { Corruption } from "./corrupt-member.ts";
-import type { FoundingReport } from "./founding-report.ts";
-import { answerWaiting, Founding } from "./founding.ts";
+import type { BootstrapLogger } from "./founding-report.ts";
+import { respondToBootstrapRequest, ClusterBootstrap } from "./founding.ts";
 import { encodeIdentity } from "./identity.ts";
 import { Joiner } from "./joining.ts";
-import type { LinkProblems } from "./link-problems.ts";
+import type { PeerProblems } from "./link-problems.ts";
 import type { LostDisks } from "./lost-disks.ts";
-import { foundLog } from "./recovery.ts";
+import { createInitialLog } from "./recovery.ts";
 
-export interface EnrolmentParts {
-  readonly report: FoundingReport;
-  readonly links: LinkProblems;
+export interface ClusterFormationOptions {
+  readonly logger: BootstrapLogger;
+  readonly peerProblems: PeerProblems;
   readonly lostDisks: LostDisks;
   /** Why the data directory could not be recovered, if this node is replacing its member. */
   readonly corruption: Corruption | undefined;
@@ -30,98 +30,100 @@ export interface EnrolmentParts {
 }
 
 /** One per node. */
-export class Enrolment implements NodePart {
+export class ClusterFormation implements NodeComponent {
   readonly #context: NodeContext;
-  readonly #parts: EnrolmentParts;
-  #founding: Founding | undefined;
+  readonly #options: ClusterFormationOptions;
+  #bootstrap: ClusterBootstrap | undefined;
   #joiner: Joiner | undefined;
 
-  constructor(context: NodeContext, parts: EnrolmentParts) {
+  constructor(context: NodeContext, options: ClusterFormationOptions) {
     this.#context = context;
-    this.#parts = parts;
+    this.#options = options;
   }
 
   start(): void {
     assert(this.#context.identity.phase !== "active", "an active member neither bootstraps nor joins");
     if (this.#context.identity.phase === "joining") this.#startJoining();
-    else this.#startFounding();
+    else this.#startBootstrap();
   }
 
   stop(): void {
-    this.#founding?.close();
-    this.#founding = undefined;
+    this.#bootstrap?.close();
+    this.#bootstrap = undefined;
     this.#joiner?.close();
-    this.#parts.report.end();
+    this.#options.logger.stop();
   }
 
   /** Called when a member of a cluster dials this node before it has a cluster. */
-  onCalled(name: string): void {
-    this.#founding?.onCalled(name);
+  onDialed(name: string): void {
+    this.#bootstrap?.onDialed(name);
   }
 
   /** Responds to a node that is waiting to bootstrap. Returns undefined for any other request. */
-  answer(question: Uint8Array): Uint8Array | undefined {
-    const asked = decodeFoundingQuestion(question);
-    if (asked === undefined) return undefined;
-    return encodeFoundingAnswer(this.#founding?.answer(asked) ?? answerWaiting(this.#context, this.#parts.lostDisks, asked));
+  handleRequest(bytes: Uint8Array): Uint8Array | undefined {
+    const request = decodeBootstrapRequest(bytes);
+    if (request === undefined) return undefined;
+    return encodeBootstrapResponse(
+      this.#bootstrap?.handleRequest(request) ?? respondToBootstrapRequest(this.#context, this.#options.lostDisks, request),
+    );
   }
 
   /**
    * Reports that this member has bootstrapped a single-node cluster. That is rarely intended if it
    * listens for peers but was given no bootstrap list.
    */
-  reportAlone(): void {
+  logSingleNodeBootstrap(): void {
     if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined)
-      return this.#parts.report.onFounded();
+      return this.#options.logger.onBootstrapped();
     const { name, clusterId: cluster } = this.#context.identity;
     const message = "bootstrapped a single-node cluster, because `peer` was set without `bootstrap`";
     this.#context.post({ kind: "log", level: "warn", message, fields: { name, cluster } });
   }
 
-  #startFounding(): void {
+  #startBootstrap(): void {
     const { clock } = this.#context.environment;
-    let founded: RecoveredLog | undefined;
-    this.#founding = new Founding({
+    let initialLog: RecoveredLog | undefined;
+    this.#bootstrap = new ClusterBootstrap({
       identity: this.#context.identity,
       clock,
       random: this.#context.environment.random,
       electionTimeoutMs: this.#context.options.electionTimeoutMs,
       bootstrapToken: this.#context.options.bootstrapToken,
-      ask: (member, question, onAnswer) => {
-        this.#context.transport?.ask?.(member.address, question).then(
-          (answer) =>
-            this.#context.later(() => {
-              this.#parts.links.onUp(member.name);
-              onAnswer(answer, "");
+      sendRequest: (member, request, onResponse) => {
+        this.#context.transport?.sendRequest?.(member.address, request).then(
+          (response) =>
+            this.#context.defer(() => {
+              this.#options.peerProblems.onUp(member.name);
+              onResponse(response, "");
             }),
           (error: Error) =>
-            this.#context.later(() => {
-              this.#parts.links.onProblem(member.name, error.message);
-              onAnswer(undefined, error.message);
+            this.#context.defer(() => {
+              this.#options.peerProblems.onProblem(member.name, error.message);
+              onResponse(undefined, error.message);
             }),
         );
       },
       save: async (identity) => {
         // Create the log first, because an active member without a log is treated as having lost
         // it.
-        if (identity.phase === "active") founded = await foundLog(this.#context.storage, identity);
+        if (identity.phase === "active") initialLog = await createInitialLog(this.#context.storage, identity);
         await this.#context.storage.saveIdentity(encodeIdentity(identity));
-        this.#parts.onSaved(identity);
+        this.#options.onSaved(identity);
       },
       onActive: (identity) => {
-        this.#founding = undefined;
+        this.#bootstrap = undefined;
         this.#joiner?.close();
-        this.#parts.report.end();
-        if (this.#context.phase !== "open" || founded === undefined) return;
-        this.#parts.onActive(identity, founded);
-        this.#parts.report.onFounded();
+        this.#options.logger.stop();
+        if (this.#context.phase !== "open" || initialLog === undefined) return;
+        this.#options.onActive(identity, initialLog);
+        this.#options.logger.onBootstrapped();
       },
-      onOther: (name, reason) => this.#parts.report.onOtherCluster(name, reason),
-      onRefused: (name, reason) => this.#parts.report.onLost(name, reason),
+      onOtherCluster: (name, reason) => this.#options.logger.onOtherCluster(name, reason),
+      onRejected: (name, reason) => this.#options.logger.onLost(name, reason),
       onLost: (reason) => this.#onLostDisk(reason),
       onFailed: (error) => this.#context.fail(error),
     });
-    this.#parts.report.begin(() => this.#founding?.waitsFor() ?? "");
+    this.#options.logger.start(() => this.#bootstrap?.waitsFor() ?? "");
   }
 
   /** Called when the other members' cluster knows this one with a different data directory. */
@@ -147,7 +149,7 @@ export class Enrolment implements NodePart {
    */
   #rejoin(): void {
     if (this.#context.phase !== "open" || this.#joiner !== undefined) return;
-    this.#parts.report.end();
+    this.#options.logger.stop();
     const { name, memberId } = this.#context.identity;
     const message = "this member's disk was lost; rejoining the cluster as a new member";
     this.#context.post({ kind: "log", level: "warn", message, fields: { name, member: memberId } });
@@ -161,22 +163,22 @@ export class Enrolment implements NodePart {
         "this member was removed from the cluster; rejoining as a new member and keeping the old files in the data directory";
       this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
     }
-    const { corruption } = this.#parts;
+    const { corruption } = this.#options;
     if (corruption !== undefined) {
       const message =
         "the data directory is corrupt; its files stay in place until a quorum of the other members admits a replacement";
       const fields = { name: this.#context.identity.name, reason: corruption.message };
       this.#context.post({ kind: "log", level: "error", message, fields });
     }
-    this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {
+    this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, initialBase }) => {
       // The pending write may activate this member in a new cluster. If not, the others reject it
       // again and it rejoins.
-      if (this.#founding?.isSaving === true) {
+      if (this.#bootstrap?.isSaving === true) {
         this.#joiner = undefined;
         return;
       }
-      this.#founding?.close();
-      this.#founding = undefined;
+      this.#bootstrap?.close();
+      this.#bootstrap = undefined;
       const { removedFrom: _, ...joining } = this.#context.identity;
       const identity: Identity = {
         ...joining,
@@ -184,24 +186,24 @@ export class Enrolment implements NodePart {
         clusterId,
         memberId: id,
         joinedIndex: index,
-        founding,
+        initialBase,
         phase: "active",
       };
       // An active member must have a log, so create the log first.
-      const begin = async (): Promise<void> => {
-        if (corruption !== undefined) await this.#setAside();
-        const log = await foundLog(this.#context.storage, identity);
+      const activate = async (): Promise<void> => {
+        if (corruption !== undefined) await this.#quarantineFiles();
+        const log = await createInitialLog(this.#context.storage, identity);
         await this.#context.storage.saveIdentity(encodeIdentity(identity));
-        if (this.#context.phase === "open") this.#parts.onActive(identity, log);
+        if (this.#context.phase === "open") this.#options.onActive(identity, log);
       };
-      begin().catch((error: unknown) => this.#context.fail(asEngineError(error)));
+      activate().catch((error: unknown) => this.#context.fail(asEngineError(error)));
     });
   }
 
-  async #setAside(): Promise<void> {
+  async #quarantineFiles(): Promise<void> {
     const { storage, identity, post } = this.#context;
     const subdirectory = `corrupt-${identity.memberId}`;
-    await storage.setAside!(subdirectory, encodeIdentity(identity));
+    await storage.archiveCorrupt!(subdirectory, encodeIdentity(identity));
     const message = "moved the corrupt files to a subdirectory of the data directory; recovering from the other members";
     post({ kind: "log", level: "warn", message, fields: { name: identity.name, subdirectory } });
   }

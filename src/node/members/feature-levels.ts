@@ -15,29 +15,29 @@
 import { FEATURE_LEVEL, featureLevelOf } from "../../core/levels.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { Message } from "../../core/raft/message.ts";
-import { tally } from "../../core/raft/quorum.ts";
+import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
-import { newerFeatureLevel } from "../../storage/storage-failure.ts";
+import { newerFeatureLevelError } from "../../storage/storage-failure.ts";
 import type { Hello } from "../../transport/transport.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { FeatureLevelState } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
-import { isActive } from "./member-activity.ts";
+import type { PolledComponent } from "../context/node-part.ts";
+import { isMemberActive } from "./member-activity.ts";
 
 /** Prefix of the rejection reason. */
-const REFUSAL = "level: ";
+const REJECTION_PREFIX = "level: ";
 /** How long a rejection stays valid. A rejecting member is redialed within 5 s. */
-const REFUSAL_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
+const LEVEL_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 
 /**
- * Explains why a version that supports only level `known` cannot take part in a cluster at level
- * `wanted`.
+ * Explains why a version that supports only level `supported` cannot take part in a cluster at level
+ * `required`.
  */
-export function tooOld(wanted: number, known: number): string {
-  const { since } = featureLevelOf(wanted);
-  return `the cluster is at feature level ${wanted}, which requires d-engine ${since} or later; this version supports only level ${known}`;
+export function describeLevelMismatch(required: number, supported: number): string {
+  const { since } = featureLevelOf(required);
+  return `the cluster is at feature level ${required}, which requires d-engine ${since} or later; this version supports only level ${supported}`;
 }
 
 /** Returns the highest feature level among a message's entries. */
@@ -46,12 +46,12 @@ export function levelOfEntries(message: Message): number {
 }
 
 /** One per node. */
-export class FeatureLevels implements TurnPart {
+export class FeatureLevels implements PolledComponent {
   readonly #context: NodeContext;
   /** Each member's last reported level, and since when it has been unchanged. */
-  readonly #known = new Map<MemberId, { readonly level: number; readonly since: number }>();
+  readonly #reportedLevels = new Map<MemberId, { readonly level: number; readonly since: number }>();
   /** Members that reject this one for not supporting the level, and when each last did so. */
-  readonly #refusedAt = new Map<MemberId, number>();
+  readonly #rejectedAt = new Map<MemberId, number>();
   readonly #openedAt: number;
 
   constructor(context: NodeContext) {
@@ -60,58 +60,69 @@ export class FeatureLevels implements TurnPart {
   }
 
   /** Returns the reason for rejecting a peer, or undefined if it supports the level. */
-  judge({ featureLevel }: Hello): string | undefined {
-    const wanted = this.#context.raft?.configuration.featureLevel ?? 1;
-    if (featureLevel >= wanted) return undefined;
-    return `${REFUSAL}${tooOld(wanted, featureLevel)}`;
+  checkHello({ featureLevel }: Hello): string | undefined {
+    const required = this.#context.raft?.configuration.featureLevel ?? 1;
+    if (featureLevel >= required) return undefined;
+    return `${REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
   }
 
   /** Records the level from an accepted handshake. */
   onHello({ memberId, featureLevel: level }: Hello): void {
-    this.#refusedAt.delete(memberId);
-    if (this.#known.get(memberId)?.level !== level)
-      this.#known.set(memberId, { level, since: this.#context.environment.clock.now() });
+    this.#rejectedAt.delete(memberId);
+    if (this.#reportedLevels.get(memberId)?.level !== level)
+      this.#reportedLevels.set(memberId, { level, since: this.#context.environment.clock.now() });
   }
 
   /**
    * Handles a peer's rejection. A single one proves little, because that peer's log may contain a
    * level that was never committed, so this member stops only when a majority rejects it.
    */
-  onRefused(peer: MemberId, reason: string): void {
+  onRejected(peer: MemberId, reason: string): void {
     const { raft, environment, fail } = this.#context;
-    if (!reason.startsWith(REFUSAL) || raft === undefined) return;
+    if (!reason.startsWith(REJECTION_PREFIX) || raft === undefined) return;
     const now = environment.clock.now();
-    this.#refusedAt.set(peer, now);
-    const isRecent = (id: MemberId): boolean => (this.#refusedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - REFUSAL_MS;
-    if (tally(raft.configuration, isRecent) !== "won") return;
+    this.#rejectedAt.set(peer, now);
+    const isRecent = (id: MemberId): boolean =>
+      (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - LEVEL_REJECTION_VALID_MS;
+    if (tallyVotes(raft.configuration, isRecent) !== "won") return;
     const details = { what: "feature level", found: "a higher level", supported: String(FEATURE_LEVEL) };
-    fail(new EngineError("INCOMPATIBLE", `a majority of members rejected this member: ${reason.slice(REFUSAL.length)}`, details));
+    fail(
+      new EngineError(
+        "INCOMPATIBLE",
+        `a majority of members rejected this member: ${reason.slice(REJECTION_PREFIX.length)}`,
+        details,
+      ),
+    );
   }
 
   /**
    * Returns whether a peer's data at this level must be dropped. A single peer can never stop this
    * member.
    */
-  isTooNew(peer: MemberId, found: number): boolean {
-    if (found <= FEATURE_LEVEL) return false;
-    const { message: reason } = newerFeatureLevel(`data from member ${peer}`, { found });
+  isTooNew(peer: MemberId, level: number): boolean {
+    if (level <= FEATURE_LEVEL) return false;
+    const { message: reason } = newerFeatureLevelError(`data from member ${peer}`, { found: level });
     const message = "dropping data with an unsupported feature level";
-    if (!this.#refusedAt.has(peer)) this.#context.post({ kind: "log", level: "error", message, fields: { reason } });
-    this.#refusedAt.set(peer, this.#context.environment.clock.now());
+    if (!this.#rejectedAt.has(peer)) this.#context.post({ kind: "log", level: "error", message, fields: { reason } });
+    this.#rejectedAt.set(peer, this.#context.environment.clock.now());
     return true;
   }
 
   /** Returns the highest level that all of these members support, assuming 1 for any not heard from. */
-  common(members: readonly { readonly id: MemberId }[]): number {
-    return Math.min(...members.map(({ id }) => this.#levelOf(id)));
+  commonLevel(members: readonly { readonly id: MemberId }[]): number {
+    return Math.min(...members.map(({ id }) => this.#getLevel(id)));
   }
 
   state(): FeatureLevelState {
     const { raft } = this.#context;
     const cluster = raft?.configuration.featureLevel ?? 1;
-    const members = raft === undefined ? [] : processesOf(raft);
-    const newest = Math.max(cluster, ...members.map(({ id }) => this.#levelOf(id)));
-    return { cluster, newest, heldBackBy: cluster === newest ? [] : namesOf(members, ({ id }) => this.#levelOf(id) < newest) };
+    const members = raft === undefined ? [] : startedMembers(raft);
+    const newest = Math.max(cluster, ...members.map(({ id }) => this.#getLevel(id)));
+    return {
+      cluster,
+      newest,
+      heldBackBy: cluster === newest ? [] : sortedNames(members, ({ id }) => this.#getLevel(id) < newest),
+    };
   }
 
   /**
@@ -119,17 +130,17 @@ export class FeatureLevels implements TurnPart {
    * flight or must wait.
    */
   propose(raft: Raft, level: number): string | undefined {
-    const members = processesOf(raft);
-    const silent = namesOf(members, ({ id }) => !isActive(raft, id));
-    if (silent.length > 0) return `cannot reach ${silent.join(", ")}: start or remove the members that are down`;
-    const older = namesOf(members, ({ id }) => this.#levelOf(id) < level);
-    if (older.length > 0) return `an older version is still running on ${older.join(", ")}`;
+    const members = startedMembers(raft);
+    const unreachable = sortedNames(members, ({ id }) => !isMemberActive(raft, id));
+    if (unreachable.length > 0) return `cannot reach ${unreachable.join(", ")}: start or remove the members that are down`;
+    const outdated = sortedNames(members, ({ id }) => this.#getLevel(id) < level);
+    if (outdated.length > 0) return `an older version is still running on ${outdated.join(", ")}`;
     raft.proposeFeatureLevel(level);
     return undefined;
   }
 
-  #levelOf(id: MemberId): number {
-    return id === this.#context.identity.memberId ? FEATURE_LEVEL : (this.#known.get(id)?.level ?? 1);
+  #getLevel(id: MemberId): number {
+    return id === this.#context.identity.memberId ? FEATURE_LEVEL : (this.#reportedLevels.get(id)?.level ?? 1);
   }
 
   isIdle(raft: Raft): boolean {
@@ -139,7 +150,7 @@ export class FeatureLevels implements TurnPart {
   /** Raises the level automatically once all members have supported a higher one for long enough. */
   poll(raft: Raft, now: number): void {
     if (this.isIdle(raft) || now < this.#dueAt(raft)) return;
-    this.propose(raft, this.common(processesOf(raft)));
+    this.propose(raft, this.commonLevel(startedMembers(raft)));
   }
 
   /** Once the wait is over, heartbeats trigger enough iterations. */
@@ -150,9 +161,9 @@ export class FeatureLevels implements TurnPart {
 
   /** Returns when the level will be raised automatically, or Infinity while any member lacks a higher one. */
   #dueAt(raft: Raft): number {
-    const members = processesOf(raft);
-    if (this.common(members) <= raft.configuration.featureLevel) return Number.POSITIVE_INFINITY;
-    const since = members.map(({ id }) => this.#known.get(id)?.since ?? this.#openedAt);
+    const members = startedMembers(raft);
+    if (this.commonLevel(members) <= raft.configuration.featureLevel) return Number.POSITIVE_INFINITY;
+    const since = members.map(({ id }) => this.#reportedLevels.get(id)?.since ?? this.#openedAt);
     return Math.max(...since) + this.#context.options.finishUpgradeAfterMs;
   }
 }
@@ -161,13 +172,13 @@ export class FeatureLevels implements TurnPart {
  * Returns the members, excluding those that were added but never started. Those report their level
  * when they join.
  */
-function processesOf({ configuration }: Raft): readonly MemberRecord[] {
+function startedMembers({ configuration }: Raft): readonly MemberRecord[] {
   return configuration.members.filter(({ incarnation }) => incarnation !== "");
 }
 
-function namesOf(members: readonly MemberRecord[], isMeant: (member: MemberRecord) => boolean): readonly string[] {
+function sortedNames(members: readonly MemberRecord[], predicate: (member: MemberRecord) => boolean): readonly string[] {
   return members
-    .filter(isMeant)
+    .filter(predicate)
     .map(({ name }) => name)
     .sort();
 }

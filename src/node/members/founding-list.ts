@@ -6,30 +6,30 @@ import { encodeText } from "../../host/text.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Identity } from "../context/node-context.ts";
 
-type FoundingList = Readonly<Record<string, string>>;
+type BootstrapList = Readonly<Record<string, string>>;
 
 /** Maximum number of initial members. */
-export const FOUNDING_LIST_MAX: number = MEMBERS_MAX;
+export const INITIAL_MEMBERS_MAX: number = MEMBERS_MAX;
 /** Maximum length of a bootstrap list in messages. */
-const TEXT_LENGTH_MAX = 400;
+const BOOTSTRAP_LIST_TEXT_LENGTH_MAX = 400;
 
 /** Returns the list sorted by name. The first member coordinates the bootstrap. */
-export function foundingMembers(list: FoundingList): readonly { readonly name: string; readonly address: string }[] {
+export function sortedInitialMembers(list: BootstrapList): readonly { readonly name: string; readonly address: string }[] {
   return Object.entries(list)
     .map(([name, address]) => ({ name, address }))
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 }
 
 /** Formats the list for display, truncating it if long. */
-export function foundingText(list: FoundingList): string {
-  const text = foundingMembers(list)
+export function formatBootstrapList(list: BootstrapList): string {
+  const text = sortedInitialMembers(list)
     .map(({ name, address }) => `${name}=${address}`)
     .join(", ");
-  return text.length > TEXT_LENGTH_MAX ? `${text.slice(0, TEXT_LENGTH_MAX)}...` : text;
+  return text.length > BOOTSTRAP_LIST_TEXT_LENGTH_MAX ? `${text.slice(0, BOOTSTRAP_LIST_TEXT_LENGTH_MAX)}...` : text;
 }
 
 /** Returns whether a list, or its absence, describes a single-node cluster. */
-export function isAlone(list: FoundingList | undefined): boolean {
+export function isSingleNodeList(list: BootstrapList | undefined): boolean {
   return list === undefined || Object.keys(list).length === 1;
 }
 
@@ -37,18 +37,18 @@ export function isAlone(list: FoundingList | undefined): boolean {
  * Returns a digest of the list and the kind of replicated state. Bootstrapping members compare it
  * to detect immediately that they intend different clusters.
  */
-export function listDigest(list: FoundingList, state: Identity["state"]): string {
+export function listDigest(list: BootstrapList, state: Identity["state"]): string {
   const lines = Object.entries(list).map(([name, address]) => `${name}=${address}`);
-  return digestOf(`${state === "user" ? "state machine" : "cluster"}\n${lines.sort().join("\n")}`);
+  return fnvDigest(`${state === "user" ? "state machine" : "cluster"}\n${lines.sort().join("\n")}`);
 }
 
 /** Returns the form in which members compare bootstrap tokens. */
 export function tokenDigest(token: string | undefined): string | undefined {
-  return token === undefined ? undefined : digestOf(token);
+  return token === undefined ? undefined : fnvDigest(token);
 }
 
 /** Returns a 64-bit FNV-1a hash as 16 hex digits. */
-function digestOf(text: string): string {
+function fnvDigest(text: string): string {
   let hash = 0xcbf29ce484222325n;
   for (const byte of encodeText(text)) hash = BigInt.asUintN(64, (hash ^ BigInt(byte)) * 0x100000001b3n);
   // FNV maps similar inputs to similar digests, so mix the bits.

@@ -5,18 +5,18 @@
  */
 import type { Timer } from "../../host/clock.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { FOUNDING_LIST_MAX, foundingText } from "./founding-list.ts";
+import { INITIAL_MEMBERS_MAX, formatBootstrapList } from "./founding-list.ts";
 
-const TELL_MS = 5_000;
-const WHY_ALL =
+const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
+const ALL_MEMBERS_REASON =
   "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that one that loses its disk can never vote as if it were new. To start without a member, remove it from the list and add it later";
 /** Maximum number of warnings about mismatched lists. */
-const TOLD_MAX = 2 * FOUNDING_LIST_MAX;
+const BOOTSTRAP_WARNINGS_MAX = 2 * INITIAL_MEMBERS_MAX;
 
-export class FoundingReport {
+export class BootstrapLogger {
   readonly #context: NodeContext;
   readonly #log: (level: "info" | "warn", message: string, fields: Readonly<Record<string, string>>) => void;
-  readonly #told = new Set<string>();
+  readonly #warned = new Set<string>();
   #timer: Timer | undefined;
 
   constructor(context: NodeContext) {
@@ -25,40 +25,44 @@ export class FoundingReport {
   }
 
   /** Starts reporting. `waitsFor` describes what this member is waiting for. */
-  begin(waitsFor: () => string): void {
-    const next = (): void => {
-      this.#timer = this.#context.environment.clock.setTimer(TELL_MS, () => {
-        this.#tell(waitsFor());
-        next();
+  start(waitsFor: () => string): void {
+    const schedule = (): void => {
+      this.#timer = this.#context.environment.clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
+        this.#logWaiting(waitsFor());
+        schedule();
       });
     };
-    next();
+    schedule();
   }
 
   /** Stops reporting, because the cluster is bootstrapped or the node is stopping. */
-  end(): void {
+  stop(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
   }
 
-  #tell(waitsFor: string): void {
-    const members = foundingText(this.#context.identity.bootstrap ?? {});
-    this.#log("info", "waiting for all initial members to bootstrap the cluster", { waitsFor, members, why: WHY_ALL });
+  #logWaiting(waitsFor: string): void {
+    const members = formatBootstrapList(this.#context.identity.bootstrap ?? {});
+    this.#log("info", "waiting for all initial members to bootstrap the cluster", {
+      waitsFor,
+      members,
+      reason: ALL_MEMBERS_REASON,
+    });
     this.#context.wake();
   }
 
   /** Reports that this member and the rest of its list, if any, have bootstrapped the cluster. */
-  onFounded(): void {
+  onBootstrapped(): void {
     const { name, clusterId: cluster, bootstrap, restored } = this.#context.identity;
     const content = restored === undefined ? "empty" : "restored from a backup";
-    const members = bootstrap === undefined ? name : foundingText(bootstrap);
+    const members = bootstrap === undefined ? name : formatBootstrapList(bootstrap);
     this.#log("info", `bootstrapped a new cluster: ${content}`, { name, cluster, members });
   }
 
   /** Reports a peer that belongs to, or is waiting for, a different cluster. */
   onOtherCluster(name: string, reason: string, error?: string): void {
-    const isFounded = this.#context.raft !== undefined;
-    const message = isFounded ? "peer belongs to a different cluster" : "peer has a different bootstrap list or backup";
+    const isBootstrapped = this.#context.raft !== undefined;
+    const message = isBootstrapped ? "peer belongs to a different cluster" : "peer has a different bootstrap list or backup";
     this.#warnOnce(message, name, reason, error);
   }
 
@@ -67,13 +71,13 @@ export class FoundingReport {
     this.#warnOnce("peer rejected this member: it has recorded a different data directory", name, reason);
   }
 
-  #warnOnce(message: string, other: string, reason: string, error?: string): void {
+  #warnOnce(message: string, peer: string, reason: string, error?: string): void {
     const { name, bootstrap } = this.#context.identity;
-    const key = `${other} ${reason}`;
-    if (this.#told.has(key) || this.#told.size >= TOLD_MAX) return;
-    this.#told.add(key);
-    const members = bootstrap === undefined ? {} : { members: foundingText(bootstrap) };
-    this.#log("warn", message, { name, ...members, other, otherSays: reason, ...(error === undefined ? {} : { error }) });
+    const key = `${peer} ${reason}`;
+    if (this.#warned.has(key) || this.#warned.size >= BOOTSTRAP_WARNINGS_MAX) return;
+    this.#warned.add(key);
+    const members = bootstrap === undefined ? {} : { members: formatBootstrapList(bootstrap) };
+    this.#log("warn", message, { name, ...members, other: peer, peerReason: reason, ...(error === undefined ? {} : { error }) });
     this.#context.wake();
   }
 }

@@ -3,40 +3,40 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Identity } from "../context/node-context.ts";
 import {
-  decodeFoundingQuestion,
-  encodeFoundingAnswer,
-  type FoundingAnswer,
-  type FoundingQuestion,
+  decodeBootstrapRequest,
+  encodeBootstrapResponse,
+  type BootstrapResponse,
+  type BootstrapRequest,
 } from "../frames/founding-frames.ts";
-import { Founding } from "./founding.ts";
-import { newIdentity } from "./identity.ts";
+import { ClusterBootstrap } from "./founding.ts";
+import { createIdentity } from "./identity.ts";
 
 const bootstrap = { a: "a:1", b: "b:1", c: "c:1" };
 let draws = 0;
 const random = { uint32: (): number => ++draws };
 
-interface Asked {
+interface PendingRequest {
   readonly to: string;
-  readonly question: FoundingQuestion;
-  readonly answer: (answer: FoundingAnswer | undefined) => void;
+  readonly request: BootstrapRequest;
+  readonly respond: (respond: BootstrapResponse | undefined) => void;
 }
 
 /** One member's bootstrap. The test controls when its disk and its peers respond. */
 class Member {
   identity: Identity;
   /** Requests that are awaiting a response. */
-  asked: Asked[] = [];
+  pending: PendingRequest[] = [];
   readonly reports: string[] = [];
   isActive = false;
-  lost: string | undefined;
+  lostReason: string | undefined;
   now = 0;
-  readonly founding: Founding;
+  readonly bootstrapper: ClusterBootstrap;
   #timers: (() => void)[] = [];
-  #synced: (() => void)[] = [];
+  #pendingSyncs: (() => void)[] = [];
 
   constructor(identity: Identity) {
     this.identity = identity;
-    this.founding = new Founding({
+    this.bootstrapper = new ClusterBootstrap({
       identity,
       random,
       electionTimeoutMs: 1_000,
@@ -49,37 +49,38 @@ class Member {
           return { cancel: () => (this.#timers = this.#timers.filter((timer) => timer !== run)) };
         },
       },
-      ask: ({ name }, question, onAnswer) =>
-        this.asked.push({
+      sendRequest: ({ name }, request, onAnswer) =>
+        this.pending.push({
           to: name,
-          question: decodeFoundingQuestion(question)!,
-          answer: (answer) => onAnswer(answer === undefined ? undefined : encodeFoundingAnswer(answer), "nobody listens there"),
+          request: decodeBootstrapRequest(request)!,
+          respond: (respond) =>
+            onAnswer(respond === undefined ? undefined : encodeBootstrapResponse(respond), "nobody listens there"),
         }),
       save: (next) =>
         new Promise((resolve) =>
-          this.#synced.push(() => {
+          this.#pendingSyncs.push(() => {
             this.identity = next;
             resolve();
           }),
         ),
       onActive: () => (this.isActive = true),
-      onOther: (name, reason) => this.reports.push(`${name}: ${reason}`),
-      onRefused: (name, reason) => this.reports.push(`${name}: ${reason}`),
-      onLost: (reason) => (this.lost = reason),
+      onOtherCluster: (name, reason) => this.reports.push(`${name}: ${reason}`),
+      onRejected: (name, reason) => this.reports.push(`${name}: ${reason}`),
+      onLost: (reason) => (this.lostReason = reason),
       onFailed: (error) => assert.fail(error),
     });
   }
 
   /** Responds to the pending request to a member. */
-  hear(from: string, answer: FoundingAnswer | undefined): void {
-    const at = this.asked.findIndex(({ to }) => to === from);
-    const [asked] = this.asked.splice(at, 1);
-    asked!.answer(answer);
+  receive(from: string, response: BootstrapResponse | undefined): void {
+    const at = this.pending.findIndex(({ to }) => to === from);
+    const [request] = this.pending.splice(at, 1);
+    request!.respond(response);
   }
 
   /** Completes all pending disk operations. */
   async sync(): Promise<void> {
-    for (const synced of this.#synced.splice(0)) synced();
+    for (const complete of this.#pendingSyncs.splice(0)) complete();
     await new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -89,7 +90,7 @@ class Member {
   }
 }
 
-const identityOf = (name: string): Identity => newIdentity({ name, bootstrap }, random);
+const identityOf = (name: string): Identity => createIdentity({ name, bootstrap }, random);
 const openAll = (): [Member, Member, Member] =>
   ["a", "b", "c"].map((name) => new Member(identityOf(name))) as [Member, Member, Member];
 
@@ -97,14 +98,16 @@ const openAll = (): [Member, Member, Member] =>
 async function settle(...members: readonly Member[]): Promise<void> {
   for (let round = 0; round < 20 && !members.every(({ isActive }) => isActive); round++) {
     for (const member of members) {
-      for (const { to, question, answer } of member.asked.splice(0)) {
+      for (const { to, request, respond } of member.pending.splice(0)) {
         const other = members.find(({ identity }) => identity.name === to);
         const { clusterId = "" } = other?.identity ?? {};
         if (other?.isActive === true)
-          answer(
-            question.holds === clusterId ? { kind: "active", clusterId } : { kind: "lost", reason: "it is lost", isLed: false },
+          respond(
+            request.holds === clusterId
+              ? { kind: "active", clusterId }
+              : { kind: "lost", reason: "it is lost", hasLeader: false },
           );
-        else answer(other?.founding.answer(question));
+        else respond(other?.bootstrapper.handleRequest(request));
       }
       // oxlint-disable-next-line no-await-in-loop -- one disk after the other
       await member.sync();
@@ -113,16 +116,19 @@ async function settle(...members: readonly Member[]): Promise<void> {
   }
 }
 
-const proposalOf = (founder: Member): FoundingAnswer & { readonly kind: "propose" } => {
-  const { clusterId, founding } = founder.identity;
-  return { kind: "propose", clusterId, founding: founding! };
+const currentProposal = (coordinator: Member): BootstrapResponse & { readonly kind: "propose" } => {
+  const { clusterId, initialBase } = coordinator.identity;
+  return { kind: "propose", clusterId, initialBase: initialBase! };
 };
 
 /** Has the bootstrap coordinator propose a cluster with the others' current disks. */
-async function propose(founder: Member, ...others: readonly Member[]): Promise<FoundingAnswer & { readonly kind: "propose" }> {
-  for (const other of others) founder.founding.answer(other.asked.find(({ to }) => to === "a")!.question);
-  await founder.sync();
-  return proposalOf(founder);
+async function propose(
+  coordinator: Member,
+  ...others: readonly Member[]
+): Promise<BootstrapResponse & { readonly kind: "propose" }> {
+  for (const other of others) coordinator.bootstrapper.handleRequest(other.pending.find(({ to }) => to === "a")!.request);
+  await coordinator.sync();
+  return currentProposal(coordinator);
 }
 
 test("the coordinator generates a fresh cluster ID each time, and the others adopt it", async () => {
@@ -135,9 +141,13 @@ test("the coordinator generates a fresh cluster ID each time, and the others ado
     const [{ identity }] = members;
     assert.match(identity.clusterId, /^[0-9a-f]{16}$/);
     for (const member of members) assert.equal(member.identity.clusterId, identity.clusterId);
-    for (const { identity: own } of members)
-      assert.ok(identity.founding!.configuration.members.some(({ id, name }) => id === own.memberId && name === own.name));
-    for (const id of [identity.clusterId, ...members.map(({ identity: own }) => own.memberId)]) ids.add(id);
+    for (const { identity: memberIdentity } of members)
+      assert.ok(
+        identity.initialBase!.configuration.members.some(
+          ({ id, name }) => id === memberIdentity.memberId && name === memberIdentity.name,
+        ),
+      );
+    for (const id of [identity.clusterId, ...members.map(({ identity: memberIdentity }) => memberIdentity.memberId)]) ids.add(id);
   }
   assert.equal(ids.size, 8, "no ID is reused");
 });
@@ -146,38 +156,38 @@ test("a member has at most one request in flight per address", () => {
   const [, b] = openAll();
   for (let i = 0; i < 5; i++) {
     b.tick();
-    b.founding.onCalled("a");
+    b.bootstrapper.onDialed("a");
   }
   assert.deepEqual(
-    b.asked.map(({ to }) => to),
+    b.pending.map(({ to }) => to),
     ["a", "c"],
   );
-  b.hear("a", undefined);
-  assert.equal(b.asked.filter(({ to }) => to === "a").length, 1, "a was heard from, so the request is retried immediately");
+  b.receive("a", undefined);
+  assert.equal(b.pending.filter(({ to }) => to === "a").length, 1, "a was heard from, so the request is retried immediately");
 });
 
 test("the coordinator generates a new ID when a disk changes, voiding acknowledgments of the first cluster", async () => {
   const [a, b, c] = openAll();
   const first = await propose(a, b, c);
-  b.hear("a", first);
+  b.receive("a", first);
   await b.sync();
   assert.equal(b.identity.clusterId, first.clusterId);
   const wiped = new Member(identityOf("c"));
   const second = await propose(a, wiped);
   assert.notEqual(second.clusterId, first.clusterId);
-  a.founding.answer(b.asked.find(({ to }) => to === "a")!.question);
-  a.founding.answer({ ...wiped.asked[0]!.question, holds: second.clusterId });
+  a.bootstrapper.handleRequest(b.pending.find(({ to }) => to === "a")!.request);
+  a.bootstrapper.handleRequest({ ...wiped.pending[0]!.request, holds: second.clusterId });
   await a.sync();
   assert.equal(a.isActive, false, "b has acknowledged the first proposal");
-  b.hear("a", second);
+  b.receive("a", second);
   await b.sync();
-  b.hear("c", { kind: "active", clusterId: first.clusterId });
+  b.receive("c", { kind: "active", clusterId: first.clusterId });
   await b.sync();
   assert.equal(b.isActive, false, "b has acknowledged the second proposal");
-  a.founding.answer(b.asked.find(({ to }) => to === "a")!.question);
+  a.bootstrapper.handleRequest(b.pending.find(({ to }) => to === "a")!.request);
   await a.sync();
   assert.equal(a.isActive, true);
-  b.hear("a", { kind: "active", clusterId: second.clusterId });
+  b.receive("a", { kind: "active", clusterId: second.clusterId });
   await b.sync();
   assert.equal(b.isActive, true);
 });
@@ -185,83 +195,83 @@ test("the coordinator generates a new ID when a disk changes, voiding acknowledg
 test("a restarted coordinator resumes the bootstrap recorded on its disk", async () => {
   const [a, b, c] = openAll();
   const first = await propose(a, b, c);
-  const opened = new Member(a.identity);
-  assert.deepEqual(await propose(opened, b, c), first);
+  const restarted = new Member(a.identity);
+  assert.deepEqual(await propose(restarted, b, c), first);
 });
 
 test("only the coordinator's proposals count, and only those that name this disk", async () => {
   const [a, b, c] = openAll();
   const proposal = await propose(a, b, c);
-  b.hear("c", proposal);
+  b.receive("c", proposal);
   await b.sync();
-  assert.equal(b.identity.founding, undefined);
+  assert.equal(b.identity.initialBase, undefined);
   const wiped = new Member(identityOf("b"));
-  wiped.hear("a", proposal);
+  wiped.receive("a", proposal);
   await wiped.sync();
-  assert.equal(wiped.identity.founding, undefined);
+  assert.equal(wiped.identity.initialBase, undefined);
 });
 
 test("a member that is becoming active sends no requests, because a request implies that it is inactive", async () => {
   const [a, b, c] = openAll();
   const proposal = await propose(a, b, c);
-  b.hear("a", proposal);
+  b.receive("a", proposal);
   await b.sync();
-  b.hear("a", { kind: "active", clusterId: proposal.clusterId });
-  b.hear("c", { kind: "wait" });
+  b.receive("a", { kind: "active", clusterId: proposal.clusterId });
+  b.receive("c", { kind: "wait" });
   b.tick();
-  assert.deepEqual(b.asked, []);
+  assert.deepEqual(b.pending, []);
   await b.sync();
   assert.equal(b.isActive, true);
 });
 
 test("only simultaneous rejection by a majority proves that a member's disk was lost", () => {
   const [, b] = openAll();
-  const refusal: FoundingAnswer = { kind: "lost", reason: "it is lost", isLed: false };
-  b.hear("a", refusal);
+  const rejection: BootstrapResponse = { kind: "lost", reason: "it is lost", hasLeader: false };
+  b.receive("a", rejection);
   b.tick();
-  b.hear("a", undefined);
-  b.hear("c", refusal);
-  assert.equal(b.lost, undefined);
+  b.receive("a", undefined);
+  b.receive("c", rejection);
+  assert.equal(b.lostReason, undefined);
   b.tick();
-  b.hear("a", refusal);
-  assert.equal(b.lost, "it is lost");
+  b.receive("a", rejection);
+  assert.equal(b.lostReason, "it is lost");
 });
 
 test("one rejection is enough if the cluster continues to have a leader", () => {
   const [, b] = openAll();
-  const hearAt = (now: number, answer: FoundingAnswer | undefined): void => {
+  const receiveAt = (now: number, response: BootstrapResponse | undefined): void => {
     b.now = now;
-    b.hear("a", answer);
+    b.receive("a", response);
     b.tick();
   };
-  const refusal: FoundingAnswer = { kind: "lost", reason: "it is lost", isLed: true };
-  hearAt(0, refusal);
-  hearAt(3_999, refusal);
-  hearAt(4_000, { ...refusal, isLed: false });
-  hearAt(5_000, refusal);
-  hearAt(8_999, refusal);
-  assert.equal(b.lost, undefined, "a leader does not detect quorum loss immediately");
-  hearAt(9_000, refusal);
-  assert.equal(b.lost, "it is lost");
+  const rejection: BootstrapResponse = { kind: "lost", reason: "it is lost", hasLeader: true };
+  receiveAt(0, rejection);
+  receiveAt(3_999, rejection);
+  receiveAt(4_000, { ...rejection, hasLeader: false });
+  receiveAt(5_000, rejection);
+  receiveAt(8_999, rejection);
+  assert.equal(b.lostReason, undefined, "a leader does not detect quorum loss immediately");
+  receiveAt(9_000, rejection);
+  assert.equal(b.lostReason, "it is lost");
 });
 
 test("members with a different list, state machine or backup reject each other and report what they are waiting for", () => {
   const [a] = openAll();
   const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 1 };
   const others: readonly (readonly [Identity, string])[] = [
-    [newIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster founded as a=a:1, b=b:1"],
+    [createIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster founded as a=a:1, b=b:1"],
     [
-      newIdentity({ name: "b", bootstrap, state: "user" }, random),
+      createIdentity({ name: "b", bootstrap, state: "user" }, random),
       "a cluster founded as a=a:1, b=b:1, c=c:1, for a state machine of its own",
     ],
     [
-      newIdentity({ name: "b", bootstrap, restored }, random),
+      createIdentity({ name: "b", bootstrap, restored }, random),
       "a cluster founded as a=a:1, b=b:1, c=c:1, with the data of the backup 0123456789abcdef and a revision raised by 7",
     ],
   ];
   for (const [identity, waitsFor] of others) {
-    const { question } = new Member(identity).asked[0]!;
-    assert.deepEqual(a.founding.answer(question), {
+    const { request } = new Member(identity).pending[0]!;
+    assert.deepEqual(a.bootstrapper.handleRequest(request), {
       kind: "other",
       reason: "it waits for a cluster founded as a=a:1, b=b:1, c=c:1",
     });

@@ -44,37 +44,37 @@ import { randomId, type Random } from "../../host/random.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { Identity, NodeContext, RestoredBackup } from "../context/node-context.ts";
 import {
-  decodeFoundingAnswer,
-  encodeFoundingQuestion,
-  type FoundingAnswer,
-  type FoundingQuestion,
+  decodeBootstrapResponse,
+  encodeBootstrapRequest,
+  type BootstrapResponse,
+  type BootstrapRequest,
 } from "../frames/founding-frames.ts";
-import { foundingMembers, foundingText, listDigest, tokenDigest } from "./founding-list.ts";
+import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } from "./founding-list.ts";
 import { hasJoined } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
 
-export interface FoundingOptions {
+export interface ClusterBootstrapOptions {
   readonly identity: Identity;
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly bootstrapToken?: string | undefined;
   /**
-   * Sends a request to another member. `onAnswer` is called once, with `problem` explaining a
+   * Sends a request to another member. `onResponse` is called once, with `problem` explaining a
    * missing response.
    */
-  ask(
-    other: { readonly name: string; readonly address: string },
-    question: Uint8Array,
-    onAnswer: (answer: Uint8Array | undefined, problem: string) => void,
+  sendRequest(
+    peer: { readonly name: string; readonly address: string },
+    request: Uint8Array,
+    onResponse: (response: Uint8Array | undefined, problem: string) => void,
   ): void;
   /** Saves the identity. Resolves once it is durable. */
   save(identity: Identity): Promise<void>;
   onActive(identity: Identity): void;
   /** A peer belongs to, or is waiting for, a different cluster. */
-  onOther(name: string, reason: string): void;
+  onOtherCluster(name: string, reason: string): void;
   /** A peer's cluster knows this member with a different data directory. */
-  onRefused(name: string, reason: string): void;
+  onRejected(name: string, reason: string): void;
   /** A cluster already exists for this list, and it rejects this member. */
   onLost(reason: string): void;
   /** The identity could not be saved. */
@@ -82,21 +82,21 @@ export interface FoundingOptions {
 }
 
 /** Polling of a member backs off between these delays until something changes. */
-const PAUSE_MS_MIN = 20;
-const PAUSE_MS_MAX = 1_000;
+const BOOTSTRAP_POLL_MS_MIN = 20;
+const BOOTSTRAP_POLL_MS_MAX = 1_000;
 /**
  * Election timeouts for which a peer must keep reporting that its cluster has a leader. A leader
  * that has lost quorum, for example through the loss of this member's disk, steps down after one,
  * and its followers wait for it for up to two more.
  */
-const LED_TIMEOUTS = 4;
+const BOOTSTRAP_LEADER_PROOF_TIMEOUTS = 4;
 const OTHER_TOKEN = "a different bootstrapToken";
 
 /**
  * Returns the base of a new log: the configuration and the backup, if any. A cluster starts at its
  * backup's feature level, or else at the highest that all members support.
  */
-export function foundingMeta(
+export function createInitialBase(
   members: readonly MemberRecord[],
   restored?: RestoredBackup,
   featureLevel: number = restored?.featureLevel ?? FEATURE_LEVEL,
@@ -123,63 +123,63 @@ function fingerprint(meta: SnapshotMeta): string {
 }
 
 /** Returns whether two bootstraps list the same disks and start from the same backup. */
-export function isSameFounding(one: SnapshotMeta, other: SnapshotMeta): boolean {
-  return fingerprint(one) === fingerprint(other);
+export function isSameInitialBase(a: SnapshotMeta, b: SnapshotMeta): boolean {
+  return fingerprint(a) === fingerprint(b);
 }
 
 /** Describes the cluster that a member is waiting for. */
-function describe({ bootstrap, state, restored }: Identity): string {
-  const [digest = "", raisedBy] = restored?.digest.split(" ") ?? [];
-  const backup = `, restored from backup ${digest.slice(0, 16)}${raisedBy === "0" ? "" : ` with the revision bumped by ${raisedBy}`}`;
+function describeCluster({ bootstrap, state, restored }: Identity): string {
+  const [digest = "", revisionBump] = restored?.digest.split(" ") ?? [];
+  const backup = `, restored from backup ${digest.slice(0, 16)}${revisionBump === "0" ? "" : ` with the revision bumped by ${revisionBump}`}`;
   const content = state === "user" ? ", with a custom state machine" : restored === undefined ? "" : backup;
-  return `a cluster bootstrapped with ${foundingText(bootstrap!)}${content}`;
+  return `a cluster bootstrapped with ${formatBootstrapList(bootstrap!)}${content}`;
 }
 
 /** Another member of the bootstrap list. */
-interface Other {
+interface BootstrapPeer {
   readonly name: string;
   readonly address: string;
   /** The member's last request, in which it described itself. */
-  said: FoundingQuestion | undefined;
+  lastRequest: BootstrapRequest | undefined;
   /** The kind of the member's last response. Undefined if there was none, and `problem` says why. */
-  answered: FoundingAnswer["kind"] | undefined;
+  lastResponse: BootstrapResponse["kind"] | undefined;
   /** Since when it has continuously reported a cluster with a leader. */
-  ledSince: number | undefined;
+  hasLeaderSince: number | undefined;
   problem: string;
-  isAsked: boolean;
+  isPolling: boolean;
   /** Whether something changed since the in-flight request was sent. */
-  isAskedAgain: boolean;
-  pauseMs: number;
+  needsRepoll: boolean;
+  backoffMs: number;
   timer: Timer | undefined;
 }
 
-export class Founding {
-  readonly #options: FoundingOptions;
-  readonly #others: readonly Other[];
-  readonly #founder: string;
+export class ClusterBootstrap {
+  readonly #options: ClusterBootstrapOptions;
+  readonly #peers: readonly BootstrapPeer[];
+  readonly #bootstrapLeader: string;
   #identity: Identity;
   #isSaving = false;
-  #isOver = false;
+  #isClosed = false;
 
-  constructor(options: FoundingOptions) {
+  constructor(options: ClusterBootstrapOptions) {
     this.#options = options;
     this.#identity = options.identity;
-    const members = foundingMembers(options.identity.bootstrap!);
-    this.#founder = members[0]!.name;
-    this.#others = members
+    const members = sortedInitialMembers(options.identity.bootstrap!);
+    this.#bootstrapLeader = members[0]!.name;
+    this.#peers = members
       .filter(({ name }) => name !== options.identity.name)
       .map((member) => ({
         ...member,
-        said: undefined,
-        answered: undefined,
-        ledSince: undefined,
+        lastRequest: undefined,
+        lastResponse: undefined,
+        hasLeaderSince: undefined,
         problem: "",
-        isAsked: false,
-        isAskedAgain: false,
-        pauseMs: 0,
+        isPolling: false,
+        needsRepoll: false,
+        backoffMs: 0,
         timer: undefined,
       }));
-    for (const other of this.#others) this.#askNow(other);
+    for (const peer of this.#peers) this.#pollNow(peer);
   }
 
   /** Whether a disk write, which may activate this member, is in flight. */
@@ -188,59 +188,60 @@ export class Founding {
   }
 
   close(): void {
-    this.#isOver = true;
-    for (const { timer } of this.#others) timer?.cancel();
+    this.#isClosed = true;
+    for (const { timer } of this.#peers) timer?.cancel();
   }
 
   /** Describes what this member is waiting for. */
   waitsFor(): string {
-    const missing = this.#others.flatMap(({ name, address, answered, problem }) => {
-      if (answered === undefined) return [`${name} at ${address}${problem === "" ? "" : `: ${problem}`}`];
-      if (answered === "lost") return [`${name} at ${address}, which already has a cluster`];
-      return answered === "other" ? [`${name} at ${address}, which belongs to a different cluster`] : [];
+    const missing = this.#peers.flatMap(({ name, address, lastResponse, problem }) => {
+      if (lastResponse === undefined) return [`${name} at ${address}${problem === "" ? "" : `: ${problem}`}`];
+      if (lastResponse === "lost") return [`${name} at ${address}, which already has a cluster`];
+      return lastResponse === "other" ? [`${name} at ${address}, which belongs to a different cluster`] : [];
     });
     if (missing.length > 0) return missing.join(", ");
-    return this.#isFounder
+    return this.#isBootstrapLeader
       ? "all members to persist the initial configuration"
-      : `${this.#founder}, the bootstrap leader, which is waiting for all members`;
+      : `${this.#bootstrapLeader}, the bootstrap leader, which is waiting for all members`;
   }
 
   /** Polls a member that dialed this one, since it must have a cluster by now. */
-  onCalled(name: string): void {
-    const other = this.#others.find((member) => member.name === name);
-    if (other !== undefined) this.#askNow(other);
+  onDialed(name: string): void {
+    const peer = this.#peers.find((member) => member.name === name);
+    if (peer !== undefined) this.#pollNow(peer);
   }
 
   /** Responds to another member that is waiting to bootstrap. */
-  answer(question: FoundingQuestion): FoundingAnswer {
-    const { member } = question;
-    const own = this.#question();
-    const other = this.#others.find(({ name }) => name === member.name);
-    if (other === undefined || question.list !== own.list || question.backup !== own.backup) {
-      this.#options.onOther(member.name, `it is waiting for ${question.waitsFor}`);
+  handleRequest(request: BootstrapRequest): BootstrapResponse {
+    const { member } = request;
+    const ownRequest = this.#createRequest();
+    const peer = this.#peers.find(({ name }) => name === member.name);
+    if (peer === undefined || request.list !== ownRequest.list || request.backup !== ownRequest.backup) {
+      this.#options.onOtherCluster(member.name, `it is waiting for ${request.waitsFor}`);
       return {
         kind: "other",
-        reason: member.name === own.member.name ? `this is ${member.name} itself` : `it is waiting for ${own.waitsFor}`,
+        reason:
+          member.name === ownRequest.member.name ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}`,
       };
     }
     // A member without a token matches any token.
-    if (question.token !== undefined && own.token !== undefined && question.token !== own.token)
+    if (request.token !== undefined && ownRequest.token !== undefined && request.token !== ownRequest.token)
       return { kind: "other", reason: `it is waiting for a cluster with ${OTHER_TOKEN}` };
-    const isNews = other.said?.member.incarnation !== member.incarnation || other.said.holds !== question.holds;
-    other.said = question;
-    if (this.#isFounder) this.#decide();
-    else if (isNews && other.name === this.#founder) this.#askNow(other);
-    const { phase, clusterId, founding } = this.#identity;
-    const isNamed = founding?.configuration.members.some(({ incarnation }) => incarnation === member.incarnation) === true;
-    if (!this.#isFounder || this.#isSaving || phase !== "pending" || !isNamed) return { kind: "wait" };
-    return { kind: "propose", clusterId, founding: founding! };
+    const hasChanged = peer.lastRequest?.member.incarnation !== member.incarnation || peer.lastRequest.holds !== request.holds;
+    peer.lastRequest = request;
+    if (this.#isBootstrapLeader) this.#decide();
+    else if (hasChanged && peer.name === this.#bootstrapLeader) this.#pollNow(peer);
+    const { phase, clusterId, initialBase } = this.#identity;
+    const isListed = initialBase?.configuration.members.some(({ incarnation }) => incarnation === member.incarnation) === true;
+    if (!this.#isBootstrapLeader || this.#isSaving || phase !== "pending" || !isListed) return { kind: "wait" };
+    return { kind: "propose", clusterId, initialBase: initialBase! };
   }
 
-  get #isFounder(): boolean {
-    return this.#identity.name === this.#founder;
+  get #isBootstrapLeader(): boolean {
+    return this.#identity.name === this.#bootstrapLeader;
   }
 
-  #question(): FoundingQuestion {
+  #createRequest(): BootstrapRequest {
     const { memberId: id, name, incarnation, bootstrap, state, restored, phase, clusterId } = this.#identity;
     return {
       member: { id, name, peerAddress: bootstrap![name]!, clientAddresses: [], incarnation, promotable: false },
@@ -248,102 +249,103 @@ export class Founding {
       token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
       featureLevel: FEATURE_LEVEL,
-      waitsFor: describe(this.#identity),
+      waitsFor: describeCluster(this.#identity),
       holds: phase === "pending" ? clusterId : undefined,
     };
   }
 
   /** Polls the member immediately, because something changed on either side. */
-  #askNow(other: Other): void {
-    other.pauseMs = PAUSE_MS_MIN;
-    this.#ask(other);
+  #pollNow(peer: BootstrapPeer): void {
+    peer.backoffMs = BOOTSTRAP_POLL_MS_MIN;
+    this.#poll(peer);
   }
 
-  #ask(other: Other): void {
-    if (this.#isOver) return;
-    other.timer?.cancel();
-    if (other.isAsked) {
-      other.isAskedAgain = true;
+  #poll(peer: BootstrapPeer): void {
+    if (this.#isClosed) return;
+    peer.timer?.cancel();
+    if (peer.isPolling) {
+      peer.needsRepoll = true;
       return;
     }
     // The pending write may activate this member, and active members do not poll.
-    if (this.#isSaving) return this.#askLater(other);
-    other.isAsked = true;
-    other.isAskedAgain = false;
-    this.#options.ask(other, encodeFoundingQuestion(this.#question()), (bytes, problem) => {
-      other.isAsked = false;
-      other.problem = problem;
-      if (this.#isOver) return;
-      const answer = bytes === undefined ? undefined : decodeFoundingAnswer(bytes);
-      other.answered = answer?.kind;
-      other.ledSince = answer?.kind === "lost" && answer.isLed ? (other.ledSince ?? this.#options.clock.now()) : undefined;
-      if (answer !== undefined && !this.#isSaving) this.#onAnswer(other, answer);
-      if (other.isAskedAgain) this.#ask(other);
-      else if (!this.#isOver) this.#askLater(other);
+    if (this.#isSaving) return this.#schedulePoll(peer);
+    peer.isPolling = true;
+    peer.needsRepoll = false;
+    this.#options.sendRequest(peer, encodeBootstrapRequest(this.#createRequest()), (bytes, problem) => {
+      peer.isPolling = false;
+      peer.problem = problem;
+      if (this.#isClosed) return;
+      const response = bytes === undefined ? undefined : decodeBootstrapResponse(bytes);
+      peer.lastResponse = response?.kind;
+      peer.hasLeaderSince =
+        response?.kind === "lost" && response.hasLeader ? (peer.hasLeaderSince ?? this.#options.clock.now()) : undefined;
+      if (response !== undefined && !this.#isSaving) this.#onResponse(peer, response);
+      if (peer.needsRepoll) this.#poll(peer);
+      else if (!this.#isClosed) this.#schedulePoll(peer);
     });
   }
 
-  #askLater(other: Other): void {
-    other.timer = this.#options.clock.setTimer(other.pauseMs, () => this.#ask(other));
-    other.pauseMs = nextBackoff(other.pauseMs, PAUSE_MS_MIN, PAUSE_MS_MAX);
+  #schedulePoll(peer: BootstrapPeer): void {
+    peer.timer = this.#options.clock.setTimer(peer.backoffMs, () => this.#poll(peer));
+    peer.backoffMs = nextBackoff(peer.backoffMs, BOOTSTRAP_POLL_MS_MIN, BOOTSTRAP_POLL_MS_MAX);
   }
 
-  #onAnswer(other: Other, answer: FoundingAnswer): void {
+  #onResponse(peer: BootstrapPeer, response: BootstrapResponse): void {
     const { phase, clusterId } = this.#identity;
-    switch (answer.kind) {
+    switch (response.kind) {
       case "wait":
         return;
       case "propose":
-        if (other.name === this.#founder) this.#onProposal(answer);
+        if (peer.name === this.#bootstrapLeader) this.#onProposal(response);
         return;
       case "active":
-        if (phase === "pending" && answer.clusterId === clusterId) this.#activate();
+        if (phase === "pending" && response.clusterId === clusterId) this.#activate();
         return;
       case "other":
-        return this.#options.onOther(other.name, answer.reason);
+        return this.#options.onOtherCluster(peer.name, response.reason);
       case "lost": {
-        this.#options.onRefused(other.name, answer.reason);
+        this.#options.onRejected(peer.name, response.reason);
         // Anything may respond at the address of a member that is down, so one rejection proves
         // little, and only concurrent rejections count. One suffices, however, if a quorum of the
         // current members backs it, since many members of the list may have left.
-        const lost = this.#others.filter(({ answered }) => answered === "lost").length;
-        const ledMs = this.#options.clock.now() - (other.ledSince ?? Number.POSITIVE_INFINITY);
-        const isLed = ledMs >= LED_TIMEOUTS * this.#options.electionTimeoutMs;
-        if (isLed || 2 * lost > this.#others.length + 1) this.#options.onLost(answer.reason);
+        const rejections = this.#peers.filter(({ lastResponse }) => lastResponse === "lost").length;
+        const hasLeaderMs = this.#options.clock.now() - (peer.hasLeaderSince ?? Number.POSITIVE_INFINITY);
+        const hasLeader = hasLeaderMs >= BOOTSTRAP_LEADER_PROOF_TIMEOUTS * this.#options.electionTimeoutMs;
+        if (hasLeader || 2 * rejections > this.#peers.length + 1) this.#options.onLost(response.reason);
       }
     }
   }
 
   /** Coordinator only. Proposes or activates the cluster as soon as all others are ready. */
   #decide(): void {
-    assert(this.#isFounder, "only the coordinator proposes a cluster");
-    const said = this.#others.flatMap((other) => other.said ?? []);
-    if (this.#isOver || this.#isSaving || said.length < this.#others.length) return;
-    const { phase, clusterId, founding, restored } = this.#identity;
-    const members = [this.#question(), ...said].map(({ member }) => member);
-    const commonLevel = Math.min(FEATURE_LEVEL, ...said.map(({ featureLevel }) => featureLevel));
-    const next = foundingMeta(members, restored, restored === undefined ? commonLevel : undefined);
-    if (phase === "pending" && isSameFounding(founding!, next)) {
-      if (said.every(({ holds }) => holds === clusterId)) this.#activate();
+    assert(this.#isBootstrapLeader, "only the coordinator proposes a cluster");
+    const requests = this.#peers.flatMap((peer) => peer.lastRequest ?? []);
+    if (this.#isClosed || this.#isSaving || requests.length < this.#peers.length) return;
+    const { phase, clusterId, initialBase, restored } = this.#identity;
+    const members = [this.#createRequest(), ...requests].map(({ member }) => member);
+    const commonLevel = Math.min(FEATURE_LEVEL, ...requests.map(({ featureLevel }) => featureLevel));
+    const nextBase = createInitialBase(members, restored, restored === undefined ? commonLevel : undefined);
+    if (phase === "pending" && isSameInitialBase(initialBase!, nextBase)) {
+      if (requests.every(({ holds }) => holds === clusterId)) this.#activate();
       return;
     }
-    this.#save({ ...this.#identity, phase: "pending", clusterId: randomId(this.#options.random), founding: next }, () => {
-      for (const other of this.#others) this.#askNow(other);
+    this.#save({ ...this.#identity, phase: "pending", clusterId: randomId(this.#options.random), initialBase: nextBase }, () => {
+      for (const peer of this.#peers) this.#pollNow(peer);
       this.#decide();
     });
   }
 
-  #onProposal({ clusterId, founding }: FoundingAnswer & { readonly kind: "propose" }): void {
+  #onProposal({ clusterId, initialBase }: BootstrapResponse & { readonly kind: "propose" }): void {
     const { memberId, incarnation, restored } = this.#identity;
     if (this.#identity.clusterId === clusterId) return;
     // The coordinator heard from this member before it restarted with an older version.
-    if (founding.configuration.featureLevel > FEATURE_LEVEL) return;
-    const own = founding.configuration.members.find(({ id }) => id === memberId);
-    if (own?.incarnation !== incarnation) return;
+    if (initialBase.configuration.featureLevel > FEATURE_LEVEL) return;
+    const ownRecord = initialBase.configuration.members.find(({ id }) => id === memberId);
+    if (ownRecord?.incarnation !== incarnation) return;
     // Cannot happen as long as members with different backups reject each other. If it did, their
     // data would diverge.
-    if (founding.lastIncludedIndex !== (restored?.index ?? 1) || founding.clockMs !== (restored?.clockMs ?? 0)) return;
-    this.#save({ ...this.#identity, phase: "pending", clusterId, founding }, () => this.onCalled(this.#founder));
+    if (initialBase.lastIncludedIndex !== (restored?.index ?? 1) || initialBase.clockMs !== (restored?.clockMs ?? 0)) return;
+    this.#save({ ...this.#identity, phase: "pending", clusterId, initialBase }, () => this.onDialed(this.#bootstrapLeader));
   }
 
   #activate(): void {
@@ -354,15 +356,15 @@ export class Founding {
     });
   }
 
-  #save(identity: Identity, then: () => void): void {
+  #save(identity: Identity, onSaved: () => void): void {
     assert(!this.#isSaving, "one identity is written at a time");
     this.#isSaving = true;
     this.#options.save(identity).then(
       () => {
         this.#isSaving = false;
-        if (this.#isOver) return;
+        if (this.#isClosed) return;
         this.#identity = identity;
-        then();
+        onSaved();
       },
       (error: unknown) => {
         this.close();
@@ -373,33 +375,40 @@ export class Founding {
 }
 
 /** Responds to a member that is waiting to bootstrap, when this one has a cluster or is about to join one. */
-export function answerWaiting(
+export function respondToBootstrapRequest(
   context: NodeContext,
   lostDisks: LostDisks,
-  { member, list, token, holds }: FoundingQuestion,
-): FoundingAnswer {
+  { member, list, token, holds }: BootstrapRequest,
+): BootstrapResponse {
   const { identity, options, raft } = context;
   if (raft === undefined) return { kind: "wait" };
   const { clusterId, state, restored } = identity;
   if (holds === clusterId) return { kind: "active", clusterId };
-  const known = raft.configuration.members.find(({ name }) => name === member.name);
+  const recorded = raft.configuration.members.find(({ name }) => name === member.name);
   // A member that joined may not have been given a list.
   const ownList = identity.bootstrap ?? options.bootstrap;
   const isSameList = ownList !== undefined && listDigest(ownList, state) === list;
   const isRecovered = restored?.lostCluster !== undefined;
   const origin = isRecovered ? ", which was recovered from a surviving member of a lost cluster. Join it" : "";
-  const own = `this member belongs to cluster ${clusterId}${origin}`;
-  if (!isSameList && known?.peerAddress !== member.peerAddress)
-    return { kind: "other", reason: ownList === undefined ? own : `${own}, bootstrapped with ${foundingText(ownList)}` };
+  const description = `this member belongs to cluster ${clusterId}${origin}`;
+  if (!isSameList && recorded?.peerAddress !== member.peerAddress)
+    return {
+      kind: "other",
+      reason: ownList === undefined ? description : `${description}, bootstrapped with ${formatBootstrapList(ownList)}`,
+    };
   // A member that joined was not necessarily given the token of its cluster.
   const isTokenKnown = options.bootstrapToken !== undefined || !hasJoined(identity);
   if (token !== undefined && isTokenKnown && token !== tokenDigest(options.bootstrapToken))
-    return { kind: "other", reason: `${own}, and uses ${OTHER_TOKEN}` };
-  const isLed = raft.leader !== undefined;
-  if (known === undefined)
-    return { kind: "lost", reason: isRecovered ? own : `${own}, of which ${member.name} is no longer a member`, isLed };
-  lostDisks.note(known.id);
+    return { kind: "other", reason: `${description}, and uses ${OTHER_TOKEN}` };
+  const hasLeader = raft.leader !== undefined;
+  if (recorded === undefined)
+    return {
+      kind: "lost",
+      reason: isRecovered ? description : `${description}, of which ${member.name} is no longer a member`,
+      hasLeader,
+    };
+  lostDisks.record(recorded.id);
   const { advice } = lostDisks;
-  const reason = `${own}, which has recorded a different data directory for ${member.name}`;
-  return { kind: "lost", reason: advice === undefined ? reason : `${reason}: ${advice}`, isLed };
+  const reason = `${description}, which has recorded a different data directory for ${member.name}`;
+  return { kind: "lost", reason: advice === undefined ? reason : `${reason}: ${advice}`, hasLeader };
 }

@@ -8,57 +8,58 @@
  *   3. A deletion follows that put in A's log and never commits either, so no space can be freed.
  *
  * A member notifies all others periodically while its disk is full, and once more when it has space
- * again. Reports expire after TOLD_MS because that last message may be lost. It does the same while
+ * again. Reports expire after FULL_DISK_REPORT_VALID_MS because that last message may be lost. It does the same while
  * its quota rejects writes, so that every member can list all those that are out of space.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { tally } from "../../core/raft/quorum.ts";
+import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { decodeFullDisk, encodeFullDisk, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 
-const TELL_MS = 500;
-const TOLD_MS = 2_000;
+const FULL_DISK_REPORT_INTERVAL_MS = 500;
+const FULL_DISK_REPORT_VALID_MS = 2_000;
 
 /** A member's report about its own space. */
-interface ToldFull extends FullDiskFrame {
-  readonly until: number;
+interface SpaceReport extends FullDiskFrame {
+  readonly expiresAt: number;
 }
 
 /** One per node. */
-export class FullMembers implements TurnPart {
+export class FullMembers implements PolledComponent {
   readonly #context: NodeContext;
-  readonly #told = new Map<MemberId, ToldFull>();
-  #tellAt = 0;
-  #hasTold = false;
+  readonly #reports = new Map<MemberId, SpaceReport>();
+  #reportAt = 0;
+  #hasReported = false;
   /** Whether this member's quota is rejecting writes. Set by the owner. */
   isOverQuota = false;
   /** While no quorum has space, the total file size of one member with a full disk. */
   usedBytes: number | undefined;
   /** Peers that are out of disk space or quota. Replaced with a new array on every change. */
-  others: readonly MemberId[] = [];
+  fullPeers: readonly MemberId[] = [];
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
   onFullDisk(from: MemberId, frame: Uint8Array, now: number): void {
-    const told = decodeFullDisk(frame);
-    if (told === undefined) return;
-    if (told.lacks === "nothing") this.#told.delete(from);
-    else this.#told.set(from, { ...told, until: now + TOLD_MS });
-    this.#note();
+    const report = decodeFullDisk(frame);
+    if (report === undefined) return;
+    if (report.shortage === "nothing") this.#reports.delete(from);
+    else this.#reports.set(from, { ...report, expiresAt: now + FULL_DISK_REPORT_VALID_MS });
+    this.#updatePeers();
   }
 
   /** Returns whether a peer has reported a full disk. */
   hasFullDisk(id: MemberId): boolean {
-    return this.#told.get(id)?.lacks === "disk";
+    return this.#reports.get(id)?.shortage === "disk";
   }
 
-  #note(): void {
-    const { others } = this;
-    if (others.length !== this.#told.size || others.some((id) => !this.#told.has(id))) this.others = [...this.#told.keys()];
+  #updatePeers(): void {
+    const { fullPeers } = this;
+    if (fullPeers.length !== this.#reports.size || fullPeers.some((id) => !this.#reports.has(id)))
+      this.fullPeers = [...this.#reports.keys()];
   }
 
   get #isFull(): boolean {
@@ -67,39 +68,40 @@ export class FullMembers implements TurnPart {
 
   /** Returns whether all members have space, as far as this one knows. */
   isIdle(): boolean {
-    return !this.#isFull && !this.#hasTold && this.#told.size === 0 && this.usedBytes === undefined;
+    return !this.#isFull && !this.#hasReported && this.#reports.size === 0 && this.usedBytes === undefined;
   }
 
   poll(raft: Raft, now: number): void {
-    if (this.#isFull ? now >= this.#tellAt : this.#hasTold) this.#tell(raft, now);
-    if (this.#told.size > 0) this.#count(raft, now);
+    if (this.#isFull ? now >= this.#reportAt : this.#hasReported) this.#broadcast(raft, now);
+    if (this.#reports.size > 0) this.#checkQuorumSpace(raft, now);
     else this.usedBytes = undefined;
   }
 
-  #tell(raft: Raft, now: number): void {
+  #broadcast(raft: Raft, now: number): void {
     const { storage, send } = this.#context;
-    this.#hasTold = this.#isFull;
-    this.#tellAt = this.#isFull ? now + TELL_MS : 0;
-    const lacks = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
-    const frame = encodeFullDisk({ lacks, usedBytes: storage.diskBytes });
+    this.#hasReported = this.#isFull;
+    this.#reportAt = this.#isFull ? now + FULL_DISK_REPORT_INTERVAL_MS : 0;
+    const shortage = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
+    const frame = encodeFullDisk({ shortage, usedBytes: storage.diskBytes });
     for (const { id } of raft.configuration.members) if (id !== raft.id) send(id, "urgent", frame);
   }
 
-  #count(raft: Raft, now: number): void {
-    for (const [id, { until }] of this.#told) if (until <= now) this.#told.delete(id);
-    this.#note();
-    const full = new Map([...this.#told].filter(([, { lacks }]) => lacks === "disk"));
+  #checkQuorumSpace(raft: Raft, now: number): void {
+    for (const [id, { expiresAt }] of this.#reports) if (expiresAt <= now) this.#reports.delete(id);
+    this.#updatePeers();
+    const full = new Map([...this.#reports].filter(([, { shortage }]) => shortage === "disk"));
     // A leader cannot count on members that are unresponsive or waiting for a snapshot, which their
     // disks may have no space for. Only the leader knows which these are.
-    const away = new Set(
+    const unavailable = new Set(
       raft.progress().flatMap(({ id, active, nextIndex }) => (active && nextIndex >= raft.firstIndex ? [] : [id])),
     );
-    const hasRoom = (id: MemberId): boolean => (id === raft.id ? !this.#context.storage.full : !full.has(id) && !away.has(id));
+    const hasSpace = (id: MemberId): boolean =>
+      id === raft.id ? !this.#context.storage.full : !full.has(id) && !unavailable.has(id);
     const [first] = full.values();
-    this.usedBytes = tally(raft.configuration, hasRoom) === "won" ? undefined : first?.usedBytes;
+    this.usedBytes = tallyVotes(raft.configuration, hasSpace) === "won" ? undefined : first?.usedBytes;
   }
 
   deadline(): number {
-    return this.#isFull ? this.#tellAt : Number.POSITIVE_INFINITY;
+    return this.#isFull ? this.#reportAt : Number.POSITIVE_INFINITY;
   }
 }

@@ -7,8 +7,8 @@ import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
-import { newerFeatureLevel } from "../../storage/storage-failure.ts";
-import { foundingText, isAlone, listDigest } from "./founding-list.ts";
+import { newerFeatureLevelError } from "../../storage/storage-failure.ts";
+import { formatBootstrapList, isSingleNodeList, listDigest } from "./founding-list.ts";
 
 const IDENTITY_VERSION = 1;
 
@@ -30,16 +30,16 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
       },
     );
   }
-  const { memberId, name, clusterId, incarnation, bootstrap, phase, founding, ...more } = value;
-  const { state, joinedIndex, advertised, hasWrongData, hasAuth, removedFrom, restored } = more;
-  const found = founding?.configuration.featureLevel ?? 1;
-  if (found > FEATURE_LEVEL) throw newerFeatureLevel("the data directory", { found });
-  const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, founding };
+  const { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase, ...rest } = value;
+  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored } = rest;
+  const level = initialBase?.configuration.featureLevel ?? 1;
+  if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
+  const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase };
   return {
     ...identity,
     ...(state === undefined ? {} : { state }),
     ...(joinedIndex === undefined ? {} : { joinedIndex }),
-    ...(hasWrongData === undefined ? {} : { hasWrongData }),
+    ...(isDiverged === undefined ? {} : { isDiverged }),
     ...(hasAuth === undefined ? {} : { hasAuth }),
     ...(removedFrom === undefined ? {} : { removedFrom }),
     ...(advertised === undefined ? {} : { advertised }),
@@ -48,7 +48,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
 }
 
 /** Returns a member's initial identity. A multi-member cluster gets its ID later (founding.ts). */
-export function newIdentity(
+export function createIdentity(
   options: {
     readonly name: string;
     readonly bootstrap: Readonly<Record<string, string>> | undefined;
@@ -61,10 +61,10 @@ export function newIdentity(
   const ids = {
     memberId: randomId(random),
     incarnation: randomId(random),
-    clusterId: isAlone(bootstrap) ? randomId(random) : "",
+    clusterId: isSingleNodeList(bootstrap) ? randomId(random) : "",
   };
-  const kind = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
-  return { ...ids, name, bootstrap, phase: "founding", founding: undefined, ...kind };
+  const optional = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
+  return { ...ids, name, bootstrap, phase: "bootstrapping", initialBase: undefined, ...optional };
 }
 
 /**
@@ -110,22 +110,26 @@ export function checkIdentity(
       { what: "member name", found: identity.name, supported: options.name },
     );
   }
-  const { bootstrap: asked } = options;
-  const { bootstrap: own, state } = identity;
-  if (asked === undefined || hasJoined(identity) || (own !== undefined && listDigest(asked, state) === listDigest(own, state)))
+  const { bootstrap: configured } = options;
+  const { bootstrap: stored, state } = identity;
+  if (
+    configured === undefined ||
+    hasJoined(identity) ||
+    (stored !== undefined && listDigest(configured, state) === listDigest(stored, state))
+  )
     return;
   // Lists change as members join, leave and move. But a list of only unknown members describes a
   // cluster that this directory will never be part of.
-  if (options.members?.some((name) => name !== identity.name && Object.hasOwn(asked, name)) === true) return;
+  if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
   const message =
-    own === undefined
+    stored === undefined
       ? "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership"
-      : identity.phase === "founding"
+      : identity.phase === "bootstrapping"
         ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
         : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
   throw new EngineError("INCOMPATIBLE", message, {
     what: "bootstrap list",
-    found: own === undefined ? "none" : foundingText(own),
-    supported: foundingText(asked),
+    found: stored === undefined ? "none" : formatBootstrapList(stored),
+    supported: formatBootstrapList(configured),
   });
 }

@@ -4,17 +4,17 @@
  */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 
-const LAG_MS = 60_000;
+const LEARNER_LAG_MS = 60_000;
 
 /** One per node. Only the leader knows the learners' progress. */
-export class LaggingLearners implements TurnPart {
+export class LaggingLearners implements PolledComponent {
   readonly #context: NodeContext;
   /** The last two samples of the learners and the commit index. */
-  #before: Look | undefined;
-  #last: Look | undefined;
-  #lookAt = 0;
+  #previous: Sample | undefined;
+  #latest: Sample | undefined;
+  #nextSampleAt = 0;
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -25,30 +25,31 @@ export class LaggingLearners implements TurnPart {
   }
 
   deadline(): number {
-    return this.#lookAt;
+    return this.#nextSampleAt;
   }
 
   poll(raft: Raft, now: number): void {
-    if (now < this.#lookAt) return;
-    this.#lookAt = now + LAG_MS;
-    const known = this.names();
-    this.#before = this.#last;
-    this.#last = { term: raft.term, commitIndex: raft.commitIndex, learners: raft.configuration.learners };
-    for (const learner of this.names().filter((name) => !known.includes(name)))
+    if (now < this.#nextSampleAt) return;
+    this.#nextSampleAt = now + LEARNER_LAG_MS;
+    const alreadyLagging = this.names();
+    this.#previous = this.#latest;
+    this.#latest = { term: raft.term, commitIndex: raft.commitIndex, learners: raft.configuration.learners };
+    for (const learner of this.names().filter((name) => !alreadyLagging.includes(name)))
       this.#context.post({ kind: "log", level: "warn", message: "learner is not catching up", fields: { learner } });
   }
 
   /** Returns the names of the lagging learners. A member that has not started yet has no name. */
   names(): readonly string[] {
     const { raft } = this.#context;
-    const look = this.#before;
-    if (raft?.role !== "leader" || look?.term !== raft.term) return [];
-    const lags = (id: string): boolean => look.learners.includes(id) && (raft.progressOf(id)?.matchIndex ?? 0) < look.commitIndex;
-    return raft.configuration.members.flatMap(({ id, name }) => (name !== "" && lags(id) ? [name] : []));
+    const sample = this.#previous;
+    if (raft?.role !== "leader" || sample?.term !== raft.term) return [];
+    const isLagging = (id: string): boolean =>
+      sample.learners.includes(id) && (raft.progressOf(id)?.matchIndex ?? 0) < sample.commitIndex;
+    return raft.configuration.members.flatMap(({ id, name }) => (name !== "" && isLagging(id) ? [name] : []));
   }
 }
 
-interface Look {
+interface Sample {
   readonly term: number;
   readonly commitIndex: number;
   readonly learners: readonly string[];

@@ -4,7 +4,7 @@
  * quorum loss and how to recover.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { tally } from "../../core/raft/quorum.ts";
+import { tallyVotes } from "../../core/raft/quorum.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
@@ -12,23 +12,23 @@ import type { NodeContext } from "../context/node-context.ts";
  * How long a member's disk counts as lost after the member connects with a different one. A running
  * member redials within 5 s.
  */
-const COUNTS_MS = 3 * REJECTED_PEER_BACKOFF_MS;
+const LOST_DISK_VALID_MS = 3 * REJECTED_PEER_BACKOFF_MS;
 
 export class LostDisks {
   readonly #context: NodeContext;
   readonly #seenAt = new Map<MemberId, number>();
-  #isTold = false;
+  #isLogged = false;
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
   /** Records that a process with a different disk has appeared in place of this member. */
-  note(id: MemberId): void {
+  record(id: MemberId): void {
     const { environment, post, wake, identity } = this.#context;
     this.#seenAt.set(id, environment.clock.now());
     const reason = this.advice;
-    if (reason !== undefined && !this.#isTold) {
+    if (reason !== undefined && !this.#isLogged) {
       post({
         kind: "log",
         level: "error",
@@ -37,16 +37,16 @@ export class LostDisks {
       });
       wake();
     }
-    this.#isTold = reason !== undefined;
+    this.#isLogged = reason !== undefined;
   }
 
   /** Recovery advice if a majority of the disks is lost, otherwise undefined. */
   get advice(): string | undefined {
     const { raft, environment } = this.#context;
     if (raft === undefined || raft.leader !== undefined) return undefined;
-    const since = environment.clock.now() - COUNTS_MS;
+    const since = environment.clock.now() - LOST_DISK_VALID_MS;
     const isLost = (id: MemberId): boolean => (this.#seenAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
-    if (tally(raft.configuration, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
+    if (tallyVotes(raft.configuration, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
     const names = raft.configuration.members.flatMap(({ id, name }) => (isLost(id) ? [name] : []));
     return `the disks of ${names.toSorted().join(", ")} are lost, and the remaining members are not a quorum. Restore the disks, or start a new cluster from the most up-to-date remaining disk (\`d-engine recover\`) or from a backup`;
   }

@@ -8,8 +8,8 @@ test("a new leader does not count its dead predecessor when asked to remove a vo
   t.after(() => cluster.close());
   await cluster.crash((await cluster.leader()).name);
   const leader = await cluster.leader();
-  const other = cluster.engines.find((one) => one !== leader)!;
-  await assert.rejects(leader.cluster.remove(other.memberId), { code: "REFUSED", message: /only 1 of the 2 voters/ });
+  const other = cluster.engines.find((engine) => engine !== leader)!;
+  await assert.rejects(leader.cluster.remove(other.memberId), { code: "REJECTED", message: /only 1 of the 2 voters/ });
   await leader.put("k", "v");
 });
 
@@ -18,9 +18,9 @@ test("a voter is not removed right after another one loses power", async (t) => 
   t.after(() => cluster.close());
   const leader = await cluster.leader();
   await leader.put("k", "before");
-  const [dead, other] = cluster.engines.filter((one) => one !== leader);
+  const [dead, other] = cluster.engines.filter((engine) => engine !== leader);
   await cluster.crash(dead!.name);
-  await assert.rejects(leader.cluster.remove(other!.memberId), { code: "REFUSED", message: /only 1 of the 2 voters/ });
+  await assert.rejects(leader.cluster.remove(other!.memberId), { code: "REJECTED", message: /only 1 of the 2 voters/ });
   await leader.put("k", "after");
 });
 
@@ -28,7 +28,7 @@ test("a lagging member does not treat a change as done because its stale configu
   const cluster = await createTestCluster({ seed: 3 });
   t.after(() => cluster.close());
   const leader = await cluster.leader();
-  const lagging = cluster.engines.find((one) => one !== leader)!;
+  const lagging = cluster.engines.find((engine) => engine !== leader)!;
   await lagging.put("k", "v");
   cluster.link(leader.name, lagging.name, { delayMs: 300 });
   const added = await leader.cluster.add({ peerAddress: "n9:2380" });

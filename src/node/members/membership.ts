@@ -11,25 +11,25 @@ import type { Transport, TransportEvents } from "../../transport/transport.ts";
 import type { FeatureLevelState, FromNode } from "../context/boundary.ts";
 import type { Call } from "../context/call-table.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
-import type { FrameHandlers, NodePart } from "../context/node-part.ts";
-import { removedError, wrongDataError } from "../ending.ts";
+import type { FrameHandlers, NodeComponent } from "../context/node-part.ts";
+import { removedError, divergedError } from "../ending.ts";
 import { FRAME_ANNOUNCE } from "../frames/cluster-frames.ts";
-import { FRAME_CHANGE_MEMBER, FRAME_CHANGE_REFUSED, FRAME_DATA_HASH, FRAME_REPAIRED } from "../frames/member-frames.ts";
+import { FRAME_CHANGE_MEMBER, FRAME_CHANGE_REJECTED, FRAME_DATA_HASH, FRAME_REPAIRED } from "../frames/member-frames.ts";
 import { Admission } from "./admission.ts";
 import { MemberAddresses } from "./client-addresses.ts";
 import type { Corruption } from "./corrupt-member.ts";
-import { DataCheck } from "./data-check.ts";
-import { Enrolment } from "./enrolment.ts";
+import { CorruptionCheck } from "./data-check.ts";
+import { ClusterFormation } from "./enrolment.ts";
 import { FeatureLevels } from "./feature-levels.ts";
-import { FoundingReport } from "./founding-report.ts";
+import { BootstrapLogger } from "./founding-report.ts";
 import { encodeIdentity } from "./identity.ts";
 import { JoinRequests } from "./joining.ts";
 import { LaggingLearners } from "./lagging-learners.ts";
-import { LinkProblems } from "./link-problems.ts";
+import { PeerProblems } from "./link-problems.ts";
 import { LostDisks } from "./lost-disks.ts";
 import { MemberChanges } from "./member-changes.ts";
-import { tellOwnAddress } from "./own-address.ts";
-import { Upkeep } from "./upkeep.ts";
+import { announcePeerAddress } from "./own-address.ts";
+import { Autopilot } from "./upkeep.ts";
 
 export interface MembershipOptions {
   readonly identity: Identity;
@@ -46,18 +46,18 @@ export interface MembershipOptions {
 /** One per node. */
 export class Membership {
   /** The components that run before proposals, in iteration order. */
-  readonly parts: readonly NodePart[];
+  readonly parts: readonly NodeComponent[];
   /** Announces this member's client addresses. Runs after applying. */
   readonly addresses: MemberAddresses;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
   #identity: Identity;
-  readonly #links: LinkProblems;
+  readonly #links: PeerProblems;
   readonly #levels: FeatureLevels;
-  readonly #enrolment: Enrolment;
+  readonly #enrolment: ClusterFormation;
   readonly #admission: Admission;
-  readonly #dataCheck: DataCheck;
+  readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
   readonly #lagging: LaggingLearners;
@@ -66,15 +66,15 @@ export class Membership {
     this.#context = context;
     this.#options = options;
     this.#identity = options.identity;
-    const report = new FoundingReport(context);
+    const logger = new BootstrapLogger(context);
     const lostDisks = new LostDisks(context);
-    this.#links = new LinkProblems(context);
+    this.#links = new PeerProblems(context);
     this.#levels = new FeatureLevels(context);
-    this.#enrolment = new Enrolment(context, {
-      report,
+    this.#enrolment = new ClusterFormation(context, {
+      logger,
       lostDisks,
       corruption: options.corruption,
-      links: this.#links,
+      peerProblems: this.#links,
       onSaved: (saved) => {
         this.#identity = saved;
       },
@@ -85,18 +85,18 @@ export class Membership {
       },
     });
     this.#admission = new Admission(context, {
-      foundingReport: report,
+      bootstrapLogger: logger,
       levels: this.#levels,
-      onCalled: (name) => this.#enrolment.onCalled(name),
+      onDialed: (name) => this.#enrolment.onDialed(name),
     });
-    this.#dataCheck = new DataCheck(context, {
-      onJudged: (isRight) => this.#onDataChecked(isRight),
+    this.#corruptionCheck = new CorruptionCheck(context, {
+      onChecked: (isConsistent) => this.#onDataChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
     this.#changes = new MemberChanges(context, {
       levels: this.#levels,
-      repair: (raft) => this.#dataCheck.repair(raft),
-      placeOf: (id) => this.#admission.placeOf(id),
+      repair: (raft) => this.#corruptionCheck.repair(raft),
+      advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
     this.#joinRequests = new JoinRequests(context, lostDisks);
     this.#lagging = new LaggingLearners(context);
@@ -106,18 +106,18 @@ export class Membership {
       this.#links,
       this.#changes,
       this.#joinRequests,
-      new Upkeep(context),
+      new Autopilot(context),
       this.#lagging,
       this.#levels,
-      this.#dataCheck,
+      this.#corruptionCheck,
       this.#admission,
     ];
     this.frameHandlers = {
       [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
       [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
-      [FRAME_CHANGE_REFUSED]: (_from, bytes) => this.#changes.onRefused(bytes),
+      [FRAME_CHANGE_REJECTED]: (_from, bytes) => this.#changes.onRejected(bytes),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
-      [FRAME_DATA_HASH]: (from, bytes, raft) => this.#dataCheck.onDataHash(from, bytes, raft),
+      [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };
   }
 
@@ -126,13 +126,13 @@ export class Membership {
   }
 
   /** Why peer connections are down, and to which members. */
-  get links(): Pick<LinkProblems, "texts" | "unreachable"> {
+  get links(): Pick<PeerProblems, "messages" | "unreachable"> {
     return this.#links;
   }
 
   /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
   get divergedMembers(): readonly MemberId[] {
-    return this.#dataCheck.wrongMembers;
+    return this.#corruptionCheck.divergedMembers;
   }
 
   laggingLearners(): readonly string[] {
@@ -157,21 +157,22 @@ export class Membership {
   openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown">): Promise<Transport> {
     return this.#context.environment.createTransport(() => this.#admission.hello(), {
       ...events,
-      judge: (hello) => this.#admission.judge(hello),
+      admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
         this.#links.onConnected(peer);
         events.onUp(peer, hello);
       },
       onProblem: (peer, problem) => this.#links.onProblem(peer, problem),
-      onRefused: (peer, reason) => this.#admission.onRefused(peer, reason),
-      onRefusedCaller: (caller) => this.#links.onRefusedCaller(caller),
-      onQuestion: (question, isTrusted) => this.#enrolment.answer(question) ?? this.#joinRequests.answer(question, isTrusted),
+      onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
+      onRejectedConnection: (caller) => this.#links.onRejectedConnection(caller),
+      onRequest: (question, isTrusted) =>
+        this.#enrolment.handleRequest(question) ?? this.#joinRequests.handleRequest(question, isTrusted),
     });
   }
 
   /** Logs that the node has just bootstrapped a single-node cluster. */
   reportAlone(): void {
-    this.#enrolment.reportAlone();
+    this.#enrolment.logSingleNodeBootstrap();
   }
 
   /** Dials the peers. A node without a log starts to bootstrap or join instead. */
@@ -182,9 +183,9 @@ export class Membership {
 
   onRaftStarted(raft: Raft): void {
     assert(this.#identity.phase === "active", "only an active member runs Raft");
-    this.#admission.boundLease();
-    if (this.#identity.hasWrongData === true) this.#context.state.trust?.(false, wrongDataError);
-    tellOwnAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
+    this.#admission.limitLeaderLease();
+    if (this.#identity.isDiverged === true) this.#context.state.setTrusted?.(false, divergedError);
+    announcePeerAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
   }
 
   /** Called when an entry or snapshot has changed the configuration. */
@@ -196,7 +197,7 @@ export class Membership {
   /** Called when a snapshot has replaced the state, which also repairs diverged data. */
   onStateReplaced(): void {
     const { raft } = this.#context;
-    if (raft !== undefined) this.#dataCheck.onStateReplaced(raft);
+    if (raft !== undefined) this.#corruptionCheck.onStateReplaced(raft);
     this.#onDataChecked(true);
   }
 
@@ -227,13 +228,13 @@ export class Membership {
   }
 
   /** Persists whether the data has diverged, because a restart does not fix it. */
-  #onDataChecked(isRight: boolean): void {
-    const { hasWrongData, ...identity } = this.#identity;
-    if (isRight === (hasWrongData !== true)) return;
-    this.#save(isRight ? identity : { ...identity, hasWrongData: true });
+  #onDataChecked(isConsistent: boolean): void {
+    const { isDiverged, ...identity } = this.#identity;
+    if (isConsistent === (isDiverged !== true)) return;
+    this.#save(isConsistent ? identity : { ...identity, isDiverged: true });
     const { state, post } = this.#context;
-    state.trust?.(isRight, wrongDataError);
-    if (!isRight) return this.#options.onDiverged();
+    state.setTrusted?.(isConsistent, divergedError);
+    if (!isConsistent) return this.#options.onDiverged();
     post({
       kind: "log",
       level: "info",

@@ -4,16 +4,16 @@
  * or a log without an identity, has therefore lost something that others may rely on, and both are
  * rejected.
  */
-import { markOf, type ClockMark } from "../../core/raft/lease-clock.ts";
+import { decodeClockMark, type ClockMark } from "../../core/raft/lease-clock.ts";
 import { configurationOf } from "../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { parseMemberPlaces } from "../../host/address.ts";
+import { parseMemberEndpoints } from "../../host/address.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
-import { isAlone } from "./founding-list.ts";
-import { foundingMeta, isSameFounding } from "./founding.ts";
-import { checkIdentity, decodeIdentity, encodeIdentity, newIdentity } from "./identity.ts";
+import { isSingleNodeList } from "./founding-list.ts";
+import { createInitialBase, isSameInitialBase } from "./founding.ts";
+import { checkIdentity, decodeIdentity, encodeIdentity, createIdentity } from "./identity.ts";
 import { joiningIdentity } from "./joining.ts";
 import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import type { Environment } from "../context/environment.ts";
@@ -26,28 +26,29 @@ export async function recoverMember(
   environment: Pick<Environment, "random" | "machineAddresses">,
 ): Promise<{ readonly identity: Identity; readonly log: RecoveredLog | undefined }> {
   const { identity: bytes, log } = storage.recovered;
-  if (bytes === undefined && log !== undefined) throw lost("identity", "the log exists, but the identity file is missing");
+  if (bytes === undefined && log !== undefined)
+    throw incompleteDirectoryError("identity", "the log exists, but the identity file is missing");
   const stored =
     bytes === undefined
-      ? await beginIdentity(storage, options, environment.random)
+      ? await initializeIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
   // The others learn the current address when they admit this member.
   const isKnown = stored.phase === "active" || options.peer === undefined;
-  const identity = isKnown ? stored : { ...stored, advertised: advertisedBy(options.peer, environment) };
+  const identity = isKnown ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const state = stateKind(options);
   const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
   if (identity.phase === "active") {
-    if (log === undefined) throw lost("log", "the member was active, but its log is missing");
+    if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
     return { identity, log };
   }
   // The identity says that the member was restored from a backup, but the log does not.
   if (identity.restored !== undefined && log?.base.lastIncludedIndex !== identity.restored.index)
-    throw unfinishedRestore(identity.restored);
+    throw unfinishedRestoreError(identity.restored);
   // An inactive member has no entries and has not voted.
   const hasData = storage.store !== undefined && identity.restored === undefined;
   if (log !== undefined && (hasData || log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
-    throw lost("identity", "the member was active, but its identity file predates that");
+    throw incompleteDirectoryError("identity", "the member was active, but its identity file predates that");
   const hasOthers =
     options.join.length > 0 || Object.keys(options.bootstrap ?? identity.bootstrap ?? {}).some((name) => name !== identity.name);
   if (identity.phase === "joining" && !hasOthers && (identity.removedFrom ?? []).length === 0)
@@ -56,11 +57,11 @@ export async function recoverMember(
       "the data directory was created to join a cluster and has not joined yet: list the members to contact",
     );
   // A single-node bootstrap has no peers to wait for.
-  if (identity.phase === "pending" && identity.founding!.configuration.members.length === 1) {
-    const founded = await foundLog(storage, identity);
+  if (identity.phase === "pending" && identity.initialBase!.configuration.members.length === 1) {
+    const initialLog = await createInitialLog(storage, identity);
     const active: Identity = { ...identity, phase: "active" };
     await storage.saveIdentity(encodeIdentity(active));
-    return { identity: active, log: founded };
+    return { identity: active, log: initialLog };
   }
   return { identity, log: undefined };
 }
@@ -70,8 +71,9 @@ export async function recoverMember(
  * typo can still be corrected. The new list is stored with that proposal.
  */
 function withCorrectedList(identity: Identity, { bootstrap }: NodeOptions): Identity {
-  const isOpen = identity.phase === "founding" && !isAlone(identity.bootstrap) && !isAlone(bootstrap);
-  return isOpen && Object.hasOwn(bootstrap!, identity.name) ? { ...identity, bootstrap } : identity;
+  const isCorrectable =
+    identity.phase === "bootstrapping" && !isSingleNodeList(identity.bootstrap) && !isSingleNodeList(bootstrap);
+  return isCorrectable && Object.hasOwn(bootstrap!, identity.name) ? { ...identity, bootstrap } : identity;
 }
 
 function memberNames({ base, configurationEntries }: RecoveredLog): readonly string[] | undefined {
@@ -80,15 +82,16 @@ function memberNames({ base, configurationEntries }: RecoveredLog): readonly str
 }
 
 /** Returns the identity's record of the configured address. */
-export function advertisedBy(
-  { advertise: address, isAdvertised: isGiven }: PeerListener,
+export function toAdvertised(
+  { advertise: address, isAdvertised: isConfigured }: PeerListener,
   { machineAddresses }: Pick<Environment, "machineAddresses">,
 ): NonNullable<Identity["advertised"]> {
-  const own = machineAddresses?.() ?? [];
+  const localAddresses = machineAddresses?.() ?? [];
   return {
     address,
-    isGiven,
-    isOwn: parseMemberPlaces(address)?.some((place) => "host" in place && own.includes(place.host)) === true,
+    isConfigured,
+    isLocal:
+      parseMemberEndpoints(address)?.some((endpoint) => "host" in endpoint && localAddresses.includes(endpoint.host)) === true,
   };
 }
 
@@ -99,25 +102,27 @@ export function advertisedBy(
  */
 export function withAdvertised(options: NodeOptions, { phase, advertised }: Identity): NodeOptions {
   const { peer } = options;
-  if (peer === undefined || peer.isAdvertised || phase !== "active" || advertised?.isGiven !== true) return options;
+  if (peer === undefined || peer.isAdvertised || phase !== "active" || advertised?.isConfigured !== true) return options;
   return { ...options, peer: { ...peer, advertise: advertised.address, isAdvertised: true } };
 }
 
 /** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
-const NOBODY_TO_ASK =
+const NO_JOIN_TARGET =
   'the data directory is empty, and there is no member to contact. List other members in `join`. To bootstrap a new cluster, start once without ifWiped: "replace"';
 
-async function beginIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
+async function initializeIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
   const name = options.name === "" ? defaultName : options.name;
   const state = stateKind(options);
-  let identity = join.length > 0 ? joiningIdentity({ name, state }, random) : newIdentity({ name, bootstrap, state }, random);
-  if (join.length === 0 && isAlone(bootstrap)) {
-    if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NOBODY_TO_ASK);
+  let identity = join.length > 0 ? joiningIdentity({ name, state }, random) : createIdentity({ name, bootstrap, state }, random);
+  if (join.length === 0 && isSingleNodeList(bootstrap)) {
+    if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NO_JOIN_TARGET);
     const { memberId, incarnation } = identity;
     const peerAddress = bootstrap?.[name] ?? peer?.advertise ?? "";
-    const founding = foundingMeta([{ id: memberId, name, peerAddress, clientAddresses: [], incarnation, promotable: false }]);
-    identity = { ...identity, phase: "pending", founding };
+    const initialBase = createInitialBase([
+      { id: memberId, name, peerAddress, clientAddresses: [], incarnation, promotable: false },
+    ]);
+    identity = { ...identity, phase: "pending", initialBase };
   }
   await storage.saveIdentity(encodeIdentity(identity));
   return identity;
@@ -134,11 +139,11 @@ async function beginIdentity(storage: Storage, options: NodeOptions, random: Ran
  * A log containing B1 would reject B and count a lost vote. The log of a restored backup also
  * exists already, but has no configuration yet.
  */
-export async function foundLog(storage: Storage, identity: Identity): Promise<RecoveredLog> {
+export async function createInitialLog(storage: Storage, identity: Identity): Promise<RecoveredLog> {
   const { log } = storage.recovered;
-  const base = identity.founding!;
-  if (log !== undefined && isSameFounding(log.base, base)) return log;
-  await storage.found(base);
+  const base = identity.initialBase!;
+  if (log !== undefined && isSameInitialBase(log.base, base)) return log;
+  await storage.bootstrap(base);
   return {
     vote: { term: base.lastIncludedTerm, votedFor: undefined },
     base,
@@ -158,14 +163,14 @@ export async function readClockMark(storage: Storage, log: RecoveredLog): Promis
   const { index } = log.terms.at(-1)!;
   // The log's first run of entries may have started before the log does.
   if (log.terms.length < 2 || index < log.firstIndex) return log.base.clockMark;
-  const known = log.tail.find((entry) => entry.index === index);
-  const termStart = known ?? (await storage.read({ from: index, through: index, bytesMax: 1 }))[0];
-  return termStart === undefined ? undefined : markOf(termStart);
+  const cached = log.tail.find((entry) => entry.index === index);
+  const termStart = cached ?? (await storage.read({ from: index, through: index, bytesMax: 1 }))[0];
+  return termStart === undefined ? undefined : decodeClockMark(termStart);
 }
 
 export const RESTORED_LOG = "the log of a restored backup";
 
-function unfinishedRestore({ lostCluster }: RestoredBackup): EngineError {
+function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
   const found = `a ${lostCluster === undefined ? "restore" : "recovery"} that is unfinished or has lost its log`;
   const advice =
     lostCluster === undefined
@@ -183,9 +188,9 @@ export function stateKind(options: NodeOptions): "user" | undefined {
   return options.stateMachine === undefined ? undefined : "user";
 }
 
-function lost(what: string, found: string): EngineError {
+function incompleteDirectoryError(path: string, found: string): EngineError {
   return new EngineError("CORRUPT", `the data directory is incomplete: ${found}`, {
-    path: what,
+    path,
     offset: 0,
     expected: "identity and log of one member",
     found,

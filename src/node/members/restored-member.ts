@@ -7,25 +7,25 @@
  * A single member is bootstrapped immediately. A member of a larger cluster waits on first open for
  * the others (founding.ts), which must have restored the same backup.
  */
-import { ImageWriter } from "../../storage/image.ts";
-import { readFounding } from "../../core/kv/snapshots/writing.ts";
-import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
+import { SnapshotStreamWriter } from "../../storage/image.ts";
+import { readBootstrapSnapshot } from "../../core/kv/snapshots/writing.ts";
+import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/restoring.ts";
 import { SNAPSHOT_VERSION } from "../../core/kv/snapshots/format.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
-import { corruptBackup, readBackup, type ReadBackup } from "../../storage/backup/reader.ts";
+import { corruptBackupError, readBackup, type VerifiedBackup } from "../../storage/backup/reader.ts";
 import type { BackupDescription } from "../../storage/backup/format.ts";
 import type { Storage } from "../../storage/storage.ts";
-import { isAlone } from "./founding-list.ts";
-import { foundingMeta } from "./founding.ts";
-import { encodeIdentity, newIdentity } from "./identity.ts";
+import { isSingleNodeList } from "./founding-list.ts";
+import { createInitialBase } from "./founding.ts";
+import { encodeIdentity, createIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
 /** A new member's initial state, from a backup or a survivor (survivor.ts). */
-export interface Beginning {
+export interface InitialState {
   readonly kv: KvMachine;
   /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;
@@ -35,7 +35,7 @@ export interface Beginning {
 }
 
 /** A complete backup and its contents. */
-export interface LoadedBackup extends Beginning, ReadBackup {
+export interface LoadedBackup extends InitialState, VerifiedBackup {
   readonly description: BackupDescription;
   readonly keys: number;
 }
@@ -54,31 +54,31 @@ export async function loadBackup(
   { random, pause, stop }: LoadBackupOptions,
 ): Promise<LoadedBackup> {
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
-  const restoring = new SnapshotRestoring({ table });
+  const restorer = new SnapshotRestorer({ table });
   let streamBytes = 0;
-  let lastAt = 0;
-  const parts = {
+  let lastOffset = 0;
+  const handlers = {
     begin: (): void => {},
     slice: (bytes: Uint8Array, offset: number): Promise<void> => {
-      const fault = restoring.write(bytes);
+      const fault = restorer.write(bytes);
       // The fault may be in an earlier slice, since records can span slices.
-      if (fault !== undefined) throw streamFault(fault, offset + Math.max(0, fault.offset - streamBytes));
+      if (fault !== undefined) throw streamFaultError(fault, offset + Math.max(0, fault.offset - streamBytes));
       streamBytes += bytes.byteLength;
-      lastAt = offset;
+      lastOffset = offset;
       return pause();
     },
   };
-  const read = await readBackup(from, parts, stop);
+  const read = await readBackup(from, handlers, stop);
   const { revision, compactRevision, index, clockMs } = read.description;
-  const kv = restoring.finish({ index, term: 1 });
-  if (kv instanceof SnapshotFault) throw streamFault(kv, lastAt);
+  const kv = restorer.finish({ index, term: 1 });
+  if (kv instanceof SnapshotFault) throw streamFaultError(kv, lastOffset);
   if (kv.revision !== revision || kv.compactRevision !== compactRevision || kv.clockMs !== clockMs)
-    throw corruptBackup(0, "a description that matches the data", "the description of a different state");
+    throw corruptBackupError(0, "a description that matches the data", "the description of a different state");
   return { ...read, kv, keys: table.keys };
 }
 
-function streamFault({ reason }: SnapshotFault, offset: number): EngineError {
-  if (reason !== "version") return corruptBackup(offset, "a valid snapshot stream", reason);
+function streamFaultError({ reason }: SnapshotFault, offset: number): EngineError {
+  if (reason !== "version") return corruptBackupError(offset, "a valid snapshot stream", reason);
   return new EngineError("INCOMPATIBLE", "the backup was created by a newer version of d-engine", {
     what: "snapshot stream",
     found: "a newer version",
@@ -90,7 +90,7 @@ export interface RestoredMemberOptions {
   /** Must belong to a new data directory. */
   readonly storage: Storage;
   readonly random: Random;
-  readonly backup: Beginning;
+  readonly backup: InitialState;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly bumpRevision: number;
@@ -100,7 +100,7 @@ export interface RestoredMemberOptions {
 
 /** Returns what all members restored from this backup have in common. */
 export function restoredBackup(
-  { digest, description, lostCluster }: Omit<Beginning, "kv">,
+  { digest, description, lostCluster }: Omit<InitialState, "kv">,
   bumpRevision: number,
 ): RestoredBackup {
   const { index, clockMs, featureLevel } = description;
@@ -120,27 +120,36 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
   if (!Number.isSafeInteger(revision))
     throw invalidArgument("bumpRevision", `revision ${backup.description.revision} cannot be bumped by that much`);
   const restored = restoredBackup(backup, bumpRevision);
-  const identity = newIdentity({ name, bootstrap, restored }, random);
+  const identity = createIdentity({ name, bootstrap, restored }, random);
   const { memberId, incarnation } = identity;
-  const own = { id: memberId, name, peerAddress: bootstrap?.[name] ?? "", clientAddresses: [], incarnation, promotable: false };
-  const founding = foundingMeta([own], restored);
-  await storage.saveIdentity(encodeIdentity(isAlone(bootstrap) ? { ...identity, phase: "pending", founding } : identity));
-  const nobody = { ...NO_MEMBERS, featureLevel: restored.featureLevel };
-  await writeImage(options, isAlone(bootstrap) ? founding : { ...founding, configuration: nobody });
+  const record = {
+    id: memberId,
+    name,
+    peerAddress: bootstrap?.[name] ?? "",
+    clientAddresses: [],
+    incarnation,
+    promotable: false,
+  };
+  const initialBase = createInitialBase([record], restored);
+  await storage.saveIdentity(
+    encodeIdentity(isSingleNodeList(bootstrap) ? { ...identity, phase: "pending", initialBase } : identity),
+  );
+  const emptyConfiguration = { ...NO_MEMBERS, featureLevel: restored.featureLevel };
+  await writeSnapshot(options, isSingleNodeList(bootstrap) ? initialBase : { ...initialBase, configuration: emptyConfiguration });
   return revision;
 }
 
 /** Placeholder until the members have met. */
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
-async function writeImage({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reading = readFounding(backup.kv, bumpRevision);
-  const writer = new ImageWriter(storage, meta);
+async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
+  const reader = readBootstrapSnapshot(backup.kv, bumpRevision);
+  const writer = new SnapshotStreamWriter(storage, meta);
   try {
-    await writer.writeAll(reading, pause);
+    await writer.writeAll(reader, pause);
     await writer.commit({ resetLog: true });
   } finally {
-    reading.cancel();
+    reader.cancel();
     await writer.abandon();
   }
 }

@@ -10,23 +10,23 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
-export class RollCalls {
+export class LivenessCheck {
   readonly #context: NodeContext;
   /** The heartbeat round after which each roll call started. A roll call lasts two election timeouts. */
-  readonly #begun = new Map<string, { readonly round: number; readonly until: number }>();
+  readonly #checks = new Map<string, { readonly round: number; readonly expiresAt: number }>();
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
   /** Returns whether a majority of these voters has acknowledged a heartbeat since the first such query. */
-  isAnswered(raft: Raft, voters: readonly MemberId[]): boolean {
+  isQuorumAlive(raft: Raft, voters: readonly MemberId[]): boolean {
     const { environment, options } = this.#context;
     const now = environment.clock.now();
-    for (const [key, { until }] of this.#begun) if (now > until) this.#begun.delete(key);
+    for (const [key, { expiresAt }] of this.#checks) if (now > expiresAt) this.#checks.delete(key);
     const key = [raft.term, raft.configurationIndex, ...voters].join();
-    const begun = this.#begun.get(key) ?? { round: raft.round, until: now + 2 * options.electionTimeoutMs };
-    this.#begun.set(key, begun);
-    return 2 * voters.filter((id) => raft.hasAnsweredAfter(id, begun.round)).length > voters.length;
+    const check = this.#checks.get(key) ?? { round: raft.round, expiresAt: now + 2 * options.electionTimeoutMs };
+    this.#checks.set(key, check);
+    return 2 * voters.filter((id) => raft.hasRespondedAfter(id, check.round)).length > voters.length;
   }
 }

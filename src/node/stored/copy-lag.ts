@@ -9,7 +9,7 @@
 import { assert } from "../../core/assert.ts";
 import type { Storage } from "../../storage/storage.ts";
 
-export interface CopyLagOptions {
+export interface CheckpointLagOptions {
   readonly storage: Pick<Storage, "logBytes">;
   /** Bytes of log that may accumulate before a leader stops proposing. */
   readonly proposedBytesMax: number;
@@ -17,28 +17,28 @@ export interface CopyLagOptions {
   readonly appliedBytesMax: number;
 }
 
-export class CopyLag {
-  readonly #options: CopyLagOptions;
+export class CheckpointLag {
+  readonly #options: CheckpointLagOptions;
   #appliedBytes = 0;
   /** Applied bytes and log size when the copy started. Infinity if none is in progress. */
-  #appliedBefore = Number.POSITIVE_INFINITY;
-  #logBefore = Number.POSITIVE_INFINITY;
+  #appliedBytesAtStart = Number.POSITIVE_INFINITY;
+  #logBytesAtStart = Number.POSITIVE_INFINITY;
 
-  constructor(options: CopyLagOptions) {
+  constructor(options: CheckpointLagOptions) {
     this.#options = options;
   }
 
   /** Called when a copy of the current state starts. */
   begin(): void {
-    assert(this.#appliedBefore === Number.POSITIVE_INFINITY, "one copy of the state is written at a time");
-    this.#appliedBefore = this.#appliedBytes;
-    this.#logBefore = this.#options.storage.logBytes;
+    assert(this.#appliedBytesAtStart === Number.POSITIVE_INFINITY, "one copy of the state is written at a time");
+    this.#appliedBytesAtStart = this.#appliedBytes;
+    this.#logBytesAtStart = this.#options.storage.logBytes;
   }
 
   /** Called when the copy completes or is aborted. */
   end(): void {
-    this.#appliedBefore = Number.POSITIVE_INFINITY;
-    this.#logBefore = Number.POSITIVE_INFINITY;
+    this.#appliedBytesAtStart = Number.POSITIVE_INFINITY;
+    this.#logBytesAtStart = Number.POSITIVE_INFINITY;
   }
 
   /** Records that an entry of this size was applied. */
@@ -46,12 +46,12 @@ export class CopyLag {
     this.#appliedBytes += bytes;
   }
 
-  get isLong(): boolean {
+  get blocksProposals(): boolean {
     const { storage, proposedBytesMax } = this.#options;
-    return storage.logBytes - this.#logBefore > proposedBytesMax;
+    return storage.logBytes - this.#logBytesAtStart > proposedBytesMax;
   }
 
-  get isTooLong(): boolean {
-    return this.#appliedBytes - this.#appliedBefore > this.#options.appliedBytesMax;
+  get blocksApply(): boolean {
+    return this.#appliedBytes - this.#appliedBytesAtStart > this.#options.appliedBytesMax;
   }
 }

@@ -10,13 +10,13 @@ import { createTestCluster, type TestCluster } from "../../testing/test-cluster.
 
 const VALUE = "v".repeat(5_000);
 
-async function until(cluster: TestCluster, what: string, holds: () => boolean): Promise<void> {
-  for (let i = 0; i < 400 && !holds(); i++) await cluster.clock.advance(50);
-  assert.ok(holds(), what);
+async function until(cluster: TestCluster, description: string, condition: () => boolean): Promise<void> {
+  for (let i = 0; i < 400 && !condition(); i++) await cluster.clock.advance(50);
+  assert.ok(condition(), description);
 }
 
-async function fillDisk(engine: Engine, most = 500): Promise<EngineError<"NO_SPACE">> {
-  for (let i = 0; i < most; i++) {
+async function fillDisk(engine: Engine, writesMax = 500): Promise<EngineError<"NO_SPACE">> {
+  for (let i = 0; i < writesMax; i++) {
     try {
       await engine.put(`k${i % 10}`, VALUE);
     } catch (error) {
@@ -51,16 +51,16 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
   await cluster.clock.advance(2_000);
   cluster.disk("n1", "full");
   await cluster.crash("n1");
-  const again = await cluster.restart("n1");
-  assert.equal((await again.get("x"))?.text(), "1");
-  assert.equal(await again.get("k0"), undefined);
-  await again.delete("x");
+  const restarted = await cluster.restart("n1");
+  assert.equal((await restarted.get("x"))?.text(), "1");
+  assert.equal(await restarted.get("k0"), undefined);
+  await restarted.delete("x");
   await cluster.close();
 });
 
 for (const isCompacted of [false, true]) {
-  const what = isCompacted ? "and compacted, with history kept forever" : "with the default history retention";
-  test(`a disk filled with a node's own data regains space after everything is deleted ${what}`, async () => {
+  const description = isCompacted ? "and compacted, with history kept forever" : "with the default history retention";
+  test(`a disk filled with a node's own data regains space after everything is deleted ${description}`, async () => {
     const cluster = await createTestCluster({ nodes: 1, seed: 21, engine: isCompacted ? { history: "forever" } : {} });
     const engine = cluster.engine("n1");
     await engine.put("other", "1");
@@ -76,9 +76,9 @@ for (const isCompacted of [false, true]) {
       for (let i = 0; i < 20; i++) await engine.put(`k${i}`, VALUE);
     }
     await cluster.crash("n1");
-    const again = await cluster.restart("n1");
-    assert.equal((await again.get("other"))?.text(), "1");
-    assert.equal((await again.range({ prefix: "k" })).kvs.length, 20);
+    const restarted = await cluster.restart("n1");
+    assert.equal((await restarted.get("other"))?.text(), "1");
+    assert.equal((await restarted.range({ prefix: "k" })).kvs.length, 20);
     await cluster.close();
   });
 }
@@ -106,19 +106,21 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
     // With this seed, a follower once lagged by more than its reserve could absorb.
     const cluster = await createTestCluster({ seed: 29 });
     const leader = await cluster.leader();
-    const follower = cluster.engines.find((one) => one !== leader)!;
+    const follower = cluster.engines.find((member) => member !== leader)!;
     for (let i = 0; i < 200; i++) await leader.put(`k${i}`, VALUE);
     await cluster.clock.advance(3_000);
-    const hurt = { "the leader": [leader], "a follower": [follower], "every member": cluster.engines }[full];
-    for (const { name } of hurt) cluster.disk(name, "full");
-    await Promise.all(hurt.map((engine) => (full === "a follower" ? engine.put("k", VALUE) : fillDisk(engine, 5_000))));
-    for (let i = 0; i < 50 && hurt.some((one) => one.state.kind !== "full"); i++) {
+    const affected = { "the leader": [leader], "a follower": [follower], "every member": cluster.engines }[full];
+    for (const { name } of affected) cluster.disk(name, "full");
+    await Promise.all(affected.map((engine) => (full === "a follower" ? engine.put("k", VALUE) : fillDisk(engine, 5_000))));
+    for (let i = 0; i < 50 && affected.some((member) => member.state.kind !== "full"); i++) {
       await (await cluster.leader()).put(`k${i}`, VALUE).catch(() => {});
       await cluster.clock.advance(10);
     }
-    await until(cluster, "the affected members report a full disk", () => hurt.every((one) => one.state.kind === "full"));
+    await until(cluster, "the affected members report a full disk", () =>
+      affected.every((member) => member.state.kind === "full"),
+    );
     await (await cluster.leader()).delete({ prefix: "k" });
-    await until(cluster, "space is available", () => cluster.engines.every((one) => one.state.kind === "ready"));
+    await until(cluster, "space is available", () => cluster.engines.every((member) => member.state.kind === "ready"));
     for (const engine of cluster.engines) await engine.put(`after ${engine.name}`, VALUE);
     assert.equal((await follower.range({ all: true })).kvs.length, 3);
     await cluster.close();
@@ -143,9 +145,9 @@ test("a node that exhausts its reserve fails with an error, and has lost nothing
   await assert.rejects(engine.put("x", "1"), { code: "UNAVAILABLE", mayHaveApplied: false });
   cluster.disk("n1", "ok");
   await cluster.crash("n1");
-  const again = await cluster.restart("n1");
-  assert.equal((await again.range({ prefix: "k" })).kvs.length, 10);
-  await again.put("x", "1");
+  const restarted = await cluster.restart("n1");
+  assert.equal((await restarted.range({ prefix: "k" })).kvs.length, 10);
+  await restarted.put("x", "1");
   await cluster.close();
 });
 
@@ -156,7 +158,7 @@ test("a leader with a full disk transfers leadership to a member with space, and
   await cluster.clock.advance(3_000);
   cluster.disk(before.name, "full");
   await fillDisk(before);
-  await until(cluster, "another member leads", () => cluster.engines.some((one) => one !== before && one.isLeader()));
+  await until(cluster, "another member leads", () => cluster.engines.some((member) => member !== before && member.isLeader()));
   const after = await cluster.leader();
   assert.notEqual(after, before);
   for (let i = 0; i < 100; i++) await after.put(`new${i}`, VALUE);
@@ -182,12 +184,14 @@ test("deletes and votes continue when all members' disks are full", async () => 
   const writers = cluster.engines.map((engine) => fillDisk(engine));
   for (const error of await Promise.all(writers)) assert.equal(error.details.of, "disk");
   await until(cluster, "all members report a full disk or no quorum", () =>
-    cluster.engines.every((one) => one.state.kind === "full" || one.state.kind === "noQuorum"),
+    cluster.engines.every((member) => member.state.kind === "full" || member.state.kind === "noQuorum"),
   );
   for (let i = 0; i < 5; i++) await cluster.engines[i % 3]!.delete(`k${i}`);
   const leader = await cluster.leader();
   cluster.pause(leader.name);
-  await until(cluster, "a vote can still be persisted", () => cluster.engines.some((one) => one !== leader && one.isLeader()));
+  await until(cluster, "a vote can still be persisted", () =>
+    cluster.engines.some((member) => member !== leader && member.isLeader()),
+  );
   cluster.resume(leader.name);
   await cluster.clock.advance(5_000);
   await cluster.engines[0]!.delete("k7");
@@ -216,8 +220,8 @@ test("if a majority's disks are full but the leader's is not, growth is rejected
   for (let i = 0; i < 20; i++) await leader.delete(`k${i}`);
   await cluster.clock.advance(10_000);
   assert.ok(lease.remainingMs() > 0, "the lease was renewed throughout");
-  const brief = await leader.lease({ ttlMs: 60_000 });
-  await brief.revoke();
+  const shortLease = await leader.lease({ ttlMs: 60_000 });
+  await shortLease.revoke();
   assert.ok(leader.isLeader(), "the leader does not transfer leadership, because no other member has more space");
   for (const { name } of followers) cluster.disk(name, "ok");
   await cluster.settle();
@@ -247,7 +251,7 @@ test("if one follower's disk is full and the other is down, growth is rejected u
 test("a follower with a full disk uses at most half its reserve for growth, and catches up once it has space", async () => {
   const cluster = await createTestCluster({ seed: 17 });
   const leader = await cluster.leader();
-  const follower = cluster.engines.find((one) => one !== leader)!;
+  const follower = cluster.engines.find((member) => member !== leader)!;
   await cluster.clock.advance(3_000);
   cluster.disk(follower.name, "full");
   for (let i = 0; i < 200; i++) await leader.put(`k${i}`, VALUE);
@@ -267,12 +271,12 @@ test("a leader whose disk stalls for an election timeout transfers leadership wi
   await before.put("a", "1");
   const { term } = before.leader()!;
   cluster.disk(before.name, "slow"); // Each write takes 50 to 200 ms.
-  const another = (): boolean => cluster.engines.some((one) => one !== before && one.isLeader());
-  for (let i = 0; i < 100 && !another(); i++) {
+  const hasNewLeader = (): boolean => cluster.engines.some((member) => member !== before && member.isLeader());
+  for (let i = 0; i < 100 && !hasNewLeader(); i++) {
     await before.put("b", "1");
     await cluster.clock.advance(10);
   }
-  assert.ok(another(), "another member leads");
+  assert.ok(hasNewLeader(), "another member leads");
   const after = await cluster.leader();
   assert.equal(after.leader()!.term, term + 1, "leadership was transferred, with no other election");
   await after.put("c", "1");

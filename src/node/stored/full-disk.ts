@@ -1,7 +1,7 @@
 /**
  * Keeps a node operating while its disk is full.
  *
- * The node probes for space every RETRY_MS, one slice at a time. From its leader it accepts only
+ * The node probes for space every FULL_DISK_PROBE_INTERVAL_MS, one slice at a time. From its leader it accepts only
  * what the log's reserve is meant for, and drops other messages as if they were lost, so that the
  * leader resends them.
  *
@@ -22,27 +22,27 @@ import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
-import type { OwnWrite } from "../context/internal-write.ts";
+import type { PolledComponent } from "../context/node-part.ts";
+import type { InternalWrite } from "../context/internal-write.ts";
 import type { Snapshots } from "./snapshots.ts";
 
-const RETRY_MS = 1_000;
+const FULL_DISK_PROBE_INTERVAL_MS = 1_000;
 /** Maximum time for which probing is suspended while files are being reclaimed. */
-const FREEING_MS_MAX = 10_000;
+const FULL_DISK_RECLAIM_MS_MAX = 10_000;
 /** Maximum backoff between attempts to reclaim files. */
-const FREE_PAUSE_MS_MAX = 64_000;
+const FULL_DISK_RECLAIM_BACKOFF_MS_MAX = 64_000;
 /** History is compacted if it exceeds this fraction of the files' size. */
-const HISTORY_SHARE = 1 / 64;
-const WRITE_TIMEOUT_MS = 10_000;
+const FULL_DISK_HISTORY_FRACTION = 1 / 64;
+const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
 
 export interface FullDiskOptions {
   readonly context: NodeContext;
-  readonly snapshots: Pick<Snapshots, "isFreeing" | "freeDisk">;
+  readonly snapshots: Pick<Snapshots, "isReclaiming" | "reclaimDisk">;
   /** Writes like any caller, through the current leader. */
-  write(write: OwnWrite): void;
+  write(write: InternalWrite): void;
 }
 
-export class FullDisk implements TurnPart {
+export class FullDisk implements PolledComponent {
   readonly #context: NodeContext;
   readonly #options: FullDiskOptions;
   #retryAt = Number.POSITIVE_INFINITY;
@@ -50,9 +50,9 @@ export class FullDisk implements TurnPart {
   /** Size of the reserve when the disk was found to be full. */
   #reserveBytes = 0;
   #isCompacting = false;
-  #freeAt = 0;
-  #freePauseMs = RETRY_MS;
-  #freeingUntil = 0;
+  #reclaimAt = 0;
+  #reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
+  #reclaimingUntil = 0;
 
   constructor(options: FullDiskOptions) {
     const { context } = options;
@@ -74,39 +74,39 @@ export class FullDisk implements TurnPart {
   }
 
   poll(_raft: Raft, now: number): void {
-    const { storage, later, environment } = this.#context;
+    const { storage, defer, environment } = this.#context;
     if (now < this.#retryAt) return;
     assert(!this.#isRetrying, "one attempt to reserve space is in flight at a time");
-    if (this.#options.snapshots.isFreeing && now < this.#freeingUntil) {
-      this.#retryAt = now + RETRY_MS;
+    if (this.#options.snapshots.isReclaiming && now < this.#reclaimingUntil) {
+      this.#retryAt = now + FULL_DISK_PROBE_INTERVAL_MS;
       return;
     }
     this.#isRetrying = true;
-    storage.makeRoom().then(
-      (more) =>
-        later(() => {
+    storage.restoreReserve().then(
+      (hasMore) =>
+        defer(() => {
           this.#isRetrying = false;
           if (!storage.full) return;
-          const found = environment.clock.now();
-          this.#retryAt = found + (more ? 0 : RETRY_MS);
-          if (!more) this.#free(found);
+          const finishedAt = environment.clock.now();
+          this.#retryAt = finishedAt + (hasMore ? 0 : FULL_DISK_PROBE_INTERVAL_MS);
+          if (!hasMore) this.#reclaim(finishedAt);
         }),
       () => {}, // Storage reports its own failures.
     );
   }
 
-  #free(now: number): void {
+  #reclaim(now: number): void {
     const { state, storage } = this.#context;
     if (!state.isReady || this.#isCompacting) return;
-    if (state.historyBytes > storage.diskBytes * HISTORY_SHARE) {
+    if (state.historyBytes > storage.diskBytes * FULL_DISK_HISTORY_FRACTION) {
       this.#compact();
       return;
     }
-    if (now < this.#freeAt) return;
-    this.#freeAt = now + this.#freePauseMs;
-    this.#freePauseMs = nextBackoff(this.#freePauseMs, RETRY_MS, FREE_PAUSE_MS_MAX);
-    this.#freeingUntil = now + FREEING_MS_MAX;
-    this.#options.snapshots.freeDisk();
+    if (now < this.#reclaimAt) return;
+    this.#reclaimAt = now + this.#reclaimBackoffMs;
+    this.#reclaimBackoffMs = nextBackoff(this.#reclaimBackoffMs, FULL_DISK_PROBE_INTERVAL_MS, FULL_DISK_RECLAIM_BACKOFF_MS_MAX);
+    this.#reclaimingUntil = now + FULL_DISK_RECLAIM_MS_MAX;
+    this.#options.snapshots.reclaimDisk();
   }
 
   #compact(): void {
@@ -114,22 +114,22 @@ export class FullDisk implements TurnPart {
     const batch = this.#context.state.compaction(Number.POSITIVE_INFINITY);
     if (batch === undefined) return;
     const { record, commands } = batch;
-    const end = (): void => {
+    const onSettled = (): void => {
       this.#isCompacting = false;
-      this.#freeAt = 0;
+      this.#reclaimAt = 0;
     };
     this.#isCompacting = true;
-    this.#options.write({ record, commands, timeoutMs: WRITE_TIMEOUT_MS, done: end, failed: end });
+    this.#options.write({ record, commands, timeoutMs: FULL_DISK_COMPACTION_TIMEOUT_MS, done: onSettled, failed: onSettled });
   }
 
   /** Returns whether a message may be passed to Raft. */
-  takes(message: Message): boolean {
+  accepts(message: Message): boolean {
     const { storage } = this.#context;
     if (!storage.full || message.kind !== "AppendEntries") return true;
-    return storage.reserveBytes > this.#reserveBytes / 2 || !message.entries.some((entry) => this.#grows(entry));
+    return storage.reserveBytes > this.#reserveBytes / 2 || !message.entries.some((entry) => this.#growsState(entry));
   }
 
-  #grows(entry: Entry): boolean {
+  #growsState(entry: Entry): boolean {
     if (entry.kind !== "command") return false;
     const { record } = entry;
     const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES, ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES));
@@ -144,11 +144,11 @@ export class FullDisk implements TurnPart {
     const { storage, environment } = this.#context;
     if (storage.full) {
       this.#reserveBytes = storage.reserveBytes;
-      this.#retryAt = environment.clock.now() + RETRY_MS;
+      this.#retryAt = environment.clock.now() + FULL_DISK_PROBE_INTERVAL_MS;
     } else {
       this.#retryAt = Number.POSITIVE_INFINITY;
-      this.#freeAt = 0;
-      this.#freePauseMs = RETRY_MS;
+      this.#reclaimAt = 0;
+      this.#reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
     }
   }
 }

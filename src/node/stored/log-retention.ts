@@ -17,7 +17,7 @@ import type { Storage } from "../../storage/storage.ts";
 export class LogRetention {
   readonly #storage: Pick<Storage, "firstIndex" | "lastIndex" | "oldLogBytes">;
   /** Allowed lag, in entries, of each follower that has installed a snapshot. */
-  readonly #lagsMax = new Map<MemberId, number>();
+  readonly #allowedLags = new Map<MemberId, number>();
 
   constructor(storage: Pick<Storage, "firstIndex" | "lastIndex" | "oldLogBytes">) {
     this.#storage = storage;
@@ -25,7 +25,7 @@ export class LogRetention {
 
   /** Records that a follower has installed a snapshot through `index`. */
   onInstalled(id: MemberId, index: number): void {
-    this.#lagsMax.set(id, 2 * (this.#storage.lastIndex - index));
+    this.#allowedLags.set(id, 2 * (this.#storage.lastIndex - index));
   }
 
   /**
@@ -36,12 +36,12 @@ export class LogRetention {
     const { firstIndex, lastIndex, oldLogBytes } = this.#storage;
     const isTooLong = oldLogBytes > 2 * bytes;
     const middle = (firstIndex + index) / 2;
-    const counted = followers.filter(
-      ({ id, matchIndex }) => !isTooLong || matchIndex >= middle || lastIndex - matchIndex <= (this.#lagsMax.get(id) ?? 0),
+    const retained = followers.filter(
+      ({ id, matchIndex }) => !isTooLong || matchIndex >= middle || lastIndex - matchIndex <= (this.#allowedLags.get(id) ?? 0),
     );
     // A follower loses its extra allowance once it has caught up, been left behind, or disappeared.
-    for (const id of this.#lagsMax.keys())
-      if (!counted.some((one) => one.id === id && one.matchIndex < index)) this.#lagsMax.delete(id);
-    return Math.min(index, ...counted.map(({ matchIndex }) => matchIndex));
+    for (const id of this.#allowedLags.keys())
+      if (!retained.some((follower) => follower.id === id && follower.matchIndex < index)) this.#allowedLags.delete(id);
+    return Math.min(index, ...retained.map(({ matchIndex }) => matchIndex));
   }
 }

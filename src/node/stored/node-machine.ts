@@ -3,15 +3,15 @@
  * that the log references, or from a snapshot stream.
  */
 import { KvMachine } from "../../core/kv/machine/machine.ts";
-import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
+import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/restoring.ts";
 import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import type { StateRestoring } from "../context/replicated-state.ts";
-import { loadStoredState, usesStore, type StoredSoFar } from "./stored-state.ts";
+import type { StateRestorer } from "../context/replicated-state.ts";
+import { loadStoredState, usesStore, type StoreProgress } from "./stored-state.ts";
 
 export interface NodeMachine {
   readonly kv: KvMachine;
@@ -20,16 +20,16 @@ export interface NodeMachine {
    * What the store holds. Set only if the machine was built from records and the node keeps writing
    * to that store.
    */
-  readonly stored?: StoredSoFar | undefined;
+  readonly stored?: StoreProgress | undefined;
 }
 
-function newTable(random: Random): PackedTable {
+function createSeededTable(random: Random): PackedTable {
   return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
 }
 
 /** Returns the empty state of a newly bootstrapped cluster. */
 export function createMachine(random: Random): NodeMachine {
-  const table = newTable(random);
+  const table = createSeededTable(random);
   // Every member starts with the same history limits. A leader sets its own through the log.
   const kv = new KvMachine({ table, applied: { index: 1, term: 1, clockMs: 0 } });
   return { kv, table };
@@ -43,7 +43,7 @@ export async function restoreMachine(
   { store }: Storage,
   options: NodeOptions,
   random: Random,
-  onProgress: (done: number) => void,
+  onProgress: (progress: number) => void,
 ): Promise<NodeMachine> {
   if (store === undefined) return createMachine(random);
   const { machine, stored } = await loadStoredState(store, random, onProgress);
@@ -55,23 +55,23 @@ export async function restoreMachine(
 }
 
 /** Builds a state from a snapshot stream. */
-export class MachineRestoring implements StateRestoring {
+export class MachineRestorer implements StateRestorer {
   readonly #table: PackedTable;
-  readonly #restoring: SnapshotRestoring;
+  readonly #restorer: SnapshotRestorer;
   #kv: KvMachine | undefined;
 
   constructor(random: Random) {
-    this.#table = newTable(random);
-    this.#restoring = new SnapshotRestoring({ table: this.#table });
+    this.#table = createSeededTable(random);
+    this.#restorer = new SnapshotRestorer({ table: this.#table });
   }
 
   write(bytes: Uint8Array): string | undefined {
-    return describe(this.#restoring.write(bytes));
+    return describeFault(this.#restorer.write(bytes));
   }
 
   finish(meta: SnapshotMeta): string | undefined {
-    const finished = this.#restoring.finish({ index: meta.lastIncludedIndex, term: meta.lastIncludedTerm });
-    if (finished instanceof SnapshotFault) return describe(finished);
+    const finished = this.#restorer.finish({ index: meta.lastIncludedIndex, term: meta.lastIncludedTerm });
+    if (finished instanceof SnapshotFault) return describeFault(finished);
     this.#kv = finished;
     return undefined;
   }
@@ -83,6 +83,6 @@ export class MachineRestoring implements StateRestoring {
   }
 }
 
-function describe(fault: SnapshotFault | undefined): string | undefined {
+function describeFault(fault: SnapshotFault | undefined): string | undefined {
   return fault === undefined ? undefined : `invalid snapshot stream at byte ${fault.offset}: ${fault.reason}`;
 }

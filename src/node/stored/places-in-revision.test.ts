@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { PlacesInRevision } from "./places-in-revision.ts";
+import { SubRevisions } from "./places-in-revision.ts";
 
 test("positions match a Map after growth, deletion and shrinking", () => {
-  const places = new PlacesInRevision();
+  const subRevisions = new SubRevisions();
   const model = new Map<number, number>();
   let state = 7;
   const draw = (below: number): number => {
@@ -18,15 +18,15 @@ test("positions match a Map after growth, deletion and shrinking", () => {
     for (let step = 0; step < steps; step++) {
       const ref = ((1 + draw(9_000)) * 8 + draw(2)) >>> 0;
       if (draw(5) < deletions) {
-        places.delete(ref);
+        subRevisions.delete(ref);
         model.delete(ref);
       } else {
-        const place = draw(5);
-        places.set(ref, place);
-        if (place === 0) model.delete(ref);
-        else model.set(ref, place);
+        const subRevision = draw(5);
+        subRevisions.set(ref, subRevision);
+        if (subRevision === 0) model.delete(ref);
+        else model.set(ref, subRevision);
       }
     }
-    for (let ref = 1; ref < 80_000; ref++) assert.equal(places.get(ref), model.get(ref) ?? 0);
+    for (let ref = 1; ref < 80_000; ref++) assert.equal(subRevisions.get(ref), model.get(ref) ?? 0);
   }
 });

@@ -9,93 +9,93 @@
 import { assert } from "../../core/assert.ts";
 
 const SLOTS_MIN = 64;
-const MAPS_LOG2 = 8;
+const SHARDS_LOG2 = 8;
 
 /** One per store. */
-export class PlacesInRevision {
-  readonly #maps: PlaceMap[] = Array.from({ length: 1 << MAPS_LOG2 }, () => new PlaceMap());
+export class SubRevisions {
+  readonly #shards: SubRevisionShard[] = Array.from({ length: 1 << SHARDS_LOG2 }, () => new SubRevisionShard());
 
   /** Returns 0 if no position was set. */
   get(ref: number): number {
-    return this.#mapOf(ref).get(ref);
+    return this.#getShard(ref).get(ref);
   }
 
   /** Sets a record's position. Position 0 is equivalent to none. */
-  set(ref: number, place: number): void {
-    this.#mapOf(ref).set(ref, place);
+  set(ref: number, subRevision: number): void {
+    this.#getShard(ref).set(ref, subRevision);
   }
 
   delete(ref: number): void {
-    this.#mapOf(ref).delete(ref);
+    this.#getShard(ref).delete(ref);
   }
 
-  #mapOf(ref: number): PlaceMap {
-    return this.#maps[Math.imul(ref, 0x9e3779b1) >>> (32 - MAPS_LOG2)]!;
+  #getShard(ref: number): SubRevisionShard {
+    return this.#shards[Math.imul(ref, 0x9e3779b1) >>> (32 - SHARDS_LOG2)]!;
   }
 }
 
-class PlaceMap {
+class SubRevisionShard {
   #refs = new Uint32Array(SLOTS_MIN);
-  #places = new Uint32Array(SLOTS_MIN);
+  #subRevisions = new Uint32Array(SLOTS_MIN);
   #count = 0;
 
   get(ref: number): number {
-    const slot = this.#slotOf(ref);
-    return this.#refs[slot] === ref ? this.#places[slot]! : 0;
+    const slot = this.#findSlot(ref);
+    return this.#refs[slot] === ref ? this.#subRevisions[slot]! : 0;
   }
 
-  set(ref: number, place: number): void {
+  set(ref: number, subRevision: number): void {
     assert(ref !== 0, "a record reference must be nonzero");
-    if (place === 0) {
+    if (subRevision === 0) {
       this.delete(ref);
       return;
     }
-    const slot = this.#slotOf(ref);
+    const slot = this.#findSlot(ref);
     if (this.#refs[slot] !== ref) this.#count++;
     this.#refs[slot] = ref;
-    this.#places[slot] = place;
+    this.#subRevisions[slot] = subRevision;
     if (this.#count * 4 > this.#refs.length * 3) this.#resize(this.#refs.length * 2);
   }
 
   delete(ref: number): void {
     const mask = this.#refs.length - 1;
-    let hole = this.#slotOf(ref);
+    let hole = this.#findSlot(ref);
     if (this.#refs[hole] !== ref) return;
     this.#count--;
     // Backward-shift deletion: move back the entries that probed past this slot, because a lookup
     // stops at the first empty one.
-    for (let at = (hole + 1) & mask; this.#refs[at] !== 0; at = (at + 1) & mask) {
-      const home = this.#home(this.#refs[at]!);
-      if (((at - home) & mask) < ((at - hole) & mask)) continue;
-      this.#refs[hole] = this.#refs[at]!;
-      this.#places[hole] = this.#places[at]!;
-      hole = at;
+    for (let probe = (hole + 1) & mask; this.#refs[probe] !== 0; probe = (probe + 1) & mask) {
+      const home = this.#homeSlot(this.#refs[probe]!);
+      if (((probe - home) & mask) < ((probe - hole) & mask)) continue;
+      this.#refs[hole] = this.#refs[probe]!;
+      this.#subRevisions[hole] = this.#subRevisions[probe]!;
+      hole = probe;
     }
     this.#refs[hole] = 0;
     if (this.#refs.length > SLOTS_MIN && this.#count * 8 < this.#refs.length) this.#resize(this.#refs.length / 2);
   }
 
-  #home(ref: number): number {
+  #homeSlot(ref: number): number {
     return (Math.imul(ref, 0x9e3779b1) >>> 7) & (this.#refs.length - 1);
   }
 
-  #slotOf(ref: number): number {
+  #findSlot(ref: number): number {
     const mask = this.#refs.length - 1;
-    let at = this.#home(ref);
-    while (this.#refs[at] !== 0 && this.#refs[at] !== ref) at = (at + 1) & mask;
-    return at;
+    let probe = this.#homeSlot(ref);
+    while (this.#refs[probe] !== 0 && this.#refs[probe] !== ref) probe = (probe + 1) & mask;
+    return probe;
   }
 
   #resize(slots: number): void {
     const refs = this.#refs;
-    const places = this.#places;
+    const subRevisions = this.#subRevisions;
     this.#refs = new Uint32Array(slots);
-    this.#places = new Uint32Array(slots);
-    for (let at = 0; at < refs.length; at++) {
-      if (refs[at] === 0) continue;
-      const slot = this.#slotOf(refs[at]!);
-      this.#refs[slot] = refs[at]!;
-      this.#places[slot] = places[at]!;
+    this.#subRevisions = new Uint32Array(slots);
+    for (let probe = 0; probe < refs.length; probe++) {
+      if (refs[probe] === 0) continue;
+      const slot = this.#findSlot(refs[probe]!);
+      this.#refs[slot] = refs[probe]!;
+      this.#subRevisions[slot] = subRevisions[probe]!;
     }
   }
 }

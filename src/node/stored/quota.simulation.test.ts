@@ -13,35 +13,39 @@ const MIB = 1 << 20;
 const VALUE = "v".repeat(20_000);
 
 /** Puts keys of about 20 kB until one is rejected. Returns the number written and the error. */
-async function fill(engine: Engine, prefix: string, most = 2_000): Promise<{ taken: number; refusal: EngineError<"NO_SPACE"> }> {
-  for (let taken = 0; taken < most; taken++) {
+async function fill(
+  engine: Engine,
+  prefix: string,
+  writesMax = 2_000,
+): Promise<{ accepted: number; rejection: EngineError<"NO_SPACE"> }> {
+  for (let accepted = 0; accepted < writesMax; accepted++) {
     try {
-      await engine.put(`${prefix}${taken}`, VALUE);
+      await engine.put(`${prefix}${accepted}`, VALUE);
     } catch (error) {
       assert.ok(EngineError.is(error, "NO_SPACE"), String(error));
-      return { taken, refusal: error };
+      return { accepted, rejection: error };
     }
   }
   return assert.fail("no write was rejected");
 }
 
-async function until(cluster: TestCluster, holds: () => boolean): Promise<void> {
-  for (let i = 0; i < 200 && !holds(); i++) await cluster.clock.advance(50);
-  assert.ok(holds());
+async function until(cluster: TestCluster, condition: () => boolean): Promise<void> {
+  for (let i = 0; i < 200 && !condition(); i++) await cluster.clock.advance(50);
+  assert.ok(condition());
 }
 
-for (const who of ["the leader", "a follower"] as const) {
-  test(`growth above the quota is rejected through ${who} until space is freed, while other calls continue`, async () => {
+for (const via of ["the leader", "a follower"] as const) {
+  test(`growth above the quota is rejected through ${via} until space is freed, while other calls continue`, async () => {
     const cluster = await createTestCluster({ seed: 7, engine: { limits: { dataBytesMax: 2 * MIB } } });
     const leader = await cluster.leader();
-    const engine = who === "the leader" ? leader : cluster.engines.find((one) => one !== leader)!;
+    const engine = via === "the leader" ? leader : cluster.engines.find((member) => member !== leader)!;
     await engine.put("kept", "1", { ttlMs: 3_600_000 });
-    const { taken, refusal } = await fill(engine, "k/");
-    assert.equal(refusal.details.of, "quota");
-    assert.equal(refusal.details.max, 2 * MIB);
-    assert.ok(refusal.details.used <= 2 * MIB && refusal.details.used > 1.9 * MIB, `${refusal.details.used} bytes`);
-    assert.equal(refusal.mayHaveApplied, false);
-    assert.equal(await engine.get(`k/${taken}`), undefined, "nothing was changed");
+    const { accepted, rejection } = await fill(engine, "k/");
+    assert.equal(rejection.details.of, "quota");
+    assert.equal(rejection.details.max, 2 * MIB);
+    assert.ok(rejection.details.used <= 2 * MIB && rejection.details.used > 1.9 * MIB, `${rejection.details.used} bytes`);
+    assert.equal(rejection.mayHaveApplied, false);
+    assert.equal(await engine.get(`k/${accepted}`), undefined, "nothing was changed");
     await until(cluster, () => engine.state.kind === "full");
     assert.ok(engine.state.kind === "full" && engine.state.error.details.of === "quota");
     const { ready, live, reasons } = engine.health();
@@ -58,17 +62,17 @@ for (const who of ["the leader", "a follower"] as const) {
       engine.get("kept"),
     ]);
     assert.deepEqual(
-      mixed.map((one) => one.status),
+      mixed.map((result) => result.status),
       ["rejected", "fulfilled", "rejected", "fulfilled"],
     );
     assert.equal(await engine.get("x"), undefined);
     assert.equal(await engine.get("k/0"), undefined);
 
     // A delete alone frees nothing because history retains the data, so history is compacted early.
-    assert.equal((await engine.delete({ prefix: "k/" })).deleted, taken - 1);
+    assert.equal((await engine.delete({ prefix: "k/" })).deleted, accepted - 1);
     await until(cluster, () => engine.state.kind === "ready" && leader.state.kind === "ready");
-    const again = await fill(engine, "again/");
-    assert.ok(again.taken >= taken - 2, `${again.taken} of ${taken} fit again`);
+    const refill = await fill(engine, "again/");
+    assert.ok(refill.accepted >= accepted - 2, `${refill.accepted} of ${accepted} fit again`);
     await cluster.close();
   });
 }
@@ -129,12 +133,12 @@ test("bounded history is compacted early, and history kept forever fills the quo
   for (const history of [{ ms: Number.POSITIVE_INFINITY, revisionsMax: 100_000 }, "forever"] as const) {
     const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history, limits: { dataBytesMax: 2 * MIB } } });
     const engine = cluster.engine("n1");
-    let refused = false;
-    for (let round = 0; round < 30 && !refused; round++) {
+    let rejected = false;
+    for (let round = 0; round < 30 && !rejected; round++) {
       const results = await Promise.allSettled(Array.from({ length: 10 }, (_, i) => engine.put(`k${i}`, `${round}${VALUE}`)));
-      refused = results.some(({ status }) => status === "rejected");
+      rejected = results.some(({ status }) => status === "rejected");
     }
-    assert.equal(refused, history === "forever");
+    assert.equal(rejected, history === "forever");
     await cluster.close();
   }
 });
@@ -150,8 +154,10 @@ test("a small put that keeps a large value is rejected if that value does not fi
   const results = await Promise.allSettled(
     Array.from({ length: 50 }, () => engine.put("large", undefined, { ignoreValue: true })),
   );
-  const refused = results.filter(({ status }) => status === "rejected");
-  assert.ok(refused.length > 0 && refused.every((one) => EngineError.is((one as PromiseRejectedResult).reason, "NO_SPACE")));
+  const rejected = results.filter(({ status }) => status === "rejected");
+  assert.ok(
+    rejected.length > 0 && rejected.every((result) => EngineError.is((result as PromiseRejectedResult).reason, "NO_SPACE")),
+  );
   const { dataBytes } = await engine.maintenance.status();
   assert.ok(dataBytes <= 4 * MIB, `${dataBytes} bytes`);
   await cluster.close();
@@ -163,12 +169,12 @@ test("concurrent writes do not exceed the quota", async () => {
   const results = await Promise.allSettled(
     cluster.engines.flatMap((engine, at) => Array.from({ length: 150 }, (_, i) => engine.put(`${at}/${i}`, VALUE))),
   );
-  const taken = results.filter(({ status }) => status === "fulfilled").length;
+  const accepted = results.filter(({ status }) => status === "fulfilled").length;
   for (const result of results) {
     if (result.status === "rejected") assert.ok(EngineError.is(result.reason, "NO_SPACE") && !result.reason.mayHaveApplied);
   }
   const { kvs } = await leader.range({ all: true });
-  assert.equal(kvs.length, taken, "the store has exactly the acknowledged keys");
+  assert.equal(kvs.length, accepted, "the store has exactly the acknowledged keys");
   const bytes = kvs.reduce((sum, { key, value }) => sum + key.length + value.length + 80, 0);
   assert.ok(bytes <= 2 * MIB, `${bytes} bytes`);
   assert.ok(bytes > 0.5 * MIB);
@@ -180,9 +186,9 @@ test("new keys are rejected above keysMax, and accepted again once there are few
   const leader = await cluster.leader();
   const results: PromiseSettledResult<unknown>[] = [];
   for (let i = 0; i < 120; i++) results.push(...(await Promise.allSettled([leader.put(`k${i}`, "1")])));
-  const refused = results.filter((one) => one.status === "rejected");
-  assert.ok(refused.length >= 20 && refused.length <= 21, `${refused.length} rejected`);
-  const first = refused[0] as PromiseRejectedResult;
+  const rejected = results.filter((result) => result.status === "rejected");
+  assert.ok(rejected.length >= 20 && rejected.length <= 21, `${rejected.length} rejected`);
+  const first = rejected[0] as PromiseRejectedResult;
   assert.ok(EngineError.is(first.reason, "NO_SPACE") && first.reason.details.of === "keys" && first.reason.details.max === 100);
   await leader.delete({ prefix: "k1" });
   await until(cluster, () => leader.state.kind === "ready");
@@ -199,24 +205,24 @@ test("a leader enforces its own smaller quota on writes forwarded by a follower 
     while (!(await cluster.leader()).isLeader());
     const first = await cluster.leader();
     if (first === small) {
-      const { refusal } = await fill(cluster.engines.get("n2")!, "k/");
-      assert.equal(refusal.details.max, 2 * MIB);
-      assert.equal(refusal.mayHaveApplied, false);
+      const { rejection } = await fill(cluster.engines.get("n2")!, "k/");
+      assert.equal(rejection.details.max, 2 * MIB);
+      assert.equal(rejection.mayHaveApplied, false);
       const mixed = await Promise.allSettled([
         cluster.engines.get("n3")!.put("x", "1"),
         cluster.engines.get("n3")!.delete("k/1"),
       ]);
       assert.deepEqual(
-        mixed.map((one) => one.status),
+        mixed.map((result) => result.status),
         ["rejected", "fulfilled"],
       );
     } else {
       // A follower checks its own callers' writes.
-      const { refusal } = await fill(small, "k/");
-      assert.equal(refusal.details.max, 2 * MIB);
+      const { rejection } = await fill(small, "k/");
+      assert.equal(rejection.details.max, 2 * MIB);
       await first.put("more", VALUE);
     }
   } finally {
-    await cluster.end();
+    await cluster.destroy();
   }
 });

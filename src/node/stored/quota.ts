@@ -11,23 +11,23 @@
  * exceed are part of the state and are enforced at apply time.
  */
 import { assert } from "../../core/assert.ts";
-import { EngineError, noSpace } from "../../errors.ts";
+import { EngineError, noSpaceError } from "../../errors.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
-import type { SpaceRefusal } from "../../core/kv/commands/no-space.ts";
+import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 
 /** Fraction of a limit below which growth is allowed again. */
-const RESUME = 0.95;
+const QUOTA_RESUME_FRACTION = 0.95;
 /**
- * Early compaction starts above COMPACT_ABOVE of the quota and aims for COMPACT_TO. It is skipped
- * if it would free less than COMPACT_LEAST.
+ * Early compaction starts above QUOTA_COMPACT_ABOVE_FRACTION of the quota and aims for QUOTA_COMPACT_TARGET_FRACTION. It is skipped
+ * if it would free less than QUOTA_COMPACT_FRACTION_MIN.
  */
-const COMPACT_ABOVE = 0.9;
-const COMPACT_TO = 0.8;
-const COMPACT_LEAST = 1 / 64;
+const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
+const QUOTA_COMPACT_TARGET_FRACTION = 0.8;
+const QUOTA_COMPACT_FRACTION_MIN = 1 / 64;
 
 /** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {
@@ -43,19 +43,19 @@ interface ProposedGrowth {
 export interface MemberDisks {
   readonly usedBytes: number | undefined;
   /** Peers that are out of space. */
-  readonly others: readonly string[];
+  readonly fullPeers: readonly string[];
   /** Reported to the other members while true. */
   isOverQuota: boolean;
 }
 
-export class Quota implements TurnPart {
+export class Quota implements PolledComponent {
   readonly #context: NodeContext;
   readonly #disks: MemberDisks;
   /**
-   * The quota that last rejected a write, while it is still exceeded. `room` is the bytes or keys
+   * The quota that last rejected a write, while it is still exceeded. `neededFree` is the bytes or keys
    * that must be free to clear it.
    */
-  #over: { readonly of: "quota" | "keys"; readonly room: number } | undefined;
+  #exceeded: { readonly of: "quota" | "keys"; readonly neededFree: number } | undefined;
   /**
    * Unapplied entries that this leader proposed in its term. Bounded by the leader's limit on
    * uncommitted bytes.
@@ -65,7 +65,7 @@ export class Quota implements TurnPart {
   #proposedKeys = 0;
   #term = 0;
   /** The last batch checked, whose cost is needed again when it is proposed. */
-  #judged: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
+  #lastChecked: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
   /** Log index of the last early compaction. */
   #compactionIndex = 0;
 
@@ -75,48 +75,48 @@ export class Quota implements TurnPart {
   }
 
   /** Why growth is currently rejected, or undefined. */
-  get refusal(): SpaceRefusal | undefined {
+  get rejection(): SpaceRejection | undefined {
     const { storage } = this.#context;
     const used = storage.full ? storage.diskBytes : this.#disks.usedBytes;
     if (used !== undefined) return { of: "disk", used, max: used };
-    return this.#over === undefined ? undefined : this.#overBy(this.#over.of);
+    return this.#exceeded === undefined ? undefined : this.#describeExcess(this.#exceeded.of);
   }
 
   /** Peers that are out of space. */
   get fullMembers(): readonly string[] {
-    return this.#disks.others;
+    return this.#disks.fullPeers;
   }
 
   /** Creates the error for a write that does not fit. */
   error(): EngineError {
-    const { of, used, max } = this.refusal ?? this.#overBy("quota");
-    return noSpace(of, used, max);
+    const { of, used, max } = this.rejection ?? this.#describeExcess("quota");
+    return noSpaceError(of, used, max);
   }
 
   /**
    * Returns which of a batch's commands do not fit. Very cheap while space is plentiful. May first
    * compact history to make space for the batch.
    */
-  shortOf(record: Uint8Array, commands: number): "none" | "some" | "all" {
+  checkSpace(record: Uint8Array, commands: number): "none" | "some" | "all" {
     const { state, options, storage, raft } = this.#context;
     const isDiskFull = storage.full || this.#disks.usedBytes !== undefined;
-    this.#judged = { record, cost: state.growthCost(record, commands) };
-    const { bytes: cost, keys: added } = this.#judged.cost;
+    this.#lastChecked = { record, cost: state.growthCost(record, commands) };
+    const { bytes: cost, keys: added } = this.#lastChecked.cost;
     const keys = state.keys + this.#proposedKeys + added;
-    if (keys <= options.keysMax && this.#over === undefined && !isDiskFull) {
+    if (keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) {
       if (this.#bytes + cost <= options.dataBytesMax) return "none";
       // A leader frees history for the write. Other members leave that to the leader.
       if (raft?.role === "leader") this.#compact(raft, cost);
       else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.dataBytesMax) return "none";
     }
-    const isOver = this.#bytes + cost > options.dataBytesMax;
-    if (!isOver && keys <= options.keysMax && this.#over === undefined && !isDiskFull) return "none";
-    const short = state.growth(record, commands);
-    if (short !== "none" && (isOver || keys > options.keysMax))
-      this.#over ??= isOver
-        ? { of: "quota", room: roomFor(cost, options.dataBytesMax) }
-        : { of: "keys", room: roomFor(added, options.keysMax) };
-    return short;
+    const exceedsBytes = this.#bytes + cost > options.dataBytesMax;
+    if (!exceedsBytes && keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) return "none";
+    const growth = state.growth(record, commands);
+    if (growth !== "none" && (exceedsBytes || keys > options.keysMax))
+      this.#exceeded ??= exceedsBytes
+        ? { of: "quota", neededFree: resumeThreshold(cost, options.dataBytesMax) }
+        : { of: "keys", neededFree: resumeThreshold(added, options.keysMax) };
+    return growth;
   }
 
   /**
@@ -124,19 +124,19 @@ export class Quota implements TurnPart {
    * state has no such rejections.
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
-    return this.#context.state.withoutGrowth(record, commands, this.refusal ?? this.#overBy("quota"));
+    return this.#context.state.withoutGrowth(record, commands, this.rejection ?? this.#describeExcess("quota"));
   }
 
   /** Records a batch that this leader has proposed. */
   onProposed(index: number, record: Uint8Array, commands: number): void {
-    const judged = this.#judged;
-    this.#judged = undefined;
-    const { bytes, keys } = judged?.record === record ? judged.cost : this.#context.state.growthCost(record, commands);
+    const checked = this.#lastChecked;
+    this.#lastChecked = undefined;
+    const { bytes, keys } = checked?.record === record ? checked.cost : this.#context.state.growthCost(record, commands);
     this.#add({ index, bytes, keys });
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.role !== "leader" && this.#over === undefined && this.#proposed.length === 0;
+    return raft.role !== "leader" && this.#exceeded === undefined && this.#proposed.length === 0;
   }
 
   deadline(): number {
@@ -146,28 +146,29 @@ export class Quota implements TurnPart {
   /** Runs after applying, so that applied entries no longer count as in flight. */
   poll(raft: Raft): void {
     const { state, options } = this.#context;
-    if (raft.role !== "leader") this.#forget();
-    else if (raft.term !== this.#term) this.#lead(raft);
-    this.#settle(state.appliedIndex);
-    const over = this.#over;
-    if (over !== undefined) {
+    if (raft.role !== "leader") this.#clearProposed();
+    else if (raft.term !== this.#term) this.#startTerm(raft);
+    this.#removeApplied(state.appliedIndex);
+    const exceeded = this.#exceeded;
+    if (exceeded !== undefined) {
       // The leader frees history when a write needs the space, so other members need not wait for
       // that.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#bytes : state.usedBytes - state.historyBytes;
       const [used, max] =
-        over.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
-      if (used + over.room < max) this.#over = undefined;
+        exceeded.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
+      if (used + exceeded.neededFree < max) this.#exceeded = undefined;
     }
-    this.#disks.isOverQuota = this.#over !== undefined;
-    const wanted = over?.of === "quota" ? over.room : 0;
-    if (raft.role === "leader" && this.#bytes + wanted > options.dataBytesMax * COMPACT_ABOVE) this.#compact(raft, wanted);
+    this.#disks.isOverQuota = this.#exceeded !== undefined;
+    const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
+    if (raft.role === "leader" && this.#bytes + neededBytes > options.dataBytesMax * QUOTA_COMPACT_ABOVE_FRACTION)
+      this.#compact(raft, neededBytes);
   }
 
   /** Whether history is unlimited, and so only compacted manually. */
   get #keepsHistory(): boolean {
     const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
-    const all = Number.MAX_SAFE_INTEGER;
-    return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === all && historyBytesMax === all;
+    const unlimited = Number.MAX_SAFE_INTEGER;
+    return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === unlimited && historyBytesMax === unlimited;
   }
 
   /** Logical bytes, including in-flight entries. */
@@ -176,14 +177,14 @@ export class Quota implements TurnPart {
   }
 
   /** Proposes a compaction. At most one is in flight. */
-  #compact(raft: Raft, extra: number): void {
+  #compact(raft: Raft, extraBytes: number): void {
     assert(raft.role === "leader", "only a leader compacts to free space");
     const { state, options, identity, bootId } = this.#context;
     const { dataBytesMax } = options;
     if (!raft.ready) return;
-    if (state.appliedIndex < this.#compactionIndex || state.historyBytes < dataBytesMax * COMPACT_LEAST) return;
-    const wanted = this.#bytes + extra - dataBytesMax * COMPACT_TO;
-    const batch = state.compaction(wanted);
+    if (state.appliedIndex < this.#compactionIndex || state.historyBytes < dataBytesMax * QUOTA_COMPACT_FRACTION_MIN) return;
+    const neededBytes = this.#bytes + extraBytes - dataBytesMax * QUOTA_COMPACT_TARGET_FRACTION;
+    const batch = state.compaction(neededBytes);
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
@@ -193,7 +194,7 @@ export class Quota implements TurnPart {
     this.#add({ index: entry.index, bytes: -batch.bytes, keys: 0 });
   }
 
-  #overBy(of: "quota" | "keys"): SpaceRefusal {
+  #describeExcess(of: "quota" | "keys"): SpaceRejection {
     const { state, options } = this.#context;
     return of === "keys"
       ? { of, used: state.keys, max: options.keysMax }
@@ -201,8 +202,8 @@ export class Quota implements TurnPart {
   }
 
   /** Entries left in this log by earlier terms may still be applied. */
-  #lead(raft: Raft): void {
-    this.#forget();
+  #startTerm(raft: Raft): void {
+    this.#clearProposed();
     this.#term = raft.term;
     this.#add({ index: raft.lastIndex, bytes: raft.unsettledBytes, keys: 0 });
   }
@@ -213,7 +214,7 @@ export class Quota implements TurnPart {
     this.#proposedKeys += proposed.keys;
   }
 
-  #settle(appliedIndex: number): void {
+  #removeApplied(appliedIndex: number): void {
     let applied = 0;
     while (applied < this.#proposed.length && this.#proposed[applied]!.index <= appliedIndex) {
       const { bytes, keys } = this.#proposed[applied++]!;
@@ -224,7 +225,7 @@ export class Quota implements TurnPart {
     assert(this.#proposed.length > 0 || this.#proposedKeys === 0, "only entries in flight count as proposed");
   }
 
-  #forget(): void {
+  #clearProposed(): void {
     if (this.#proposed.length === 0) return;
     this.#proposed = [];
     this.#proposedBytes = 0;
@@ -236,6 +237,6 @@ export class Quota implements TurnPart {
  * Returns how much must be free before growth is allowed again: enough for the rejected write, but
  * at most half the limit, since a single write may need more than that.
  */
-function roomFor(refused: number, max: number): number {
-  return Math.max(max * (1 - RESUME), Math.min(refused, max / 2));
+function resumeThreshold(rejectedAmount: number, max: number): number {
+  return Math.max(max * (1 - QUOTA_RESUME_FRACTION), Math.min(rejectedAmount, max / 2));
 }

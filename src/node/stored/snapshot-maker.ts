@@ -3,20 +3,20 @@
  * it starts, and is streamed to a new store in slices while writes continue. The preceding log is
  * then discarded, except for entries that a follower still needs.
  */
-import { ImageWriter } from "../../storage/image.ts";
+import { SnapshotStreamWriter } from "../../storage/image.ts";
 import type { SnapshotSource } from "../context/replicated-state.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
-import type { CopyLag } from "./copy-lag.ts";
+import type { CheckpointLag } from "./copy-lag.ts";
 
 /** Retry delay after a failed snapshot, for example on a full disk. */
-const RETRY_MS = 5_000;
+const SNAPSHOT_WRITE_RETRY_MS = 5_000;
 
-export interface SnapshotMakerOptions {
+export interface SnapshotterOptions {
   readonly storage: Storage;
   readonly logBytesMin: number;
-  readonly lag?: CopyLag | undefined;
+  readonly lag?: CheckpointLag | undefined;
   now(): number;
   /**
    * Returns the current state, between entries, and its log position. Returns undefined if no
@@ -33,15 +33,15 @@ export interface SnapshotMakerOptions {
   onDone(): void;
 }
 
-export class SnapshotMaker {
-  readonly #options: SnapshotMakerOptions;
+export class Snapshotter {
+  readonly #options: SnapshotterOptions;
   #running = false;
   #stopped = false;
   #lastBytes = 0;
   /** Earliest start of the next snapshot after a failure. */
   #notBefore = Number.NEGATIVE_INFINITY;
 
-  constructor(options: SnapshotMakerOptions) {
+  constructor(options: SnapshotterOptions) {
     this.#options = options;
   }
 
@@ -62,30 +62,30 @@ export class SnapshotMaker {
   poll(): void {
     if (this.#running || this.#stopped || this.#options.now() < this.#notBefore) return;
     if (this.#options.storage.logBytes <= this.logBytesMax) return;
-    const begun = this.#options.begin();
-    if (begun === undefined) return;
+    const snapshot = this.#options.begin();
+    if (snapshot === undefined) return;
     this.#running = true;
     this.#options.lag?.begin();
-    this.#make(begun).then(
-      () => this.#end(),
+    this.#write(snapshot).then(
+      () => this.#finish(),
       () => {
         // Storage reports its own failures. On a full disk, the snapshot is abandoned and the log
         // keeps growing.
-        this.#notBefore = this.#options.now() + RETRY_MS;
-        this.#end();
+        this.#notBefore = this.#options.now() + SNAPSHOT_WRITE_RETRY_MS;
+        this.#finish();
       },
     );
   }
 
-  #end(): void {
+  #finish(): void {
     this.#running = false;
     this.#options.lag?.end();
     this.#options.onDone();
   }
 
-  async #make({ meta, source }: { readonly meta: SnapshotMeta; readonly source: SnapshotSource }): Promise<void> {
+  async #write({ meta, source }: { readonly meta: SnapshotMeta; readonly source: SnapshotSource }): Promise<void> {
     const { storage } = this.#options;
-    const writer = new ImageWriter(storage, meta);
+    const writer = new SnapshotStreamWriter(storage, meta);
     try {
       await writer.writeAll(source, async () => {
         await this.#options.pause();

@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SnapshotPace } from "./snapshot-pace.ts";
+import { SnapshotThrottle } from "./snapshot-pace.ts";
 
 /** Returns the duration in seconds of a stream over a 250 MB/s connection. */
 function secondsFor(bytes: number, lastIndexAt: (now: number) => number): number {
-  const pace = new SnapshotPace();
+  const throttle = new SnapshotThrottle();
   let now = 0;
   for (let sent = 0; sent < bytes; now++) {
-    pace.advance(now, lastIndexAt(now), sent);
-    if (sent < pace.allowedBytes) sent += 250_000;
+    throttle.advance(now, lastIndexAt(now), sent);
+    if (sent < throttle.allowedBytes) sent += 250_000;
   }
   return now / 1_000;
 }

@@ -8,7 +8,7 @@
  * state replaces the old one once the log references that store.
  */
 import { assert } from "../../core/assert.ts";
-import type { StateRestoring } from "../context/replicated-state.ts";
+import type { StateRestorer } from "../context/replicated-state.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import {
@@ -20,11 +20,11 @@ import {
   type SnapshotAckFrame,
   type SnapshotBeginFrame,
 } from "../frames/peer-frames.ts";
-import { SnapshotPace } from "./snapshot-pace.ts";
+import { SnapshotThrottle } from "./snapshot-pace.ts";
 import type { StateStream } from "./state-stream.ts";
 
 /** Maximum number of unacknowledged bytes in flight. */
-const WINDOW_BYTES = 2 << 20;
+const SNAPSHOT_WINDOW_BYTES = 2 << 20;
 
 export interface SnapshotSenderOptions {
   readonly to: MemberId;
@@ -33,17 +33,17 @@ export interface SnapshotSenderOptions {
   readonly stream: StateStream;
   readonly stallMs: number;
   /** The sender aborts after this long without progress. */
-  readonly giveUpMs: number;
+  readonly abortAfterMs: number;
   send(lane: "urgent" | "snapshot", frame: readonly Uint8Array[]): boolean;
   onDone(installed: boolean): void;
 }
 
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
-  readonly #pace = new SnapshotPace();
+  readonly #throttle = new SnapshotThrottle();
   #sent = 0;
   #acked = 0;
-  #begun = false;
+  #started = false;
   /** Whether the empty end-of-stream chunk has been sent. */
   #endSent = false;
   #reading = false;
@@ -72,8 +72,8 @@ export class SnapshotSender {
    */
   poll(now: number, lastIndex = 0): number {
     if (this.#done) return Number.POSITIVE_INFINITY;
-    const { stallMs, giveUpMs, stream } = this.#options;
-    if (now - this.#progressAt > giveUpMs) {
+    const { stallMs, abortAfterMs, stream } = this.#options;
+    if (now - this.#progressAt > abortAfterMs) {
       this.stop(false);
       return Number.POSITIVE_INFINITY;
     }
@@ -82,18 +82,18 @@ export class SnapshotSender {
       this.#sent = this.#acked;
       this.#endSent = false;
       const { term, transfer } = this.#options;
-      this.#begun = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
+      this.#started = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
     }
-    const paceAt = this.#pace.advance(now, lastIndex, this.#sent);
+    const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sent);
     assert(this.#sent >= this.#acked, "acknowledged bytes are never sent again");
-    if (this.#begun) this.#pump();
-    return Math.min(this.#retryAt, paceAt);
+    if (this.#started) this.#pump();
+    return Math.min(this.#retryAt, throttledUntil);
   }
 
   #pump(): void {
     const { stream, transfer } = this.#options;
-    if (this.#reading || this.#endSent || this.#sent - this.#acked >= WINDOW_BYTES) return;
-    if (this.#sent >= this.#pace.allowedBytes) return;
+    if (this.#reading || this.#endSent || this.#sent - this.#acked >= SNAPSHOT_WINDOW_BYTES) return;
+    if (this.#sent >= this.#throttle.allowedBytes) return;
     this.#reading = true;
     const offset = this.#sent;
     stream.read(offset).then(
@@ -115,7 +115,7 @@ export class SnapshotSender {
   onAck(frame: Uint8Array, now: number): void {
     const ack = decodeSnapshotAck(frame);
     if (ack === undefined || ack.transfer !== this.#options.transfer || this.#done) return;
-    if (ack.outcome === "installed" || ack.outcome === "refused") return this.stop(ack.outcome === "installed");
+    if (ack.outcome === "installed" || ack.outcome === "rejected") return this.stop(ack.outcome === "installed");
     if (ack.outcome === "installing") {
       this.#progressAt = now;
       this.#retryAt = now + this.#options.stallMs;
@@ -141,14 +141,14 @@ export class SnapshotSender {
 }
 
 /** Persists an incoming snapshot. */
-export interface SnapshotSink<Restoring extends StateRestoring> {
+export interface SnapshotSink<Restorer extends StateRestorer> {
   /** Writes the next chunk of the stream. Calls must not overlap. */
   write(bytes: Uint8Array): Promise<void>;
   /**
    * Writes the restored state so that commit() can reference it. Called after the entire stream has
    * been received. `onProgress` is called after each slice.
    */
-  prepare?(restoring: Restoring, onProgress: () => void): Promise<void>;
+  prepare?(restorer: Restorer, onProgress: () => void): Promise<void>;
   /**
    * Makes the log reference the new state, from which recovery then starts. See StateStore.name()
    * for `resetLog`.
@@ -158,27 +158,27 @@ export interface SnapshotSink<Restoring extends StateRestoring> {
   abandon(): Promise<void>;
 }
 
-export interface SnapshotReceiverOptions<Restoring extends StateRestoring> {
+export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
   readonly from: MemberId;
   readonly begin: SnapshotBeginFrame;
-  readonly sink: SnapshotSink<Restoring>;
-  readonly restoring: Restoring;
+  readonly sink: SnapshotSink<Restorer>;
+  readonly restorer: Restorer;
   ack(frame: readonly Uint8Array[]): void;
   /**
    * Called once the snapshot is received and verified, just before the log references it. Returns
    * whether the log must also be reset, or undefined if the snapshot is no longer needed.
    */
   onComplete(): { readonly resetLog: boolean } | undefined;
-  onInstalled(meta: SnapshotMeta, resetLog: boolean, restoring: Restoring): void;
-  onGivenUp(reason: string): void;
+  onInstalled(meta: SnapshotMeta, resetLog: boolean, restorer: Restorer): void;
+  onAborted(reason: string): void;
 }
 
 /**
  * Receives one snapshot, ignoring out-of-order chunks. Its acknowledgments carry the byte count
  * from which the sender continues.
  */
-export class SnapshotReceiver<Restoring extends StateRestoring> {
-  readonly #options: SnapshotReceiverOptions<Restoring>;
+export class SnapshotReceiver<Restorer extends StateRestorer> {
+  readonly #options: SnapshotReceiverOptions<Restorer>;
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
   /** Offset of the next expected chunk. The bytes between #received and here are queued. */
@@ -191,7 +191,7 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
   /** True while the log is being switched to the new state, during which nothing may be appended. */
   installing = false;
 
-  constructor(options: SnapshotReceiverOptions<Restoring>) {
+  constructor(options: SnapshotReceiverOptions<Restorer>) {
     this.#options = options;
     this.#acknowledge("receiving");
   }
@@ -209,14 +209,14 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
   }
 
   /** Tells a sender that has restarted the transfer how much has arrived. */
-  onBeginAgain(): void {
+  onDuplicateBegin(): void {
     if (!this.#done) this.#acknowledge("receiving");
   }
 
   onChunk(frame: Uint8Array): void {
     const chunk = decodeSnapshotChunk(frame);
     if (chunk === undefined || chunk.transfer !== this.transfer || this.#done) return;
-    if (chunk.offset !== this.#expected || this.#hasEnd || this.#queuedBytes > WINDOW_BYTES) return;
+    if (chunk.offset !== this.#expected || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES) return;
     if (chunk.bytes.byteLength === 0) this.#hasEnd = true;
     else {
       this.#expected += chunk.bytes.byteLength;
@@ -224,17 +224,17 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
       this.#queuedBytes += chunk.bytes.byteLength;
       assert(this.#received + this.#queuedBytes === this.#expected, "each accepted byte is either queued or written");
     }
-    if (!this.#busy) this.#drain().catch((error: unknown) => this.giveUp(String(error)));
+    if (!this.#busy) this.#drain().catch((error: unknown) => this.abort(String(error)));
   }
 
   async #drain(): Promise<void> {
-    const { begin, restoring, sink } = this.#options;
+    const { begin, restorer, sink } = this.#options;
     this.#busy = true;
     for (;;) {
       const bytes = this.#queue.shift();
       if (bytes === undefined) break;
-      const wrong = restoring.write(bytes);
-      if (wrong !== undefined) return this.giveUp(wrong);
+      const problem = restorer.write(bytes);
+      if (problem !== undefined) return this.abort(problem);
       await sink.write(bytes);
       if (this.#done) return;
       this.#queuedBytes -= bytes.byteLength;
@@ -245,28 +245,28 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
       this.#busy = false;
       return;
     }
-    const wrong = restoring.finish(begin.meta);
-    if (wrong !== undefined) return this.giveUp(wrong);
-    await sink.prepare?.(restoring, () => this.#acknowledge("installing"));
+    const problem = restorer.finish(begin.meta);
+    if (problem !== undefined) return this.abort(problem);
+    await sink.prepare?.(restorer, () => this.#acknowledge("installing"));
     if (this.#done) return;
-    const wanted = this.#options.onComplete();
-    if (wanted === undefined) return this.giveUp("the snapshot is no longer needed");
+    const installOptions = this.#options.onComplete();
+    if (installOptions === undefined) return this.abort("the snapshot is no longer needed");
     this.installing = true;
-    await sink.commit(wanted);
+    await sink.commit(installOptions);
     if (this.#done) return;
     this.installing = false;
     this.#done = true;
-    this.#options.onInstalled(begin.meta, wanted.resetLog, restoring);
+    this.#options.onInstalled(begin.meta, installOptions.resetLog, restorer);
     this.#acknowledge("installed");
   }
 
-  giveUp(reason: string): void {
+  abort(reason: string): void {
     if (this.#done) return;
     this.#done = true;
     this.installing = false;
-    this.#acknowledge("refused");
+    this.#acknowledge("rejected");
     this.#options.sink.abandon().catch(() => {}); // A leftover file is removed the next time storage is opened.
-    this.#options.onGivenUp(reason);
+    this.#options.onAborted(reason);
   }
 
   #acknowledge(outcome: SnapshotAckFrame["outcome"]): void {

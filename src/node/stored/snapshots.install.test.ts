@@ -13,10 +13,10 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import { createMemoryStorage } from "../../storage/memory-storage.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { Hello, TransportEvents } from "../../transport/transport.ts";
-import type { Environment, NodeInside } from "../context/environment.ts";
-import { foundingMeta } from "../members/founding.ts";
+import type { Environment, NodeInternals } from "../context/environment.ts";
+import { createInitialBase } from "../members/founding.ts";
 import { Node } from "../node.ts";
-import { decodeFoundingQuestion, encodeFoundingAnswer } from "../frames/founding-frames.ts";
+import { decodeBootstrapRequest, encodeBootstrapResponse } from "../frames/founding-frames.ts";
 import { decodeSnapshotAck, encodeSnapshotBegin, encodeSnapshotChunk, FRAME_SNAPSHOT_ACK } from "../frames/peer-frames.ts";
 
 const bootstrap = { n1: "127.0.0.1:1", n2: "127.0.0.1:2", n3: "127.0.0.1:3" };
@@ -34,7 +34,7 @@ function entryAt(index: number): Entry {
 }
 
 /** Returns the leader's snapshot of the state after these entries. */
-function snapshotOf(entries: readonly Entry[]): Uint8Array {
+function snapshotBytes(entries: readonly Entry[]): Uint8Array {
   const kv = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), applied: { index: 1, term: 1, clockMs: 0 } });
   for (const entry of entries) {
     kv.begin(
@@ -50,9 +50,9 @@ function snapshotOf(entries: readonly Entry[]): Uint8Array {
     );
     while (!kv.step(1_000));
   }
-  const reading = readSnapshot(kv);
+  const serializer = readSnapshot(kv);
   const parts: Uint8Array[] = [];
-  for (let part = reading.read(1 << 20); part !== undefined; part = reading.read(1 << 20)) parts.push(part);
+  for (let part = serializer.read(1 << 20); part !== undefined; part = serializer.read(1 << 20)) parts.push(part);
   return Buffer.concat(parts);
 }
 
@@ -70,14 +70,14 @@ test("installing a snapshot while the log advances never moves the state backwar
   const sent: Uint8Array[] = [];
   let events!: TransportEvents;
   let hello!: () => Hello;
-  const foundingOf = (own: MemberRecord): SnapshotMeta =>
-    foundingMeta([
-      own,
-      { ...own, id: LEADER, incarnation: LEADER, name: "n1", peerAddress: bootstrap.n1 },
-      { ...own, id: OTHER, incarnation: OTHER, name: "n3", peerAddress: bootstrap.n3 },
+  const bootstrapMeta = (self: MemberRecord): SnapshotMeta =>
+    createInitialBase([
+      self,
+      { ...self, id: LEADER, incarnation: LEADER, name: "n1", peerAddress: bootstrap.n1 },
+      { ...self, id: OTHER, incarnation: OTHER, name: "n3", peerAddress: bootstrap.n3 },
     ]);
-  let founding!: SnapshotMeta;
-  let look!: () => NodeInside;
+  let initialMeta!: SnapshotMeta;
+  let inspect!: () => NodeInternals;
   let now = 1_000;
   const environment: Environment = {
     clock: {
@@ -88,9 +88,9 @@ test("installing a snapshot while the log advances never moves the state backwar
     },
     random: createNodeRandom(),
     openStorage: () => Promise.resolve(createMemoryStorage()),
-    createTransport: (own, given) => {
-      hello = own;
-      events = given;
+    createTransport: (getHello, transportEvents) => {
+      hello = getHello;
+      events = transportEvents;
       return Promise.resolve({
         setPeers: () => {},
         send: (_to: string, _lane: string, frame: readonly Uint8Array[]) => {
@@ -99,11 +99,12 @@ test("installing a snapshot while the log advances never moves the state backwar
         },
         // The coordinator has proposed the cluster, which becomes active as soon as this member
         // holds it.
-        ask: (_address, question) => {
-          const { member, holds } = decodeFoundingQuestion(question)!;
-          founding = foundingOf(member);
-          const answer = holds === CLUSTER ? ({ kind: "active" } as const) : ({ kind: "propose", founding } as const);
-          return Promise.resolve(encodeFoundingAnswer({ ...answer, clusterId: CLUSTER }));
+        sendRequest: (_address, request) => {
+          const { member, holds } = decodeBootstrapRequest(request)!;
+          initialMeta = bootstrapMeta(member);
+          const response =
+            holds === CLUSTER ? ({ kind: "active" } as const) : ({ kind: "propose", initialBase: initialMeta } as const);
+          return Promise.resolve(encodeBootstrapResponse({ ...response, clusterId: CLUSTER }));
         },
         flush: () => {},
         pendingBytes: () => 0,
@@ -111,7 +112,7 @@ test("installing a snapshot while the log advances never moves the state backwar
         close: () => Promise.resolve(),
       });
     },
-    observe: (given) => (look = given),
+    observe: (observer) => (inspect = observer),
   };
   const microtasks = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   const settle = async (): Promise<void> => {
@@ -131,7 +132,7 @@ test("installing a snapshot while the log advances never moves the state backwar
   const node = await Node.open(environment, options, () => {});
 
   await settle();
-  assert.ok(look().raft !== undefined, "founded");
+  assert.ok(inspect().raft !== undefined, "founded");
 
   const entries = Array.from({ length: 9 }, (_, i) => entryAt(i + 2));
   const append: Message = {
@@ -146,14 +147,14 @@ test("installing a snapshot while the log advances never moves the state backwar
   };
   receive(encodeRaftMessage(append));
   await settle();
-  assert.deepEqual([look().raft!.lastIndex, look().raft!.commitIndex], [10, 1]);
+  assert.deepEqual([inspect().raft!.lastIndex, inspect().raft!.commitIndex], [10, 1]);
 
-  const stream = snapshotOf(entries.slice(0, 4));
+  const stream = snapshotBytes(entries.slice(0, 4));
   receive(
     encodeSnapshotBegin({
       term: 2,
       transfer: 1,
-      meta: { ...founding, lastIncludedIndex: 5, lastIncludedTerm: 2, clockMs: 5 },
+      meta: { ...initialMeta, lastIncludedIndex: 5, lastIncludedTerm: 2, clockMs: 5 },
     }),
   );
   await settle();
@@ -162,7 +163,7 @@ test("installing a snapshot while the log advances never moves the state backwar
   let revision = 0;
   // This iteration receives the chunk. The work that it starts runs in microtasks.
   for (const run of deferred.splice(0)) run();
-  for (let turn = 0; turn < 50; turn++) {
+  for (let iteration = 0; iteration < 50; iteration++) {
     now++;
     // The message arrives before the microtasks run, so an iteration is pending when the snapshot
     // is in place.
@@ -170,11 +171,14 @@ test("installing a snapshot while the log advances never moves the state backwar
     await microtasks();
     for (const run of deferred.splice(0)) {
       run();
-      assert.ok(look().machine!.revision >= revision, `the state went from revision ${revision} to ${look().machine!.revision}`);
-      revision = look().machine!.revision;
+      assert.ok(
+        inspect().machine!.revision >= revision,
+        `the state went from revision ${revision} to ${inspect().machine!.revision}`,
+      );
+      revision = inspect().machine!.revision;
     }
   }
   assert.ok(sent.some((frame) => frame[0] === FRAME_SNAPSHOT_ACK && decodeSnapshotAck(frame)?.outcome === "installed"));
-  assert.equal(look().machine!.appliedIndex, 10);
+  assert.equal(inspect().machine!.appliedIndex, 10);
   node.kill();
 });

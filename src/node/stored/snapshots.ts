@@ -9,30 +9,30 @@
  *   the meantime.
  */
 import { assert } from "../../core/assert.ts";
-import { ImageWriter } from "../../storage/image.ts";
+import { SnapshotStreamWriter } from "../../storage/image.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { TurnPart } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-part.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
-import { CopyLag } from "./copy-lag.ts";
+import { CheckpointLag } from "./copy-lag.ts";
 import { LogRetention } from "./log-retention.ts";
-import { SnapshotMaker } from "./snapshot-maker.ts";
+import { Snapshotter } from "./snapshot-maker.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
-import type { SnapshotSource, StateRestoring } from "../context/replicated-state.ts";
+import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
-import { usesStore, type StoredSoFar } from "./stored-state.ts";
+import { usesStore, type StoreProgress } from "./stored-state.ts";
 
 /**
  * Maximum size of the log after a record store, in bytes. A restart reads all of it, although it
  * applies only the end.
  */
-const STORED_LOG_BYTES = 64 << 20;
+const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 /**
@@ -44,7 +44,7 @@ export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
 export interface SnapshotsOptions {
   readonly context: NodeContext;
   /** What the store held when it was read on open, if it holds records. */
-  readonly stored: StoredSoFar | undefined;
+  readonly stored: StoreProgress | undefined;
   /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
   hasFullDisk(id: MemberId): boolean;
   /** Returns whether a peer's data at this feature level must be dropped. */
@@ -55,27 +55,27 @@ export interface SnapshotsOptions {
    * Replaces the node's state with a snapshot from the leader, which is complete, durable and known
    * to Raft.
    */
-  install(restored: StateRestoring, meta: SnapshotMeta): void;
+  install(restored: StateRestorer, meta: SnapshotMeta): void;
 }
 
-export class Snapshots implements TurnPart {
+export class Snapshots implements PolledComponent {
   /** Undefined for a custom state machine, whose values are not in this node's memory. */
-  readonly lag: CopyLag | undefined;
+  readonly lag: CheckpointLag | undefined;
   readonly #context: NodeContext;
-  readonly #stored: StoredSoFar | undefined;
+  readonly #stored: StoreProgress | undefined;
   readonly #isBetweenEntries: () => boolean;
-  readonly #install: (restored: StateRestoring, meta: SnapshotMeta) => void;
+  readonly #install: (restored: StateRestorer, meta: SnapshotMeta) => void;
   readonly #hasFullDisk: (id: MemberId) => boolean;
   readonly #isTooNew: SnapshotsOptions["isTooNew"];
   /** Members that need a snapshot but are not being offered one yet. */
   readonly #waiting = new Set<MemberId>();
   /** Members that rejected the last snapshot, and when to offer the next. */
-  readonly #refused = new Map<MemberId, { readonly pauseMs: number; readonly until: number }>();
+  readonly #backoffs = new Map<MemberId, { readonly backoffMs: number; readonly until: number }>();
   /** Once started, a node has either a maker or a writer. */
-  #maker: SnapshotMaker | undefined;
+  #snapshotter: Snapshotter | undefined;
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();
-  #receiver: SnapshotReceiver<StateRestoring> | undefined;
+  #receiver: SnapshotReceiver<StateRestorer> | undefined;
   readonly #retention: LogRetention;
   #nextTransfer = 1;
   /** The latest time for polling the senders again. */
@@ -89,7 +89,7 @@ export class Snapshots implements TurnPart {
     this.lag =
       state.kv === undefined
         ? undefined
-        : new CopyLag({
+        : new CheckpointLag({
             storage,
             proposedBytesMax: options.storeLagBytesMax,
             appliedBytesMax: options.storeLagBytesMax + 2 * options.logMemoryBytesMax,
@@ -102,14 +102,14 @@ export class Snapshots implements TurnPart {
 
   /** Called once Raft has started. The log starts after `baseIndex`. */
   start(raft: Raft, baseIndex: number): void {
-    assert(this.#maker === undefined && this.#writer === undefined, "snapshots are started once");
+    assert(this.#snapshotter === undefined && this.#writer === undefined, "snapshots are started once");
     const { state, storage, options, environment, wake } = this.#context;
     const { kv } = state;
     if (kv !== undefined && usesStore(options)) {
       this.#writer = this.#createWriter(kv, this.#stored);
       return;
     }
-    this.#maker = new SnapshotMaker({
+    this.#snapshotter = new Snapshotter({
       storage,
       logBytesMin: options.snapshotLogBytesMin,
       lag: this.lag,
@@ -118,13 +118,14 @@ export class Snapshots implements TurnPart {
         const { appliedIndex } = state;
         // The log stays large if its tail cannot be applied. Repeating the same snapshot would not
         // shrink it, and would block installing one from the leader.
-        const namedIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
-        if (appliedIndex <= namedIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined) return undefined;
+        const checkpointIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
+        if (appliedIndex <= checkpointIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined)
+          return undefined;
         const meta = this.#meta();
         // A node without a directory always starts empty, and followers get key-value data from the
         // live state, so its snapshot serves only to compact the log.
-        const isRead = kv === undefined || options.directory !== undefined;
-        const source = meta === undefined ? undefined : isRead ? state.snapshot() : NO_CONTENT;
+        const needsContent = kv === undefined || options.directory !== undefined;
+        const source = meta === undefined ? undefined : needsContent ? state.snapshot() : NO_CONTENT;
         return meta === undefined || source === undefined ? undefined : { meta, source };
       },
       isPersisted: (index) => raft.persistedIndex >= index,
@@ -135,17 +136,17 @@ export class Snapshots implements TurnPart {
     });
   }
 
-  #createWriter(kv: KvMachine, stored: StoredSoFar | undefined): StoreWriter {
+  #createWriter(kv: KvMachine, stored: StoreProgress | undefined): StoreWriter {
     const { storage, options, wake, fail } = this.#context;
     return new StoreWriter({
       storage,
       kv,
       stored,
-      logBytesMin: Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES),
+      logBytesMin: Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX),
       lag: this.lag,
       meta: () => this.#meta(),
       isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,
-      onNamed: async ({ lastIncludedIndex }) => {
+      onCheckpoint: async ({ lastIncludedIndex }) => {
         await storage.discard(this.#discardable(lastIncludedIndex));
         this.#onDiscarded();
       },
@@ -176,17 +177,20 @@ export class Snapshots implements TurnPart {
   #discardable(index: number): number {
     const { raft, state, options } = this.#context;
     if (raft === undefined) return 0;
-    const bytes = this.#maker?.logBytesMax ?? Math.max(Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES), state.usedBytes);
-    const followers = raft.role === "leader" ? raft.progress().filter((one) => one.active && one.state !== "snapshot") : [];
-    const sent = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
-    return Math.min(this.#retention.discardable(index, followers, bytes), ...sent);
+    const bytes =
+      this.#snapshotter?.logBytesMax ??
+      Math.max(Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
+    const followers =
+      raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
+    const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
+    return Math.min(this.#retention.discardable(index, followers, bytes), ...inFlightIndexes);
   }
 
   #onDiscarded(): void {
-    const { storage, later } = this.#context;
+    const { storage, defer } = this.#context;
     // Storage may be ahead of Raft: during a snapshot install, the on-disk log may start after this
     // node's commit index.
-    later(() => {
+    defer(() => {
       const { raft } = this.#context;
       raft?.onDiscarded(Math.min(storage.firstIndex - 1, raft.commitIndex));
     });
@@ -198,10 +202,10 @@ export class Snapshots implements TurnPart {
   }
 
   stop(): void {
-    this.#maker?.stop();
+    this.#snapshotter?.stop();
     this.#writer?.stop();
     this.#stopSending();
-    this.#receiver?.giveUp("the node is stopping");
+    this.#receiver?.abort("the node is stopping");
   }
   isIdle(): boolean {
     return false;
@@ -220,29 +224,32 @@ export class Snapshots implements TurnPart {
         this.#waiting.delete(id);
         // Makes Raft request a snapshot again.
         raft.onSnapshotSent(id, undefined);
-      } else this.#sendAt = Math.min(this.#sendAt, Math.max(now + 1, this.#refused.get(id)?.until ?? Number.POSITIVE_INFINITY));
+      } else this.#sendAt = Math.min(this.#sendAt, Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY));
     }
-    if (this.#isBetweenEntries()) this.#make();
+    if (this.#isBetweenEntries()) this.#maintain();
   }
 
   /** Runs the state's memory maintenance and persists its changes. */
-  #make(): void {
-    assert((this.#maker === undefined) !== (this.#writer === undefined), "a node has either a snapshot maker or a store writer");
+  #maintain(): void {
+    assert(
+      (this.#snapshotter === undefined) !== (this.#writer === undefined),
+      "a node has either a snapshot maker or a store writer",
+    );
     if (!this.#context.state.maintain()) this.#context.wake();
-    this.#dropReceiver();
-    this.#maker?.poll();
+    this.#abortStaleReceiver();
+    this.#snapshotter?.poll();
     if (this.#receiver === undefined) this.#writer?.poll();
   }
 
   /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */
-  get isFreeing(): boolean {
-    return this.#writer?.isFreeing === true;
+  get isReclaiming(): boolean {
+    return this.#writer?.isReclaiming === true;
   }
 
   /** Reclaims files on a full disk if a large share of them is no longer needed by the state. */
-  freeDisk(): void {
+  reclaimDisk(): void {
     const { storage, state } = this.#context;
-    if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.free()) return;
+    if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.reclaim()) return;
     // Followers may have caught up since the log was last discarded, so more of it may go now.
     storage.discard(this.#discardable(state.appliedIndex)).then(
       () => this.#onDiscarded(),
@@ -253,7 +260,7 @@ export class Snapshots implements TurnPart {
   #stopSending(): void {
     // This runs in every follower iteration, and clear() allocates even when empty.
     if (this.#waiting.size > 0) this.#waiting.clear();
-    if (this.#refused.size > 0) this.#refused.clear();
+    if (this.#backoffs.size > 0) this.#backoffs.clear();
     for (const sender of this.#senders.values()) sender.stop(false);
   }
 
@@ -263,9 +270,9 @@ export class Snapshots implements TurnPart {
       this.#waiting.add(to);
       return;
     }
-    const { options, send, later } = this.#context;
-    const isRight = this.#context.identity.hasWrongData !== true;
-    const meta = isRight && this.#isBetweenEntries() ? this.#meta() : undefined;
+    const { options, send, defer } = this.#context;
+    const isConsistent = this.#context.identity.isDiverged !== true;
+    const meta = isConsistent && this.#isBetweenEntries() ? this.#meta() : undefined;
     const source = meta === undefined ? undefined : this.#context.state.snapshot();
     if (meta === undefined || source === undefined) {
       raft.onSnapshotSent(to, undefined);
@@ -279,13 +286,13 @@ export class Snapshots implements TurnPart {
         transfer: this.#nextTransfer++,
         stream: new StateStream({ meta, source, pause: this.#pause }),
         stallMs: electionTimeoutMs,
-        giveUpMs: electionTimeoutMs * 10,
+        abortAfterMs: electionTimeoutMs * 10,
         send: (lane, frame) => send(to, lane, frame),
         onDone: (installed) => {
           this.#senders.delete(to);
-          this.#noteOutcome(to, installed);
+          this.#recordOutcome(to, installed);
           if (installed) this.#retention.onInstalled(to, meta.lastIncludedIndex);
-          later(() =>
+          defer(() =>
             this.#context.raft?.onSnapshotSent(to, installed ? { lastIncludedIndex: meta.lastIncludedIndex } : undefined),
           );
         },
@@ -296,20 +303,20 @@ export class Snapshots implements TurnPart {
   }
 
   #mustWait(id: MemberId, now: number): boolean {
-    return this.#hasFullDisk(id) || (this.#refused.get(id)?.until ?? 0) > now;
+    return this.#hasFullDisk(id) || (this.#backoffs.get(id)?.until ?? 0) > now;
   }
 
   /**
    * A member without disk space for a snapshot rejects each one after receiving it, so back off
    * exponentially, up to ten election timeouts.
    */
-  #noteOutcome(to: MemberId, installed: boolean): void {
-    const before = this.#refused.get(to);
-    this.#refused.delete(to);
+  #recordOutcome(to: MemberId, installed: boolean): void {
+    const previous = this.#backoffs.get(to);
+    this.#backoffs.delete(to);
     if (installed || this.#context.raft?.role !== "leader") return;
     const { electionTimeoutMs } = this.#context.options;
-    const pauseMs = nextBackoff(before?.pauseMs ?? 0, electionTimeoutMs, 10 * electionTimeoutMs);
-    this.#refused.set(to, { pauseMs, until: this.#context.environment.clock.now() + pauseMs });
+    const backoffMs = nextBackoff(previous?.backoffMs ?? 0, electionTimeoutMs, 10 * electionTimeoutMs);
+    this.#backoffs.set(to, { backoffMs, until: this.#context.environment.clock.now() + backoffMs });
   }
 
   onAck(from: MemberId, frame: Uint8Array, now: number): void {
@@ -318,59 +325,59 @@ export class Snapshots implements TurnPart {
   onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const begin = decodeSnapshotBegin(frame);
     if (begin === undefined || this.#isTooNew(from, begin.meta.configuration.featureLevel)) return;
-    const { identity, state, storage, send, later } = this.#context;
+    const { identity, state, storage, send, defer } = this.#context;
     raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
-    const wanted =
+    const isExpected =
       raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex &&
       raft.leader === from &&
       raft.term === begin.term;
     const current = this.#receiver;
-    if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onBeginAgain();
+    if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onDuplicateBegin();
     // The leader resends this message, so the node can wait until there is space.
-    if (current?.installing === true || !wanted || !state.isReady || storage.full) return;
-    current?.giveUp("superseded by another transfer");
+    if (current?.installing === true || !isExpected || !state.isReady || storage.full) return;
+    current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
-    const report = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
-    report("receiving snapshot");
+    const log = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
+    log("receiving snapshot");
     const sink = this.#createSink(begin.meta);
-    const receiver: SnapshotReceiver<StateRestoring> = new SnapshotReceiver({
+    const receiver: SnapshotReceiver<StateRestorer> = new SnapshotReceiver({
       from,
       begin,
       sink,
-      restoring: state.beginRestoring(begin.meta),
-      ack: (answer) => send(from, "urgent", answer),
-      onComplete: () => (this.#maker?.running === true ? undefined : this.#context.raft?.beginSnapshotInstall(begin.meta)),
-      onInstalled: (meta, resetLog, restoring) => {
+      restorer: state.beginRestore(begin.meta),
+      ack: (frame) => send(from, "urgent", frame),
+      onComplete: () => (this.#snapshotter?.running === true ? undefined : this.#context.raft?.beginSnapshotInstall(begin.meta)),
+      onInstalled: (meta, resetLog, restorer) => {
         // Both changes must happen in the same iteration. If the commit index advanced first, an
         // iteration in between would apply entries to the old state, and callers would see them
         // roll back when the new state, which lacks them, replaces it.
-        later(() => {
+        defer(() => {
           if (this.#receiver === receiver) this.#receiver = undefined;
           assert(this.#context.raft !== undefined, "a stopped node installs no snapshot");
           this.#context.raft.onSnapshotInstalled(meta, resetLog);
-          this.#install(restoring, meta);
-          if (sink instanceof StoreSink) this.#goOnIn(sink);
-          report("installed snapshot");
+          this.#install(restorer, meta);
+          if (sink instanceof StoreSink) this.#switchToStore(sink);
+          log("installed snapshot");
         });
       },
-      onGivenUp: () => {
-        report("aborted snapshot transfer");
-        this.#context.raft?.abandonSnapshotInstall();
+      onAborted: () => {
+        log("aborted snapshot transfer");
+        this.#context.raft?.abortSnapshotInstall();
         if (this.#receiver === receiver) this.#receiver = undefined;
       },
     });
     this.#receiver = receiver;
   }
 
-  #createSink(meta: SnapshotMeta): StoreSink | ImageWriter {
+  #createSink(meta: SnapshotMeta): StoreSink | SnapshotStreamWriter {
     const { storage } = this.#context;
     const writer = this.#writer;
-    if (writer === undefined) return new ImageWriter(storage, meta);
+    if (writer === undefined) return new SnapshotStreamWriter(storage, meta);
     return new StoreSink({ storage, meta, settled: () => writer.settled(), pause: this.#pause });
   }
 
   /** Continues writing to the new store, which the log now references and which holds the node's state. */
-  #goOnIn(sink: StoreSink): void {
+  #switchToStore(sink: StoreSink): void {
     this.#writer?.stop();
     this.#writer = this.#createWriter(this.#context.state.kv!, sink.stored);
   }
@@ -383,10 +390,10 @@ export class Snapshots implements TurnPart {
    * Aborts a transfer if the log has passed its snapshot or Raft no longer expects it, because a
    * transfer blocks this node's own snapshots.
    */
-  #dropReceiver(): void {
+  #abortStaleReceiver(): void {
     const receiver = this.#receiver;
     if (receiver === undefined || receiver.installing) return;
     if (this.#context.raft?.pendingSnapshot?.lastIncludedIndex !== receiver.meta.lastIncludedIndex)
-      receiver.giveUp("no longer needed");
+      receiver.abort("no longer needed");
   }
 }

@@ -13,15 +13,15 @@ export class StateStream {
   readonly #source: SnapshotSource;
   readonly #pause: () => Promise<void>;
   /** Unacknowledged slices, in order. A final empty slice marks the end. */
-  readonly #kept: { readonly offset: number; readonly bytes: Uint8Array }[] = [];
+  readonly #unacked: { readonly offset: number; readonly bytes: Uint8Array }[] = [];
   /** Offset of the source's next slice. */
   #end = 0;
   #released = false;
 
-  constructor(made: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; pause(): Promise<void> }) {
-    this.meta = made.meta;
-    this.#source = made.source;
-    this.#pause = () => made.pause();
+  constructor(options: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; pause(): Promise<void> }) {
+    this.meta = options.meta;
+    this.#source = options.source;
+    this.#pause = () => options.pause();
   }
 
   /**
@@ -29,8 +29,8 @@ export class StateStream {
    * the last one. An empty slice marks the end. Calls must not overlap.
    */
   async read(offset: number): Promise<Uint8Array> {
-    const kept = this.#kept.find((slice) => slice.offset === offset);
-    if (kept !== undefined) return kept.bytes;
+    const buffered = this.#unacked.find((slice) => slice.offset === offset);
+    if (buffered !== undefined) return buffered.bytes;
     if (offset !== this.#end) {
       throw new EngineError("INTERNAL", "snapshot stream read at an invalid offset", {
         invariant: "a snapshot stream must be read sequentially",
@@ -42,22 +42,22 @@ export class StateStream {
       if (bytes !== undefined) await this.#pause();
       if (bytes?.byteLength === 0) continue;
       const slice = bytes ?? new Uint8Array(0);
-      this.#kept.push({ offset, bytes: slice });
+      this.#unacked.push({ offset, bytes: slice });
       this.#end = offset + slice.byteLength;
       return slice;
     }
   }
 
   onAcked(offset: number): void {
-    const kept = this.#kept;
-    while (kept.length > 0 && kept[0]!.bytes.byteLength > 0 && kept[0]!.offset + kept[0]!.bytes.byteLength <= offset)
-      kept.shift();
+    const unacked = this.#unacked;
+    while (unacked.length > 0 && unacked[0]!.bytes.byteLength > 0 && unacked[0]!.offset + unacked[0]!.bytes.byteLength <= offset)
+      unacked.shift();
   }
 
   release(): void {
     if (this.#released) return;
     this.#released = true;
-    this.#kept.length = 0;
+    this.#unacked.length = 0;
     this.#source.cancel();
   }
 }

@@ -6,11 +6,11 @@
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { StateStore, Storage } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
-import { MachineRestoring } from "./node-machine.ts";
+import { MachineRestorer } from "./node-machine.ts";
 import type { SnapshotSink } from "./snapshot-transfer.ts";
-import type { StateRestoring } from "../context/replicated-state.ts";
+import type { StateRestorer } from "../context/replicated-state.ts";
 import { StoreWriter } from "./store-writer.ts";
-import type { StoredSoFar } from "./stored-state.ts";
+import type { StoreProgress } from "./stored-state.ts";
 
 export interface StoreSinkOptions {
   readonly storage: Storage;
@@ -20,37 +20,37 @@ export interface StoreSinkOptions {
   pause(): Promise<void>;
 }
 
-export class StoreSink implements SnapshotSink<StateRestoring> {
+export class StoreSink implements SnapshotSink<StateRestorer> {
   readonly #options: StoreSinkOptions;
   #writer: StoreWriter | undefined;
   #store: StateStore | undefined;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(options: StoreSinkOptions) {
     this.#options = options;
   }
 
   /** What the new store holds. Undefined before prepare(). */
-  get stored(): StoredSoFar | undefined {
+  get stored(): StoreProgress | undefined {
     return this.#writer?.stored;
   }
 
   /** Discards the stream, since prepare() writes the state that was built from it. */
   write(): Promise<void> {
-    return this.#isOver ? Promise.reject(new Error("the snapshot was aborted")) : Promise.resolve();
+    return this.#isFinished ? Promise.reject(new Error("the snapshot was aborted")) : Promise.resolve();
   }
 
-  async prepare(restoring: StateRestoring, onProgress: () => void): Promise<void> {
-    assert(restoring instanceof MachineRestoring, "a record store can hold only key-value data");
+  async prepare(restorer: StateRestorer, onProgress: () => void): Promise<void> {
+    assert(restorer instanceof MachineRestorer, "a record store can hold only key-value data");
     const { storage, meta, pause } = this.#options;
     this.#writer = new StoreWriter({
       storage,
-      kv: restoring.machine.kv,
+      kv: restorer.machine.kv,
       stored: undefined,
       logBytesMin: Number.POSITIVE_INFINITY,
       meta: () => meta,
       isPersisted: () => true,
-      onNamed: () => Promise.resolve(),
+      onCheckpoint: () => Promise.resolve(),
       pause: () => {
         onProgress();
         return pause();
@@ -60,19 +60,19 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
     });
     const store = await this.#writer.writeAll();
     this.#store = store;
-    if (this.#isOver) await store.abandon();
+    if (this.#isFinished) await store.abandon();
     await this.#options.settled();
   }
 
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
     assert(this.#store !== undefined, "prepare() must precede commit()");
-    await this.#store.name(options);
-    this.#isOver = true;
+    await this.#store.activate(options);
+    this.#isFinished = true;
   }
 
   async abandon(): Promise<void> {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isFinished) return;
+    this.#isFinished = true;
     this.#writer?.stop();
     await this.#store?.abandon();
   }

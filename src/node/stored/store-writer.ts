@@ -33,40 +33,40 @@ import { NUMBER_KEY_LENGTH, numberKey, writeNumberKey } from "../../storage/reco
 import { PAGE_TAG } from "../../storage/image.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
 import type { StateStore, Storage } from "../../storage/storage.ts";
-import { STORE_PAGE_BYTES, RECORD_TAG, type StoredSoFar } from "./stored-state.ts";
-import type { CopyLag } from "./copy-lag.ts";
-import { PlacesInRevision } from "./places-in-revision.ts";
+import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state.ts";
+import type { CheckpointLag } from "./copy-lag.ts";
+import { SubRevisions } from "./places-in-revision.ts";
 
 /**
- * A batch starts once the log has grown by BATCH_LOG_BYTES since the last one, or by a sixteenth of
+ * A batch starts once the log has grown by STORE_BATCH_LOG_BYTES since the last one, or by a sixteenth of
  * `logBytesMin` if that is less.
  */
-const BATCH_LOG_BYTES = 4 << 20;
-const BATCHES_BEHIND_LOG = 16;
+const STORE_BATCH_LOG_BYTES = 4 << 20;
+const STORE_BATCHES_PER_CHECKPOINT = 16;
 /**
  * Every batch reads the entire preamble, so a batch starts only after the log has grown by four
  * times the preamble's size.
  */
-const PREAMBLE_COST = 4;
-const PREAMBLE_SLICE_BYTES = 256 << 10;
+const STORE_PREAMBLE_COST_FACTOR = 4;
+const STORE_PREAMBLE_SLICE_BYTES = 256 << 10;
 /** Records examined per iteration, whether or not they are written. */
-const RECORDS_A_TURN = 4_096;
-const PAGES_A_TURN = 64;
+const STORE_ITERATION_RECORDS_MAX = 4_096;
+const STORE_ITERATION_PAGES_MAX = 64;
 
 export interface StoreWriterOptions {
   readonly storage: Storage;
   readonly kv: KvMachine;
   /** What the store already holds. If undefined, the entire state is written to a new store. */
-  readonly stored: StoredSoFar | undefined;
+  readonly stored: StoreProgress | undefined;
   /** Bytes of log after the last referenced state at which the next one is referenced. */
   readonly logBytesMin: number;
-  readonly lag?: CopyLag | undefined;
+  readonly lag?: CheckpointLag | undefined;
   /** Describes the last applied entry, or returns undefined if it is currently unknown. */
   meta(): SnapshotMeta | undefined;
   /** Returns whether the log is durable locally through this index. */
   isPersisted(index: number): boolean;
   /** Called once the log references the store. The log before this entry may be discarded. */
-  onNamed(meta: SnapshotMeta): Promise<void>;
+  onCheckpoint(meta: SnapshotMeta): Promise<void>;
   /** Yields to the node's other work for one iteration. */
   pause(): Promise<void>;
   /** Called when a batch completes or is abandoned. */
@@ -89,7 +89,7 @@ export class StoreWriter {
   readonly #options: StoreWriterOptions;
   /** Reused to assemble every batch. */
   readonly #parts = new PartWriter();
-  #stored: StoredSoFar | undefined;
+  #stored: StoreProgress | undefined;
   #target: StoreTarget | undefined;
   #running: Promise<void> | undefined;
   #stopped = false;
@@ -104,7 +104,7 @@ export class StoreWriter {
    * Set while reclaiming space on a full disk. Once this index is applied, the state is stored and
    * referenced, so that the earlier log can be discarded.
    */
-  #freesFrom: number | undefined;
+  #reclaimIndex: number | undefined;
 
   constructor(options: StoreWriterOptions) {
     this.#options = options;
@@ -112,7 +112,7 @@ export class StoreWriter {
   }
 
   /** What has been written so far. Undefined until the first batch completes. */
-  get stored(): StoredSoFar | undefined {
+  get stored(): StoreProgress | undefined {
     return this.#stored;
   }
 
@@ -128,12 +128,12 @@ export class StoreWriter {
   /** Starts no further batches. A running batch stops after its current slice. */
   stop(): void {
     this.#stopped = true;
-    this.#forget();
+    this.#releaseTarget();
     if (this.#running === undefined) this.#stored?.pin.release();
   }
 
-  get isFreeing(): boolean {
-    return this.#freesFrom !== undefined;
+  get isReclaiming(): boolean {
+    return this.#reclaimIndex !== undefined;
   }
 
   /**
@@ -142,17 +142,17 @@ export class StoreWriter {
    * discarded. Returns false if there is too little to reclaim or a batch is in progress. Does not
    * retry if the batch itself runs out of space.
    */
-  free(): boolean {
+  reclaim(): boolean {
     const { kv, storage, onDone } = this.#options;
     const stored = this.#stored;
-    if (this.#stopped || this.isFreeing || this.#running !== undefined || this.#target !== undefined || stored === undefined)
+    if (this.#stopped || this.isReclaiming || this.#running !== undefined || this.#target !== undefined || stored === undefined)
       return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
     if (kv.compactRevision <= stored.compactRevision || 2 * kv.usedBytes > fileBytes) return false;
-    this.#freesFrom = Number.POSITIVE_INFINITY;
-    storage.giveRoom().then(
+    this.#reclaimIndex = Number.POSITIVE_INFINITY;
+    storage.releaseReserveAndRoll().then(
       () => {
-        this.#freesFrom = storage.lastIndex;
+        this.#reclaimIndex = storage.lastIndex;
         onDone();
       },
       () => {}, // Storage reports its own failures.
@@ -163,7 +163,7 @@ export class StoreWriter {
   /** Called once per iteration, between entries. */
   poll(): void {
     if (this.#stopped || this.#running !== undefined) return;
-    this.#target ??= this.#isDue() ? this.#begin() : undefined;
+    this.#target ??= this.#isDue() ? this.#createTarget() : undefined;
     const target = this.#target;
     if (target === undefined || !this.#options.isPersisted(target.meta.lastIncludedIndex)) return;
     this.#run(target);
@@ -174,7 +174,7 @@ export class StoreWriter {
    * store is complete, or rejects if it cannot be written.
    */
   async writeAll(): Promise<StateStore> {
-    const target = this.#begin();
+    const target = this.#createTarget();
     if (target === undefined)
       throw new EngineError("INTERNAL", "the state's last log entry is unknown", {
         invariant: "a stored state's last log entry must be known",
@@ -183,24 +183,24 @@ export class StoreWriter {
     try {
       return await this.#write(target);
     } finally {
-      this.#forget();
+      this.#releaseTarget();
     }
   }
 
   #isDue(): boolean {
     const { storage, logBytesMin, kv } = this.#options;
-    if (this.#freesFrom !== undefined) return kv.appliedIndex >= this.#freesFrom;
+    if (this.#reclaimIndex !== undefined) return kv.appliedIndex >= this.#reclaimIndex;
     if (this.#stored === undefined) return storage.logBytes >= this.#retryAt;
     const { logBytes } = storage;
     if (logBytes < this.#retryAt) return false;
-    const least = Math.max(
-      Math.min(BATCH_LOG_BYTES, logBytesMin / BATCHES_BEHIND_LOG),
-      PREAMBLE_COST * this.#stored.preamble.length,
+    const thresholdBytes = Math.max(
+      Math.min(STORE_BATCH_LOG_BYTES, logBytesMin / STORE_BATCHES_PER_CHECKPOINT),
+      STORE_PREAMBLE_COST_FACTOR * this.#stored.preamble.length,
     );
-    return logBytes - this.#batchedAt > least;
+    return logBytes - this.#batchedAt > thresholdBytes;
   }
 
-  #begin(): StoreTarget | undefined {
+  #createTarget(): StoreTarget | undefined {
     const { kv, storage } = this.#options;
     const meta = this.#options.meta();
     if (meta === undefined || meta.lastIncludedIndex === this.#stored?.appliedIndex) return undefined;
@@ -220,12 +220,12 @@ export class StoreWriter {
     assert(this.#running === undefined, "one batch is written at a time");
     const wasNew = this.#stored === undefined;
     this.#running = this.#write(target)
-      .then((store) => this.#name(store, target.meta, wasNew))
+      .then((store) => this.#checkpoint(store, target.meta, wasNew))
       .catch((error: unknown) => this.#onError(asEngineError(error)))
       .finally(() => {
         this.#running = undefined;
-        this.#freesFrom = undefined;
-        this.#forget();
+        this.#reclaimIndex = undefined;
+        this.#releaseTarget();
         if (this.#stopped) this.#stored?.pin.release();
         this.#options.onDone();
       });
@@ -235,11 +235,11 @@ export class StoreWriter {
     if (this.#stopped) return;
     // Storage reports its own failures.
     if (EngineError.is(error, "NO_SPACE"))
-      this.#retryAt = this.#options.storage.logBytes + Math.min(BATCH_LOG_BYTES, this.#options.logBytesMin);
+      this.#retryAt = this.#options.storage.logBytes + Math.min(STORE_BATCH_LOG_BYTES, this.#options.logBytesMin);
     else this.#options.onFailed(error);
   }
 
-  #forget(): void {
+  #releaseTarget(): void {
     const target = this.#target;
     this.#target = undefined;
     if (target === undefined) return;
@@ -248,11 +248,11 @@ export class StoreWriter {
     if (this.#stored?.pin !== target.pin) target.pin.release();
   }
 
-  async #name(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
+  async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
     const { storage, logBytesMin } = this.#options;
-    if (this.#stopped || !(isNew || this.isFreeing || storage.logBytes > logBytesMin)) return;
+    if (this.#stopped || !(isNew || this.isReclaiming || storage.logBytes > logBytesMin)) return;
     try {
-      await store.name({ resetLog: false });
+      await store.activate({ resetLog: false });
     } catch (error) {
       // A new store's contents may not be durable, so the next batch starts another store.
       if (isNew) {
@@ -263,51 +263,55 @@ export class StoreWriter {
     }
     // logBytes now counts from the referenced state.
     this.#batchedAt = 0;
-    if (!this.#stopped) await this.#options.onNamed(meta);
+    if (!this.#stopped) await this.#options.onCheckpoint(meta);
   }
 
   /** Resolves when the batch is complete. */
   async #write(target: StoreTarget): Promise<StateStore> {
     const { kv, storage } = this.#options;
     const { meta, endEvent, revision, compactRevision, pin } = target;
-    const before = this.#stored;
+    const previous = this.#stored;
     assert(compactRevision <= revision, "history is not compacted beyond the current revision");
-    assert(revision >= (before?.revision ?? 0), "a store's revision never decreases");
-    assert(endEvent >= (before?.endEvent ?? 0), "a batch continues after the events that are already stored");
-    const store = before?.store ?? (await storage.createStore());
+    assert(revision >= (previous?.revision ?? 0), "a store's revision never decreases");
+    assert(endEvent >= (previous?.endEvent ?? 0), "a batch continues after the events that are already stored");
+    const store = previous?.store ?? (await storage.createStore());
     try {
       this.#parts.clear();
-      const batch = new Batch(kv.table, before?.places, this.#parts);
+      const batch = new Batch(kv.table, previous?.subRevisions, this.#parts);
       const preamble = await this.#preamble(target);
       this.#batchedAt = target.logBytes;
-      if (before === undefined) {
+      if (previous === undefined) {
         batch.beginBase(compactRevision);
         // Only the last of these batches has a header, so the store holds no state until it is
         // complete.
-        while (this.#stepped(batch.base())) await this.#flush(store, batch, true);
+        while (this.#continueIf(batch.base())) await this.#flush(store, batch, true);
         batch.beginEvents(kv.table.seekEvent(compactRevision + 1), endEvent);
       } else {
-        batch.beginDrops(
-          kv.table.seekEvent(before.compactRevision + 1),
+        batch.beginDeletes(
+          kv.table.seekEvent(previous.compactRevision + 1),
           kv.table.seekEvent(compactRevision + 1),
-          before.revision,
+          previous.revision,
         );
-        while (this.#stepped(batch.drops())) await this.#flush(store, batch, false);
-        batch.beginEvents(before.endEvent, endEvent);
+        while (this.#continueIf(batch.deletes())) await this.#flush(store, batch, false);
+        batch.beginEvents(previous.endEvent, endEvent);
       }
-      while (this.#stepped(batch.events(compactRevision))) await this.#flush(store, batch, before === undefined);
-      for (let number = 0; number * STORE_PAGE_BYTES < Math.max(preamble.length, before?.preamble.length ?? 0); number++) {
-        batch.page(number, preamble, before?.preamble);
-        if (batch.parts.isFull || number % PAGES_A_TURN === PAGES_A_TURN - 1)
-          await this.#flush(store, batch, before === undefined);
+      while (this.#continueIf(batch.events(compactRevision))) await this.#flush(store, batch, previous === undefined);
+      for (
+        let pageNumber = 0;
+        pageNumber * STORE_PAGE_BYTES < Math.max(preamble.length, previous?.preamble.length ?? 0);
+        pageNumber++
+      ) {
+        batch.page(pageNumber, preamble, previous?.preamble);
+        if (batch.parts.isFull || pageNumber % STORE_ITERATION_PAGES_MAX === STORE_ITERATION_PAGES_MAX - 1)
+          await this.#flush(store, batch, previous === undefined);
       }
-      this.#check();
-      await store.write(batch.parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isImage: false } });
-      batch.settle();
-      before?.pin.release();
+      this.#throwIfStopped();
+      await store.write(batch.parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isSnapshot: false } });
+      batch.commit();
+      previous?.pin.release();
       this.#stored = {
         store,
-        places: batch.places,
+        subRevisions: batch.subRevisions,
         preamble,
         endEvent,
         revision,
@@ -317,7 +321,7 @@ export class StoreWriter {
       };
       return store;
     } catch (error) {
-      if (before === undefined) await store.abandon().catch(() => {}); // Report the original error.
+      if (previous === undefined) await store.abandon().catch(() => {}); // Report the original error.
       throw error;
     }
   }
@@ -325,29 +329,29 @@ export class StoreWriter {
   async #preamble(target: StoreTarget): Promise<Uint8Array> {
     const writer = new ByteWriter();
     for (
-      let slice = target.preamble.read(PREAMBLE_SLICE_BYTES);
+      let slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES);
       slice !== undefined;
-      slice = target.preamble.read(PREAMBLE_SLICE_BYTES)
+      slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES)
     ) {
       writer.raw(slice);
-      if (slice.length >= PREAMBLE_SLICE_BYTES) await this.#options.pause();
-      this.#check();
+      if (slice.length >= STORE_PREAMBLE_SLICE_BYTES) await this.#options.pause();
+      this.#throwIfStopped();
     }
     target.preamble.cancel();
     return writer.written().slice();
   }
 
-  #stepped(more: boolean): boolean {
-    this.#check();
+  #continueIf(more: boolean): boolean {
+    this.#throwIfStopped();
     return more;
   }
 
-  #check(): void {
+  #throwIfStopped(): void {
     if (this.#stopped) throw new EngineError("CLOSED", "the node is stopping", {});
   }
 
-  async #flush(store: StateStore, batch: Batch, whole: boolean): Promise<void> {
-    if (batch.parts.isFull) await store.write(batch.parts.take(), { last: whole });
+  async #flush(store: StateStore, batch: Batch, isLast: boolean): Promise<void> {
+    if (batch.parts.isFull) await store.write(batch.parts.take(), { last: isLast });
     await this.#options.pause();
   }
 }
@@ -358,36 +362,36 @@ export class StoreWriter {
  */
 class Batch {
   readonly parts: PartWriter;
-  readonly places: PlacesInRevision;
+  readonly subRevisions: SubRevisions;
   readonly #table: Table;
   readonly #isNew: boolean;
   /**
    * References and positions of the records that this batch adds, and references of those that it
-   * deletes. They are applied to `places` only in settle(), because an abandoned batch is retried.
+   * deletes. They are applied to `subRevisions` only in commit(), because an abandoned batch is retried.
    */
   readonly #added: number[] = [];
-  readonly #dropped: number[] = [];
+  readonly #deleted: number[] = [];
   /** Records superseded before any batch wrote them, which this batch can skip too. */
   readonly #skipped = new Set<number>();
   #cursor: TableCursor | undefined;
   #compactRevision = 0;
-  #at = 0;
-  #end = 0;
+  #nextEvent = 0;
+  #endEvent = 0;
   #storedRevision = 0;
-  #bases = 0;
+  #baseCount = 0;
   /** The last event's revision, used to number the events within a revision. */
   #revision = -1;
-  #place = 0;
+  #subRevision = 0;
 
   /**
-   * `places` belongs to the store. It is undefined for a new store, so that an abandoned batch
+   * `subRevisions` belongs to the store. It is undefined for a new store, so that an abandoned batch
    * leaves nothing behind.
    */
-  constructor(table: Table, places: PlacesInRevision | undefined, parts: PartWriter) {
+  constructor(table: Table, subRevisions: SubRevisions | undefined, parts: PartWriter) {
     this.#table = table;
     this.parts = parts;
-    this.#isNew = places === undefined;
-    this.places = places ?? new PlacesInRevision();
+    this.#isNew = subRevisions === undefined;
+    this.subRevisions = subRevisions ?? new SubRevisions();
   }
 
   beginBase(compactRevision: number): void {
@@ -397,14 +401,14 @@ class Batch {
 
   base(): boolean {
     const table = this.#table;
-    for (let left = RECORDS_A_TURN; left > 0 && !this.parts.isFull; left--) {
+    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
       const newest = this.#cursor!.next();
       if (newest === 0) return false;
       const ref = table.asOf(newest, this.#compactRevision);
       if (ref === 0 || table.version(ref) === 0) continue;
       // Records arrive in key order, not revision order, so each gets a distinct number, which
       // makes it unique within its revision.
-      this.#put(ref, ++this.#bases);
+      this.#put(ref, ++this.#baseCount);
     }
     return true;
   }
@@ -413,92 +417,93 @@ class Batch {
    * Deletes the records superseded by the events from `from` to `end`. No batch has written records
    * above `storedRevision`.
    */
-  beginDrops(from: number, end: number, storedRevision: number): void {
-    this.#at = from;
-    this.#end = end;
+  beginDeletes(from: number, end: number, storedRevision: number): void {
+    this.#nextEvent = from;
+    this.#endEvent = end;
     this.#storedRevision = storedRevision;
   }
 
-  drops(): boolean {
+  deletes(): boolean {
     const table = this.#table;
-    for (let left = RECORDS_A_TURN; left > 0 && !this.parts.isFull; left--) {
-      if (this.#at >= this.#end) return false;
-      const event = table.event(this.#at++);
-      const before = table.previous(event);
-      if (before !== 0 && table.version(before) > 0) this.#drop(before);
-      if (table.version(event) === 0) this.#drop(event);
+    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
+      if (this.#nextEvent >= this.#endEvent) return false;
+      const event = table.event(this.#nextEvent++);
+      const previous = table.previous(event);
+      if (previous !== 0 && table.version(previous) > 0) this.#delete(previous);
+      if (table.version(event) === 0) this.#delete(event);
     }
     return true;
   }
 
   beginEvents(from: number, end: number): void {
-    this.#at = from;
-    this.#end = end;
+    this.#nextEvent = from;
+    this.#endEvent = end;
     this.#revision = -1;
   }
 
   events(compactRevision: number): boolean {
     const table = this.#table;
-    for (let left = RECORDS_A_TURN; left > 0 && !this.parts.isFull; left--) {
-      if (this.#at >= this.#end) return false;
-      const ref = table.event(this.#at++);
+    for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
+      if (this.#nextEvent >= this.#endEvent) return false;
+      const ref = table.event(this.#nextEvent++);
       const revision = table.revision(ref);
-      this.#place = revision === this.#revision ? this.#place + 1 : 0;
+      this.#subRevision = revision === this.#revision ? this.#subRevision + 1 : 0;
       this.#revision = revision;
-      const isGone = revision <= compactRevision && (table.version(ref) === 0 || this.#skipped.has(ref));
-      if (!isGone) this.#put(ref, this.#place);
+      const isCompacted = revision <= compactRevision && (table.version(ref) === 0 || this.#skipped.has(ref));
+      if (!isCompacted) this.#put(ref, this.#subRevision);
     }
     return true;
   }
 
   /** Writes a page of the preamble if it has changed. */
-  page(number: number, preamble: Uint8Array, before: Uint8Array | undefined): void {
-    const from = number * STORE_PAGE_BYTES;
+  page(pageNumber: number, preamble: Uint8Array, previousPreamble: Uint8Array | undefined): void {
+    const from = pageNumber * STORE_PAGE_BYTES;
     const page = preamble.subarray(from, from + STORE_PAGE_BYTES);
-    const old = before?.subarray(from, from + STORE_PAGE_BYTES) ?? new Uint8Array(0);
+    const old = previousPreamble?.subarray(from, from + STORE_PAGE_BYTES) ?? new Uint8Array(0);
     if (equalBytes(page, old)) return;
-    const key = numberKey(PAGE_TAG, number, 0);
+    const key = numberKey(PAGE_TAG, pageNumber, 0);
     if (page.length > 0) this.parts.put(key, page);
     else this.parts.delete(key);
   }
 
   /** Called when the batch is complete. */
-  settle(): void {
-    for (const ref of this.#dropped) this.places.delete(ref);
-    for (let at = 0; at < this.#added.length; at += 2) this.places.set(this.#added[at]!, this.#added[at + 1]!);
+  commit(): void {
+    for (const ref of this.#deleted) this.subRevisions.delete(ref);
+    for (let offset = 0; offset < this.#added.length; offset += 2)
+      this.subRevisions.set(this.#added[offset]!, this.#added[offset + 1]!);
   }
 
-  #drop(ref: number): void {
+  #delete(ref: number): void {
     const revision = this.#table.revision(ref);
     if (revision > this.#storedRevision) {
       this.#skipped.add(ref);
       return;
     }
-    const at = this.parts.beginDelete(NUMBER_KEY_LENGTH);
-    writeNumberKey(this.parts.view, at, { tag: RECORD_TAG, high: revision, low: this.places.get(ref) });
-    this.#dropped.push(ref);
+    const offset = this.parts.beginDelete(NUMBER_KEY_LENGTH);
+    writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: revision, low: this.subRevisions.get(ref) });
+    this.#deleted.push(ref);
   }
 
-  #put(ref: number, place: number): void {
+  #put(ref: number, subRevision: number): void {
     const table = this.#table;
     const cause = table.deletionCause(ref);
     const keyBytes = table.keyBytes(ref);
     const bytes = cause === undefined ? 1 + KV_HEADER_BYTES + keyBytes + table.valueBytes(ref) : DELETE_HEADER_BYTES + keyBytes;
-    const at = this.parts.beginPut(NUMBER_KEY_LENGTH, bytes);
-    writeNumberKey(this.parts.view, at, { tag: RECORD_TAG, high: table.revision(ref), low: place });
+    const offset = this.parts.beginPut(NUMBER_KEY_LENGTH, bytes);
+    writeNumberKey(this.parts.view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
     const { bytes: part, view } = this.parts;
-    const valueAt = at + NUMBER_KEY_LENGTH;
+    const valueOffset = offset + NUMBER_KEY_LENGTH;
     if (cause === undefined) {
-      part[valueAt] = TAG_PUT;
-      packKv(view, valueAt + 1, table, ref);
+      part[valueOffset] = TAG_PUT;
+      packKv(view, valueOffset + 1, table, ref);
     } else {
-      view.setUint32(valueAt, TAG_DELETE | (CAUSES.indexOf(cause) << 8), true);
-      view.setFloat64(valueAt + 4, table.revision(ref), true);
-      view.setUint32(valueAt + 12, keyBytes, true);
-      part.set(table.key(ref), valueAt + DELETE_HEADER_BYTES);
+      view.setUint32(valueOffset, TAG_DELETE | (CAUSES.indexOf(cause) << 8), true);
+      view.setFloat64(valueOffset + 4, table.revision(ref), true);
+      view.setUint32(valueOffset + 12, keyBytes, true);
+      part.set(table.key(ref), valueOffset + DELETE_HEADER_BYTES);
     }
-    if (place === 0) return;
-    if (this.#isNew) this.places.set(ref, place);
-    else this.#added.push(ref, place);
+    if (subRevision === 0) return;
+    if (this.#isNew) this.subRevisions.set(ref, subRevision);
+    else this.#added.push(ref, subRevision);
   }
 }

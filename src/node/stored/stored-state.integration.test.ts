@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { resolveOptions } from "../../client/options/engine-options.ts";
-import { openLocalEngine, type LocalEngine } from "../../client/opening/local-engine.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../../client/opening/local-engine.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { Engine, EngineError } from "../../index.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
@@ -21,7 +21,7 @@ import { compiledUrl } from "../../../test/support/paths.ts";
 
 const JSON_STORE = compiledUrl("src/node/test/stores/json-store.ts");
 
-async function within(run: (dataDir: string) => Promise<void>): Promise<void> {
+async function withDataDir(run: (dataDir: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-store-"));
   try {
     await run(join(directory, "data"));
@@ -33,10 +33,10 @@ async function within(run: (dataDir: string) => Promise<void>): Promise<void> {
 /** Opens a node with small limits: batches of a few kilobytes, 64 KiB segments and little history. */
 async function openSmall(
   dataDir: string,
-  change: { readonly store?: NodeOptions["store"]; readonly fileSystem?: FailingFileSystem } = {},
-): Promise<LocalEngine> {
+  overrides: { readonly store?: NodeOptions["store"]; readonly fileSystem?: FailingFileSystem } = {},
+): Promise<EmbeddedEngine> {
   const resolved = resolveOptions({ dataDir, thread: "inline", electionTimeoutMs: 200, heartbeatMs: 20 });
-  const { store = "segments", fileSystem } = change;
+  const { store = "segments", fileSystem } = overrides;
   const options: NodeOptions = {
     ...resolved.node,
     logSegmentBytes: 64 << 10,
@@ -56,7 +56,7 @@ async function openSmall(
         ...(fileSystem === undefined ? {} : { fileSystem }),
       }),
   };
-  return openLocalEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
+  return openEmbeddedEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
 }
 
 function storeFiles(dataDir: string): string[] {
@@ -68,50 +68,50 @@ function storeFiles(dataDir: string): string[] {
         .sort();
 }
 
-async function writeSome(engine: LocalEngine, round: number): Promise<void> {
+async function writeRound(engine: EmbeddedEngine, round: number): Promise<void> {
   await Promise.all(Array.from({ length: 40 }, (_, i) => engine.put(`k${i}`, `${round} ${"v".repeat(900)}`)));
   await engine.put(`cold ${round}`, "written once");
 }
 
-const HARMS: readonly {
+const CORRUPTIONS: readonly {
   readonly name: string;
-  harm(path: string, fileSystem: FailingFileSystem): void;
+  corrupt(path: string, fileSystem: FailingFileSystem): void;
   readonly code: string;
 }[] = [
-  { name: "is truncated", harm: (path) => truncateSync(path, 20_000), code: "CORRUPT" },
+  { name: "is truncated", corrupt: (path) => truncateSync(path, 20_000), code: "CORRUPT" },
   {
     name: "is overwritten",
-    harm: (path) => {
+    corrupt: (path) => {
       const file = openSync(path, "r+");
       for (let at = 5_000; at < statSync(path).size; at += 500) writeSync(file, Buffer.from("harm"), 0, 4, at);
       closeSync(file);
     },
     code: "CORRUPT",
   },
-  { name: "cannot be read", harm: (_path, fileSystem) => fileSystem.fail("read", "EIO"), code: "DISK_FAILED" },
+  { name: "cannot be read", corrupt: (_path, fileSystem) => fileSystem.fail("read", "EIO"), code: "DISK_FAILED" },
 ];
 
-for (const { name, harm, code } of HARMS) {
+for (const { name, corrupt, code } of CORRUPTIONS) {
   test(`a store file ${name} while the node runs: the node fails and names the file, and the process survives`, async () => {
-    await within(async (dataDir) => {
+    await withDataDir(async (dataDir) => {
       const fileSystem = new FailingFileSystem();
       const engine = await openSmall(dataDir, { fileSystem });
-      let harmed: string | undefined;
+      let corruptedPath: string | undefined;
       for (let round = 0; round < 400 && engine.state.kind !== "failed"; round++) {
-        await writeSome(engine, round).catch((error: unknown) =>
+        await writeRound(engine, round).catch((error: unknown) =>
           assert.ok(EngineError.is(error) && error.code === "UNAVAILABLE", String(error)),
         );
         // Corrupt the segment before the active one. The store reads it again when rewriting it.
-        if (harmed === undefined && storeFiles(dataDir).length > 2) {
-          harmed = storeFiles(dataDir).at(-2)!;
-          harm(harmed, fileSystem);
+        if (corruptedPath === undefined && storeFiles(dataDir).length > 2) {
+          corruptedPath = storeFiles(dataDir).at(-2)!;
+          corrupt(corruptedPath, fileSystem);
         }
       }
       const { state } = engine;
       assert.ok(state.kind === "failed", `the state is ${state.kind}`);
       assert.equal(state.error.code, code);
       if (EngineError.is(state.error, "CORRUPT")) {
-        assert.equal(state.error.details.path, harmed);
+        assert.equal(state.error.details.path, corruptedPath);
         assert.ok(state.error.details.offset > 0);
       } else if (EngineError.is(state.error, "DISK_FAILED")) assert.match(state.error.details.path, /\.records$/);
       await assert.rejects(engine.put("after", "x"), { code: "UNAVAILABLE", mayHaveApplied: false });
@@ -121,9 +121,9 @@ for (const { name, harm, code } of HARMS) {
 }
 
 test("a store that has lost its header or its synced tail is rejected on the next open", async () => {
-  await within(async (dataDir) => {
+  await withDataDir(async (dataDir) => {
     const engine = await openSmall(dataDir);
-    for (let round = 0; round < 10; round++) await writeSome(engine, round);
+    for (let round = 0; round < 10; round++) await writeRound(engine, round);
     await engine.close();
     const last = storeFiles(dataDir).at(-1)!;
     truncateSync(last, 512);
@@ -132,7 +132,7 @@ test("a store that has lost its header or its synced tail is rejected on the nex
 });
 
 test("one store type can replace another, in either direction, without data loss", async () => {
-  await within(async (dataDir) => {
+  await withDataDir(async (dataDir) => {
     const module = { module: JSON_STORE.href, options: { file: "records.json" } };
     const kinds = ["memory", "segments", module, "segments", "memory", module, module, "memory", "segments", "segments"] as const;
     for (const [at, store] of kinds.entries()) {
@@ -140,22 +140,22 @@ test("one store type can replace another, in either direction, without data loss
       const isUnreadable = readdirSyncOrNone(dataDir).some((name) => name.startsWith("module-")) && typeof store !== "object";
       if (isUnreadable) {
         await assert.rejects(openSmall(dataDir, { store }), { code: "INCOMPATIBLE", message: /open with that module/ });
-        const advised = await openSmall(dataDir, { store: module });
-        assert.equal((await advised.get("last"))?.text(), String(at - 1));
-        await advised.close();
+        const withModule = await openSmall(dataDir, { store: module });
+        assert.equal((await withModule.get("last"))?.text(), String(at - 1));
+        await withModule.close();
         rmSync(dataDir, { recursive: true });
         continue;
       }
       const engine = await openSmall(dataDir, { store });
       const before = await engine.get("last");
       if (before !== undefined) assert.equal(await engine.count({ prefix: "k" }), 40);
-      for (let round = 0; round < 8; round++) await writeSome(engine, at * 100 + round);
+      for (let round = 0; round < 8; round++) await writeRound(engine, at * 100 + round);
       await engine.put("last", String(at));
       await engine.close();
-      const again = await openSmall(dataDir, { store });
-      assert.equal((await again.get("last"))?.text(), String(at));
-      assert.match((await again.get("k7"))!.text(), new RegExp(`^${at * 100 + 7} `));
-      await again.close();
+      const reopened = await openSmall(dataDir, { store });
+      assert.equal((await reopened.get("last"))?.text(), String(at));
+      assert.match((await reopened.get("k7"))!.text(), new RegExp(`^${at * 100 + 7} `));
+      await reopened.close();
     }
   });
 });
@@ -169,7 +169,7 @@ function readdirSyncOrNone(directory: string): readonly string[] {
 }
 
 test("a user module's store runs in the disk thread, and if it throws, the node fails but the process survives", async () => {
-  await within(async (dataDir) => {
+  await withDataDir(async (dataDir) => {
     const store = { module: JSON_STORE, options: { file: "mine.json" } };
     const engine = await Engine.open({ dataDir, store });
     const value = "v".repeat(1_000);
@@ -178,9 +178,9 @@ test("a user module's store runs in the disk thread, and if it throws, the node 
     await engine.close();
     const [name] = readdirSync(dataDir).filter((entry) => entry.startsWith("module-"));
     assert.ok(statSync(join(dataDir, name!, "mine.json")).size > 1_000_000, "the file has the written records");
-    const again = await Engine.open({ dataDir, store });
-    assert.equal((await again.get("k999"))?.text(), `19${value}`);
-    await again.close();
+    const reopened = await Engine.open({ dataDir, store });
+    assert.equal((await reopened.get("k999"))?.text(), `19${value}`);
+    await reopened.close();
     const broken = await Engine.open({
       dataDir,
       store: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } },
@@ -194,8 +194,8 @@ test("a user module's store runs in the disk thread, and if it throws, the node 
     await assert.rejects(Engine.open({ dataDir, store: { module: new URL("./none.js", JSON_STORE) } }), {
       code: "INVALID_ARGUMENT",
     });
-    for (const wrong of ["lmdb", { module: "./relative.js" }, { modul: "x" }, 5]) {
-      await assert.rejects(Engine.open({ dataDir, store: wrong as unknown as "memory" }), { code: "INVALID_ARGUMENT" });
+    for (const invalid of ["lmdb", { module: "./relative.js" }, { modul: "x" }, 5]) {
+      await assert.rejects(Engine.open({ dataDir, store: invalid as unknown as "memory" }), { code: "INVALID_ARGUMENT" });
     }
   });
 });

@@ -2,7 +2,7 @@
  * Loads the key-value state from a store, which holds either records or a snapshot. See
  * docs/formats.md for the format.
  *
- *   "r" revision, place   a put or deletion in the portable stream format. `place` is its
+ *   "r" revision, place   a put or deletion in the portable stream format. `subRevision` is its
  *                         position within the revision.
  *   "p" number, 0         a page of the stream. A snapshot stores the whole stream in pages.
  *                         Other stores keep only the part before the first record.
@@ -14,7 +14,7 @@
  */
 import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
 import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
-import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
+import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/restoring.ts";
 import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { Pin, KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
@@ -25,7 +25,7 @@ import { readRecords } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import { PlacesInRevision } from "./places-in-revision.ts";
+import { SubRevisions } from "./places-in-revision.ts";
 
 /** Returns whether the node stores its data as records. */
 export function usesStore({ directory, store }: NodeOptions): boolean {
@@ -36,10 +36,10 @@ export const RECORD_TAG = 114;
 export const STORE_PAGE_BYTES = 4096;
 
 /** What a store holds, and everything needed to continue writing to it. */
-export interface StoredSoFar {
+export interface StoreProgress {
   readonly store: StateStore;
   /** Each stored record's position within its revision. */
-  readonly places: PlacesInRevision;
+  readonly subRevisions: SubRevisions;
   /** The preamble as stored. */
   readonly preamble: Uint8Array;
   /** The store has all events before this one. */
@@ -59,27 +59,27 @@ export interface StoredSoFar {
 export async function loadStoredState(
   store: StateStore,
   random: Random,
-  onProgress: (done: number) => void,
+  onProgress: (progress: number) => void,
 ): Promise<{
   readonly machine: { readonly kv: KvMachine; readonly table: PackedTable };
-  readonly stored: StoredSoFar | undefined;
+  readonly stored: StoreProgress | undefined;
 }> {
   const { header } = store;
   assert(header !== undefined, "a store that the log references must have a header");
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
-  const loading = new Loading(store, table, onProgress);
-  await loading.pages();
-  if (!header.isImage) await loading.records();
+  const loader = new StoreLoader(store, table, onProgress);
+  await loader.loadPages();
+  if (!header.isSnapshot) await loader.loadRecords();
   const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
-  const kv = loading.restoring.finish({ index, term });
-  if (kv instanceof SnapshotFault) throw wrong(store, `${kv.reason} at the end`);
+  const kv = loader.restorer.finish({ index, term });
+  if (kv instanceof SnapshotFault) throw corruptStoreError(store, `${kv.reason} at the end`);
   const machine = { kv, table };
-  if (header.isImage) return { machine, stored: undefined };
+  if (header.isSnapshot) return { machine, stored: undefined };
   const { revision, compactRevision } = kv;
   const stored = {
     store,
-    places: loading.places,
-    preamble: loading.preamble,
+    subRevisions: loader.subRevisions,
+    preamble: loader.preamble,
     endEvent: table.endEvent,
     revision,
     compactRevision,
@@ -89,45 +89,45 @@ export async function loadStoredState(
   return { machine, stored };
 }
 
-class Loading {
-  readonly restoring: SnapshotRestoring;
-  readonly places = new PlacesInRevision();
+class StoreLoader {
+  readonly restorer: SnapshotRestorer;
+  readonly subRevisions = new SubRevisions();
   /** The concatenated pages of a record store. Empty for a snapshot. */
   preamble: Uint8Array = new Uint8Array(0);
   readonly #store: StateStore;
   readonly #table: PackedTable;
-  readonly #onProgress: (done: number) => void;
+  readonly #onProgress: (progress: number) => void;
   #compactRevision = 0;
   #revision = 1;
 
-  constructor(store: StateStore, table: PackedTable, onProgress: (done: number) => void) {
+  constructor(store: StateStore, table: PackedTable, onProgress: (progress: number) => void) {
     this.#store = store;
     this.#table = table;
     this.#onProgress = onProgress;
-    this.restoring = new SnapshotRestoring({ table, isStored: !store.header!.isImage });
+    this.restorer = new SnapshotRestorer({ table, isStored: !store.header!.isSnapshot });
   }
 
-  async pages(): Promise<void> {
-    const { isImage, pageBytes } = this.#store.header!;
-    if (!isImage) this.preamble = new Uint8Array(pageBytes);
+  async loadPages(): Promise<void> {
+    const { isSnapshot, pageBytes } = this.#store.header!;
+    if (!isSnapshot) this.preamble = new Uint8Array(pageBytes);
     let bytes = 0;
     for await (const page of readPages(this.#store)) {
-      if (!isImage) this.preamble.set(page, bytes);
+      if (!isSnapshot) this.preamble.set(page, bytes);
       this.#feed(page);
       bytes += page.length;
-      this.#onProgress(isImage ? bytes / pageBytes : 0);
+      this.#onProgress(isSnapshot ? bytes / pageBytes : 0);
     }
-    if (isImage) return;
-    if (bytes < SNAPSHOT_HEADER_BYTES) throw wrong(this.#store, `${bytes} bytes of pages`);
+    if (isSnapshot) return;
+    if (bytes < SNAPSHOT_HEADER_BYTES) throw corruptStoreError(this.#store, `${bytes} bytes of pages`);
     const view = new DataView(this.preamble.buffer);
     this.#revision = view.getFloat64(8, true);
     this.#compactRevision = view.getFloat64(16, true);
   }
 
-  async records(): Promise<void> {
+  async loadRecords(): Promise<void> {
     const next = this.#store.read({ start: numberKey(RECORD_TAG, 0, 0), end: numberKey(RECORD_TAG + 1, 0, 0) });
     for (let page = await next(); page !== undefined; page = await next(page)) {
-      const from = page;
+      const buffer = page;
       /**
        * The bytes from runFrom to runEnd have been read but not yet fed. They are packed together
        * within the page, with the keys between them removed.
@@ -135,20 +135,20 @@ class Loading {
       let runFrom = 0;
       let runEnd = 0;
       let revision = 0;
-      this.#read(from, (key, at, end) => {
+      this.#read(buffer, (key, offset, end) => {
         const { high, low } = readNumberKey(key)!;
         revision = high;
-        if (high <= this.#compactRevision) from[at] = TAG_BASE;
-        if (runFrom === runEnd) runFrom = runEnd = at;
+        if (high <= this.#compactRevision) buffer[offset] = TAG_BASE;
+        if (runFrom === runEnd) runFrom = runEnd = offset;
         const start = runEnd;
-        from.copyWithin(start, at, end);
-        runEnd += end - at;
+        buffer.copyWithin(start, offset, end);
+        runEnd += end - offset;
         if (low === 0) return;
-        this.#feed(from.subarray(runFrom, runEnd));
-        this.#place(from.subarray(start, runEnd), low);
+        this.#feed(buffer.subarray(runFrom, runEnd));
+        this.#setSubRevision(buffer.subarray(start, runEnd), low);
         runFrom = runEnd;
       });
-      if (runEnd > runFrom) this.#feed(from.subarray(runFrom, runEnd));
+      if (runEnd > runFrom) this.#feed(buffer.subarray(runFrom, runEnd));
       this.#onProgress(Math.min(1, revision / this.#revision));
     }
   }
@@ -157,34 +157,34 @@ class Loading {
    * Sets the position of a record that was just fed to the table. A put's key follows its kv
    * header, and a deletion's key follows the deletion header.
    */
-  #place(record: Uint8Array, place: number): void {
+  #setSubRevision(record: Uint8Array, subRevision: number): void {
     const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
     const isPut = record[0] === TAG_BASE || record[0] === TAG_PUT;
-    const keyAt = isPut ? 1 + KV_HEADER_BYTES : DELETE_HEADER_BYTES;
+    const keyOffset = isPut ? 1 + KV_HEADER_BYTES : DELETE_HEADER_BYTES;
     const keyBytes = view.getUint32(isPut ? 33 : 12, true);
-    this.places.set(this.#table.find(record.subarray(keyAt, keyAt + keyBytes)), place);
+    this.subRevisions.set(this.#table.find(record.subarray(keyOffset, keyOffset + keyBytes)), subRevision);
   }
 
   #feed(bytes: Uint8Array): void {
-    const fault = this.restoring.write(bytes);
+    const fault = this.restorer.write(bytes);
     if (fault === undefined) return;
     if (fault.reason === "version") {
       const what = { what: `format of ${this.#store.file}`, found: "a newer version", supported: "this version's format" };
       throw new EngineError("INCOMPATIBLE", "the store was written by a newer version of d-engine", what);
     }
-    throw wrong(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
+    throw corruptStoreError(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
   }
 
-  #read(page: Uint8Array, onRecord: (key: Uint8Array, valueAt: number, end: number) => void): void {
+  #read(page: Uint8Array, onRecord: (key: Uint8Array, valueOffset: number, end: number) => void): void {
     const problem = readRecords(page, {
-      put: (keyAt, keyBytes, _at, end) => onRecord(page.subarray(keyAt, keyAt + keyBytes), keyAt + keyBytes, end),
+      put: (keyOffset, keyBytes, _at, end) => onRecord(page.subarray(keyOffset, keyOffset + keyBytes), keyOffset + keyBytes, end),
       delete: () => {},
     });
     assert(problem === undefined, "records returned by a store must be well-formed");
   }
 }
 
-function wrong({ file }: StateStore, found: string): EngineError<"CORRUPT"> {
+function corruptStoreError({ file }: StateStore, found: string): EngineError<"CORRUPT"> {
   return new EngineError("CORRUPT", `${file} does not contain a valid state: ${found}`, {
     path: file,
     offset: 0,

@@ -5,11 +5,11 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { openLocalEngine, type LocalEngine } from "../../client/opening/local-engine.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../../client/opening/local-engine.ts";
 import { resolveOptions, type EngineOptions } from "../../client/options/engine-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
-import type { NodeInside } from "../context/environment.ts";
+import type { NodeInternals } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { createEnvironment } from "../real-environment.ts";
@@ -17,9 +17,9 @@ import { createEnvironment } from "../real-environment.ts";
 export class LocalCluster {
   readonly directory: string = mkdtempSync(join(tmpdir(), "d-engine-cluster-"));
   readonly bootstrap: Readonly<Record<string, string>>;
-  readonly engines: Map<string, LocalEngine> = new Map();
+  readonly engines: Map<string, EmbeddedEngine> = new Map();
   readonly #overrides: Partial<NodeOptions>;
-  readonly #looks: Map<string, () => NodeInside> = new Map();
+  readonly #inspectors: Map<string, () => NodeInternals> = new Map();
 
   private constructor(bootstrap: Readonly<Record<string, string>>, overrides: Partial<NodeOptions>) {
     this.bootstrap = bootstrap;
@@ -35,7 +35,7 @@ export class LocalCluster {
     return join(this.directory, name);
   }
 
-  async open(name: string, engineOptions: Partial<EngineOptions> = {}): Promise<LocalEngine> {
+  async open(name: string, engineOptions: Partial<EngineOptions> = {}): Promise<EmbeddedEngine> {
     const { node, settings } = resolveOptions({
       dataDir: this.dataDir(name),
       name,
@@ -49,22 +49,22 @@ export class LocalCluster {
     });
     const options: NodeOptions = { ...node, ...this.#overrides };
     const environment = createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined });
-    const port = await openInlineNode({ ...environment, observe: (look) => this.#looks.set(name, look) }, options);
-    const engine = await openLocalEngine(port, createNodeClock(), settings);
+    const port = await openInlineNode({ ...environment, observe: (inspect) => this.#inspectors.set(name, inspect) }, options);
+    const engine = await openEmbeddedEngine(port, createNodeClock(), settings);
     this.engines.set(name, engine);
     return engine;
   }
 
-  async openAll(): Promise<readonly LocalEngine[]> {
+  async openAll(): Promise<readonly EmbeddedEngine[]> {
     return Promise.all(Object.keys(this.bootstrap).map((name) => this.open(name)));
   }
 
   /** Returns the internals of an open member. */
-  inside(name: string): NodeInside {
-    return this.#looks.get(name)!();
+  internals(name: string): NodeInternals {
+    return this.#inspectors.get(name)!();
   }
 
-  async leader(): Promise<LocalEngine> {
+  async leader(): Promise<EmbeddedEngine> {
     for (;;) {
       for (const engine of this.engines.values()) if (engine.isLeader()) return engine;
       await new Promise((resolve) => setTimeout(resolve, 10));
@@ -76,7 +76,7 @@ export class LocalCluster {
     this.engines.delete(name);
   }
 
-  async end(): Promise<void> {
+  async destroy(): Promise<void> {
     await Promise.all([...this.engines.values()].map((engine) => engine.close()));
     rmSync(this.directory, { recursive: true, force: true });
   }

@@ -6,23 +6,23 @@
 // oxlint-disable-next-line no-restricted-imports -- a type alone
 import type { MessagePort } from "node:worker_threads";
 import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
-import { bytesOfCall } from "../context/call-table.ts";
+import { getCallBytes } from "../context/call-table.ts";
 
 /** Opens the port returned by NodePort.attach, on the thread that uses it. */
 export function openAttachedPort(port: MessagePort): NodePort {
   let receiver: ((messages: readonly FromNode[]) => void) | undefined;
   return {
-    post: (messages: readonly ToNode[]) => port.postMessage(messages, buffersOfCalls(messages)),
+    post: (messages: readonly ToNode[]) => port.postMessage(messages, getTransferList(messages)),
     onMessages: (receive) => {
       receiver = receive;
       port.on("message", (messages: readonly FromNode[]) => receive(messages));
     },
-    onGone: (gone) => {
+    onExit: (listener) => {
       port.once("close", () => {
         // A thread's last messages may be lost when it exits. They usually report that the node has
         // closed.
         receiver?.([{ kind: "closed" }]);
-        gone("its port was closed");
+        listener("its port was closed");
       });
     },
     ref: () => port.ref(),
@@ -35,10 +35,10 @@ export function openAttachedPort(port: MessagePort): NodePort {
 }
 
 /** Returns the buffers of packed calls, for transfer to the node's thread. */
-export function buffersOfCalls(messages: readonly ToNode[]): ArrayBuffer[] {
+export function getTransferList(messages: readonly ToNode[]): ArrayBuffer[] {
   const transfer: ArrayBuffer[] = [];
   for (const message of messages) {
-    const bytes = bytesOfCall(message);
+    const bytes = getCallBytes(message);
     if (bytes !== undefined && bytes.buffer instanceof ArrayBuffer) transfer.push(bytes.buffer);
   }
   return transfer;

@@ -10,24 +10,24 @@ import { Node } from "../node.ts";
 /** Rejects with the same errors as Engine.open. */
 export async function openInlineNode(environment: Environment, options: NodeOptions): Promise<NodePort> {
   let receive: ((messages: readonly FromNode[]) => void) | undefined;
-  let gone: ((reason: string | undefined) => void) | undefined;
-  let early: FromNode[] = [];
+  let onExit: ((reason: string | undefined) => void) | undefined;
+  let buffered: FromNode[] = [];
   const deliver = (messages: readonly FromNode[]): void => {
-    if (receive === undefined) early.push(...messages);
+    if (receive === undefined) buffered.push(...messages);
     else receive(messages);
-    if (messages.some(({ kind }) => kind === "closed")) gone?.(undefined);
+    if (messages.some(({ kind }) => kind === "closed")) onExit?.(undefined);
   };
   const node = await Node.open(environment, options, deliver);
   return {
     post: (messages: readonly ToNode[]) => node.receive(messages),
     onMessages: (callback) => {
       receive = callback;
-      const messages = early;
-      early = [];
+      const messages = buffered;
+      buffered = [];
       if (messages.length > 0) callback(messages);
     },
-    onGone: (callback) => {
-      gone = callback;
+    onExit: (callback) => {
+      onExit = callback;
     },
     ref: () => {},
     unref: () => {},

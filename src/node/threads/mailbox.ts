@@ -17,10 +17,10 @@ export const MAILBOX_FILLED = 0;
 export const MAILBOX_BYTES_MAX = 2_048;
 /** The flag occupies the first 8 bytes, followed by the numbers. */
 const NUMBERS = 4;
-const BYTES_AT = 8 + NUMBERS * 8;
+const PAYLOAD_OFFSET = 8 + NUMBERS * 8;
 
 export function createMailboxMemory(): SharedArrayBuffer {
-  return new SharedArrayBuffer(BYTES_AT + MAILBOX_BYTES_MAX);
+  return new SharedArrayBuffer(PAYLOAD_OFFSET + MAILBOX_BYTES_MAX);
 }
 
 /** One direction between two threads. Each creates its own instance over the same memory. */
@@ -33,7 +33,7 @@ export class Mailbox {
   constructor(memory: SharedArrayBuffer) {
     this.#isFull = new Int32Array(memory, 0, 1);
     this.#numbers = new Float64Array(memory, 8, NUMBERS);
-    this.#bytes = new Uint8Array(memory, BYTES_AT);
+    this.#bytes = new Uint8Array(memory, PAYLOAD_OFFSET);
   }
 
   /** Whether a payload is waiting for the receiver. */
@@ -45,7 +45,7 @@ export class Mailbox {
   putWrite(messages: readonly ToNode[]): boolean {
     const write = messages[0];
     if (messages.length !== 1 || write?.kind !== "write") return false;
-    if (write.inSessions === true || write.isUrgent === true || write.isOfAccounts === true) return false;
+    if (write.inSessions === true || write.isUrgent === true || write.isAuthChange === true) return false;
     if (write.isWide === true || write.isRelayed === true) return false;
     return this.#put(write.record, write.call, write.commands, write.timeoutMs);
   }
@@ -68,7 +68,7 @@ export class Mailbox {
         timeoutMs,
         inSessions: false,
         isUrgent: false,
-        isOfAccounts: false,
+        isAuthChange: false,
         isWide: false,
         isRelayed: false,
       },
@@ -76,12 +76,12 @@ export class Mailbox {
   }
 
   /** Like putWrite(), for a write's response. */
-  putAnswer(messages: readonly FromNode[]): boolean {
-    const answer = messages[0];
-    return messages.length === 1 && answer?.kind === "written" && this.#put(answer.results, answer.call, 0, 0);
+  putResponse(messages: readonly FromNode[]): boolean {
+    const response = messages[0];
+    return messages.length === 1 && response?.kind === "written" && this.#put(response.results, response.call, 0, 0);
   }
 
-  takeAnswer(): readonly Required<Extract<FromNode, { readonly kind: "written" }>>[] {
+  takeResponse(): readonly Required<Extract<FromNode, { readonly kind: "written" }>>[] {
     const call = this.#numbers[1]!;
     return [{ kind: "written", call, results: this.#take() }];
   }
@@ -111,11 +111,11 @@ export class Mailbox {
  * during one. Node.js delivers up to 1,000 messages from a port before doing anything else, so two
  * writers could otherwise starve all other threads, the peer connections and the disk.
  */
-export function writeReceiver(node: Pick<Node, "receive" | "receiveAtOnce">, writes: Mailbox): () => void {
-  let isFollowing = false;
+export function createWriteReceiver(node: Pick<Node, "receive" | "receiveImmediately">, writes: Mailbox): () => void {
+  let arrivedDuringIteration = false;
   return () => {
-    if (isFollowing) node.receive(writes.takeWrite());
-    else node.receiveAtOnce(writes.takeWrite());
-    isFollowing = writes.isFull;
+    if (arrivedDuringIteration) node.receive(writes.takeWrite());
+    else node.receiveImmediately(writes.takeWrite());
+    arrivedDuringIteration = writes.isFull;
   };
 }

@@ -5,24 +5,24 @@
  */
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
-import { buffersOfCalls } from "./attached-port.ts";
+import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
-import type { AttachOrder, WorkerStart } from "./worker.ts";
+import type { AttachRequest, WorkerStart } from "./worker.ts";
 
 /** Throws INVALID_ARGUMENT if a worker file is missing. */
 export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined): NodePort {
   const file = workerUrl ?? nodeThreadFile();
-  const diskFile = workerUrl === undefined ? diskThreadFile() : besideWorker(workerUrl);
+  const diskFile = workerUrl === undefined ? diskThreadFile() : diskWorkerUrlFor(workerUrl);
   checkThreadFile(file);
   if (options.directory !== undefined) checkThreadFile(diskFile);
-  const mailboxes = { writes: createMailboxMemory(), answers: createMailboxMemory() };
+  const mailboxes = { writes: createMailboxMemory(), responses: createMailboxMemory() };
   const writes = new Mailbox(mailboxes.writes);
-  const answers = new Mailbox(mailboxes.answers);
+  const responses = new Mailbox(mailboxes.responses);
   const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, mailboxes };
   const worker = new Worker(file, {
     workerData: start,
@@ -31,24 +31,24 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
     env: {},
     name: "d-engine",
   });
-  let gone: ((reason: string | undefined) => void) | undefined;
+  let onExit: ((reason: string | undefined) => void) | undefined;
   let reason: string | undefined;
   worker.on("error", (error) => {
     reason = String(error);
   });
-  worker.on("exit", () => gone?.(reason));
+  worker.on("exit", () => onExit?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
       if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED, []);
-      else worker.postMessage(messages, buffersOfCalls(messages));
+      else worker.postMessage(messages, getTransferList(messages));
     },
     onMessages: (receive) => {
       worker.on("message", (message: readonly FromNode[] | typeof MAILBOX_FILLED) =>
-        receive(message === MAILBOX_FILLED ? answers.takeAnswer() : message),
+        receive(message === MAILBOX_FILLED ? responses.takeResponse() : message),
       );
     },
-    onGone: (callback) => {
-      gone = callback;
+    onExit: (callback) => {
+      onExit = callback;
     },
     ref: () => worker.ref(),
     unref: () => worker.unref(),
@@ -57,8 +57,8 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
     },
     attach: () => {
       const { port1, port2 } = new MessageChannel();
-      const attaching: AttachOrder = { attach: port1 };
-      worker.postMessage(attaching, [port1]);
+      const request: AttachRequest = { attach: port1 };
+      worker.postMessage(request, [port1]);
       return port2;
     },
   };
@@ -68,6 +68,6 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
  * The disk worker is next to the node's and has the same extension: /app/worker.mjs uses
  * /app/disk-worker.mjs.
  */
-function besideWorker(workerUrl: URL): URL {
+function diskWorkerUrlFor(workerUrl: URL): URL {
   return new URL(`disk-worker${extname(workerUrl.pathname)}`, workerUrl);
 }

@@ -5,9 +5,9 @@
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
-import { Mailbox, MAILBOX_FILLED, writeReceiver } from "./mailbox.ts";
+import { Mailbox, MAILBOX_FILLED, createWriteReceiver } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../context/boundary.ts";
-import { bytesOfAnswer } from "../context/call-table.ts";
+import { getResponseBytes } from "../context/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { Node } from "../node.ts";
 import { createEnvironment } from "../real-environment.ts";
@@ -20,11 +20,11 @@ export interface WorkerStart {
   readonly options: NodeOptions;
   readonly diskWorkerUrl: string;
   /** Shared memory for the mailboxes between this thread and its parent. */
-  readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly answers: SharedArrayBuffer };
+  readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
 }
 
 /** Attaches the thread at the other end of this port. All other messages to this thread are calls. */
-export interface AttachOrder {
+export interface AttachRequest {
   readonly attach: MessagePort;
 }
 
@@ -32,10 +32,10 @@ const port = parentPort;
 if (port !== null) {
   const { version, options, diskWorkerUrl, mailboxes } = workerData as WorkerStart;
   // The mailboxes are used only after the version check, because another version may not have them.
-  let answers: Mailbox | undefined;
+  let responses: Mailbox | undefined;
   let node: Node | undefined;
   const attachments = new Attachments({
-    first: portTo(port, (messages) => answers?.putAnswer(messages) === true),
+    ownerPort: createAttachmentPort(port, (messages) => responses?.putResponse(messages) === true),
     receive: (messages) => node?.receive(messages),
   });
   const deliver = (messages: readonly FromNode[]): void => {
@@ -49,9 +49,9 @@ if (port !== null) {
   open().then(
     (opened) => {
       node = opened;
-      answers = new Mailbox(mailboxes.answers);
-      const receiveWrite = writeReceiver(opened, new Mailbox(mailboxes.writes));
-      port.on("message", (message: readonly ToNode[] | AttachOrder | typeof MAILBOX_FILLED) => {
+      responses = new Mailbox(mailboxes.responses);
+      const receiveWrite = createWriteReceiver(opened, new Mailbox(mailboxes.writes));
+      port.on("message", (message: readonly ToNode[] | AttachRequest | typeof MAILBOX_FILLED) => {
         if (message === MAILBOX_FILLED) receiveWrite();
         else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
@@ -65,26 +65,27 @@ if (port !== null) {
 }
 
 function attach(attachments: Attachments, attached: MessagePort): void {
-  const attachment = attachments.attach(portTo(attached));
+  const attachment = attachments.attach(createAttachmentPort(attached));
   attached.on("message", (messages: readonly ToNode[]) => attachment?.receive(messages));
   // The other thread has exited, for whatever reason.
   attached.once("close", () => attachment?.detach());
 }
 
 /** `putInMailbox` returns true if a mailbox to that thread accepted the messages. */
-function portTo(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
+function createAttachmentPort(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
   return {
-    post: (messages, own, takers) => {
+    post: (messages, thread, transferTo) => {
       if (putInMailbox?.(messages) === true) return to.postMessage(MAILBOX_FILLED, []);
       const transfer = new Set<ArrayBuffer>();
       for (const message of messages) {
-        const bytes = bytesOfAnswer(message);
+        const bytes = getResponseBytes(message);
         // Transfer a buffer only if the message owns it. Watch buffers qualify even when several
         // messages are views of one.
-        const isOwn = bytes !== undefined && bytes.byteLength > 0 && (bytes.byteOffset === 0 || message.kind === "watched");
-        if (!isOwn || !(bytes.buffer instanceof ArrayBuffer)) continue;
-        const taker = takers.get(bytes.buffer);
-        if (taker === undefined || taker === own) transfer.add(bytes.buffer);
+        const ownsBuffer =
+          bytes !== undefined && bytes.byteLength > 0 && (bytes.byteOffset === 0 || message.kind === "watchUpdate");
+        if (!ownsBuffer || !(bytes.buffer instanceof ArrayBuffer)) continue;
+        const recipient = transferTo.get(bytes.buffer);
+        if (recipient === undefined || recipient === thread) transfer.add(bytes.buffer);
       }
       to.postMessage(messages, [...transfer]);
     },

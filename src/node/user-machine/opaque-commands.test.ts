@@ -3,14 +3,14 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { ByteWriter } from "../../core/bytes.ts";
-import { OPAQUE_ANSWERS_BYTES_MAX, OpaqueAnswers, OpaqueBatch, OpaqueReader, writeOpaqueAnswer } from "./opaque-commands.ts";
+import { OPAQUE_RESULTS_BYTES_MAX, OpaqueResultReader, OpaqueBatch, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 
 const items = fc.array(fc.uint8Array({ maxLength: 3_000 }), { maxLength: 20 });
 
 function readAll(reader: OpaqueReader): Uint8Array[] {
-  const all: Uint8Array[] = [];
-  for (let next = reader.next(); next !== undefined; next = reader.next()) all.push(next);
-  return all;
+  const commands: Uint8Array[] = [];
+  for (let next = reader.next(); next !== undefined; next = reader.next()) commands.push(next);
+  return commands;
 }
 
 test("commands round-trip after the space reserved for headers", () => {
@@ -24,8 +24,8 @@ test("commands round-trip after the space reserved for headers", () => {
       assert.equal(bytes.byteLength, batch.bytes);
       assert.ok(bytes.buffer.byteLength <= 2 * bytes.byteLength, "a record may not keep a much larger buffer in memory");
       assert.deepEqual(
-        readAll(new OpaqueReader(bytes.subarray(prefixBytes))).map((each) => [...each]),
-        commands.map((each) => [...each]),
+        readAll(new OpaqueReader(bytes.subarray(prefixBytes))).map((item) => [...item]),
+        commands.map((item) => [...item]),
       );
     }),
   );
@@ -35,7 +35,7 @@ test("the reader returns the complete commands in corrupt bytes and never throws
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       const read = readAll(new OpaqueReader(bytes));
-      const total = read.reduce((sum, each) => sum + each.byteLength + 4, 0);
+      const total = read.reduce((sum, item) => sum + item.byteLength + 4, 0);
       assert.ok(total <= bytes.byteLength);
     }),
   );
@@ -44,18 +44,18 @@ test("the reader returns the complete commands in corrupt bytes and never throws
 test("results and rejections round-trip", () => {
   fc.assert(
     fc.property(
-      fc.array(fc.tuple(fc.constantFrom("answer" as const, "refused" as const), fc.uint8Array()), { maxLength: 20 }),
-      (answers) => {
+      fc.array(fc.tuple(fc.constantFrom("ok" as const, "rejected" as const), fc.uint8Array()), { maxLength: 20 }),
+      (results) => {
         const sink = new ByteWriter();
         sink.f64(17);
-        for (const [outcome, bytes] of answers) writeOpaqueAnswer(sink, outcome, bytes);
+        for (const [outcome, bytes] of results) writeOpaqueResult(sink, outcome, bytes);
         const packed = sink.take();
-        assert.equal(OpaqueAnswers.indexOf(packed), 17);
-        const reader = new OpaqueAnswers(packed, 8);
-        for (const [outcome, bytes] of answers) {
-          const answer = reader.next();
-          assert.equal(answer?.outcome, outcome);
-          assert.deepEqual([...(answer?.bytes ?? [])], [...bytes]);
+        assert.equal(OpaqueResultReader.indexOf(packed), 17);
+        const reader = new OpaqueResultReader(packed, 8);
+        for (const [outcome, bytes] of results) {
+          const result = reader.next();
+          assert.equal(result?.outcome, outcome);
+          assert.deepEqual([...(result?.bytes ?? [])], [...bytes]);
         }
         assert.equal(reader.next(), undefined);
       },
@@ -65,18 +65,18 @@ test("results and rejections round-trip", () => {
 
 test("a result that would exceed the batch's size limit is omitted, and later results are still returned", () => {
   let length = 0;
-  const told: number[] = [];
+  const tags: number[] = [];
   const sink = {
     get length() {
       return length;
     },
-    u8: (value: number) => told.push(value),
+    u8: (value: number) => tags.push(value),
     u32: () => {},
     raw: (bytes: Uint8Array) => (length += bytes.byteLength),
   };
-  const large = new Uint8Array(OPAQUE_ANSWERS_BYTES_MAX - 10);
-  writeOpaqueAnswer(sink, "answer", large);
-  writeOpaqueAnswer(sink, "answer", new Uint8Array(11));
-  writeOpaqueAnswer(sink, "answer", new Uint8Array(10));
-  assert.deepEqual(told, [0, 2, 0]);
+  const large = new Uint8Array(OPAQUE_RESULTS_BYTES_MAX - 10);
+  writeOpaqueResult(sink, "ok", large);
+  writeOpaqueResult(sink, "ok", new Uint8Array(11));
+  writeOpaqueResult(sink, "ok", new Uint8Array(10));
+  assert.deepEqual(tags, [0, 2, 0]);
 });

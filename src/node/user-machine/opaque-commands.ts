@@ -12,7 +12,7 @@
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 
 const LENGTH_BYTES = 4;
-const ANSWER_HEADER_BYTES = 5;
+const RESULT_HEADER_BYTES = 5;
 
 /** Maximum number of commands per batch. */
 export const OPAQUE_COMMANDS_MAX = 65_536;
@@ -20,14 +20,14 @@ export const OPAQUE_COMMANDS_MAX = 65_536;
  * Maximum total size of one batch's results, in bytes. A result that does not fit is omitted, and
  * its caller gets an error.
  */
-export const OPAQUE_ANSWERS_BYTES_MAX: number = 64 << 20;
+export const OPAQUE_RESULTS_BYTES_MAX: number = 64 << 20;
 
 /** Initial size of a command buffer, in bytes. */
-const CAPACITY_BYTES = 4_096;
+const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
 
 /** Packs commands or queries into a buffer that can be sent to another thread. */
 export class OpaqueBatch {
-  #buffer: Uint8Array<ArrayBuffer> = new Uint8Array(CAPACITY_BYTES);
+  #buffer: Uint8Array<ArrayBuffer> = new Uint8Array(OPAQUE_BATCH_INITIAL_BYTES);
   #view: DataView = new DataView(this.#buffer.buffer);
   #length: number;
   count = 0;
@@ -70,7 +70,7 @@ export class OpaqueBatch {
 export class OpaqueReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
-  #at = 0;
+  #offset = 0;
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
@@ -79,29 +79,29 @@ export class OpaqueReader {
 
   /** Returns a view of the next command, or undefined if no complete one remains. */
   next(): Uint8Array | undefined {
-    const left = this.#bytes.byteLength - this.#at - LENGTH_BYTES;
-    if (left < 0) return undefined;
-    const length = this.#view.getUint32(this.#at, true);
-    if (length > left) return undefined;
-    const start = this.#at + LENGTH_BYTES;
-    this.#at = start + length;
-    return this.#bytes.subarray(start, this.#at);
+    const remaining = this.#bytes.byteLength - this.#offset - LENGTH_BYTES;
+    if (remaining < 0) return undefined;
+    const length = this.#view.getUint32(this.#offset, true);
+    if (length > remaining) return undefined;
+    const start = this.#offset + LENGTH_BYTES;
+    this.#offset = start + length;
+    return this.#bytes.subarray(start, this.#offset);
   }
 }
 
-export type AnswerOutcome = "answer" | "refused" | "leftOut";
-const OUTCOMES: readonly AnswerOutcome[] = ["answer", "refused", "leftOut"];
+export type OpaqueOutcome = "ok" | "rejected" | "omitted";
+const OUTCOMES: readonly OpaqueOutcome[] = ["ok", "rejected", "omitted"];
 
 /** Reads packed results, one per command. */
-export class OpaqueAnswers {
+export class OpaqueResultReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
-  #at: number;
+  #offset: number;
 
   constructor(bytes: Uint8Array, offset = 0) {
     this.#bytes = bytes;
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    this.#at = offset;
+    this.#offset = offset;
   }
 
   /** Returns the entry index that precedes a command batch's results, which start 8 bytes later. */
@@ -110,30 +110,30 @@ export class OpaqueAnswers {
   }
 
   /** Returns the next result with a view of its bytes, or undefined if none remains. */
-  next(): { readonly outcome: AnswerOutcome; readonly bytes: Uint8Array } | undefined {
-    if (this.#at + ANSWER_HEADER_BYTES > this.#bytes.byteLength) return undefined;
-    const outcome = OUTCOMES[this.#view.getUint8(this.#at)] ?? "refused";
-    const start = this.#at + ANSWER_HEADER_BYTES;
-    this.#at = start + this.#view.getUint32(this.#at + 1, true);
-    return { outcome, bytes: this.#bytes.subarray(start, this.#at) };
+  next(): { readonly outcome: OpaqueOutcome; readonly bytes: Uint8Array } | undefined {
+    if (this.#offset + RESULT_HEADER_BYTES > this.#bytes.byteLength) return undefined;
+    const outcome = OUTCOMES[this.#view.getUint8(this.#offset)] ?? "rejected";
+    const start = this.#offset + RESULT_HEADER_BYTES;
+    this.#offset = start + this.#view.getUint32(this.#offset + 1, true);
+    return { outcome, bytes: this.#bytes.subarray(start, this.#offset) };
   }
 }
 
 /** The buffer that results are packed into. ByteWriter in core/bytes.ts satisfies this interface. */
-export interface AnswerSink {
+export interface OpaqueResultSink {
   readonly length: number;
   u8(value: number): void;
   u32(value: number): void;
   raw(bytes: Uint8Array): void;
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
 /** Packs one result, omitting its bytes if the batch's results would be too large in total. */
-export function writeOpaqueAnswer(sink: AnswerSink, outcome: "answer" | "refused", bytes: Uint8Array): void {
-  const fits = sink.length + bytes.byteLength <= OPAQUE_ANSWERS_BYTES_MAX;
-  const told = fits ? bytes : NOTHING;
-  sink.u8(OUTCOMES.indexOf(fits ? outcome : "leftOut"));
-  sink.u32(told.byteLength);
-  sink.raw(told);
+export function writeOpaqueResult(sink: OpaqueResultSink, outcome: "ok" | "rejected", bytes: Uint8Array): void {
+  const fits = sink.length + bytes.byteLength <= OPAQUE_RESULTS_BYTES_MAX;
+  const payload = fits ? bytes : EMPTY;
+  sink.u8(OUTCOMES.indexOf(fits ? outcome : "omitted"));
+  sink.u32(payload.byteLength);
+  sink.raw(payload);
 }

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { openLocalRaftNode, type LocalRaftNode } from "../../client/opening/local-raft-node.ts";
+import { openEmbeddedRaftNode, type EmbeddedRaftNode } from "../../client/opening/local-raft-node.ts";
 import { resolveRaftOptions } from "../../client/opening/open-raft-node.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { RaftNodeOptions } from "../../client/raft-node.ts";
@@ -16,42 +16,42 @@ import { createNodeClock } from "../../host/node-clock.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import { createEnvironment } from "../real-environment.ts";
 import { LocalCluster } from "../test/local-cluster.ts";
-import { TallyMachine, type TallyOptions } from "./test/tally-machine.ts";
+import { RecordingMachine, type RecordingMachineOptions } from "./test/tally-machine.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "d-engine-user-machine-"));
 after(() => rmSync(directory, { recursive: true, force: true }));
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-interface Opened {
-  readonly node: LocalRaftNode;
-  readonly machine: TallyMachine;
-  readonly logged: readonly LogRecord[];
+interface OpenedNode {
+  readonly node: EmbeddedRaftNode;
+  readonly machine: RecordingMachine;
+  readonly logRecords: readonly LogRecord[];
 }
 
 /** Opens a node that takes a snapshot whenever the log since the last one exceeds `snapshotLogBytesMin`. */
 async function open(
   dataDir: string,
-  options: TallyOptions = {},
+  options: RecordingMachineOptions = {},
   snapshotLogBytesMin = 4 << 10,
   peers: Partial<RaftNodeOptions> = {},
-): Promise<Opened> {
-  const machine = new TallyMachine(options);
-  const logged: LogRecord[] = [];
+): Promise<OpenedNode> {
+  const machine = new RecordingMachine(options);
+  const logRecords: LogRecord[] = [];
   const resolved = resolveRaftOptions({
     dataDir: join(directory, dataDir),
     ...peers,
     thread: "inline",
     stateMachine: () => machine,
-    log: (record) => logged.push(record),
+    log: (record) => logRecords.push(record),
   });
   const nodeOptions = { ...resolved.node, snapshotLogBytesMin, logSegmentBytes: 8 << 10 };
   const environment = createEnvironment(nodeOptions, { thread: "inline", diskWorkerUrl: undefined }, resolved.openMachine);
-  const node = await openLocalRaftNode(await openInlineNode(environment, nodeOptions), createNodeClock(), resolved.settings);
-  return { node, machine, logged };
+  const node = await openEmbeddedRaftNode(await openInlineNode(environment, nodeOptions), createNodeClock(), resolved.settings);
+  return { node, machine, logRecords };
 }
 
-async function fill(node: LocalRaftNode, count: number): Promise<void> {
+async function fill(node: EmbeddedRaftNode, count: number): Promise<void> {
   // Propose sequentially so that each command gets its own entry.
   // oxlint-disable-next-line no-await-in-loop -- that is the point
   for (let i = 0; i < count; i++) await node.propose(bytes(`${i} ${"x".repeat(100)}`));
@@ -66,7 +66,7 @@ for (const isAsync of [false, true]) {
     const second = await open(dataDir);
     await second.node.waitReady();
     await second.node.read(bytes("count"));
-    assert.equal(second.machine.restored, 1);
+    assert.equal(second.machine.restoreCount, 1);
     assert.deepEqual(second.machine.texts, first.machine.texts);
     assert.equal(second.machine.texts.length, 200);
     await second.node.close();
@@ -86,9 +86,9 @@ for (const restore of ["throws", "stops early"] as const) {
       return true;
     });
     // The failed open left the directory unchanged and unlocked.
-    const again = await open(dataDir);
-    assert.equal(again.machine.texts.length > 0, true);
-    await again.node.close();
+    const reopened = await open(dataDir);
+    assert.equal(reopened.machine.texts.length > 0, true);
+    await reopened.node.close();
   });
 }
 
@@ -98,13 +98,13 @@ for (const snapshot of ["throws", "throws later", "gives text"] as const) {
     const first = await open(dataDir, { snapshot });
     await fill(first.node, 200);
     assert.equal(first.node.state.kind, "ready");
-    const told = first.logged.filter(({ message }) => message === "the state machine gave no snapshot");
-    assert.equal(told.length, 1, "the error is logged once, and the snapshot is not repeated at once");
-    assert.equal(told[0]?.level, "error");
+    const errors = first.logRecords.filter(({ message }) => message === "the state machine gave no snapshot");
+    assert.equal(errors.length, 1, "the error is logged once, and the snapshot is not repeated at once");
+    assert.equal(errors[0]?.level, "error");
     await first.node.close();
     const second = await open(dataDir);
     await second.node.read(bytes("count"));
-    assert.equal(second.machine.restored, 0);
+    assert.equal(second.machine.restoreCount, 0);
     assert.equal(second.machine.texts.length, 200);
     await second.node.close();
   });
@@ -127,7 +127,7 @@ test("the commands of a large entry are applied in small groups, and their resul
 test("over real connections, all members apply the same commands even if a state machine mutates them or a member lags", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { bootstrap } = cluster;
-  const join3 = (name: string): Promise<Opened> =>
+  const openMember = (name: string): Promise<OpenedNode> =>
     open(`cluster ${name}`, {}, 4 << 10, {
       name,
       bootstrap,
@@ -135,42 +135,42 @@ test("over real connections, all members apply the same commands even if a state
       electionTimeoutMs: 300,
       heartbeatMs: 30,
     });
-  const opened = await Promise.all(Object.keys(bootstrap).map(join3));
-  const [n1, n2, n3] = opened as [Opened, Opened, Opened];
+  const opened = await Promise.all(Object.keys(bootstrap).map(openMember));
+  const [n1, n2, n3] = opened as [OpenedNode, OpenedNode, OpenedNode];
   try {
     await Promise.all(opened.map(({ node }) => node.waitReady({ timeoutMs: 30_000 })));
-    const answers = await Promise.all(opened.map(({ node }, at) => node.propose(bytes(`from ${at}`))));
+    const results = await Promise.all(opened.map(({ node }, index) => node.propose(bytes(`from ${index}`))));
     assert.equal(
-      new Set(answers.map(({ answer }) => (JSON.parse(Buffer.from(answer).toString()) as { count: number }).count)).size,
+      new Set(results.map(({ result }) => (JSON.parse(Buffer.from(result).toString()) as { count: number }).count)).size,
       3,
     );
     await n3.node.close();
     await fill(n1.node, 300);
-    const again = await join3("n3");
-    opened[2] = again;
-    assert.equal(Buffer.from(await again.node.read(bytes("count"), { timeoutMs: 30_000 })).toString(), "303");
+    const restarted = await openMember("n3");
+    opened[2] = restarted;
+    assert.equal(Buffer.from(await restarted.node.read(bytes("count"), { timeoutMs: 30_000 })).toString(), "303");
     await n2.node.read(bytes("count"));
-    assert.equal(again.machine.restored >= 1, true, "the member must catch up from a snapshot");
-    assert.deepEqual(again.machine.texts, n1.machine.texts);
+    assert.equal(restarted.machine.restoreCount >= 1, true, "the member must catch up from a snapshot");
+    assert.deepEqual(restarted.machine.texts, n1.machine.texts);
     assert.deepEqual(n2.machine.texts, n1.machine.texts);
     // The logs must still hold the commands as proposed, even though each state machine overwrites
     // its copies.
     await Promise.all(opened.map(({ node }) => node.close()));
-    const reopened = await Promise.all(Object.keys(bootstrap).map(join3));
+    const reopened = await Promise.all(Object.keys(bootstrap).map(openMember));
     opened.splice(0, 3, ...reopened);
     await Promise.all(reopened.map(({ node }) => node.read(bytes("count"), { timeoutMs: 30_000 })));
     for (const { machine } of reopened) assert.deepEqual(machine.texts, n1.machine.texts);
   } finally {
     await Promise.all(opened.map(({ node }) => node.close()));
-    await cluster.end();
+    await cluster.destroy();
   }
 });
 
 test("after a restart without a quorum, only a query that accepts any staleness is served", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2"]);
-  context.after(() => cluster.end());
+  context.after(() => cluster.destroy());
   const { bootstrap } = cluster;
-  const start = async (name: string): Promise<LocalRaftNode> => {
+  const start = async (name: string): Promise<EmbeddedRaftNode> => {
     const peers = { name, bootstrap, peer: { listen: bootstrap[name]! }, electionTimeoutMs: 300, heartbeatMs: 30 };
     const { node } = await open(`stale ${name}`, {}, 4 << 10, peers);
     context.after(() => node.close());
@@ -179,7 +179,7 @@ test("after a restart without a quorum, only a query that accepts any staleness 
   const nodes = await Promise.all(["n1", "n2"].map(start));
   await nodes[0]!.propose(bytes("x"), { timeoutMs: 30_000 });
   await Promise.all(nodes.map((node) => node.close()));
-  const alone = await start("n1");
-  await assert.rejects(alone.read(bytes("count"), { consistency: "eventual", timeoutMs: 50 }), /has not caught up/);
-  await alone.read(bytes("count"), { consistency: "eventual", stalenessMsMax: Infinity });
+  const soleNode = await start("n1");
+  await assert.rejects(soleNode.read(bytes("count"), { consistency: "eventual", timeoutMs: 50 }), /has not caught up/);
+  await soleNode.read(bytes("count"), { consistency: "eventual", stalenessMsMax: Infinity });
 });

@@ -10,9 +10,9 @@ import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";
 import { UserSnapshotReader, UserSnapshotSource } from "./user-snapshot.ts";
 
-/** Calls slower than SLOW_MS are logged, at most once per SLOW_TOLD_EVERY_MS. */
-const SLOW_MS = 100;
-const SLOW_TOLD_EVERY_MS = 10_000;
+/** Calls slower than STATE_MACHINE_SLOW_MS are logged, at most once per STATE_MACHINE_SLOW_LOG_INTERVAL_MS. */
+const STATE_MACHINE_SLOW_MS = 100;
+const STATE_MACHINE_SLOW_LOG_INTERVAL_MS = 10_000;
 
 export class UserMachine {
   /** The machine's name in messages. */
@@ -21,7 +21,7 @@ export class UserMachine {
   log: StateHost["log"] = () => {};
   readonly #machine: StateMachine;
   readonly #clock: Clock;
-  #slowToldAt = Number.NEGATIVE_INFINITY;
+  #slowLoggedAt = Number.NEGATIVE_INFINITY;
   #closing = false;
 
   constructor({ machine, name, clock }: { readonly machine: StateMachine; readonly name: string; readonly clock: Clock }) {
@@ -35,24 +35,27 @@ export class UserMachine {
    * does not return bytes for every command.
    */
   apply(commands: readonly Command[], index: number): readonly Uint8Array[] {
-    const began = this.#clock.now();
-    let answers: unknown;
+    const startedAt = this.#clock.now();
+    let results: unknown;
     try {
-      answers = this.#machine.apply(commands);
+      results = this.#machine.apply(commands);
     } catch (cause) {
-      throw this.#broken(`threw while applying entry ${index}`, `must apply entry ${index} without throwing`, cause);
+      throw this.#machineError(`threw while applying entry ${index}`, `must apply entry ${index} without throwing`, cause);
     }
-    this.#noteSlow("apply", began);
-    const wanted = `must return bytes for each command of entry ${index}`;
-    if (!Array.isArray(answers))
-      throw this.#broken(`did not return an array of results for entry ${index}: apply() must not be async`, wanted);
-    if (answers.length !== commands.length)
-      throw this.#broken(`returned ${answers.length} results for the ${commands.length} commands of entry ${index}`, wanted);
-    for (const answer of answers as readonly unknown[]) {
-      if (!(answer instanceof Uint8Array))
-        throw this.#broken(`returned a result for entry ${index} that is not a Uint8Array`, wanted);
+    this.#logIfSlow("apply", startedAt);
+    const invariant = `must return bytes for each command of entry ${index}`;
+    if (!Array.isArray(results))
+      throw this.#machineError(`did not return an array of results for entry ${index}: apply() must not be async`, invariant);
+    if (results.length !== commands.length)
+      throw this.#machineError(
+        `returned ${results.length} results for the ${commands.length} commands of entry ${index}`,
+        invariant,
+      );
+    for (const result of results as readonly unknown[]) {
+      if (!(result instanceof Uint8Array))
+        throw this.#machineError(`returned a result for entry ${index} that is not a Uint8Array`, invariant);
     }
-    return answers as readonly Uint8Array[];
+    return results as readonly Uint8Array[];
   }
 
   /**
@@ -60,23 +63,23 @@ export class UserMachine {
    * not a Uint8Array.
    */
   read(query: Uint8Array): Uint8Array {
-    const began = this.#clock.now();
+    const startedAt = this.#clock.now();
     try {
-      const answer: unknown = this.#machine.read(query);
-      if (!(answer instanceof Uint8Array)) throw new TypeError("read() did not return a Uint8Array");
-      return answer;
+      const result: unknown = this.#machine.read(query);
+      if (!(result instanceof Uint8Array)) throw new TypeError("read() did not return a Uint8Array");
+      return result;
     } finally {
-      this.#noteSlow("read", began);
+      this.#logIfSlow("read", startedAt);
     }
   }
 
   /** Starts a snapshot. Propagates the machine's exceptions. */
   snapshot(): UserSnapshotSource {
-    const began = this.#clock.now();
+    const startedAt = this.#clock.now();
     try {
       return new UserSnapshotSource(this.#machine.snapshot(), () => this.#clock.now());
     } finally {
-      this.#noteSlow("snapshot", began);
+      this.#logIfSlow("snapshot", startedAt);
     }
   }
 
@@ -85,18 +88,20 @@ export class UserMachine {
    * with INTERNAL if the machine throws or does not read it to the end.
    */
   async restore(store: StateStore): Promise<void> {
-    const place = `the snapshot at ${store.header!.meta.lastIncludedIndex}`;
-    const stream = { fault: undefined as unknown, isWhole: false };
+    const snapshotName = `the snapshot at ${store.header!.meta.lastIncludedIndex}`;
+    const stream = { fault: undefined as unknown, isComplete: false };
     try {
-      await this.#machine.restore(this.#pieces(store, stream));
+      await this.#machine.restore(this.#readChunks(store, stream));
     } catch (cause) {
-      if (stream.fault === undefined) throw this.#broken(`failed to restore ${place}`, `must restore ${place}`, cause);
+      if (stream.fault === undefined)
+        throw this.#machineError(`failed to restore ${snapshotName}`, `must restore ${snapshotName}`, cause);
     }
     if (stream.fault !== undefined) throw stream.fault as Error;
-    if (!stream.isWhole) throw this.#broken(`did not read ${place} to the end`, `must read ${place} to the end`);
+    if (!stream.isComplete)
+      throw this.#machineError(`did not read ${snapshotName} to the end`, `must read ${snapshotName} to the end`);
   }
 
-  async *#pieces(store: StateStore, stream: { fault: unknown; isWhole: boolean }): AsyncGenerator<Uint8Array, void> {
+  async *#readChunks(store: StateStore, stream: { fault: unknown; isComplete: boolean }): AsyncGenerator<Uint8Array, void> {
     const reader = new UserSnapshotReader();
     const pages = readPages(store);
     const corrupt = (found: string): EngineError =>
@@ -107,26 +112,26 @@ export class UserMachine {
         found,
       });
     for (;;) {
-      let piece: Uint8Array;
+      let chunk: Uint8Array;
       try {
         if (this.#closing) throw new EngineError("CLOSED", "the node is closed", {});
         // oxlint-disable-next-line no-await-in-loop -- a piece at a time
         const page = await pages.next();
-        const told = page.done === true ? reader.finish() : reader.write(page.value);
-        if (typeof told === "string") throw corrupt(told);
-        if (told === undefined) break;
-        piece = new Uint8Array(told);
+        const result = page.done === true ? reader.finish() : reader.write(page.value);
+        if (typeof result === "string") throw corrupt(result);
+        if (result === undefined) break;
+        chunk = new Uint8Array(result);
       } catch (error) {
         stream.fault = error;
         throw error;
       }
-      if (piece.byteLength > 0) yield piece;
+      if (chunk.byteLength > 0) yield chunk;
     }
-    stream.isWhole = true;
+    stream.isComplete = true;
   }
 
   /** Makes a running restore fail at its next chunk. */
-  endRestoring(): void {
+  cancelRestore(): void {
     this.#closing = true;
   }
 
@@ -134,20 +139,20 @@ export class UserMachine {
     await this.#machine.close?.();
   }
 
-  #noteSlow(call: string, began: number): void {
+  #logIfSlow(call: string, startedAt: number): void {
     const now = this.#clock.now();
-    if (now - began < SLOW_MS || now - this.#slowToldAt < SLOW_TOLD_EVERY_MS) return;
-    this.#slowToldAt = now;
-    this.log("warn", "slow state machine call blocked the node", { machine: this.name, call, ms: Math.round(now - began) });
+    if (now - startedAt < STATE_MACHINE_SLOW_MS || now - this.#slowLoggedAt < STATE_MACHINE_SLOW_LOG_INTERVAL_MS) return;
+    this.#slowLoggedAt = now;
+    this.log("warn", "slow state machine call blocked the node", { machine: this.name, call, ms: Math.round(now - startedAt) });
   }
 
-  #broken(what: string, invariant: string, ...thrown: readonly unknown[]): EngineError {
+  #machineError(problem: string, invariant: string, ...thrown: readonly unknown[]): EngineError {
     const [cause] = thrown;
     if (cause instanceof Error) this.log("error", "the state machine threw", { machine: this.name, stack: String(cause.stack) });
     const reason = thrown.length === 0 ? "" : `: ${describeThrown(cause)}`;
     return new EngineError(
       "INTERNAL",
-      `the state machine ${this.name} ${what}${reason}`,
+      `the state machine ${this.name} ${problem}${reason}`,
       { invariant: `the state machine ${this.name} ${invariant}` },
       thrown.length === 0 ? {} : { cause },
     );

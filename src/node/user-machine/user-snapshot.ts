@@ -5,39 +5,39 @@
  *   u32 magic "duss" | u32 version 1 | the machine's bytes | u32 CRC of the machine's bytes
  */
 import { crc32 } from "../../core/checksum.ts";
-import type { SnapshotSource, StateRestoring } from "../context/replicated-state.ts";
+import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
 
-export const USER_SNAPSHOT_HEAD_BYTES = 8;
-export const USER_SNAPSHOT_FOOT_BYTES = 4;
+export const USER_SNAPSHOT_HEADER_BYTES = 8;
+export const USER_SNAPSHOT_FOOTER_BYTES = 4;
 export const USER_SNAPSHOT_VERSION = 1;
 /** "duss" as a little-endian integer. */
 const MAGIC = 0x73737564;
 /** After this long, read() returns what it has so far, to yield to the node's other work. */
-const SLICE_MS_MAX = 2;
+const USER_SNAPSHOT_SLICE_MS_MAX = 2;
 
 /** The machine's iterator, either synchronous or asynchronous. */
-interface PieceIterator {
+interface ChunkIterator {
   next(): IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>>;
   return?(): unknown;
 }
 
 /** Rechunks a machine's snapshot into disk-sized slices, coalescing small chunks and splitting large ones. */
 export class UserSnapshotSource implements SnapshotSource {
-  readonly #pieces: PieceIterator;
+  readonly #chunks: ChunkIterator;
   readonly #now: () => number;
   #first: IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>> | undefined;
   /** The remainder of a chunk that did not fit in the last slice. */
   #rest: Uint8Array | undefined;
   #crc = 0;
-  #begun = false;
+  #hasWrittenHeader = false;
   #exhausted = false;
   #ended = false;
 
   /** Pulls the first chunk immediately. Propagates the machine's exceptions. */
-  constructor(image: Iterable<Uint8Array> | AsyncIterable<Uint8Array>, now: () => number) {
+  constructor(snapshot: Iterable<Uint8Array> | AsyncIterable<Uint8Array>, now: () => number) {
     this.#now = now;
-    this.#pieces = iteratorOf(image);
-    this.#first = this.#pieces.next();
+    this.#chunks = getIterator(snapshot);
+    this.#first = this.#chunks.next();
     // The first read() reports a rejection. Keep it from counting as unhandled until then.
     if (this.#first instanceof Promise) this.#first.catch(() => {});
   }
@@ -45,40 +45,40 @@ export class UserSnapshotSource implements SnapshotSource {
   async read(bytesMax: number): Promise<Uint8Array | undefined> {
     if (this.#ended) return undefined;
     const slice = new Uint8Array(bytesMax);
-    let at = 0;
-    if (!this.#begun) {
-      this.#begun = true;
-      writeHead(slice);
-      at = USER_SNAPSHOT_HEAD_BYTES;
+    let offset = 0;
+    if (!this.#hasWrittenHeader) {
+      this.#hasWrittenHeader = true;
+      writeHeader(slice);
+      offset = USER_SNAPSHOT_HEADER_BYTES;
     }
-    const until = this.#now() + SLICE_MS_MAX;
-    while (!this.#exhausted && at < bytesMax) {
-      let piece = this.#rest;
-      if (piece === undefined) {
+    const until = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
+    while (!this.#exhausted && offset < bytesMax) {
+      let chunk = this.#rest;
+      if (chunk === undefined) {
         // oxlint-disable-next-line no-await-in-loop -- a piece is asked for when the one before it was read
-        piece = await this.#next();
-        if (piece === undefined) continue;
+        chunk = await this.#next();
+        if (chunk === undefined) continue;
       }
-      const taken = piece.subarray(0, bytesMax - at);
-      slice.set(taken, at);
-      at += taken.byteLength;
-      this.#rest = taken.byteLength < piece.byteLength ? piece.subarray(taken.byteLength) : undefined;
-      this.#crc = crc32(taken, this.#crc);
+      const copied = chunk.subarray(0, bytesMax - offset);
+      slice.set(copied, offset);
+      offset += copied.byteLength;
+      this.#rest = copied.byteLength < chunk.byteLength ? chunk.subarray(copied.byteLength) : undefined;
+      this.#crc = crc32(copied, this.#crc);
       if (this.#now() >= until) break;
     }
-    if (this.#exhausted && bytesMax - at >= USER_SNAPSHOT_FOOT_BYTES) {
-      new DataView(slice.buffer).setUint32(at, this.#crc, true);
-      at += USER_SNAPSHOT_FOOT_BYTES;
+    if (this.#exhausted && bytesMax - offset >= USER_SNAPSHOT_FOOTER_BYTES) {
+      new DataView(slice.buffer).setUint32(offset, this.#crc, true);
+      offset += USER_SNAPSHOT_FOOTER_BYTES;
       this.#ended = true;
     }
-    return slice.subarray(0, at);
+    return slice.subarray(0, offset);
   }
 
   /** Returns the next chunk, or undefined at the end. */
   async #next(): Promise<Uint8Array | undefined> {
     const first = this.#first;
     this.#first = undefined;
-    const { done, value } = await (first ?? this.#pieces.next());
+    const { done, value } = await (first ?? this.#chunks.next());
     if (done === true) {
       this.#exhausted = true;
       return undefined;
@@ -91,7 +91,7 @@ export class UserSnapshotSource implements SnapshotSource {
     if (this.#exhausted) return;
     this.#ended = this.#exhausted = true;
     try {
-      const returned = this.#pieces.return?.();
+      const returned = this.#chunks.return?.();
       if (returned instanceof Promise) returned.catch(() => {}); // The snapshot is no longer needed.
     } catch {
       // The snapshot is no longer needed.
@@ -99,15 +99,15 @@ export class UserSnapshotSource implements SnapshotSource {
   }
 }
 
-function iteratorOf(image: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): PieceIterator {
+function getIterator(snapshot: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): ChunkIterator {
   // The machine is user code, so its return type cannot be trusted.
-  const given = image as Partial<Iterable<Uint8Array> & AsyncIterable<Uint8Array>> | null | undefined;
-  const iterator = given?.[Symbol.asyncIterator]?.() ?? given?.[Symbol.iterator]?.();
+  const iterable = snapshot as Partial<Iterable<Uint8Array> & AsyncIterable<Uint8Array>> | null | undefined;
+  const iterator = iterable?.[Symbol.asyncIterator]?.() ?? iterable?.[Symbol.iterator]?.();
   if (iterator === undefined) throw new TypeError("snapshot() did not return an iterable");
   return iterator;
 }
 
-function writeHead(slice: Uint8Array<ArrayBuffer>): void {
+function writeHeader(slice: Uint8Array<ArrayBuffer>): void {
   const view = new DataView(slice.buffer);
   view.setUint32(0, MAGIC, true);
   view.setUint32(4, USER_SNAPSHOT_VERSION, true);
@@ -119,8 +119,8 @@ function writeHead(slice: Uint8Array<ArrayBuffer>): void {
  */
 export class UserSnapshotReader {
   /** The trailing bytes so far, which may turn out to be the checksum. */
-  #held: Uint8Array = new Uint8Array(0);
-  #headed = false;
+  #tail: Uint8Array = new Uint8Array(0);
+  #hasHeader = false;
   #crc = 0;
 
   /**
@@ -128,35 +128,35 @@ export class UserSnapshotReader {
    * cannot be the checksum, or an error message.
    */
   write(bytes: Uint8Array): Uint8Array | string {
-    let all = bytes;
-    if (this.#held.byteLength > 0) {
-      all = new Uint8Array(this.#held.byteLength + bytes.byteLength);
-      all.set(this.#held);
-      all.set(bytes, this.#held.byteLength);
+    let buffered = bytes;
+    if (this.#tail.byteLength > 0) {
+      buffered = new Uint8Array(this.#tail.byteLength + bytes.byteLength);
+      buffered.set(this.#tail);
+      buffered.set(bytes, this.#tail.byteLength);
     }
-    if (!this.#headed) {
-      if (all.byteLength < USER_SNAPSHOT_HEAD_BYTES) {
-        this.#held = new Uint8Array(all);
-        return all.subarray(0, 0);
+    if (!this.#hasHeader) {
+      if (buffered.byteLength < USER_SNAPSHOT_HEADER_BYTES) {
+        this.#tail = new Uint8Array(buffered);
+        return buffered.subarray(0, 0);
       }
-      const view = new DataView(all.buffer, all.byteOffset, all.byteLength);
+      const view = new DataView(buffered.buffer, buffered.byteOffset, buffered.byteLength);
       if (view.getUint32(0, true) !== MAGIC) return "not a snapshot of a custom state machine";
       const version = view.getUint32(4, true);
       if (version !== USER_SNAPSHOT_VERSION) return `unsupported snapshot version ${version}, expected ${USER_SNAPSHOT_VERSION}`;
-      this.#headed = true;
-      all = all.subarray(USER_SNAPSHOT_HEAD_BYTES);
+      this.#hasHeader = true;
+      buffered = buffered.subarray(USER_SNAPSHOT_HEADER_BYTES);
     }
-    const certain = all.subarray(0, Math.max(0, all.byteLength - USER_SNAPSHOT_FOOT_BYTES));
-    this.#held = new Uint8Array(all.subarray(certain.byteLength));
-    this.#crc = crc32(certain, this.#crc);
-    return certain;
+    const payload = buffered.subarray(0, Math.max(0, buffered.byteLength - USER_SNAPSHOT_FOOTER_BYTES));
+    this.#tail = new Uint8Array(buffered.subarray(payload.byteLength));
+    this.#crc = crc32(payload, this.#crc);
+    return payload;
   }
 
   /** Call after the last write. Returns an error message if the stream is invalid. */
   finish(): string | undefined {
-    const held = this.#held;
-    if (!this.#headed || held.byteLength < USER_SNAPSHOT_FOOT_BYTES) return "truncated snapshot";
-    const stored = new DataView(held.buffer, held.byteOffset, held.byteLength).getUint32(0, true);
+    const tail = this.#tail;
+    if (!this.#hasHeader || tail.byteLength < USER_SNAPSHOT_FOOTER_BYTES) return "truncated snapshot";
+    const stored = new DataView(tail.buffer, tail.byteOffset, tail.byteLength).getUint32(0, true);
     return stored === this.#crc ? undefined : "snapshot checksum mismatch";
   }
 }
@@ -165,12 +165,12 @@ export class UserSnapshotReader {
  * Validates a snapshot stream while it is written to disk. The machine receives the snapshot only
  * after the log references it.
  */
-export class UserRestoring implements StateRestoring {
+export class UserRestorer implements StateRestorer {
   readonly #reader = new UserSnapshotReader();
 
   write(bytes: Uint8Array): string | undefined {
-    const told = this.#reader.write(bytes);
-    return typeof told === "string" ? told : undefined;
+    const result = this.#reader.write(bytes);
+    return typeof result === "string" ? result : undefined;
   }
 
   finish(): string | undefined {

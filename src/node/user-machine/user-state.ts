@@ -23,24 +23,24 @@ import type {
   StateEntry,
   StateHost,
   SnapshotSource,
-  StateRestoring,
+  StateRestorer,
 } from "../context/replicated-state.ts";
-import { OPAQUE_COMMANDS_MAX, OpaqueReader, writeOpaqueAnswer } from "./opaque-commands.ts";
+import { OPAQUE_COMMANDS_MAX, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
-import { UserRestoring } from "./user-snapshot.ts";
+import { UserRestorer } from "./user-snapshot.ts";
 
 /** Maximum number of commands per apply() call. */
-const SLICE_COMMANDS = 256;
+const APPLY_COMMANDS_MAX = 256;
 /** Approximate query budget per iteration. */
-const TURN_MS_MAX = 4;
+const QUERY_ITERATION_MS_MAX = 4;
 /** Retry delay after a failed snapshot. */
-const SNAPSHOT_RETRY_MS = 10_000;
+const USER_SNAPSHOT_RETRY_MS = 10_000;
 /** A snapshot is aborted if the machine produces no slice for this long. */
-const SNAPSHOT_PART_TIMEOUT_MS = 60_000;
+const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 
 const encoder = new TextEncoder();
-const NOTHING: Uint8Array = new Uint8Array(0);
+const EMPTY: Uint8Array = new Uint8Array(0);
 
 export interface UserStateOptions {
   readonly machine: UserMachine;
@@ -57,8 +57,8 @@ interface Query {
   readonly deadline: number;
   readonly timeoutMs: number;
   readonly reader: OpaqueReader;
-  readonly answers: ByteWriter;
-  left: number;
+  readonly results: ByteWriter;
+  remaining: number;
 }
 
 export class UserState implements ReplicatedState {
@@ -71,8 +71,8 @@ export class UserState implements ReplicatedState {
 
   /** The entry being applied. */
   #entry: StateEntry | undefined;
-  #commands: OpaqueReader = new OpaqueReader(NOTHING);
-  #left = 0;
+  #commands: OpaqueReader = new OpaqueReader(EMPTY);
+  #remaining = 0;
   #wantResults = false;
   readonly #results = new ByteWriter();
 
@@ -118,30 +118,30 @@ export class UserState implements ReplicatedState {
     this.#wantResults = wantResults;
     this.#clockMs = Math.max(this.#clockMs, entry.clockMs);
     // Copy, because the machine may mutate bytes that the log and the peer connections still need.
-    this.#commands = new OpaqueReader(entry.commands === undefined ? NOTHING : new Uint8Array(entry.commands));
-    this.#left = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
+    this.#commands = new OpaqueReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
+    this.#remaining = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
     if (wantResults) this.#results.f64(entry.index);
   }
 
   step(recordsMax: number): boolean {
     assert(this.#entry !== undefined, "an entry was begun");
     const { index, term, clockMs: proposedAtMs } = this.#entry;
-    const slice = Math.max(1, Math.min(recordsMax, SLICE_COMMANDS));
+    const slice = Math.max(1, Math.min(recordsMax, APPLY_COMMANDS_MAX));
     const commands: Command[] = [];
-    while (this.#left > 0 && commands.length < slice) {
-      this.#left--;
+    while (this.#remaining > 0 && commands.length < slice) {
+      this.#remaining--;
       const bytes = this.#commands.next();
       // Skip the rest of a malformed batch, as every member does.
-      if (bytes === undefined) this.#left = 0;
+      if (bytes === undefined) this.#remaining = 0;
       else commands.push({ index, term, proposedAtMs, bytes });
     }
     if (commands.length > 0) {
-      const answers = this.#machine.apply(commands, index);
-      if (this.#wantResults) for (const answer of answers) writeOpaqueAnswer(this.#results, "answer", answer);
+      const results = this.#machine.apply(commands, index);
+      if (this.#wantResults) for (const result of results) writeOpaqueResult(this.#results, "ok", result);
     }
-    if (this.#left > 0) return false;
+    if (this.#remaining > 0) return false;
     this.#entry = undefined;
-    this.#commands = new OpaqueReader(NOTHING);
+    this.#commands = new OpaqueReader(EMPTY);
     this.#appliedIndex = index;
     return true;
   }
@@ -150,7 +150,7 @@ export class UserState implements ReplicatedState {
     return this.#results.take();
   }
 
-  nextDue(): undefined {
+  nextExpiry(): undefined {
     return undefined;
   }
 
@@ -183,11 +183,11 @@ export class UserState implements ReplicatedState {
     return undefined;
   }
 
-  upkeep(): undefined {
+  autoCompaction(): undefined {
     return undefined;
   }
 
-  get upkeepAt(): number {
+  get autoCompactionAt(): number {
     return Number.POSITIVE_INFINITY;
   }
 
@@ -201,7 +201,7 @@ export class UserState implements ReplicatedState {
       const source = this.#machine.snapshot();
       return {
         read: (bytesMax) =>
-          this.#withinTime(source.read(bytesMax)).catch((error: unknown) => {
+          this.#withTimeout(source.read(bytesMax)).catch((error: unknown) => {
             this.#onSnapshotFailed(error);
             throw error;
           }),
@@ -215,30 +215,30 @@ export class UserState implements ReplicatedState {
 
   /** Logs the failure. The node keeps running and retains its log until a snapshot succeeds. */
   #onSnapshotFailed(error: unknown): void {
-    this.#snapshotNotBefore = this.#clock.now() + SNAPSHOT_RETRY_MS;
+    this.#snapshotNotBefore = this.#clock.now() + USER_SNAPSHOT_RETRY_MS;
     this.#host.log("error", "failed to snapshot the state machine", {
       machine: this.#machine.name,
       reason: describeThrown(error),
     });
   }
 
-  #withinTime<T>(slice: Promise<T>): Promise<T> {
+  #withTimeout<T>(slice: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(SNAPSHOT_PART_TIMEOUT_MS, () =>
-        reject(new Error(`no snapshot chunk was returned within ${SNAPSHOT_PART_TIMEOUT_MS} ms`)),
+      const timer = this.#clock.setTimer(USER_SNAPSHOT_CHUNK_TIMEOUT_MS, () =>
+        reject(new Error(`no snapshot chunk was returned within ${USER_SNAPSHOT_CHUNK_TIMEOUT_MS} ms`)),
       );
       slice.then(resolve, reject).finally(() => timer.cancel());
     });
   }
 
-  beginRestoring(): StateRestoring {
-    return new UserRestoring();
+  beginRestore(): StateRestorer {
+    return new UserRestorer();
   }
 
-  replace(_restored: StateRestoring, meta: SnapshotMeta): void {
+  replace(_restored: StateRestorer, meta: SnapshotMeta): void {
     this.#entry = undefined;
-    this.#commands = new OpaqueReader(NOTHING);
-    this.#left = 0;
+    this.#commands = new OpaqueReader(EMPTY);
+    this.#remaining = 0;
     this.#results.take();
     this.#appliedIndex = meta.lastIncludedIndex;
     this.#clockMs = meta.clockMs;
@@ -260,7 +260,7 @@ export class UserState implements ReplicatedState {
     return undefined;
   }
 
-  onRaftMoved(): void {
+  onRaftAdvanced(): void {
     // A custom machine has nothing in shared memory.
   }
 
@@ -286,7 +286,14 @@ export class UserState implements ReplicatedState {
   };
 
   #addQuery({ call, queries, count, timeoutMs }: ToNode & { readonly kind: "query" }, deadline: number): void {
-    this.#queries.push({ call, deadline, timeoutMs, reader: new OpaqueReader(queries), answers: new ByteWriter(), left: count });
+    this.#queries.push({
+      call,
+      deadline,
+      timeoutMs,
+      reader: new OpaqueReader(queries),
+      results: new ByteWriter(),
+      remaining: count,
+    });
     this.#queriesExpireAt = Math.min(this.#queriesExpireAt, deadline);
   }
 
@@ -296,26 +303,26 @@ export class UserState implements ReplicatedState {
 
   pump(): boolean {
     if (this.#queries.length === 0 || !this.isReady) return false;
-    const until = this.#clock.now() + TURN_MS_MAX;
-    let answered = 0;
+    const until = this.#clock.now() + QUERY_ITERATION_MS_MAX;
+    let completed = 0;
     for (const query of this.#queries) {
-      while (query.left > 0 && this.#clock.now() < until) {
-        query.left--;
-        this.#answer(query);
+      while (query.remaining > 0 && this.#clock.now() < until) {
+        query.remaining--;
+        this.#evaluate(query);
       }
-      if (query.left > 0) break;
-      this.#host.post({ kind: "answers", call: query.call, answers: query.answers.take() });
-      answered++;
+      if (query.remaining > 0) break;
+      this.#host.post({ kind: "queryResults", call: query.call, results: query.results.take() });
+      completed++;
     }
-    this.#queries.splice(0, answered);
+    this.#queries.splice(0, completed);
     return this.#queries.length > 0;
   }
 
-  #answer({ reader, answers }: Query): void {
+  #evaluate({ reader, results }: Query): void {
     try {
-      writeOpaqueAnswer(answers, "answer", this.#machine.read(new Uint8Array(reader.next() ?? NOTHING)));
+      writeOpaqueResult(results, "ok", this.#machine.read(new Uint8Array(reader.next() ?? EMPTY)));
     } catch (error) {
-      writeOpaqueAnswer(answers, "refused", encoder.encode(describeThrown(error)));
+      writeOpaqueResult(results, "rejected", encoder.encode(describeThrown(error)));
     }
   }
 
@@ -346,14 +353,14 @@ export class UserState implements ReplicatedState {
     return this.#queries.length === 0 ? Number.POSITIVE_INFINITY : this.#queriesExpireAt;
   }
 
-  failAll(make: (mayHaveApplied: boolean) => EngineError): void {
-    for (const { call } of this.#queries) this.#host.post({ kind: "failed", call, error: toWire(make(false)) });
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const { call } of this.#queries) this.#host.post({ kind: "failed", call, error: toWire(createError(false)) });
     this.#queries = [];
   }
 
   async close(): Promise<void> {
     this.#isClosing = true;
-    this.#machine.endRestoring();
+    this.#machine.cancelRestore();
     await this.#restoring;
     await this.#machine.close();
   }

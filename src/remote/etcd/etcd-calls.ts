@@ -7,7 +7,7 @@ import type { Clock } from "../../host/clock.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
 import type { Channel } from "../grpc/channel.ts";
-import { revisionOfResponse, type Headed } from "./etcd-results.ts";
+import { revisionOfResponse, type WithResponseHeader } from "./etcd-results.ts";
 
 type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance" | "Auth";
 type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];
@@ -15,7 +15,7 @@ type RequestOf<Row> = Row extends readonly [unknown, infer Name extends MessageN
 type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extends MessageName] ? ProtoMessage<Name> : never;
 
 /** Delay before repeating a request. etcd checks for lagging watches ten times a second. */
-const PAUSE_MS = 50;
+const ETCD_RETRY_MS = 50;
 
 /** State shared by all calls on one connection. */
 export interface EtcdConnection {
@@ -28,17 +28,17 @@ export interface EtcdConnection {
 /** The etcd requests made for one client call. They share its deadline and stop when it is canceled. */
 export class EtcdCalls {
   readonly connection: EtcdConnection;
-  readonly #endsAt: number;
+  readonly #deadline: number;
   #isCancelled = false;
 
   constructor(connection: EtcdConnection, timeoutMs: number) {
     this.connection = connection;
-    this.#endsAt = connection.clock.now() + timeoutMs;
+    this.#deadline = connection.clock.now() + timeoutMs;
   }
 
   /** At 0 or less, every request fails without being sent. */
-  get leftMs(): number {
-    return this.#isCancelled ? 0 : this.#endsAt - this.connection.clock.now();
+  get remainingMs(): number {
+    return this.#isCancelled ? 0 : this.#deadline - this.connection.clock.now();
   }
 
   /** Prevents further requests from being sent. */
@@ -47,16 +47,16 @@ export class EtcdCalls {
   }
 
   /** Rejects with an RpcError, or with UNAUTHENTICATED. */
-  async ask<S extends Service, Name extends keyof Methods<S> & string>(
+  async request<S extends Service, Name extends keyof Methods<S> & string>(
     service: S,
     name: Name,
-    request: RequestOf<Methods<S>[Name]>,
+    message: RequestOf<Methods<S>[Name]>,
     headers: readonly string[] = [],
   ): Promise<ResponseOf<Methods<S>[Name]>> {
     const { connection } = this;
     const { channel } = connection;
-    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<unknown, Headed, "unary">;
-    const response = await channel.authorized(() => channel.unary(method, request, { timeoutMs: this.leftMs, headers }));
+    const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<unknown, WithResponseHeader, "unary">;
+    const response = await channel.withTokenRetry(() => channel.unary(method, message, { timeoutMs: this.remainingMs, headers }));
     connection.revision = Math.max(connection.revision, revisionOfResponse(response));
     return response as unknown as ResponseOf<Methods<S>[Name]>;
   }
@@ -70,26 +70,26 @@ export class EtcdCalls {
       ResponseOf<Methods<S>[Name]>,
       "bidi"
     >;
-    return this.connection.channel.stream(method, { timeoutMs: this.leftMs });
+    return this.connection.channel.stream(method, { timeoutMs: this.remainingMs });
   }
 
   /** Returns the member's applied revision. An empty transaction needs neither permissions nor a leader. */
   async revision(): Promise<number> {
-    return revisionOfResponse(await this.ask("KV", "Txn", {}));
+    return revisionOfResponse(await this.request("KV", "Txn", {}));
   }
 
   /** Resolves once the member has applied everything committed before the call. */
   async catchUp(): Promise<void> {
     // etcd checks permissions only after it has caught up.
-    await this.ask("KV", "Range", { key: Uint8Array.of(0), count_only: true }).catch(unlessDenied);
+    await this.request("KV", "Range", { key: Uint8Array.of(0), count_only: true }).catch(ignoreDenied);
   }
 
   pause(): Promise<void> {
-    return new Promise((resolve) => void this.connection.clock.setTimer(PAUSE_MS, resolve));
+    return new Promise((resolve) => void this.connection.clock.setTimer(ETCD_RETRY_MS, resolve));
   }
 }
 
 /** Rethrows the error unless it is a permission denial. */
-export function unlessDenied(error: unknown): undefined {
+export function ignoreDenied(error: unknown): undefined {
   if (!messageOf(error).endsWith("permission denied")) throw error;
 }

@@ -10,10 +10,10 @@ import { until } from "../../host/test/until.ts";
 import { connect } from "../../index.ts";
 import { Servers } from "../../server/test/servers.ts";
 import { bytes, skipWithout, WireClient } from "../../server/test/wire.ts";
-import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
-import { batchesOf, connected, QUICK_ETCD, relayed, TESTED_ETCDS } from "../test/clients.ts";
+import { REMOTE_RESPONSE_BYTES_MAX } from "../grpc/channel.ts";
+import { createBatchReader, connectForTest, FAST_ETCD_FLAGS, startRelay, TESTED_ETCDS } from "../test/clients.ts";
 
-const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
+const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
 const AUTH = "etcdserverpb.Auth";
 
 /** Starts an etcd whose tokens last at most three seconds. The user "app" may use the keys under "app/". */
@@ -25,7 +25,7 @@ async function startWithUsers(
   context.after(() => rmSync(directory, { recursive: true }));
   const keyFile = join(directory, "key.pem");
   writeFileSync(keyFile, generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "sec1", format: "pem" }));
-  const flags = [...QUICK_ETCD, "--bcrypt-cost", "4", "--auth-token", `jwt,priv-key=${keyFile},sign-method=ES256,ttl=3s`];
+  const flags = [...FAST_ETCD_FLAGS, "--bcrypt-cost", "4", "--auth-token", `jwt,priv-key=${keyFile},sign-method=ES256,ttl=3s`];
   const address = (await Servers.start(context, program, 1, { flags: () => flags })).addresses[0]!;
   const wire = new WireClient(context, address);
   for (const name of ["root", "app"]) {
@@ -43,16 +43,21 @@ async function startWithUsers(
 
 describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, () => {
   for (const { version, program } of TESTED_ETCDS) {
-    const start = (context: TestContext): Promise<Servers> => Servers.start(context, program, 1, { flags: () => QUICK_ETCD });
+    const start = (context: TestContext): Promise<Servers> =>
+      Servers.start(context, program, 1, { flags: () => FAST_ETCD_FLAGS });
 
     test(
       `a scan shrinks a page whose values exceed the message limit: ${version}`,
       { skip: version !== "3.7" },
       async (context) => {
-        const client = await connected(context, { endpoints: (await start(context)).addresses, ...PATIENT, timeoutMs: 120_000 });
+        const client = await connectForTest(context, {
+          endpoints: (await start(context)).addresses,
+          ...LONG_TIMEOUTS,
+          timeoutMs: 120_000,
+        });
         const value = new Uint8Array(1_400_000);
-        const count = Math.ceil(ANSWER_MESSAGE_BYTES_MAX / value.length);
-        for (let at = 0; at < count; at++) await client.put(`k${at}`, value);
+        const count = Math.ceil(REMOTE_RESPONSE_BYTES_MAX / value.length);
+        for (let index = 0; index < count; index++) await client.put(`k${index}`, value);
         let bytes = 0;
         for await (const kv of client.scan({ all: true })) bytes += kv.value.length;
         assert.equal(bytes, count * value.length);
@@ -61,13 +66,13 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
 
     test(`a write that may have been sent is never retried, and reads and watches continue: ${version}`, async (context) => {
       const direct = (await start(context)).addresses[0]!;
-      const other = await connected(context, direct);
+      const other = await connectForTest(context, direct);
       for (const fault of ["cut", "half-open"]) {
-        const { relay, address } = await relayed(context, direct);
-        const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 1_500 });
+        const { relay, address } = await startRelay(context, direct);
+        const client = await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS, pingTimeoutMs: 1_500 });
         const watch = client.watch(fault);
         await watch.ready();
-        relay.dropAnswers();
+        relay.dropResponses();
         const put = assert.rejects(client.put(fault, "mine"), { code: "UNAVAILABLE", mayHaveApplied: true, isRetryable: false });
         await until(async () => (await other.get(fault)) !== undefined);
         const { revision } = await other.put(fault, "theirs");
@@ -76,13 +81,13 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         await put;
         await client.put("later", "");
         assert.deepEqual([(await read)?.text(), (await other.get(fault))?.version], ["theirs", 2]);
-        const next = batchesOf(watch);
+        const next = createBatchReader(watch);
         assert.deepEqual([(await next()).revision, (await next()).revision], [revision - 1, revision]);
       }
     });
 
     test(`a view opens while other keys are written: ${version}`, async (context) => {
-      const client = await connected(context, { endpoints: (await start(context)).addresses, ...PATIENT });
+      const client = await connectForTest(context, { endpoints: (await start(context)).addresses, ...LONG_TIMEOUTS });
       const stop = new AbortController();
       const writers = Array.from({ length: 20 }, async () => {
         while (!stop.signal.aborted) await client.put("other", "");
@@ -94,7 +99,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
     });
 
     test(`what etcd does not support is rejected, and its sentinel keys have no special meaning: ${version}`, async (context) => {
-      const client = await connected(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
+      const client = await connectForTest(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
       const { revision } = await client.put("a", "1");
       for (const call of [
         () => client.increment("a"),
@@ -114,7 +119,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
 
     test(`a client sees membership changes and can remove a member: ${version}`, async (context) => {
       const address = (await start(context)).addresses[0]!;
-      const client = await connected(context, address);
+      const client = await connectForTest(context, address);
       const before = await client.members();
       await new WireClient(context, address).call("etcdserverpb.Cluster", "MemberAdd", {
         peerURLs: ["http://127.0.0.1:1"],
@@ -123,15 +128,15 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       const { members, index } = await client.members();
       const learner = members.find(({ role }) => role === "learner")!;
       assert.deepEqual([learner.peerAddress, index], ["127.0.0.1:1", before.index + 1]);
-      await assert.rejects(client.cluster.promote(learner.id), { code: "REFUSED", mayHaveApplied: false });
-      await assert.rejects(client.cluster.moveLeader(learner.id), { code: "REFUSED" });
+      await assert.rejects(client.cluster.promote(learner.id), { code: "REJECTED", mayHaveApplied: false });
+      await assert.rejects(client.cluster.moveLeader(learner.id), { code: "REJECTED" });
       await client.cluster.moveLeader(before.leader);
       assert.deepEqual((await client.cluster.remove(learner.id)).members, before.members);
     });
 
     test(`a compaction and a revision regression are gaps for a watch: ${version}`, async (context) => {
       const servers = await start(context);
-      const client = await connected(context, { endpoints: servers.addresses, ...PATIENT });
+      const client = await connectForTest(context, { endpoints: servers.addresses, ...LONG_TIMEOUTS });
       await client.put("k", "1");
       await client.maintenance.compact((await client.put("k", "2")).revision);
       const eager = client.watch("k", { fromRevision: 1, progressMs: 1 });
@@ -140,7 +145,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         { code: "COMPACTED" },
         "no progress notification may precede the gap",
       );
-      const [strict, lenient] = [client.watch("k"), batchesOf(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
+      const [strict, lenient] = [client.watch("k"), createBatchReader(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
       const first = await lenient();
       assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);
       await strict.ready();
@@ -149,41 +154,41 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       rmSync(servers.directories[0]!, { recursive: true });
       await servers.start(0);
       assert.deepEqual(await lenient(), { kind: "reset", reason: "restored", revision: 1, kvs: [] });
-      await assert.rejects(batchesOf(strict)(), { code: "COMPACTED" });
+      await assert.rejects(createBatchReader(strict)(), { code: "COMPACTED" });
     });
 
     test(`a client reauthenticates automatically and refreshes tokens before they expire: ${version}`, async (context) => {
       const { address, wire } = await startWithUsers(context, program);
-      const options = { endpoints: [address], ...PATIENT };
-      const logIn = async (name: string): Promise<string> =>
+      const options = { endpoints: [address], ...LONG_TIMEOUTS };
+      const authenticate = async (name: string): Promise<string> =>
         (await wire.call(AUTH, "Authenticate", { name, password: "right" })).token;
       for (const auth of [{ username: "app", password: "wrong" }, { token: "wrong" }, { token: () => assert.fail("down") }])
         await assert.rejects(connect({ ...options, auth }), { code: "UNAUTHENTICATED" });
-      await assert.rejects(async () => (await connected(context, options)).get("app/k"), { code: "UNAUTHENTICATED" });
-      let asked = 0;
-      const byFunction = await connected(context, {
+      await assert.rejects(async () => (await connectForTest(context, options)).get("app/k"), { code: "UNAUTHENTICATED" });
+      let tokenRequests = 0;
+      const providerClient = await connectForTest(context, {
         ...options,
-        silenceMsMax: 60_000,
-        auth: { token: () => (asked++, logIn("app")) },
+        pingTimeoutMs: 60_000,
+        auth: { token: () => (tokenRequests++, authenticate("app")) },
       });
-      const byPassword = await connected(context, {
+      const passwordClient = await connectForTest(context, {
         ...options,
-        silenceMsMax: 60_000,
+        pingTimeoutMs: 60_000,
         auth: { username: "app", password: "right" },
       });
-      const byText = await connected(context, { ...options, auth: { token: await logIn("app") } });
-      const clients = [byPassword, byFunction];
-      const locks = await Promise.all(clients.map((client, at) => client.lock(`app/lock${at}`, { ttlMs: 3_000 })));
+      const staticTokenClient = await connectForTest(context, { ...options, auth: { token: await authenticate("app") } });
+      const clients = [passwordClient, providerClient];
+      const locks = await Promise.all(clients.map((client, index) => client.lock(`app/lock${index}`, { ttlMs: 3_000 })));
       await sleep(4_100);
-      assert.ok(asked >= 3, "the token must be refreshed before any call is rejected");
-      await assert.rejects(byText.put("app/k", ""), { code: "UNAUTHENTICATED", mayHaveApplied: false });
-      for (const [at, client] of clients.entries()) {
-        const next = batchesOf(client.watch("app/k"));
-        await locks[at]!.txn({ success: [{ put: "app/k", value: "" }] });
+      assert.ok(tokenRequests >= 3, "the token must be refreshed before any call is rejected");
+      await assert.rejects(staticTokenClient.put("app/k", ""), { code: "UNAUTHENTICATED", mayHaveApplied: false });
+      for (const [index, client] of clients.entries()) {
+        const next = createBatchReader(client.watch("app/k"));
+        await locks[index]!.txn({ success: [{ put: "app/k", value: "" }] });
         await next();
         // A role change invalidates all tokens.
-        await wire.call(AUTH, "RoleAdd", { name: `role${at}` }, { headers: ["token", await logIn("root")] });
-        assert.equal((await client.put("app/k", "", { prevKv: true })).prevKv?.version, 2 * at + 1);
+        await wire.call(AUTH, "RoleAdd", { name: `role${index}` }, { headers: ["token", await authenticate("root")] });
+        assert.equal((await client.put("app/k", "", { prevKv: true })).prevKv?.version, 2 * index + 1);
         await assert.rejects(client.put("other", ""), { code: "PERMISSION_DENIED", mayHaveApplied: false });
         await assert.rejects(client.watch("other").ready(), { code: "PERMISSION_DENIED" });
         await client.close();

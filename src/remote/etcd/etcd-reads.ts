@@ -5,13 +5,13 @@ import type { Freshness } from "../../client/calls/call-sender.ts";
 import { ByteWriter, compareBytes } from "../../core/bytes.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { TXN_OPS_MAX, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
-import { ANSWER_ABSENT, ANSWER_FOUND, ReadReader } from "../../core/kv/reads/point-reads.ts";
+import { READ_ABSENT, READ_FOUND, PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
-import { etcdRange, etcdTxn } from "./etcd-requests.ts";
+import { toEtcdRange, toEtcdTxn } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 
 /** etcd limits a page by key count, not by size. */
@@ -31,27 +31,27 @@ async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stale
 
 export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise<FromNode> {
   const serializable = await mayReadLocally(etcd, call);
-  const keys = new ReadReader(call.reads);
-  const answers = new ByteWriter();
+  const keys = new PointReadDecoder(call.reads);
+  const results = new ByteWriter();
   let { revision } = call;
-  answers.f64(0);
+  results.f64(0);
   // The first request fixes the revision for the rest.
-  for (let left = call.count; left > 0; left -= TXN_OPS_MAX) {
-    const ranges = Array.from({ length: Math.min(left, TXN_OPS_MAX) }, () => ({ key: keys.next(), revision, serializable }));
-    let found: readonly ProtoMessage<"etcdserverpb.RangeResponse">[];
-    if (left === 1) found = [await etcd.ask("KV", "Range", ranges[0]!)];
+  for (let remaining = call.count; remaining > 0; remaining -= TXN_OPS_MAX) {
+    const ranges = Array.from({ length: Math.min(remaining, TXN_OPS_MAX) }, () => ({ key: keys.next(), revision, serializable }));
+    let rangeResponses: readonly ProtoMessage<"etcdserverpb.RangeResponse">[];
+    if (remaining === 1) rangeResponses = [await etcd.request("KV", "Range", ranges[0]!)];
     else {
-      const { responses } = await etcd.ask("KV", "Txn", { success: ranges.map((range) => ({ request_range: range })) });
-      found = responses.map((response) => response.response_range!);
+      const { responses } = await etcd.request("KV", "Txn", { success: ranges.map((range) => ({ request_range: range })) });
+      rangeResponses = responses.map((response) => response.response_range!);
     }
-    revision ||= revisionOfResponse(found[0]!);
-    for (const { kvs } of found) {
-      answers.u8(kvs.length === 0 ? ANSWER_ABSENT : ANSWER_FOUND);
-      writeEtcdKvs(answers, kvs);
+    revision ||= revisionOfResponse(rangeResponses[0]!);
+    for (const { kvs } of rangeResponses) {
+      results.u8(kvs.length === 0 ? READ_ABSENT : READ_FOUND);
+      writeEtcdKvs(results, kvs);
     }
   }
-  answers.setF64(0, revision);
-  return { kind: "read", call: call.call, answers: answers.take() };
+  results.setF64(0, revision);
+  return { kind: "read", call: call.call, results: results.take() };
 }
 
 export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promise<FromNode> {
@@ -59,7 +59,7 @@ export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promi
   const firstLimit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
   const serializable = await mayReadLocally(etcd, call);
   const read = (limit: number): Promise<ProtoMessage<"etcdserverpb.RangeResponse">> =>
-    etcd.ask("KV", "Range", { ...etcdRange(request), limit, serializable }).catch((error: unknown) => {
+    etcd.request("KV", "Range", { ...toEtcdRange(request), limit, serializable }).catch((error: unknown) => {
       const isTooLarge = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
       if (bytesMax === 0 || !isTooLarge || limit === 1) throw error;
       return read(limit > SMALL_PAGE_KEYS ? SMALL_PAGE_KEYS : 1);
@@ -82,12 +82,12 @@ export async function readEtcdTxn(etcd: EtcdCalls, call: Call<"readTxn">): Promi
   const txn = readTxn(call.txn) as TxnCommand;
   // etcd serves a compare-only transaction without consulting its leader.
   if (txn.success.length + txn.failure.length === 0) await etcd.catchUp();
-  return { kind: "written", call: call.call, results: packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(txn))) };
+  return { kind: "written", call: call.call, results: packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(txn))) };
 }
 
 export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsKeys }: Call<"lease">): Promise<FromNode> {
-  const { TTL, grantedTTL, keys } = await etcd.ask("Lease", "LeaseTimeToLive", { ID: lease, keys: wantsKeys });
-  if (TTL < 0) return { kind: "lease", call, found: undefined };
+  const { TTL, grantedTTL, keys } = await etcd.request("Lease", "LeaseTimeToLive", { ID: lease, keys: wantsKeys });
+  if (TTL < 0) return { kind: "lease", call, info: undefined };
   const packed = new ByteWriter();
   for (const key of keys.toSorted(compareBytes)) {
     packed.u32(key.length);
@@ -96,13 +96,13 @@ export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsK
   return {
     kind: "lease",
     call,
-    found: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length },
+    info: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length },
   };
 }
 
 export async function readEtcdLeases(etcd: EtcdCalls, { call }: Call<"leases">): Promise<FromNode> {
   await etcd.catchUp();
-  const ids = (await etcd.ask("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
+  const ids = (await etcd.request("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
   return {
     kind: "leases",
     call,

@@ -24,11 +24,11 @@ const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS = ["none", "ascending", "descending"];
 
 /** `feature` is what the caller requested, and `advice` the alternative. */
-export function etcdLacks(feature: string, advice: string): EngineError {
+export function unsupportedByEtcd(feature: string, advice: string): EngineError {
   return new EngineError("UNSUPPORTED", `etcd does not support ${feature}: ${advice}`, { feature, server: "etcd" });
 }
 
-export function etcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8Array; readonly range_end?: Uint8Array } {
+export function toEtcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8Array; readonly range_end?: Uint8Array } {
   if (isOneKey(where)) return { key: where };
   const key = where.start.length === 0 ? ZERO : where.start;
   if (where.end === undefined) return { key, range_end: ZERO };
@@ -37,12 +37,12 @@ export function etcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8
   return equalBytes(keyAfter(key), where.end) ? { key } : { key, range_end: where.end };
 }
 
-export function etcdRange(request: RangeRequest): MessageInit<"etcdserverpb.RangeRequest"> {
+export function toEtcdRange(request: RangeRequest): MessageInit<"etcdserverpb.RangeRequest"> {
   const { sortBy, order } = request;
   // etcd treats 0 as unbounded. 1 is equivalent to our 0, since no key has revision 1 either.
-  const upper = (bound: number | undefined): number | undefined => (bound === 0 ? 1 : bound);
+  const toUpperBound = (bound: number | undefined): number | undefined => (bound === 0 ? 1 : bound);
   return {
-    ...etcdKeys(request.interval),
+    ...toEtcdKeys(request.interval),
     limit: request.limit,
     revision: request.revision,
     // With any explicit sort order, etcd reads the entire range for every page.
@@ -51,13 +51,13 @@ export function etcdRange(request: RangeRequest): MessageInit<"etcdserverpb.Rang
     keys_only: request.keysOnly,
     count_only: request.countOnly,
     min_mod_revision: request.minModRevision,
-    max_mod_revision: upper(request.maxModRevision),
+    max_mod_revision: toUpperBound(request.maxModRevision),
     min_create_revision: request.minCreateRevision,
-    max_create_revision: upper(request.maxCreateRevision),
+    max_create_revision: toUpperBound(request.maxCreateRevision),
   };
 }
 
-export function etcdPut({
+export function toEtcdPut({
   key,
   value,
   lease,
@@ -66,36 +66,36 @@ export function etcdPut({
   ignoreValue,
   ignoreLease,
 }: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
-  if (ttlMs !== undefined) throw etcdLacks("ttlMs on a key", "grant a lease and attach the key to it");
+  if (ttlMs !== undefined) throw unsupportedByEtcd("ttlMs on a key", "grant a lease and attach the key to it");
   return { key, value, lease, prev_kv: prevKv, ignore_value: ignoreValue, ignore_lease: ignoreLease };
 }
 
-export function etcdTxn({ compare, success, failure }: TxnCommand): MessageInit<"etcdserverpb.TxnRequest"> {
-  return { compare: compare.map(etcdCompare), success: success.map(etcdOp), failure: failure.map(etcdOp) };
+export function toEtcdTxn({ compare, success, failure }: TxnCommand): MessageInit<"etcdserverpb.TxnRequest"> {
+  return { compare: compare.map(toEtcdCompare), success: success.map(toEtcdOp), failure: failure.map(toEtcdOp) };
 }
 
-export function noIncrement(): EngineError {
-  return etcdLacks("increment", "use update()");
+export function incrementUnsupported(): EngineError {
+  return unsupportedByEtcd("increment", "use update()");
 }
 
-function etcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
+function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
   switch (op.kind) {
     case "get":
       return { request_range: { key: op.key } };
     case "range":
-      return { request_range: etcdRange(op.request) };
+      return { request_range: toEtcdRange(op.request) };
     case "put":
-      return { request_put: etcdPut(op) };
+      return { request_put: toEtcdPut(op) };
     case "delete":
-      return { request_delete_range: { ...etcdKeys(op.where), prev_kv: op.prevKv } };
+      return { request_delete_range: { ...toEtcdKeys(op.where), prev_kv: op.prevKv } };
     case "txn":
-      return { request_txn: etcdTxn(op.txn) };
+      return { request_txn: toEtcdTxn(op.txn) };
     case "increment":
-      throw noIncrement();
+      throw incrementUnsupported();
   }
 }
 
-function etcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
+function toEtcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
   const operand = {
     version: { version: number },
     createRevision: { create_revision: number },
@@ -103,5 +103,5 @@ function etcdCompare({ where, target, result, number, value, lease }: TxnCompare
     value: { value },
     lease: { lease: lease ?? NO_ID },
   }[target];
-  return { ...etcdKeys(where), target: TARGETS.indexOf(target), result: RESULTS.indexOf(result), ...operand };
+  return { ...toEtcdKeys(where), target: TARGETS.indexOf(target), result: RESULTS.indexOf(result), ...operand };
 }

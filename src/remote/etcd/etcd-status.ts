@@ -4,15 +4,15 @@ import type { ClusterChange } from "../../core/raft/membership.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { messageOf } from "../../errors.ts";
 import type { MembersState, NodeStatus } from "../../node/context/boundary.ts";
-import { unlessDenied, type EtcdCalls } from "./etcd-calls.ts";
-import { etcdLacks } from "./etcd-requests.ts";
+import { ignoreDenied, type EtcdCalls } from "./etcd-calls.ts";
+import { unsupportedByEtcd } from "./etcd-requests.ts";
 
 /** etcd does not version its configurations, so the client counts the changes that it observes. */
 export class EtcdMembers {
-  #known = "";
+  #lastSeen = "";
   #index = 0;
 
-  stateOf(list: readonly ProtoMessage<"etcdserverpb.Member">[], leader: string | undefined): MembersState {
+  toState(list: readonly ProtoMessage<"etcdserverpb.Member">[], leader: string | undefined): MembersState {
     const members = list.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
       id: ID,
       name,
@@ -23,8 +23,8 @@ export class EtcdMembers {
       promotable: false,
     }));
     const text = JSON.stringify(members);
-    if (text !== this.#known) this.#index++;
-    this.#known = text;
+    if (text !== this.#lastSeen) this.#index++;
+    this.#lastSeen = text;
     // Allow every command to be packed. The connection itself reports what etcd does not support.
     return { members, leader, index: this.#index, featureLevel: FEATURE_LEVEL };
   }
@@ -37,17 +37,17 @@ export interface EtcdStatus {
 }
 
 /** Some etcd versions reveal their status only to root, so the leader is unknown to other users. */
-export async function readEtcdStatus(etcd: EtcdCalls, known: EtcdMembers): Promise<EtcdStatus> {
+export async function readEtcdStatus(etcd: EtcdCalls, tracker: EtcdMembers): Promise<EtcdStatus> {
   // Goes first, because the other two calls do not reliably report an expired token.
-  const { header } = await etcd.ask("KV", "Txn", {});
-  const [told, list] = await Promise.all([
-    etcd.ask("Maintenance", "Status", {}).catch(unlessDenied),
-    etcd.ask("Cluster", "MemberList", {}).catch(unlessDenied),
+  const { header } = await etcd.request("KV", "Txn", {});
+  const [statusResponse, list] = await Promise.all([
+    etcd.request("Maintenance", "Status", {}).catch(ignoreDenied),
+    etcd.request("Cluster", "MemberList", {}).catch(ignoreDenied),
   ]);
   const { member_id: memberId, cluster_id: clusterId, raft_term: term } = header!;
-  const leader = told?.leader === NO_ID ? undefined : told?.leader;
-  const ready = told === undefined ? await hasLeader(etcd) : leader !== undefined;
-  const members = known.stateOf(list?.members ?? [], leader);
+  const leader = statusResponse?.leader === NO_ID ? undefined : statusResponse?.leader;
+  const ready = statusResponse === undefined ? await hasLeader(etcd) : leader !== undefined;
+  const members = tracker.toState(list?.members ?? [], leader);
   const status: NodeStatus = {
     state: { kind: ready ? "ready" : "noQuorum" },
     name: members.members.find(({ id }) => id === memberId)?.name ?? "",
@@ -63,14 +63,14 @@ export async function readEtcdStatus(etcd: EtcdCalls, known: EtcdMembers): Promi
     peerAddress: undefined,
     fullMembers: [],
     corruptMembers: [],
-    linkProblems: [],
+    peerProblems: [],
   };
-  return { status, version: told?.version };
+  return { status, version: statusResponse?.version };
 }
 
 async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
   try {
-    await etcd.ask("KV", "Txn", {}, ["hasleader", "true"]);
+    await etcd.request("KV", "Txn", {}, ["hasleader", "true"]);
     return true;
   } catch (error) {
     if (messageOf(error).endsWith("no leader")) return false;
@@ -80,10 +80,10 @@ async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
 
 /** Supports remove and promote. etcd lacks the other changes or gives them different semantics. */
 export async function changeEtcdMember(etcd: EtcdCalls, change: ClusterChange): Promise<void> {
-  if (change.what === "remove") await etcd.ask("Cluster", "MemberRemove", { ID: change.id });
-  else if (change.what === "promote") await etcd.ask("Cluster", "MemberPromote", { ID: change.id });
+  if (change.what === "remove") await etcd.request("Cluster", "MemberRemove", { ID: change.id });
+  else if (change.what === "promote") await etcd.request("Cluster", "MemberPromote", { ID: change.id });
   else
-    throw etcdLacks(
+    throw unsupportedByEtcd(
       `cluster.${change.what === "update" ? "updateAddress" : change.what}`,
       "use etcdctl to change the membership",
     );

@@ -3,76 +3,76 @@
  * per stream. While the reader has no credit the stream is not read, which applies backpressure to
  * etcd.
  */
-import { watchedOf } from "../../api/remote/protocol.ts";
+import { createWatchMessage } from "../../api/remote/protocol.ts";
 import type { MessageInit, ProtoMessage } from "../../api/schema/messages.ts";
 import { ByteWriter, keyAfter } from "../../core/bytes.ts";
 import { messageOf } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import type { FromNode, Watched } from "../../node/context/boundary.ts";
+import type { FromNode, WatchUpdate } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { isEtcdBusy } from "./etcd-failures.ts";
 import { ETCD_PAGE_KEYS } from "./etcd-reads.ts";
-import { etcdKeys } from "./etcd-requests.ts";
+import { toEtcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
-import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limits.ts";
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 
 /** etcd's filter values, which name the event type to exclude. */
 const FILTERS = { puts: [1], deletes: [0] };
 /** A revision is delivered in parts of this size, as a node does. */
-const PART_EVENTS = 8_192;
-const PART_BYTES: number = 2 << 20;
+const ETCD_WATCH_FRAGMENT_EVENTS = 8_192;
+const ETCD_WATCH_FRAGMENT_BYTES: number = 2 << 20;
 /**
  * Where progress cannot be requested from etcd, the last known revision is reported instead, but
  * only after this delay. etcd reports compaction shortly after creating a watch, and a reader that
  * sees a gap after progress reopens its watch, which would loop forever.
  */
-const SETTLED_MS = 2_000;
+const ETCD_WATCH_SETTLE_MS = 2_000;
 
 export interface EtcdWatchOptions {
   readonly connection: EtcdConnection;
   /** False for etcd versions whose progress response can overtake events. */
-  readonly canAskProgress: boolean;
-  answer(message: FromNode): void;
+  readonly canRequestProgress: boolean;
+  respond(message: FromNode): void;
 }
 
 export class EtcdWatch {
   readonly etcd: EtcdCalls;
-  readonly #order: Call<"watch">;
+  readonly #request: Call<"watch">;
   readonly #options: EtcdWatchOptions;
   /** Set while the watch is registered with etcd. */
   #stream: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, Response> | undefined;
   /** All events up to this revision have been delivered. Undefined until the watch is registered. */
-  #told: number | undefined;
+  #deliveredRevision: number | undefined;
   /** Undelivered events of one revision. */
   #events: ProtoMessage<"mvccpb.Event">[] = [];
   #eventBytes = 0;
   #creditBytes: number;
   #onCredit: (() => void) | undefined;
   /** The revision that a pending progress request must reach. */
-  #wanted: number | undefined;
-  #isAsking = false;
+  #progressTarget: number | undefined;
+  #isRequestingProgress = false;
   #openedAt = 0;
   #timer: Timer | undefined;
   #isClosed = false;
 
-  constructor(order: Call<"watch">, options: EtcdWatchOptions) {
+  constructor(request: Call<"watch">, options: EtcdWatchOptions) {
     this.etcd = new EtcdCalls(options.connection, Number.POSITIVE_INFINITY);
-    this.#order = order;
+    this.#request = request;
     this.#options = options;
-    this.#creditBytes = order.creditBytes;
+    this.#creditBytes = request.creditBytes;
   }
 
   /** Runs until the watch ends. Rejects with etcd's error, and may reject after close(). */
   async run(): Promise<void> {
-    if (this.#order.initial) await this.#reset("initial");
+    if (this.#request.initial) await this.#reset("initial");
     for (;;) {
-      const compactRevision = await this.#follow();
-      if (this.#order.onGap === "throw") return this.#tell({ what: "ended", compactRevision });
+      const compactRevision = await this.#streamEvents();
+      if (this.#request.onGap === "throw") return this.#emit({ type: "ended", compactRevision });
       await this.#reset("compacted");
     }
   }
@@ -90,38 +90,38 @@ export class EtcdWatch {
     this.credit(Number.POSITIVE_INFINITY);
   }
 
-  async #credited(): Promise<void> {
+  async #waitForCredit(): Promise<void> {
     if (this.#creditBytes <= 0) await new Promise<void>((resolve) => (this.#onCredit = resolve));
   }
 
   #register(revision: number): void {
-    if (this.#told !== undefined) return;
-    this.#told = revision;
-    this.#options.answer({ kind: "watching", call: this.#order.call, revision });
+    if (this.#deliveredRevision !== undefined) return;
+    this.#deliveredRevision = revision;
+    this.#options.respond({ kind: "watchCreated", call: this.#request.call, revision });
     this.#armProgress();
   }
 
-  #tell(fields: Parameters<typeof watchedOf>[1]): void {
-    const watched = watchedOf(this.#order.call, fields);
-    if (!watched.more) this.#told = Math.max(this.#told ?? 0, watched.revision);
-    this.#creditBytes -= WATCH_OUTPUT_BYTES + watched.bytes.length;
-    this.#options.answer(watched);
+  #emit(fields: Parameters<typeof createWatchMessage>[1]): void {
+    const update = createWatchMessage(this.#request.call, fields);
+    if (!update.more) this.#deliveredRevision = Math.max(this.#deliveredRevision ?? 0, update.revision);
+    this.#creditBytes -= WATCH_MESSAGE_OVERHEAD_BYTES + update.bytes.length;
+    this.#options.respond(update);
     this.#armProgress();
   }
 
   /** Delivers all key-values as of one revision, restarting if that revision is compacted in the meantime. */
-  async #reset(reason: Watched["reason"]): Promise<void> {
-    const { interval } = this.#order;
-    let rest = { start: interval.start, revision: 0 };
+  async #reset(reason: WatchUpdate["reason"]): Promise<void> {
+    const { interval } = this.#request;
+    let cursor = { start: interval.start, revision: 0 };
     for (;;) {
       try {
-        const keys = etcdKeys({ start: rest.start, end: interval.end });
-        const page = await this.etcd.ask("KV", "Range", { ...keys, revision: rest.revision, limit: ETCD_PAGE_KEYS });
+        const keys = toEtcdKeys({ start: cursor.start, end: interval.end });
+        const page = await this.etcd.request("KV", "Range", { ...keys, revision: cursor.revision, limit: ETCD_PAGE_KEYS });
         const { kvs, more } = page;
-        const revision = rest.revision || revisionOfResponse(page);
+        const revision = cursor.revision || revisionOfResponse(page);
         this.#register(revision);
-        this.#tell({
-          what: "reset",
+        this.#emit({
+          type: "reset",
           reason,
           revision,
           bytes: writeEtcdKvs(new ByteWriter(), kvs).take(),
@@ -129,10 +129,10 @@ export class EtcdWatch {
           more,
         });
         if (!more) return;
-        rest = { start: keyAfter(kvs.at(-1)!.key), revision };
-        await this.#credited();
+        cursor = { start: keyAfter(kvs.at(-1)!.key), revision };
+        await this.#waitForCredit();
       } catch (error) {
-        if (messageOf(error).endsWith("has been compacted")) rest = { start: interval.start, revision: 0 };
+        if (messageOf(error).endsWith("has been compacted")) cursor = { start: interval.start, revision: 0 };
         else if (!isEtcdBusy(error) || this.#isClosed) throw error;
         await this.etcd.pause();
       }
@@ -140,26 +140,26 @@ export class EtcdWatch {
   }
 
   /** Delivers events. On a gap in history, resolves to the revision at which history starts. */
-  async #follow(): Promise<number> {
-    const { interval, only, prevKv } = this.#order;
-    const from = this.#told === undefined ? this.#order.fromRevision : this.#told + 1;
+  async #streamEvents(): Promise<number> {
+    const { interval, only, prevKv } = this.#request;
+    const from = this.#deliveredRevision === undefined ? this.#request.fromRevision : this.#deliveredRevision + 1;
     // Renews an expired token, which older versions would report as permission denied.
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
     this.#openedAt = this.etcd.connection.clock.now();
     const stream = this.etcd.open("Watch", "Watch");
-    const wanted = { ...etcdKeys(interval), start_revision: from, prev_kv: prevKv, filters: only && FILTERS[only] };
-    stream.send({ create_request: { ...wanted, fragment: true, progress_notify: true } });
+    const createRequest = { ...toEtcdKeys(interval), start_revision: from, prev_kv: prevKv, filters: only && FILTERS[only] };
+    stream.send({ create_request: { ...createRequest, fragment: true, progress_notify: true } });
     for await (const response of stream) {
       if (this.#isClosed) break;
       this.#stream = response.canceled ? undefined : stream;
       if (response.compact_revision > 0) return response.compact_revision;
-      if (response.canceled) throw cancellation(response.cancel_reason);
+      if (response.canceled) throw cancellationError(response.cancel_reason);
       const { connection } = this.etcd;
       connection.revision = Math.max(connection.revision, revisionOfResponse(response));
       if (response.created) this.#register(from === undefined ? revisionOfResponse(response) : from - 1);
       else if (response.events.length > 0) this.#onEvents(response);
       else this.#onProgress(revisionOfResponse(response));
-      await this.#credited();
+      await this.#waitForCredit();
     }
     throw new RpcError(GrpcStatus.UNAVAILABLE, "the server closed the watch stream");
   }
@@ -168,21 +168,26 @@ export class EtcdWatch {
     for (const event of events) {
       const { key, value, mod_revision: revision } = event.kv!;
       const bytes = key.length + value.length + (event.prev_kv?.value.length ?? 0);
-      const isSame = this.#events[0]?.kv!.mod_revision === revision;
-      if (!isSame || this.#events.length === PART_EVENTS || this.#eventBytes + bytes > PART_BYTES) this.#passEvents(isSame);
+      const isSameRevision = this.#events[0]?.kv!.mod_revision === revision;
+      if (
+        !isSameRevision ||
+        this.#events.length === ETCD_WATCH_FRAGMENT_EVENTS ||
+        this.#eventBytes + bytes > ETCD_WATCH_FRAGMENT_BYTES
+      )
+        this.#flushEvents(isSameRevision);
       this.#events.push(event);
       this.#eventBytes += bytes;
     }
-    if (!fragment) this.#passEvents(false);
+    if (!fragment) this.#flushEvents(false);
   }
 
-  #passEvents(more: boolean): void {
+  #flushEvents(more: boolean): void {
     const events = this.#events;
     if (events.length === 0) return;
     this.#events = [];
     this.#eventBytes = 0;
-    this.#tell({
-      what: "events",
+    this.#emit({
+      type: "events",
       revision: events[0]!.kv!.mod_revision,
       bytes: packEtcdEvents(events),
       count: events.length,
@@ -191,40 +196,40 @@ export class EtcdWatch {
   }
 
   #armProgress(): void {
-    const { progressMs } = this.#order;
+    const { progressMs } = this.#request;
     this.#timer?.cancel();
     if (progressMs > 0 && !this.#isClosed)
       this.#timer = this.etcd.connection.clock.setTimer(progressMs, () => this.requestProgress());
   }
 
   requestProgress(): void {
-    this.#wanted = this.etcd.connection.revision;
-    if (!this.#isAsking) this.#askProgress().catch(() => {}); // It only waits, so errors can be ignored.
+    this.#progressTarget = this.etcd.connection.revision;
+    if (!this.#isRequestingProgress) this.#pollProgress().catch(() => {}); // It only waits, so errors can be ignored.
   }
 
   /** etcd ignores a progress request while the watch is behind or ahead of it, so retry until it responds. */
-  async #askProgress(): Promise<void> {
-    this.#isAsking = true;
+  async #pollProgress(): Promise<void> {
+    this.#isRequestingProgress = true;
     do {
-      await this.#credited();
-      if (this.#stream !== undefined && this.#events.length === 0 && this.#wanted !== undefined) {
-        if (this.#told! >= this.#wanted) this.#answerProgress();
-        else if (this.#options.canAskProgress) this.#stream.send({ progress_request: {} });
-        else if (this.etcd.connection.clock.now() >= this.#openedAt + SETTLED_MS) this.#answerProgress();
+      await this.#waitForCredit();
+      if (this.#stream !== undefined && this.#events.length === 0 && this.#progressTarget !== undefined) {
+        if (this.#deliveredRevision! >= this.#progressTarget) this.#emitProgress();
+        else if (this.#options.canRequestProgress) this.#stream.send({ progress_request: {} });
+        else if (this.etcd.connection.clock.now() >= this.#openedAt + ETCD_WATCH_SETTLE_MS) this.#emitProgress();
       }
-      if (this.#wanted !== undefined) await this.etcd.pause();
-    } while (this.#wanted !== undefined && !this.#isClosed);
-    this.#isAsking = false;
+      if (this.#progressTarget !== undefined) await this.etcd.pause();
+    } while (this.#progressTarget !== undefined && !this.#isClosed);
+    this.#isRequestingProgress = false;
   }
 
   #onProgress(revision: number): void {
-    this.#told = Math.max(this.#told!, revision);
-    if (this.#wanted === undefined || this.#told >= this.#wanted) this.#answerProgress();
+    this.#deliveredRevision = Math.max(this.#deliveredRevision!, revision);
+    if (this.#progressTarget === undefined || this.#deliveredRevision >= this.#progressTarget) this.#emitProgress();
   }
 
-  #answerProgress(): void {
-    this.#wanted = undefined;
-    this.#tell({ what: "progress", revision: this.#told! });
+  #emitProgress(): void {
+    this.#progressTarget = undefined;
+    this.#emit({ type: "progress", revision: this.#deliveredRevision! });
   }
 }
 
@@ -232,7 +237,7 @@ export class EtcdWatch {
  * Returns the error for a watch that etcd canceled. All but two reasons are retryable on another
  * connection.
  */
-function cancellation(reason: string): RpcError {
+function cancellationError(reason: string): RpcError {
   return new RpcError(
     /permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE,
     reason,

@@ -7,13 +7,13 @@ import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-
 import { ResultWriter } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
-import { changeEtcdAccounts } from "./etcd-auth.ts";
+import { changeEtcdAuth } from "./etcd-auth.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
-import { etcdKeys, etcdLacks, etcdPut, etcdTxn, noIncrement } from "./etcd-requests.ts";
-import { packEtcdTxn, revisionOfResponse, unpackedKvOf, type Headed } from "./etcd-results.ts";
+import { toEtcdKeys, unsupportedByEtcd, toEtcdPut, toEtcdTxn, incrementUnsupported } from "./etcd-requests.ts";
+import { packEtcdTxn, revisionOfResponse, toUnpackedKv, type WithResponseHeader } from "./etcd-results.ts";
 
 /** Returns the batch's only command. With etcd, each command gets its own batch. */
-export function onlyCommand(record: Uint8Array): command.CommandReader {
+export function readSingleCommand(record: Uint8Array): command.CommandReader {
   const reader = new command.CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
   reader.next();
@@ -28,49 +28,49 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
     case command.OP_DELETE_RANGE:
       return deleteKeys(etcd, reader);
     case command.OP_COMPARE_AND_SWAP:
-      return packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(swapOf(reader))));
+      return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(toCompareAndSwapTxn(reader))));
     case command.OP_TXN:
-      return packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(readTxn(reader.value()) as TxnCommand)));
+      return packEtcdTxn(await etcd.request("KV", "Txn", toEtcdTxn(readTxn(reader.value()) as TxnCommand)));
     case command.OP_COMPACT:
-      return done(reader, await etcd.ask("KV", "Compact", { revision: reader.number(0) }));
+      return packEmptyResult(reader, await etcd.request("KV", "Compact", { revision: reader.number(0) }));
     case command.OP_LEASE_GRANT:
-      return done(reader, await grant(etcd, reader));
+      return packEmptyResult(reader, await grant(etcd, reader));
     case command.OP_LEASE_REVOKE:
-      return done(reader, await etcd.ask("Lease", "LeaseRevoke", { ID: reader.lease }));
+      return packEmptyResult(reader, await etcd.request("Lease", "LeaseRevoke", { ID: reader.lease }));
     case command.OP_LEASE_RENEW:
-      return etcd.connection.channel.authorized(() => renew(etcd, reader.value()));
-    case command.OP_ACCOUNTS:
-      return changeEtcdAccounts(etcd, reader.value());
+      return etcd.connection.channel.withTokenRetry(() => renew(etcd, reader.value()));
+    case command.OP_AUTH:
+      return changeEtcdAuth(etcd, reader.value());
     default:
-      throw noIncrement();
+      throw incrementUnsupported();
   }
 }
 
-function has({ flags }: command.CommandReader, flag: number): boolean {
+function hasFlag({ flags }: command.CommandReader, flag: number): boolean {
   return (flags & flag) !== 0;
 }
 
-function done({ op }: command.CommandReader, response: Headed): Uint8Array {
+function packEmptyResult({ op }: command.CommandReader, response: WithResponseHeader): Uint8Array {
   const results = new ResultWriter();
   results.done(op, revisionOfResponse(response));
   return results.take();
 }
 
-function putOf(reader: command.CommandReader): TxnPut {
+function toTxnPut(reader: command.CommandReader): TxnPut {
   return {
     kind: "put",
     key: reader.key(),
     value: reader.value(),
     lease: reader.lease,
-    ttlMs: has(reader, command.FLAG_TTL) ? reader.ttlMs : undefined,
-    prevKv: has(reader, command.FLAG_PREV_KV),
-    ignoreValue: has(reader, command.FLAG_IGNORE_VALUE),
-    ignoreLease: has(reader, command.FLAG_IGNORE_LEASE),
+    ttlMs: hasFlag(reader, command.FLAG_TTL) ? reader.ttlMs : undefined,
+    prevKv: hasFlag(reader, command.FLAG_PREV_KV),
+    ignoreValue: hasFlag(reader, command.FLAG_IGNORE_VALUE),
+    ignoreLease: hasFlag(reader, command.FLAG_IGNORE_LEASE),
   };
 }
 
-function swapOf(reader: command.CommandReader): TxnCommand {
-  const target = has(reader, command.FLAG_EXPECTED) ? "value" : "version";
+function toCompareAndSwapTxn(reader: command.CommandReader): TxnCommand {
+  const target = hasFlag(reader, command.FLAG_EXPECTED) ? "value" : "version";
   const compare: TxnCompare = {
     where: reader.key(),
     target,
@@ -79,49 +79,49 @@ function swapOf(reader: command.CommandReader): TxnCommand {
     value: reader.expected(),
     lease: undefined,
   };
-  return { compare: [compare], success: [putOf(reader)], failure: [] };
+  return { compare: [compare], success: [toTxnPut(reader)], failure: [] };
 }
 
 async function put(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
-  const response = await etcd.ask("KV", "Put", etcdPut(putOf(reader)));
+  const response = await etcd.request("KV", "Put", toEtcdPut(toTxnPut(reader)));
   const results = new ResultWriter();
-  results.putUnpacked(revisionOfResponse(response), response.prev_kv && unpackedKvOf(response.prev_kv));
+  results.putUnpacked(revisionOfResponse(response), response.prev_kv && toUnpackedKv(response.prev_kv));
   return results.take();
 }
 
 async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
-  const end = has(reader, command.FLAG_NO_END) ? undefined : reader.value();
-  const keys = etcdKeys(reader.op === command.OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
-  const response = await etcd.ask("KV", "DeleteRange", { ...keys, prev_kv: has(reader, command.FLAG_PREV_KV) });
+  const end = hasFlag(reader, command.FLAG_NO_END) ? undefined : reader.value();
+  const keys = toEtcdKeys(reader.op === command.OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
+  const response = await etcd.request("KV", "DeleteRange", { ...keys, prev_kv: hasFlag(reader, command.FLAG_PREV_KV) });
   const results = new ResultWriter();
   results.beginDelete(reader.op);
-  for (const kv of response.prev_kvs) results.addUnpacked(unpackedKvOf(kv));
+  for (const kv of response.prev_kvs) results.addUnpacked(toUnpackedKv(kv));
   results.endDelete(revisionOfResponse(response), response.deleted);
   return results.take();
 }
 
-async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): Promise<Headed> {
-  if (ttlMs % 1_000 !== 0) throw etcdLacks("this lease ttlMs", `TTLs must be whole seconds, got ${ttlMs} ms`);
-  const response = await etcd.ask("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
+async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): Promise<WithResponseHeader> {
+  if (ttlMs % 1_000 !== 0) throw unsupportedByEtcd("this lease ttlMs", `TTLs must be whole seconds, got ${ttlMs} ms`);
+  const response = await etcd.request("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
   if (response.TTL * 1_000 === ttlMs) return response;
   // etcd raises a short TTL to its minimum, so the keys would outlive what the caller asked for.
-  await etcd.ask("Lease", "LeaseRevoke", { ID: lease });
-  throw etcdLacks("this lease ttlMs", `the minimum TTL is ${response.TTL * 1_000} ms, got ${ttlMs}`);
+  await etcd.request("Lease", "LeaseRevoke", { ID: lease });
+  throw unsupportedByEtcd("this lease ttlMs", `the minimum TTL is ${response.TTL * 1_000} ms, got ${ttlMs}`);
 }
 
 /** Each renewal uses a new stream, because a stream keeps the token that it was opened with. */
 async function renew(etcd: EtcdCalls, ids: Uint8Array): Promise<Uint8Array> {
   const stream = etcd.open("Lease", "LeaseKeepAlive");
-  let left = ids.length / LEASE_ID_BYTES;
-  for (let at = 0; at < left; at++) stream.send({ ID: leaseIdAt(ids, at) });
+  let remaining = ids.length / LEASE_ID_BYTES;
+  for (let i = 0; i < remaining; i++) stream.send({ ID: leaseIdAt(ids, i) });
   const results = new ResultWriter();
-  results.beginRenewal(left);
+  results.beginRenewal(remaining);
   for await (const { TTL } of stream) {
     results.addRenewed(Math.max(0, TTL) * 1_000);
-    if (--left === 0) stream.end();
-    if (left < 0) break;
+    if (--remaining === 0) stream.end();
+    if (remaining < 0) break;
   }
-  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "server did not send exactly one response per keep-alive");
+  if (remaining !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "server did not send exactly one response per keep-alive");
   results.endRenewal(etcd.connection.revision);
   return results.take();
 }

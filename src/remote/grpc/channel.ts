@@ -4,7 +4,7 @@
  */
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../api/codec/client-methods.ts";
-import { isAuthOff, isPasswordRefused, isTokenRefused } from "../../api/refused-logins.ts";
+import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../api/refused-logins.ts";
 import { readPem } from "../../host/node-pem.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
@@ -19,11 +19,11 @@ import type { Credentials, LogIn } from "./credentials.ts";
 
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
 /** Maximum response size. */
-export const ANSWER_MESSAGE_BYTES_MAX: number = 128 << 20;
+export const REMOTE_RESPONSE_BYTES_MAX: number = 128 << 20;
 /** Limit on the total size of incomplete or unread responses. */
-const UNREAD_BYTES_MAX: number = 512 << 20;
+const REMOTE_UNREAD_BYTES_MAX: number = 512 << 20;
 /** Maximum number of tokens tried per call. Users and roles may change again after reauthentication. */
-const TOKENS_MAX = 3;
+const TOKEN_ATTEMPTS_MAX = 3;
 
 export class Channel {
   /** Called when the connection is lost. */
@@ -32,7 +32,7 @@ export class Channel {
   onDraining: (() => void) | undefined;
   readonly #rpc: RpcClient;
   readonly #credentials: Credentials;
-  readonly #loginMs: number;
+  readonly #loginTimeoutMs: number;
   #renewing: Promise<void> | undefined;
 
   /** Connects lazily, on the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
@@ -43,19 +43,19 @@ export class Channel {
     credentials: Credentials,
   ) {
     this.#credentials = credentials;
-    this.#loginMs = connectTimeoutMs;
+    this.#loginTimeoutMs = connectTimeoutMs;
     this.#rpc = new RpcClient({
       endpoints: [address],
       ipAddresses,
       keepsAlive: false,
       tls: parseEndpoint(address, false).isTls ? readClientTls(tls) : undefined,
       connectTimeoutMs,
-      messageBytesMax: ANSWER_MESSAGE_BYTES_MAX,
-      memoryBytesMax: UNREAD_BYTES_MAX,
-      connectionMemoryBytesMax: UNREAD_BYTES_MAX,
+      messageBytesMax: REMOTE_RESPONSE_BYTES_MAX,
+      memoryBytesMax: REMOTE_UNREAD_BYTES_MAX,
+      connectionMemoryBytesMax: REMOTE_UNREAD_BYTES_MAX,
       // The layer above has its own pings, and etcd disconnects clients that send too many HTTP/2
       // pings.
-      limits: { keepaliveTimeMs: 0, unreadBytesMax: UNREAD_BYTES_MAX },
+      limits: { keepaliveTimeMs: 0, unreadBytesMax: REMOTE_UNREAD_BYTES_MAX },
       onLost: (isDraining) =>
         queueMicrotask(() => {
           if (isDraining && this.onDraining !== undefined) return this.onDraining();
@@ -66,7 +66,7 @@ export class Channel {
   }
 
   /** Number of bytes received. */
-  get heard(): number {
+  get bytesReceived(): number {
     return this.#rpc.bytesRead;
   }
 
@@ -81,10 +81,10 @@ export class Channel {
 
   readonly #logIn: LogIn = async ({ username: name, password }) => {
     try {
-      return (await this.#rpc.unary(AUTHENTICATE, { name, password }, { timeoutMs: this.#loginMs })).token;
+      return (await this.#rpc.unary(AUTHENTICATE, { name, password }, { timeoutMs: this.#loginTimeoutMs })).token;
     } catch (error) {
-      if (isAuthOff(error)) return undefined;
-      throw isPasswordRefused(error) ? unauthenticated(error) : error;
+      if (isAuthDisabledError(error)) return undefined;
+      throw isAuthFailedError(error) ? unauthenticatedError(error) : error;
     }
   };
 
@@ -92,15 +92,15 @@ export class Channel {
    * Runs `call`, retrying with a new token if the server rejects the current one. This is safe for
    * writes too, because the rejection guarantees that nothing was applied.
    */
-  async authorized<T>(call: () => Promise<T>): Promise<T> {
-    for (let tokens = 1; ; tokens++) {
+  async withTokenRetry<T>(call: () => Promise<T>): Promise<T> {
+    for (let attempt = 1; ; attempt++) {
       const { token } = this.#credentials;
       try {
         return await call();
       } catch (error) {
-        if (!isTokenRefused(error)) throw error;
-        if (this.#credentials.token === token && tokens < TOKENS_MAX) await this.renewToken();
-        if (this.#credentials.token === token || tokens === TOKENS_MAX) throw unauthenticated(error);
+        if (!isInvalidTokenError(error)) throw error;
+        if (this.#credentials.token === token && attempt < TOKEN_ATTEMPTS_MAX) await this.renewToken();
+        if (this.#credentials.token === token || attempt === TOKEN_ATTEMPTS_MAX) throw unauthenticatedError(error);
       }
     }
   }
@@ -119,8 +119,8 @@ export class Channel {
 
   #withToken({ timeoutMs, headers = [], ...options }: RpcCallOptions = {}): RpcCallOptions {
     const { token } = this.#credentials;
-    const limit = timeoutMs === undefined || timeoutMs > TIMER_MS_MAX ? {} : { timeoutMs };
-    return { ...options, ...limit, headers: token === undefined ? headers : [...headers, "token", token] };
+    const timeout = timeoutMs === undefined || timeoutMs > TIMER_MS_MAX ? {} : { timeoutMs };
+    return { ...options, ...timeout, headers: token === undefined ? headers : [...headers, "token", token] };
   }
 
   close(): void {
@@ -144,7 +144,7 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
   }
 }
 
-function unauthenticated(cause: RpcError): EngineError {
+function unauthenticatedError(cause: RpcError): EngineError {
   return new EngineError(
     "UNAUTHENTICATED",
     `server rejected the credentials: ${cause.message}`,

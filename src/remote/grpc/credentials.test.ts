@@ -8,7 +8,7 @@ test("a token provider is called halfway through a token's lifetime, and retried
   const scheduler = new SimScheduler();
   const { clock } = new SimProcess(new SimMachine({ name: "client", scheduler }));
   const jwt = `e30.${Buffer.from(JSON.stringify({ exp: clock.wallNow() / 1_000 + 600 })).toString("base64url")}.x`;
-  const answers = [
+  const responses = [
     () => jwt,
     () => assert.fail("down"),
     () => new Promise<string>(() => {}),
@@ -16,8 +16,9 @@ test("a token provider is called halfway through a token's lifetime, and retried
     () => "opaque",
     () => "next",
   ];
-  const asked: [number, string | undefined][] = [];
-  const token = (): string | Promise<string> => answers[asked.push([Math.round(scheduler.now), credentials.token]) - 1]!();
+  const providerCalls: [number, string | undefined][] = [];
+  const token = (): string | Promise<string> =>
+    responses[providerCalls.push([Math.round(scheduler.now), credentials.token]) - 1]!();
   const credentials = new Credentials({ auth: { token }, connectTimeoutMs: 2_000, log: () => {} }, clock);
   await credentials.renew(() => assert.fail("there is no password"));
   await scheduler.advance(400_000);
@@ -25,7 +26,7 @@ test("a token provider is called halfway through a token's lifetime, and retried
   await scheduler.advance(400_000);
   const times = [0, 300_000, 300_500, 303_000, 303_500, 363_500];
   assert.deepEqual(
-    asked,
-    [undefined, jwt, jwt, jwt, jwt, "opaque"].map((held, at) => [times[at], held]),
+    providerCalls,
+    [undefined, jwt, jwt, jwt, jwt, "opaque"].map((currentToken, index) => [times[index], currentToken]),
   );
 });

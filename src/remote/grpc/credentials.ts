@@ -2,15 +2,15 @@
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { nextBackoff } from "../../host/backoff.ts";
-import { isToken, TOKEN_FORM, type ConnectSettings } from "../options.ts";
+import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
 
 /** How often the token function is called if the token has no known expiry. */
-const ASK_MS = 60_000;
+const TOKEN_REFRESH_INTERVAL_MS = 60_000;
 /** Minimum interval between calls to the token function, unless a server rejects the token. */
-const ASK_MS_MIN = 500;
+const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
 /** Bounds of the exponential backoff before a rejected password is retried. */
-const REFUSED_MS_MIN = 1_000;
-const REFUSED_MS_MAX = 30_000;
+const LOGIN_BACKOFF_MS_MIN = 1_000;
+const LOGIN_BACKOFF_MS_MAX = 30_000;
 
 /** Returns a token for the user, or undefined if the server does not require one. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;
@@ -22,9 +22,9 @@ export class Credentials {
   onToken: ((token: string) => void) | undefined;
   readonly #settings: Pick<ConnectSettings, "auth" | "connectTimeoutMs" | "log">;
   readonly #clock: Clock;
-  #asking: Promise<void> | undefined;
+  #fetching: Promise<void> | undefined;
   #timer: Timer | undefined;
-  #refused: { readonly error: EngineError; readonly at: number; readonly forMs: number } | undefined;
+  #rejection: { readonly error: EngineError; readonly at: number; readonly backoffMs: number } | undefined;
   #isClosed = false;
 
   constructor(settings: Pick<ConnectSettings, "auth" | "connectTimeoutMs" | "log">, clock: Clock) {
@@ -42,7 +42,7 @@ export class Credentials {
     const { auth } = this.#settings;
     if (auth === undefined) return;
     if ("username" in auth) await this.#logIn(() => logIn(auth));
-    else if (typeof auth.token === "function") await this.#askOnce(auth.token);
+    else if (typeof auth.token === "function") await this.#fetchTokenOnce(auth.token);
   }
 
   close(): void {
@@ -55,46 +55,49 @@ export class Credentials {
    * an address that keeps sending a wrong password.
    */
   async #logIn(logIn: () => ReturnType<LogIn>): Promise<void> {
-    const refused = this.#refused;
-    if (refused !== undefined && this.#clock.now() < refused.at + refused.forMs) throw refused.error;
+    const rejection = this.#rejection;
+    if (rejection !== undefined && this.#clock.now() < rejection.at + rejection.backoffMs) throw rejection.error;
     try {
       this.token = await logIn();
-      this.#refused = undefined;
+      this.#rejection = undefined;
     } catch (error) {
-      const forMs = nextBackoff(refused?.forMs ?? 0, REFUSED_MS_MIN, REFUSED_MS_MAX);
-      if (EngineError.is(error, "UNAUTHENTICATED")) this.#refused = { error, at: this.#clock.now(), forMs };
+      const backoffMs = nextBackoff(rejection?.backoffMs ?? 0, LOGIN_BACKOFF_MS_MIN, LOGIN_BACKOFF_MS_MAX);
+      if (EngineError.is(error, "UNAUTHENTICATED")) this.#rejection = { error, at: this.#clock.now(), backoffMs };
       throw error;
     }
   }
 
-  #askOnce(give: () => string | Promise<string>): Promise<void> {
-    return (this.#asking ??= this.#ask(give).finally(() => (this.#asking = undefined)));
+  #fetchTokenOnce(getToken: () => string | Promise<string>): Promise<void> {
+    return (this.#fetching ??= this.#fetchToken(getToken).finally(() => (this.#fetching = undefined)));
   }
 
-  async #ask(give: () => string | Promise<string>): Promise<void> {
+  async #fetchToken(getToken: () => string | Promise<string>): Promise<void> {
     const { connectTimeoutMs, log } = this.#settings;
-    let nextMs = ASK_MS_MIN;
+    let nextMs = TOKEN_REFRESH_INTERVAL_MS_MIN;
     try {
       const token = await new Promise((resolve, reject) => {
-        this.#after(connectTimeoutMs, () => reject(new Error(`timed out after ${connectTimeoutMs} ms`)));
-        Promise.resolve(give()).then(resolve, reject);
+        this.#setTimer(connectTimeoutMs, () => reject(new Error(`timed out after ${connectTimeoutMs} ms`)));
+        Promise.resolve(getToken()).then(resolve, reject);
       });
-      if (!isToken(token)) throw new TypeError(`token must be ${TOKEN_FORM}`);
+      if (!isToken(token)) throw new TypeError(`token must be ${TOKEN_FORMAT}`);
       this.token = token;
       this.onToken?.(token);
-      const expiresAtMs = expiryOf(token);
-      nextMs = expiresAtMs === undefined ? ASK_MS : Math.max(ASK_MS_MIN, (expiresAtMs - this.#clock.wallNow()) / 2);
+      const expiresAtMs = parseJwtExpiry(token);
+      nextMs =
+        expiresAtMs === undefined
+          ? TOKEN_REFRESH_INTERVAL_MS
+          : Math.max(TOKEN_REFRESH_INTERVAL_MS_MIN, (expiresAtMs - this.#clock.wallNow()) / 2);
     } catch (cause) {
       const reason = `auth.token function failed: ${messageOf(cause)}`;
       log({ level: "warn", message: "failed to refresh auth token", fields: { reason } });
       throw new EngineError("UNAUTHENTICATED", reason, { reason }, { cause });
     } finally {
       // A failure is logged, and the old token stays in use.
-      this.#after(nextMs, () => void this.#askOnce(give).catch(() => {}));
+      this.#setTimer(nextMs, () => void this.#fetchTokenOnce(getToken).catch(() => {}));
     }
   }
 
-  #after(delayMs: number, run: () => void): void {
+  #setTimer(delayMs: number, run: () => void): void {
     this.#timer?.cancel();
     if (!this.#isClosed) this.#timer = this.#clock.setTimer(delayMs, run);
   }
@@ -104,7 +107,7 @@ export class Credentials {
  * Returns a JWT's expiry in milliseconds since the epoch (RFC 7519, 4.1.4), or undefined for other
  * tokens.
  */
-function expiryOf(token: string): number | undefined {
+function parseJwtExpiry(token: string): number | undefined {
   try {
     const { exp } = JSON.parse(Buffer.from(token.split(".")[1] ?? "", "base64url").toString()) as { readonly exp?: unknown };
     return typeof exp === "number" ? exp * 1_000 : undefined;

@@ -4,56 +4,56 @@ import type { NodeStatus } from "../../node/context/boundary.ts";
 import { parseEndpoint, type EndpointAddress } from "../../rpc/grpc/address.ts";
 
 /** Maximum number of discovered addresses. */
-const DISCOVERED_MAX = 64;
+const DISCOVERED_ENDPOINTS_MAX = 64;
 
-export class Addresses {
-  readonly #given: readonly string[];
+export class EndpointList {
+  readonly #configured: readonly string[];
   readonly #needsTls: boolean;
   readonly #isLocal: boolean;
   #discovered: readonly string[] = [];
 
-  /** Every address in `given` has a scheme. `hasCredentials` means that a password or token is sent. */
-  constructor(given: readonly string[], hasCredentials: boolean) {
-    const places = given.map((address) => parseEndpoint(address, false));
-    this.#given = given;
+  /** Every address in `configured` has a scheme. `hasCredentials` means that a password or token is sent. */
+  constructor(configured: readonly string[], hasCredentials: boolean) {
+    const endpoints = configured.map((address) => parseEndpoint(address, false));
+    this.#configured = configured;
     // Like TLS, a Unix socket cannot be eavesdropped on.
-    this.#needsTls = places.some(({ isTls, path }) => isTls || (hasCredentials && path !== undefined));
-    this.#isLocal = places.some(({ host, path }) => path !== undefined || isLoopback(host));
+    this.#needsTls = endpoints.some(({ isTls, path }) => isTls || (hasCredentials && path !== undefined));
+    this.#isLocal = endpoints.some(({ host, path }) => path !== undefined || isLoopback(host));
   }
 
   /** The configured addresses come first, and are never dropped. */
   get all(): readonly string[] {
-    return [...new Set([...this.#given, ...this.#discovered])];
+    return [...new Set([...this.#configured, ...this.#discovered])];
   }
 
-  isGiven(address: string): boolean {
-    return this.#given.includes(address);
+  isConfigured(address: string): boolean {
+    return this.#configured.includes(address);
   }
 
   /** Replaces the discovered addresses. */
-  learn(addresses: readonly string[]): void {
-    this.#discovered = this.#usable(addresses);
+  setDiscovered(addresses: readonly string[]): void {
+    this.#discovered = this.#filterUsable(addresses);
   }
 
   /** Returns the leader's addresses, unless the leader is the reporting member itself. */
-  ofOtherLeader({ leader, memberId, members }: NodeStatus): readonly string[] {
-    return leader === memberId ? [] : this.#usable(members.members.find(({ id }) => id === leader)?.clientAddresses ?? []);
+  getLeaderAddresses({ leader, memberId, members }: NodeStatus): readonly string[] {
+    return leader === memberId ? [] : this.#filterUsable(members.members.find(({ id }) => id === leader)?.clientAddresses ?? []);
   }
 
-  #usable(addresses: readonly string[]): readonly string[] {
-    return addresses.filter((address) => this.#isUsable(address)).slice(0, DISCOVERED_MAX);
+  #filterUsable(addresses: readonly string[]): readonly string[] {
+    return addresses.filter((address) => this.#isUsable(address)).slice(0, DISCOVERED_ENDPOINTS_MAX);
   }
 
   #isUsable(address: string): boolean {
-    let place: EndpointAddress;
+    let endpoint: EndpointAddress;
     try {
-      place = parseEndpoint(address, false);
+      endpoint = parseEndpoint(address, false);
     } catch {
       return false;
     }
-    if (this.#needsTls && !place.isTls) return false;
+    if (this.#needsTls && !endpoint.isTls) return false;
     // A local address advertised by a remote member would reach an unrelated process on this
     // machine.
-    return place.path === undefined && !isWildcard(place.host) && (this.#isLocal || !isLoopback(place.host));
+    return endpoint.path === undefined && !isWildcard(endpoint.host) && (this.#isLocal || !isLoopback(endpoint.host));
   }
 }

@@ -7,32 +7,32 @@
 import { CLIENT_SESSION } from "../../api/remote/protocol.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { CLIENT_SESSION_PLACE } from "../../core/kv/limits.ts";
+import { CLIENT_SESSION_POSITION } from "../../core/kv/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { OwnWrite } from "../../node/context/internal-write.ts";
-import { momentOf } from "../../node/data/lease-deadline.ts";
+import type { InternalWrite } from "../../node/context/internal-write.ts";
+import { readClocks } from "../../node/data/lease-deadline.ts";
 
 /** Retry interval if the cluster's session table is full. */
-const REFUSED_MS = 10_000;
+const SESSION_OPEN_RETRY_MS = 10_000;
 
-type PackedWrite = Pick<OwnWrite, "record" | "commands">;
+type PackedWrite = Pick<InternalWrite, "record" | "commands">;
 
 /** The sequence numbers of one write. */
-export interface WriteNumbers {
+export interface WriteSequence {
   readonly first: number;
-  readonly givenAt: number;
+  readonly assignedAt: number;
 }
 
 export class ClientSession {
   readonly #clock: Clock;
   #id: { readonly high: number; readonly low: number } | undefined;
-  #next = 1;
+  #nextSequence = 1;
   /** Writes that a caller is waiting for, in sequence order. */
-  readonly #unsettled = new Set<WriteNumbers>();
+  readonly #pending = new Set<WriteSequence>();
   /** Until when the last known session state (open, or refused for lack of capacity) is valid. */
-  #knownUntil = Number.NEGATIVE_INFINITY;
-  #askedAt = 0;
+  #validUntil = Number.NEGATIVE_INFINITY;
+  #openRequestedAt = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -43,43 +43,43 @@ export class ClientSession {
    * "full": earlier writes must settle first. "refused": the write must be sent without
    * deduplication.
    */
-  number({ record, commands }: PackedWrite): WriteNumbers | "closed" | "full" | "refused" {
+  assignSequence({ record, commands }: PackedWrite): WriteSequence | "closed" | "full" | "rejected" {
     const now = this.#now();
-    if (now >= this.#knownUntil) return "closed";
-    if (this.#id === undefined) return "refused";
-    const [oldest] = this.#unsettled;
-    const acked = (oldest?.first ?? this.#next) - 1;
-    if (this.#next + commands - 1 > acked + CLIENT_SESSION.window) return "full";
-    writeBatchSession(record, { ...this.#id, sequence: this.#next, acked });
-    const numbers = { first: this.#next, givenAt: now };
-    this.#next += commands;
-    this.#unsettled.add(numbers);
-    return numbers;
+    if (now >= this.#validUntil) return "closed";
+    if (this.#id === undefined) return "rejected";
+    const [oldest] = this.#pending;
+    const acked = (oldest?.first ?? this.#nextSequence) - 1;
+    if (this.#nextSequence + commands - 1 > acked + CLIENT_SESSION.window) return "full";
+    writeBatchSession(record, { ...this.#id, sequence: this.#nextSequence, acked });
+    const sequence = { first: this.#nextSequence, assignedAt: now };
+    this.#nextSequence += commands;
+    this.#pending.add(sequence);
+    return sequence;
   }
 
   /** Marks a write as no longer awaited. `results` is undefined if it got no response. */
-  settle(numbers: WriteNumbers, results: Uint8Array | undefined): void {
-    if (!this.#unsettled.delete(numbers) || results === undefined) return;
+  settle(sequence: WriteSequence, results: Uint8Array | undefined): void {
+    if (!this.#pending.delete(sequence) || results === undefined) return;
     const reader = new ResultReader(results);
-    const code = reader.next() ? reader.refusal?.code : undefined;
-    if (code === "sessionGone" || code === "sessionWindow") this.forget();
-    else this.#knownUntil = Math.max(this.#knownUntil, numbers.givenAt + CLIENT_SESSION.lifeMs / 2);
+    const code = reader.next() ? reader.rejection?.code : undefined;
+    if (code === "sessionNotFound" || code === "sessionWindow") this.reset();
+    else this.#validUntil = Math.max(this.#validUntil, sequence.assignedAt + CLIENT_SESSION.lifeMs / 2);
   }
 
   /** Removes the sequence numbers from a write that was rejected as a whole, so that it can get new ones. */
-  unnumber({ record }: PackedWrite, numbers: WriteNumbers): void {
-    this.#unsettled.delete(numbers);
+  clearSequence({ record }: PackedWrite, sequence: WriteSequence): void {
+    this.#pending.delete(sequence);
     writeBatchSession(record, undefined);
   }
 
   /** Returns the write that opens a session. Its results must be passed to onOpened(). */
-  opening(): PackedWrite {
-    this.forget();
-    this.#askedAt = this.#now();
+  createOpenWrite(): PackedWrite {
+    this.reset();
+    this.#openRequestedAt = this.#now();
     const batch = new CommandBatch(256);
     // A no-op, since no session has this ID. It only shifts the next command to the batch position
     // that identifies client sessions.
-    batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE });
+    batch.closeSession({ high: 0, low: CLIENT_SESSION_POSITION });
     batch.openSession(CLIENT_SESSION);
     return { commands: batch.count, record: batch.finish() };
   }
@@ -88,7 +88,8 @@ export class ClientSession {
   onOpened(results: Uint8Array): boolean {
     const reader = new ResultReader(results);
     this.#id = reader.next() && reader.next() ? reader.session : undefined;
-    this.#knownUntil = this.#id === undefined ? this.#now() + REFUSED_MS : this.#askedAt + CLIENT_SESSION.lifeMs / 2;
+    this.#validUntil =
+      this.#id === undefined ? this.#now() + SESSION_OPEN_RETRY_MS : this.#openRequestedAt + CLIENT_SESSION.lifeMs / 2;
     return this.#id !== undefined;
   }
 
@@ -96,24 +97,24 @@ export class ClientSession {
    * Returns the write that closes the session and frees its capacity, or undefined if there is no
    * session.
    */
-  closing(): PackedWrite | undefined {
+  createCloseWrite(): PackedWrite | undefined {
     if (this.#id === undefined) return undefined;
     const batch = new CommandBatch(256);
     batch.closeSession(this.#id);
-    this.forget();
+    this.reset();
     return { commands: batch.count, record: batch.finish() };
   }
 
   /** Forces a new session for the next write. Writes that already have sequence numbers keep them. */
-  forget(): void {
+  reset(): void {
     this.#id = undefined;
-    this.#next = 1;
-    this.#unsettled.clear();
-    this.#knownUntil = Number.NEGATIVE_INFINITY;
+    this.#nextSequence = 1;
+    this.#pending.clear();
+    this.#validUntil = Number.NEGATIVE_INFINITY;
   }
 
   /** Includes time during which this machine was suspended, because the session keeps aging. */
   #now(): number {
-    return momentOf(this.#clock).elapsed;
+    return readClocks(this.#clock).elapsed;
   }
 }

@@ -9,77 +9,77 @@ import type { Timer } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
 import { nextBackoff, withJitter } from "../../host/backoff.ts";
-import type { Addresses } from "./addresses.ts";
-import { LinkRace } from "./link-race.ts";
-import { noEndpoint, type Dial, type MemberLink } from "./link.ts";
-import { watchSilence, type SilenceOptions } from "./silence.ts";
+import type { EndpointList } from "./addresses.ts";
+import { ConnectionRace } from "./link-race.ts";
+import { noEndpointError, type Dial, type MemberConnection } from "./link.ts";
+import { monitorLiveness, type LivenessOptions } from "./silence.ts";
 
 /** Bounds of the exponential backoff between searches. */
-const PAUSE_MS_MIN = 20;
-const PAUSE_MS_MAX = 500;
+const RECONNECT_BACKOFF_MS_MIN = 20;
+const RECONNECT_BACKOFF_MS_MAX = 500;
 /** Maximum backoff when searching for the leader while calls are still being served. */
-const LEADER_PAUSE_MS_MAX = 30_000;
+const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
 /** How long a switch to the leader waits for writes on the old connection to drain before it is postponed. */
-const DRAIN_MS_MAX = 250;
+const LEADER_SWITCH_DRAIN_MS_MAX = 250;
 
-export interface LinkChoiceOptions extends SilenceOptions {
+export interface ConnectionManagerOptions extends LivenessOptions {
   readonly random: Random;
   readonly dial: Dial;
-  readonly addresses: Addresses;
+  readonly addresses: EndpointList;
   /** With false, only the configured addresses are dialed. */
   readonly discovery?: boolean;
   log(record: LogRecord): void;
 }
 
 /** The consumer of the chosen connection. */
-export interface LinkUser {
+export interface ConnectionConsumer {
   /** Whether calls are awaiting responses. */
   readonly isWaiting: boolean;
   /** Whether nothing is in flight that a connection switch would disrupt. */
-  readonly canMove: boolean;
+  readonly canSwitch: boolean;
   /**
    * Called with each new connection. `isRestored` means that its data does not continue the history
    * that the client has seen.
    */
-  onLink(link: MemberLink, isRestored: boolean): void;
-  onLinkLost(error: EngineError): void;
-  onAnswer(answer: FromNode): void;
+  onConnection(connection: MemberConnection, isRestored: boolean): void;
+  onConnectionLost(error: EngineError): void;
+  onResponse(response: FromNode): void;
   /** Called when a search found nothing or a switch was postponed. */
   onNoChange(): void;
 }
 
-interface FoundLink {
-  readonly link: MemberLink;
+interface ConnectionCandidate {
+  readonly connection: MemberConnection;
   readonly address: string;
   readonly isRestored: boolean;
 }
 
-export class LinkChoice {
-  link: MemberLink | undefined;
+export class ConnectionManager {
+  connection: MemberConnection | undefined;
   /** Why there is no connection. */
-  problem: EngineError = noEndpoint("no endpoint has responded yet");
-  readonly #options: LinkChoiceOptions;
-  readonly #user: LinkUser;
+  lastError: EngineError = noEndpointError("no endpoint has responded yet");
+  readonly #options: ConnectionManagerOptions;
+  readonly #consumer: ConnectionConsumer;
   /** Address of the current or most recent connection. */
   #address = "";
   #clusterId: string | undefined;
   /** The highest revision reported by earlier connections. */
   #revision = 0;
-  #unservedSince: number | undefined;
-  #linkedAt = 0;
+  #unavailableSince: number | undefined;
+  #connectedAt = 0;
   /** The goal of the current search, as a string for easy comparison. */
   #goal = "";
   /** The current race, the backoff after it, or the wait for a switch. */
   #search: Pick<Timer, "cancel"> | undefined;
-  #better: FoundLink | undefined;
-  #pauseMs = 0;
-  #stopWatching: (() => void) | undefined;
+  #pendingSwitch: ConnectionCandidate | undefined;
+  #backoffMs = 0;
+  #stopLivenessCheck: (() => void) | undefined;
   #isClosed = false;
 
-  constructor(options: LinkChoiceOptions, user: LinkUser) {
+  constructor(options: ConnectionManagerOptions, consumer: ConnectionConsumer) {
     this.#options = options;
-    this.#user = user;
-    this.#review();
+    this.#consumer = consumer;
+    this.#reevaluate();
   }
 
   /** Cluster ID of the latest connection, or "" before the first. */
@@ -89,161 +89,167 @@ export class LinkChoice {
 
   /** The highest revision that this client has seen. */
   get revision(): number {
-    return Math.max(this.#revision, this.link?.revision ?? 0);
+    return Math.max(this.#revision, this.connection?.revision ?? 0);
   }
 
   /** How long the client has had no connection to a member with a leader, or -1 while it has one. */
-  get unservedMs(): number {
-    return this.#unservedSince === undefined ? -1 : this.#options.clock.now() - this.#unservedSince;
+  get unavailableMs(): number {
+    return this.#unavailableSince === undefined ? -1 : this.#options.clock.now() - this.#unavailableSince;
   }
 
   /** While true, no new writes should be sent. */
-  get isMoving(): boolean {
-    return this.#better !== undefined;
+  get isSwitching(): boolean {
+    return this.#pendingSwitch !== undefined;
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#endSearch();
+    this.#cancelSearch();
     this.#release();
   }
 
   /** Drops the connection as if it were lost. The next one uses fresh credentials if necessary. */
   drop(reason: string): void {
-    this.#onLost(noEndpoint(reason));
+    this.#onLost(noEndpointError(reason));
   }
 
   /** Starts a new search if the connection or its leader has changed. */
-  #review(): void {
+  #reevaluate(): void {
     if (this.#isClosed) return;
     const { addresses, clock } = this.#options;
-    const status = this.link?.status;
-    if (status !== undefined) addresses.learn(status.members.members.flatMap((member) => member.clientAddresses));
-    this.#unservedSince = status?.ready === true ? undefined : (this.#unservedSince ?? clock.now());
-    const goal = `${status?.memberId} ${status?.ready} ${this.#candidates().join(" ")}`;
+    const status = this.connection?.status;
+    if (status !== undefined) addresses.setDiscovered(status.members.members.flatMap((member) => member.clientAddresses));
+    this.#unavailableSince = status?.ready === true ? undefined : (this.#unavailableSince ?? clock.now());
+    const goal = `${status?.memberId} ${status?.ready} ${this.#candidateAddresses().join(" ")}`;
     if (goal === this.#goal) return;
     this.#goal = goal;
-    this.#endSearch();
+    this.#cancelSearch();
     // Keep backing off from a member that disconnects right after the handshake.
-    if (clock.now() - this.#linkedAt > PAUSE_MS_MAX) this.#pauseMs = 0;
-    this.#searchSoon();
+    if (clock.now() - this.#connectedAt > RECONNECT_BACKOFF_MS_MAX) this.#backoffMs = 0;
+    this.#scheduleSearch();
   }
 
-  #candidates(): readonly string[] {
+  #candidateAddresses(): readonly string[] {
     const { addresses, discovery = true } = this.#options;
-    return this.#preferredAddresses().filter((address) => discovery || addresses.isGiven(address));
+    return this.#preferredAddresses().filter((address) => discovery || addresses.isConfigured(address));
   }
 
   #preferredAddresses(): readonly string[] {
     const { addresses } = this.#options;
-    if (this.link?.status.ready === true) return addresses.ofOtherLeader(this.link.status);
+    if (this.connection?.status.ready === true) return addresses.getLeaderAddresses(this.connection.status);
     // Try the most recent address last. Behind a load balancer, it may reach a different member
     // next time.
-    return addresses.all.toSorted((one, other) => Number(one === this.#address) - Number(other === this.#address));
+    return addresses.all.toSorted((a, b) => Number(a === this.#address) - Number(b === this.#address));
   }
 
-  #searchSoon(): void {
+  #scheduleSearch(): void {
     const { clock, random } = this.#options;
-    if (this.#candidates().length === 0) return;
-    const pauseMs = Math.min(this.#pauseMs, this.link?.status.ready === true ? LEADER_PAUSE_MS_MAX : PAUSE_MS_MAX);
-    this.#pauseMs = nextBackoff(pauseMs, PAUSE_MS_MIN, LEADER_PAUSE_MS_MAX);
+    if (this.#candidateAddresses().length === 0) return;
+    const backoffMs = Math.min(
+      this.#backoffMs,
+      this.connection?.status.ready === true ? LEADER_SEARCH_BACKOFF_MS_MAX : RECONNECT_BACKOFF_MS_MAX,
+    );
+    this.#backoffMs = nextBackoff(backoffMs, RECONNECT_BACKOFF_MS_MIN, LEADER_SEARCH_BACKOFF_MS_MAX);
     // Jitter keeps the clients of a failed member from all reconnecting at once.
-    this.#search = clock.setTimer(withJitter(pauseMs, random), () => this.#race());
+    this.#search = clock.setTimer(withJitter(backoffMs, random), () => this.#race());
   }
 
   #race(): void {
     const { clock, dial, connectTimeoutMs } = this.#options;
     const seenRevision = this.revision;
-    this.#search = new LinkRace({
+    this.#search = new ConnectionRace({
       clock,
       dial,
       seenRevision,
-      addresses: this.#candidates(),
+      addresses: this.#candidateAddresses(),
       timeoutMs: connectTimeoutMs,
-      objection: (link, address) => this.#objection(link, address),
-      onWon: (link, address) =>
-        this.#onFound({ link, address, isRestored: this.#isForeign(link) || link.revision < seenRevision }),
+      validate: (connection, address) => this.#checkCandidate(connection, address),
+      onWon: (connection, address) =>
+        this.#onFound({ connection, address, isRestored: this.#isForeign(connection) || connection.revision < seenRevision }),
       onFailed: (error) => {
-        this.problem = error;
-        this.#putOff();
+        this.lastError = error;
+        this.#postpone();
       },
     });
   }
 
-  #isForeign({ status }: MemberLink): boolean {
+  #isForeign({ status }: MemberConnection): boolean {
     return this.#clusterId !== undefined && status.clusterId !== this.#clusterId;
   }
 
-  #objection(found: MemberLink, address: string): string | undefined {
-    const isServed = this.link?.status.ready === true;
+  #checkCandidate(candidate: MemberConnection, address: string): string | undefined {
+    const isAvailable = this.connection?.status.ready === true;
     // A departed member's address may have been reassigned.
-    if (this.#isForeign(found) && (isServed || !this.#options.addresses.isGiven(address)))
+    if (this.#isForeign(candidate) && (isAvailable || !this.#options.addresses.isConfigured(address)))
       return "member belongs to a different cluster";
-    if (this.link !== undefined && !found.status.ready) return "member has no leader";
-    return isServed && found.status.role !== "leader" ? "member is not the leader" : undefined;
+    if (this.connection !== undefined && !candidate.status.ready) return "member has no leader";
+    return isAvailable && candidate.status.role !== "leader" ? "member is not the leader" : undefined;
   }
 
-  #onFound(found: FoundLink): void {
-    if (this.link?.status.ready !== true || this.#user.canMove) return this.#use(found);
-    this.#better = found;
-    this.#search = this.#options.clock.setTimer(DRAIN_MS_MAX, () => this.#putOff());
+  #onFound(candidate: ConnectionCandidate): void {
+    if (this.connection?.status.ready !== true || this.#consumer.canSwitch) return this.#switchTo(candidate);
+    this.#pendingSwitch = candidate;
+    this.#search = this.#options.clock.setTimer(LEADER_SWITCH_DRAIN_MS_MAX, () => this.#postpone());
   }
 
-  #putOff(): void {
-    this.#endSearch();
-    this.#searchSoon();
-    this.#user.onNoChange();
+  #postpone(): void {
+    this.#cancelSearch();
+    this.#scheduleSearch();
+    this.#consumer.onNoChange();
   }
 
-  #endSearch(): void {
+  #cancelSearch(): void {
     this.#search?.cancel();
-    this.#better?.link.close();
-    this.#better = undefined;
+    this.#pendingSwitch?.connection.close();
+    this.#pendingSwitch = undefined;
   }
 
-  #use({ link, address, isRestored }: FoundLink): void {
-    this.#better = undefined;
-    if (this.#release()) this.#user.onLinkLost(noEndpoint("client switched to another member"));
-    const { memberId: member, clusterId: cluster } = link.status;
+  #switchTo({ connection, address, isRestored }: ConnectionCandidate): void {
+    this.#pendingSwitch = undefined;
+    if (this.#release()) this.#consumer.onConnectionLost(noEndpointError("client switched to another member"));
+    const { memberId: member, clusterId: cluster } = connection.status;
     if (isRestored)
-      this.#log("warn", "cluster was restored or replaced", { cluster, revision: link.revision, seen: this.#revision });
+      this.#log("warn", "cluster was restored or replaced", { cluster, revision: connection.revision, seen: this.#revision });
     if (isRestored) this.#revision = 0;
-    this.link = link;
+    this.connection = connection;
     this.#address = address;
     this.#clusterId = cluster;
-    this.#linkedAt = this.#options.clock.now();
-    this.#unservedSince = Math.min(this.#unservedSince ?? this.#linkedAt, this.#linkedAt - (link.leaderlessMs ?? 0));
+    this.#connectedAt = this.#options.clock.now();
+    this.#unavailableSince = Math.min(
+      this.#unavailableSince ?? this.#connectedAt,
+      this.#connectedAt - (connection.leaderlessMs ?? 0),
+    );
     this.#goal = "";
-    const onSilent = (): void => this.#onLost(noEndpoint(`${address} stopped responding`));
-    this.#stopWatching = watchSilence(link, this.#options, () => this.#user.isWaiting, onSilent);
-    this.#log("info", "connected", { address, member, protocol: link.protocol });
-    this.#review();
-    this.#user.onLink(link, isRestored);
-    link.listen({ onAnswer: (answer) => this.#onAnswer(answer), onEnd: (error) => this.#onLost(error) });
+    const onUnresponsive = (): void => this.#onLost(noEndpointError(`${address} stopped responding`));
+    this.#stopLivenessCheck = monitorLiveness(connection, this.#options, () => this.#consumer.isWaiting, onUnresponsive);
+    this.#log("info", "connected", { address, member, protocol: connection.protocol });
+    this.#reevaluate();
+    this.#consumer.onConnection(connection, isRestored);
+    connection.listen({ onResponse: (response) => this.#onResponse(response), onEnd: (error) => this.#onLost(error) });
   }
 
-  #onAnswer(answer: FromNode): void {
-    if (answer.kind === "status") this.#review();
-    this.#user.onAnswer(answer);
-    if (this.#better !== undefined && this.#user.canMove) this.#use(this.#better);
+  #onResponse(response: FromNode): void {
+    if (response.kind === "status") this.#reevaluate();
+    this.#consumer.onResponse(response);
+    if (this.#pendingSwitch !== undefined && this.#consumer.canSwitch) this.#switchTo(this.#pendingSwitch);
   }
 
   #onLost(error: EngineError): void {
-    this.problem = error;
+    this.lastError = error;
     this.#release();
     this.#log("warn", "connection lost", { address: this.#address, reason: error.message });
-    this.#review();
-    this.#user.onLinkLost(error);
+    this.#reevaluate();
+    this.#consumer.onConnectionLost(error);
   }
 
   /** Returns false if there was no connection. */
   #release(): boolean {
-    const { link } = this;
+    const { connection } = this;
     this.#revision = this.revision;
-    this.link = undefined;
-    this.#stopWatching?.();
-    link?.close();
-    return link !== undefined;
+    this.connection = undefined;
+    this.#stopLivenessCheck?.();
+    connection?.close();
+    return connection !== undefined;
   }
 
   #log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {

@@ -1,10 +1,10 @@
 /** Races staggered connection attempts to several addresses, and keeps the first acceptable connection. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { noEndpoint, type Dial, type MemberLink } from "./link.ts";
+import { noEndpointError, type Dial, type MemberConnection } from "./link.ts";
 
 /** Delay before the next address is dialed in parallel. */
-const STAGGER_MS = 100;
+const DIAL_STAGGER_MS = 100;
 
 export interface RaceOptions {
   readonly clock: Clock;
@@ -14,20 +14,20 @@ export interface RaceOptions {
   /** Timeout per address. */
   readonly timeoutMs: number;
   /** Returns why a connection is unacceptable, or undefined. */
-  objection(link: MemberLink, address: string): string | undefined;
-  onWon(link: MemberLink, address: string): void;
+  validate(connection: MemberConnection, address: string): string | undefined;
+  onWon(connection: MemberConnection, address: string): void;
   /** Called when every address has failed. The error lists the reason for each. */
   onFailed(error: EngineError): void;
 }
 
 /** Starts immediately and calls back asynchronously. Requires at least one address. */
-export class LinkRace {
+export class ConnectionRace {
   readonly #options: RaceOptions;
   /** Attempts in flight, each with its timeout timer. */
   readonly #attempts = new Map<AbortController, Timer>();
   readonly #reasons: string[] = [];
-  #refusal: EngineError | undefined;
-  #stagger: Timer | undefined;
+  #authError: EngineError | undefined;
+  #staggerTimer: Timer | undefined;
   #next = 0;
 
   constructor(options: RaceOptions) {
@@ -37,17 +37,17 @@ export class LinkRace {
 
   /** Aborts all attempts. No callbacks fire afterwards. */
   cancel(): void {
-    this.#stagger?.cancel();
+    this.#staggerTimer?.cancel();
     for (const attempt of [...this.#attempts.keys()]) if (this.#finish(attempt)) attempt.abort();
   }
 
   #dialNext(): void {
     const { clock, dial, addresses, seenRevision, timeoutMs } = this.#options;
-    this.#stagger?.cancel();
+    this.#staggerTimer?.cancel();
     const address = addresses[this.#next];
     if (address === undefined) return;
     this.#next++;
-    this.#stagger = clock.setTimer(Math.min(STAGGER_MS, timeoutMs / 8 / addresses.length), () => this.#dialNext());
+    this.#staggerTimer = clock.setTimer(Math.min(DIAL_STAGGER_MS, timeoutMs / 8 / addresses.length), () => this.#dialNext());
     const attempt = new AbortController();
     const fail = (error: unknown): void => {
       if (!this.#finish(attempt)) return;
@@ -56,9 +56,9 @@ export class LinkRace {
     };
     const timer = clock.setTimer(timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
     this.#attempts.set(attempt, timer);
-    dial(address, { seenRevision, timeoutMs, signal: attempt.signal }).then((link) => {
-      if (this.#finish(attempt)) this.#onLink(link, address);
-      else link.close();
+    dial(address, { seenRevision, timeoutMs, signal: attempt.signal }).then((connection) => {
+      if (this.#finish(attempt)) this.#onConnected(connection, address);
+      else connection.close();
     }, fail);
   }
 
@@ -68,21 +68,21 @@ export class LinkRace {
     return this.#attempts.delete(attempt);
   }
 
-  #onLink(link: MemberLink, address: string): void {
-    const objection = this.#options.objection(link, address);
-    if (objection !== undefined) {
-      link.close();
-      return this.#onFailed(address, objection);
+  #onConnected(connection: MemberConnection, address: string): void {
+    const problem = this.#options.validate(connection, address);
+    if (problem !== undefined) {
+      connection.close();
+      return this.#onFailed(address, problem);
     }
     this.cancel();
-    this.#options.onWon(link, address);
+    this.#options.onWon(connection, address);
   }
 
   #onFailed(address: string, error: unknown): void {
-    if (EngineError.is(error, "UNAUTHENTICATED")) this.#refusal = error;
+    if (EngineError.is(error, "UNAUTHENTICATED")) this.#authError = error;
     this.#reasons.push(`${address}: ${messageOf(error)}`);
     this.#dialNext();
     if (this.#attempts.size === 0)
-      this.#options.onFailed(this.#refusal ?? noEndpoint(`no endpoint is available (${this.#reasons.join("; ")})`));
+      this.#options.onFailed(this.#authError ?? noEndpointError(`no endpoint is available (${this.#reasons.join("; ")})`));
   }
 }

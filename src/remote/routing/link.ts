@@ -6,14 +6,14 @@ import type { MemberLimits } from "../../api/remote/protocol.ts";
 import { EngineError } from "../../errors.ts";
 import type { FromNode, NodeStatus, ToNode } from "../../node/context/boundary.ts";
 
-export interface LinkListener {
-  onAnswer(answer: FromNode): void;
+export interface MemberConnectionListener {
+  onResponse(response: FromNode): void;
   /** Called once, unless the connection was closed first. */
   onEnd(error: EngineError): void;
 }
 
 /** Created only after the member has responded. It never reconnects. */
-export interface MemberLink {
+export interface MemberConnection {
   readonly protocol: "d-engine" | "etcd";
   readonly limits: MemberLimits;
   /** The member's last reported status. */
@@ -25,13 +25,13 @@ export interface MemberLink {
   /** The user that the connection is authenticated as, or "" if anonymous. Not reported by etcd. */
   readonly user?: string;
   /** Changes whenever anything is received, even part of a message. */
-  readonly heard: number;
+  readonly bytesReceived: number;
   /** Why watches cannot request progress, or undefined if they can. */
-  readonly progressRefusal?: EngineError | undefined;
+  readonly progressError?: EngineError | undefined;
   /** The link accepts no new calls, and ends when its writes in flight have completed. */
   readonly isDraining?: boolean;
   /** Replaces the listener. If the connection has already ended, the new one is notified immediately. */
-  listen(listener: LinkListener): void;
+  listen(listener: MemberConnectionListener): void;
   /** Never throws, and never responds synchronously. */
   send(call: ToNode): void;
   /** Elicits a response from the member. */
@@ -51,12 +51,12 @@ export interface DialOptions {
 }
 
 /** Connects to the member at an address. Rejects with an EngineError. */
-export type Dial = (address: string, options: DialOptions) => Promise<MemberLink>;
+export type Dial = (address: string, options: DialOptions) => Promise<MemberConnection>;
 
 /** Forwards a connection's responses to its listener, and ensures that it ends only once. */
-export class LinkOutput {
+export class ConnectionEmitter {
   readonly #release: () => void;
-  #listener: LinkListener | undefined;
+  #listener: MemberConnectionListener | undefined;
   #error: EngineError | undefined;
   isEnded = false;
 
@@ -65,13 +65,13 @@ export class LinkOutput {
     this.#release = release;
   }
 
-  listen(listener: LinkListener): void {
+  listen(listener: MemberConnectionListener): void {
     this.#listener = listener;
     if (this.#error !== undefined) listener.onEnd(this.#error);
   }
 
-  answer(answer: FromNode): void {
-    if (!this.isEnded) this.#listener?.onAnswer(answer);
+  emit(emit: FromNode): void {
+    if (!this.isEnded) this.#listener?.onResponse(emit);
   }
 
   /** No error means a deliberate close, of which the listener is not notified. */
@@ -85,6 +85,6 @@ export class LinkOutput {
 }
 
 /** Returns the error for a connection that failed or was lost. */
-export function noEndpoint(message: string, cause?: unknown): EngineError {
+export function noEndpointError(message: string, cause?: unknown): EngineError {
   return new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }, cause === undefined ? {} : { cause });
 }

@@ -1,60 +1,60 @@
 /** The state of one remote call from start to response, across any number of connections. */
-import type { AnsweredCall } from "../../node/context/call-table.ts";
+import type { UnaryNodeCall } from "../../node/context/call-table.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import { namingLimit, toWire, type EngineError } from "../../errors.ts";
+import { withOverallTimeout, toWire, type EngineError } from "../../errors.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
-import type { Timed } from "../../node/data/deadline-heap.ts";
-import type { WriteNumbers } from "./client-session.ts";
+import type { DeadlineItem } from "../../node/data/deadline-heap.ts";
+import type { WriteSequence } from "./client-session.ts";
 
 /**
  * Returns whether the member rejected a call because of the connection's token, in which case
  * nothing was applied.
  */
-export function refusesToken(answer: FromNode): boolean {
-  if (answer.kind !== "written") return answer.kind === "failed" && answer.error.code === "UNAUTHENTICATED";
+export function isTokenRejection(response: FromNode): boolean {
+  if (response.kind !== "written") return response.kind === "failed" && response.error.code === "UNAUTHENTICATED";
   // All commands of a write have the same caller, so checking the first is enough.
-  const reader = new ResultReader(answer.results);
-  const code = reader.next() ? reader.refusal?.code : undefined;
+  const reader = new ResultReader(response.results);
+  const code = reader.next() ? reader.rejection?.code : undefined;
   return code === "badToken" || code === "noUser";
 }
 
 /** For all other calls, the response has the same kind as the call. */
-const ANSWER_KINDS: Readonly<Partial<Record<AnsweredCall["kind"], FromNode["kind"]>>> = {
+const RESPONSE_KINDS: Readonly<Partial<Record<UnaryNodeCall["kind"], FromNode["kind"]>>> = {
   write: "written",
   readTxn: "written",
-  moveLeader: "moved",
+  moveLeader: "leaderMoved",
   changeMember: "memberChanged",
 };
 
-export class RoutedCall implements Timed {
-  readonly call: AnsweredCall;
-  readonly answer: (answer: FromNode) => void;
+export class RoutedCall implements DeadlineItem {
+  readonly call: UnaryNodeCall;
+  readonly reply: (reply: FromNode) => void;
   /** When the call times out. */
-  readonly endsAt: number;
+  readonly timeoutAt: number;
   /** When the router expires it: slightly later, if a member may still report the reason. */
   deadline: number;
-  heapAt = -1;
+  heapIndex = -1;
   /** Whether applying it twice would be harmful. Lease renewals, the urgent writes, are idempotent. */
   readonly isChange: boolean;
-  numbers: WriteNumbers | undefined;
+  numbers: WriteSequence | undefined;
   /** Whether it may be retried once it has been sent. */
-  isRepeatable: boolean;
+  isRetryable: boolean;
   /** Whether an earlier attempt was sent and its outcome is unknown. */
   isInDoubt = false;
 
-  constructor(call: AnsweredCall, now: number, answer: (answer: FromNode) => void) {
+  constructor(call: UnaryNodeCall, now: number, reply: (reply: FromNode) => void) {
     this.call = call;
-    this.answer = answer;
-    this.endsAt = now + call.timeoutMs;
-    this.deadline = this.endsAt;
+    this.reply = reply;
+    this.timeoutAt = now + call.timeoutMs;
+    this.deadline = this.timeoutAt;
     this.isChange = call.kind === "write" ? call.isUrgent !== true : call.kind === "moveLeader" || call.kind === "changeMember";
-    this.isRepeatable = !this.isChange;
+    this.isRetryable = !this.isChange;
   }
 
   /** Throws unless the response, which came over the network, matches this call's kind. */
-  check(answer: FromNode): void {
+  checkResponse(response: FromNode): void {
     const { kind } = this.call;
-    if (answer.kind !== "failed" && answer.kind !== (ANSWER_KINDS[kind] ?? kind))
+    if (response.kind !== "failed" && response.kind !== (RESPONSE_KINDS[kind] ?? kind))
       throw new TypeError(`unexpected response kind for a "${kind}" call`);
   }
 
@@ -66,8 +66,8 @@ export class RoutedCall implements Timed {
   }
 
   /** Builds the failure response. A member knows only about the last attempt and its remaining time. */
-  failure(error: EngineError): FromNode {
-    const wire = toWire(namingLimit(error, this.call.timeoutMs) as EngineError);
+  toFailure(error: EngineError): FromNode {
+    const wire = toWire(withOverallTimeout(error, this.call.timeoutMs) as EngineError);
     if (wire.mayHaveApplied || !this.isInDoubt || !(this.isChange || this.call.kind === "write"))
       return { kind: "failed", call: this.call.call, error: wire };
     const message = `${wire.message}; an earlier attempt was sent, so the write may have been applied`;

@@ -8,90 +8,90 @@
  * router stops sending, waits for the responses to its in-flight changes, and drops the connection.
  * The next connection reauthenticates.
  */
-import type { AnsweredCall } from "../../node/context/call-table.ts";
-import { STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
+import type { UnaryNodeCall } from "../../node/context/call-table.ts";
+import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
-import type { OwnWrite } from "../../node/context/internal-write.ts";
+import type { InternalWrite } from "../../node/context/internal-write.ts";
 import { DeadlineHeap } from "../../node/data/deadline-heap.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { ClientSession } from "./client-session.ts";
-import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice.ts";
-import { noEndpoint, type MemberLink } from "./link.ts";
-import { ResumedWatch } from "./resumed-watch.ts";
-import { refusesToken, RoutedCall } from "./routed-call.ts";
-import { StreamResets } from "./stream-resets.ts";
+import { ConnectionManager, type ConnectionManagerOptions, type ConnectionConsumer } from "./link-choice.ts";
+import { noEndpointError, type MemberConnection } from "./link.ts";
+import { ResumableWatch } from "./resumed-watch.ts";
+import { isTokenRejection, RoutedCall } from "./routed-call.ts";
+import { StreamResetRecovery } from "./stream-resets.ts";
 
 /**
  * Extra time for a member's timeout response to arrive, since the member knows best why a call took
  * too long.
  */
-const GRACE_MS = 100;
+const ROUTER_TIMEOUT_GRACE_MS = 100;
 /** Limit on the bytes of queued and in-flight writes. Further writes are rejected. */
-const WRITE_BYTES_MAX: number = 256 << 20;
+const ROUTER_PENDING_WRITE_BYTES_MAX: number = 256 << 20;
 /** In-flight limit, applied separately to changes and to other calls so that neither starves the other. */
-const SENT_MAX = STREAM_CALLS_MAX / 2;
+const ROUTER_IN_FLIGHT_CALLS_MAX = REMOTE_STREAM_CALLS_MAX / 2;
 /** No more writes are sent while this many write bytes are in flight. */
-const SENT_BYTES_MAX: number = 8 << 20;
+const ROUTER_IN_FLIGHT_BYTES_MAX: number = 8 << 20;
 /** Delay before reopening a watch that a member could not serve. */
-const WATCH_RETRY_MS = 500;
+const ROUTER_WATCH_RETRY_MS = 500;
 /** First ID for the router's own writes, far above those of its callers. */
-const OWN_CALLS: number = 2 ** 52;
+const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 
 /** The consumer whose calls are routed. */
 export interface RouterListener {
-  onAnswer(answer: FromNode): void;
+  onResponse(response: FromNode): void;
   /** Called with each new connection. After a restore, the router has dropped all watches. */
-  onLink(link: MemberLink, isRestored: boolean): void;
+  onConnection(connection: MemberConnection, isRestored: boolean): void;
   /** Called when no endpoint responded in a full round. The router keeps trying. */
   onUnreachable(error: EngineError): void;
 }
 
-export class Router implements LinkUser {
-  readonly #options: LinkChoiceOptions;
+export class Router implements ConnectionConsumer {
+  readonly #options: ConnectionManagerOptions;
   readonly #listener: RouterListener;
-  readonly #choice: LinkChoice;
+  readonly #selector: ConnectionManager;
   readonly #session: ClientSession;
   /** All calls, in submission order. Each is in one of the three sets below. */
   readonly #calls = new Map<CallId, RoutedCall>();
-  readonly #waitingChanges = new Set<RoutedCall>();
-  readonly #waitingOthers = new Set<RoutedCall>();
-  readonly #sent = new Set<RoutedCall>();
+  readonly #queuedChanges = new Set<RoutedCall>();
+  readonly #queuedOthers = new Set<RoutedCall>();
+  readonly #inFlight = new Set<RoutedCall>();
   readonly #deadlines = new DeadlineHeap<RoutedCall>();
-  readonly #watches = new Map<CallId, ResumedWatch>();
+  readonly #watches = new Map<CallId, ResumableWatch>();
   /** Backups in progress, which cannot resume on another member. */
   readonly #backups = new Set<CallId>();
-  readonly #resets = new StreamResets();
-  #ownCalls = 0;
+  readonly #resets = new StreamResetRecovery();
+  #internalCalls = 0;
   #writeBytes = 0;
-  #sentBytes = 0;
-  #sentChanges = 0;
+  #inFlightBytes = 0;
+  #inFlightChanges = 0;
   #timer: Timer | undefined;
   #reopenTimer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
-  #nextOwnCall = OWN_CALLS;
+  #nextInternalCallId = INTERNAL_CALL_ID_FIRST;
   #isOpeningSession = false;
-  #isTokenRefused = false;
+  #isTokenRejected = false;
   /** The user of the latest connection. A session may be used only by the user who opened it. */
   #user: string | undefined;
   #onIdle: (() => void) | undefined;
 
   /** Starts connecting. */
-  constructor(options: LinkChoiceOptions, listener: RouterListener) {
+  constructor(options: ConnectionManagerOptions, listener: RouterListener) {
     this.#options = options;
     this.#listener = listener;
     this.#session = new ClientSession(options.clock);
-    this.#choice = new LinkChoice(options, this);
+    this.#selector = new ConnectionManager(options, this);
   }
 
   get clusterId(): string {
-    return this.#choice.clusterId;
+    return this.#selector.clusterId;
   }
 
   /** The highest revision that this client has seen. */
   get revision(): number {
-    return this.#choice.revision;
+    return this.#selector.revision;
   }
 
   get isWaiting(): boolean {
@@ -100,30 +100,30 @@ export class Router implements LinkUser {
 
   /** Whether the application waits for a response. Lease renewals do not count. */
   get isAwaited(): boolean {
-    return this.#calls.size > this.#ownCalls;
+    return this.#calls.size > this.#internalCalls;
   }
 
-  get canMove(): boolean {
-    return this.#backups.size === 0 && this.#sentChanges === 0;
+  get canSwitch(): boolean {
+    return this.#backups.size === 0 && this.#inFlightChanges === 0;
   }
 
   post(message: ToNode): void {
     if (message.kind === "watch") {
-      const watch = new ResumedWatch(message);
+      const watch = new ResumableWatch(message);
       this.#watches.set(message.call, watch);
-      if (this.#choice.link !== undefined) watch.open(this.#choice.link, this.revision);
+      if (this.#selector.connection !== undefined) watch.open(this.#selector.connection, this.revision);
     } else if (message.kind === "watchCredit") {
       for (let i = 0; i < message.watches.length; i++) this.#watches.get(message.watches[i]!)?.credit(message.bytes[i]!);
     } else if (message.kind === "watchProgress") this.#watches.get(message.watch)?.requestProgress();
     else if (message.kind === "cancel") this.#cancel(message.call);
-    else if ("call" in message && "timeoutMs" in message) this.#add(message, this.#listener.onAnswer);
+    else if ("call" in message && "timeoutMs" in message) this.#add(message, this.#listener.onResponse);
   }
 
   /** Sends an idempotent write, such as a lease renewal. */
-  write({ record, commands, timeoutMs, done, failed }: OwnWrite): void {
-    this.#add({ kind: "write", call: this.#nextOwnCall++, record, commands, timeoutMs, isUrgent: true }, (answer) => {
-      if (answer.kind === "written") done(answer.results);
-      else if (answer.kind === "failed") failed(fromWire(answer.error));
+  write({ record, commands, timeoutMs, done, failed }: InternalWrite): void {
+    this.#add({ kind: "write", call: this.#nextInternalCallId++, record, commands, timeoutMs, isUrgent: true }, (response) => {
+      if (response.kind === "written") done(response.results);
+      else if (response.kind === "failed") failed(fromWire(response.error));
     });
   }
 
@@ -135,90 +135,95 @@ export class Router implements LinkUser {
       this.close();
       done();
     };
-    const timer = this.#options.clock.setTimer(this.#choice.unservedMs < 0 ? timeoutMs : 0, finish);
+    const timer = this.#options.clock.setTimer(this.#selector.unavailableMs < 0 ? timeoutMs : 0, finish);
     this.#onIdle = () => {
-      const closing = this.#session.closing();
-      if (closing === undefined) finish();
-      else this.write({ ...closing, timeoutMs, done: () => {}, failed: () => {} });
+      const closeWrite = this.#session.createCloseWrite();
+      if (closeWrite === undefined) finish();
+      else this.write({ ...closeWrite, timeoutMs, done: () => {}, failed: () => {} });
     };
     this.#pump();
   }
 
   /** Closes the connection. Pending calls fail with CLOSED. */
   close(): void {
-    this.#choice.close();
-    this.#isTokenRefused = false;
+    this.#selector.close();
+    this.#isTokenRejected = false;
     this.#timer?.cancel();
     this.#reopenTimer?.cancel();
-    for (const routed of this.#sent) routed.isInDoubt = true;
+    for (const routed of this.#inFlight) routed.isInDoubt = true;
     for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
   }
 
-  #add(call: AnsweredCall, answer: (answer: FromNode) => void): void {
-    const routed = new RoutedCall(call, this.#options.clock.now(), answer);
-    const refusal = this.#refusalOf(routed);
-    if (refusal !== undefined) return answer(routed.failure(refusal));
+  #add(call: UnaryNodeCall, reply: (reply: FromNode) => void): void {
+    const routed = new RoutedCall(call, this.#options.clock.now(), reply);
+    const rejection = this.#checkAdmission(routed);
+    if (rejection !== undefined) return reply(routed.toFailure(rejection));
     this.#calls.set(call.call, routed);
-    if (call.call >= OWN_CALLS) this.#ownCalls++;
-    this.#writeBytes += bytesOf(routed);
+    if (call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls++;
+    this.#writeBytes += writeBytesOf(routed);
     if (call.kind === "backup" && call.backup === 0) this.#backups.add(call.call);
     this.#deadlines.add(routed);
     this.#armTimer();
-    this.#queue(routed);
+    this.#enqueue(routed);
     this.#pump();
   }
 
-  #refusalOf(routed: RoutedCall): EngineError | undefined {
-    const { link, problem, unservedMs } = this.#choice;
-    if (unservedMs > routed.call.timeoutMs) {
-      if (link === undefined) return problem;
-      const message = `no reachable member has had a leader for ${Math.round(unservedMs)} ms`;
+  #checkAdmission(routed: RoutedCall): EngineError | undefined {
+    const { connection, lastError, unavailableMs } = this.#selector;
+    if (unavailableMs > routed.call.timeoutMs) {
+      if (connection === undefined) return lastError;
+      const message = `no reachable member has had a leader for ${Math.round(unavailableMs)} ms`;
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
     }
-    if (!routed.isChange || this.#writeBytes + bytesOf(routed) <= WRITE_BYTES_MAX) return undefined;
-    const details = { limit: "pendingBytes", max: WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    return new EngineError("OVERLOADED", `pending writes exceed ${WRITE_BYTES_MAX} bytes`, details);
+    if (!routed.isChange || this.#writeBytes + writeBytesOf(routed) <= ROUTER_PENDING_WRITE_BYTES_MAX) return undefined;
+    const details = { limit: "pendingBytes", max: ROUTER_PENDING_WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+    return new EngineError("OVERLOADED", `pending writes exceed ${ROUTER_PENDING_WRITE_BYTES_MAX} bytes`, details);
   }
 
-  #queue(routed: RoutedCall): void {
-    (routed.isChange ? this.#waitingChanges : this.#waitingOthers).add(routed);
+  #enqueue(routed: RoutedCall): void {
+    (routed.isChange ? this.#queuedChanges : this.#queuedOthers).add(routed);
   }
 
   /** Sends whatever can be sent now. Changes are sent in submission order. */
   #pump(): void {
-    if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member rejected the auth token");
-    const { link, isMoving } = this.#choice;
+    if (this.#isTokenRejected && this.#inFlightChanges === 0) this.#selector.drop("the member rejected the auth token");
+    const { connection, isSwitching } = this.#selector;
     if (this.#calls.size === 0) return this.#onIdle?.();
-    if (link === undefined || link.isDraining === true || this.#isTokenRefused) return;
-    for (const routed of this.#waitingOthers) {
-      if (this.#sent.size - this.#sentChanges >= SENT_MAX) break;
-      if (this.#resets.admits(routed)) this.#send(routed, link);
+    if (connection === undefined || connection.isDraining === true || this.#isTokenRejected) return;
+    for (const routed of this.#queuedOthers) {
+      if (this.#inFlight.size - this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX) break;
+      if (this.#resets.admits(routed)) this.#send(routed, connection);
     }
     // A change that waits here for a leader can still fail with the guarantee that it was not
     // applied.
-    if (isMoving || !link.status.ready) return;
-    for (const routed of this.#waitingChanges) {
-      if (this.#sentChanges >= SENT_MAX || this.#sentBytes >= SENT_BYTES_MAX || !this.#resets.admits(routed)) break;
-      if (!this.#number(routed, link)) break;
-      this.#send(routed, link);
+    if (isSwitching || !connection.status.ready) return;
+    for (const routed of this.#queuedChanges) {
+      if (
+        this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX ||
+        this.#inFlightBytes >= ROUTER_IN_FLIGHT_BYTES_MAX ||
+        !this.#resets.admits(routed)
+      )
+        break;
+      if (!this.#assignSequenceNumbers(routed, connection)) break;
+      this.#send(routed, connection);
     }
   }
 
   /** Makes a change safe to retry, if possible. Returns false if it must wait for sequence numbers. */
-  #number(routed: RoutedCall, link: MemberLink): boolean {
-    if (link.protocol === "etcd") return true;
+  #assignSequenceNumbers(routed: RoutedCall, connection: MemberConnection): boolean {
+    if (connection.protocol === "etcd") return true;
     // Removal is safe to retry because member IDs are never reused. It often ends the connection,
     // when it removes the connected member.
-    if (routed.call.kind === "changeMember") routed.isRepeatable = routed.call.change.what === "remove";
+    if (routed.call.kind === "changeMember") routed.isRetryable = routed.call.change.what === "remove";
     // A leadership transfer can also end its own connection. It is a no-op if the target already
     // leads.
-    if (routed.call.kind === "moveLeader") routed.isRepeatable = routed.call.to !== undefined;
+    if (routed.call.kind === "moveLeader") routed.isRetryable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.numbers !== undefined) return true;
-    const numbers = this.#session.number(routed.call);
+    const numbers = this.#session.assignSequence(routed.call);
     if (numbers === "closed") this.#openSession();
-    if (typeof numbers === "string") return numbers === "refused";
+    if (typeof numbers === "string") return numbers === "rejected";
     routed.numbers = numbers;
-    routed.isRepeatable = true;
+    routed.isRetryable = true;
     return true;
   }
 
@@ -226,8 +231,8 @@ export class Router implements LinkUser {
     if (this.#isOpeningSession) return;
     this.#isOpeningSession = true;
     this.write({
-      ...this.#session.opening(),
-      timeoutMs: STREAM_WAIT_MS_MAX,
+      ...this.#session.createOpenWrite(),
+      timeoutMs: REMOTE_REQUEST_WAIT_MS_MAX,
       done: (results) => {
         this.#isOpeningSession = false;
         if (this.#session.onOpened(results)) return;
@@ -237,42 +242,43 @@ export class Router implements LinkUser {
       failed: ({ code, message, details }) => {
         this.#isOpeningSession = false;
         if (code !== "TIMEOUT")
-          for (const routed of this.#waitingChanges) this.#fail(routed, new EngineError(code, message, details));
+          for (const routed of this.#queuedChanges) this.#fail(routed, new EngineError(code, message, details));
       },
     });
   }
 
-  #send(routed: RoutedCall, link: MemberLink): void {
-    this.#unqueue(routed);
-    this.#sent.add(routed);
+  #send(routed: RoutedCall, connection: MemberConnection): void {
+    this.#dequeue(routed);
+    this.#inFlight.add(routed);
     this.#resets.onSent(routed);
-    this.#sentBytes += bytesOf(routed);
-    if (routed.isChange) this.#sentChanges++;
-    const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.endsAt - this.#options.clock.now())) };
+    this.#inFlightBytes += writeBytesOf(routed);
+    if (routed.isChange) this.#inFlightChanges++;
+    const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.timeoutAt - this.#options.clock.now())) };
     // The old connection may have reported a newer revision while this one was being dialed.
-    if (link.revision < this.revision && "minRevision" in call) call.minRevision = Math.max(call.minRevision, this.revision);
-    link.send(call);
+    if (connection.revision < this.revision && "minRevision" in call)
+      call.minRevision = Math.max(call.minRevision, this.revision);
+    connection.send(call);
   }
 
-  #unqueue(routed: RoutedCall): void {
-    (routed.isChange ? this.#waitingChanges : this.#waitingOthers).delete(routed);
-    if (!this.#sent.delete(routed)) return;
-    this.#sentBytes -= bytesOf(routed);
-    if (routed.isChange) this.#sentChanges--;
+  #dequeue(routed: RoutedCall): void {
+    (routed.isChange ? this.#queuedChanges : this.#queuedOthers).delete(routed);
+    if (!this.#inFlight.delete(routed)) return;
+    this.#inFlightBytes -= writeBytesOf(routed);
+    if (routed.isChange) this.#inFlightChanges--;
   }
 
   #remove(routed: RoutedCall, results?: Uint8Array): void {
     if (routed.numbers !== undefined) this.#session.settle(routed.numbers, results);
-    this.#unqueue(routed);
-    if (this.#calls.delete(routed.call.call) && routed.call.call >= OWN_CALLS) this.#ownCalls--;
+    this.#dequeue(routed);
+    if (this.#calls.delete(routed.call.call) && routed.call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls--;
     this.#resets.forget(routed);
     this.#deadlines.remove(routed);
-    this.#writeBytes -= bytesOf(routed);
+    this.#writeBytes -= writeBytesOf(routed);
   }
 
   #fail(routed: RoutedCall, error: EngineError): void {
     this.#remove(routed);
-    routed.answer(routed.failure(error));
+    routed.reply(routed.toFailure(error));
   }
 
   #cancel(id: CallId): void {
@@ -280,22 +286,22 @@ export class Router implements LinkUser {
     if (routed !== undefined) this.#remove(routed);
     this.#watches.delete(id);
     this.#backups.delete(id);
-    this.#choice.link?.send({ kind: "cancel", call: id });
+    this.#selector.connection?.send({ kind: "cancel", call: id });
     this.#pump();
   }
 
-  onAnswer(answer: FromNode): void {
-    if (answer.kind === "status") this.#listener.onAnswer(answer);
-    else if ("call" in answer && this.#choice.link?.protocol === "d-engine" && refusesToken(answer))
-      this.#onTokenRefused(answer, this.#calls.get(answer.call));
-    else if ("call" in answer) {
-      const routed = this.#calls.get(answer.call);
-      if (routed !== undefined) this.#onCallAnswered(routed, answer);
-      const watch = this.#watches.get(answer.call);
-      if (watch?.survives(answer) === true) this.#reopenSoon(watch);
+  onResponse(response: FromNode): void {
+    if (response.kind === "status") this.#listener.onResponse(response);
+    else if ("call" in response && this.#selector.connection?.protocol === "d-engine" && isTokenRejection(response))
+      this.#onTokenRejected(response, this.#calls.get(response.call));
+    else if ("call" in response) {
+      const routed = this.#calls.get(response.call);
+      if (routed !== undefined) this.#onCallResponse(routed, response);
+      const watch = this.#watches.get(response.call);
+      if (watch?.isRetryable(response) === true) this.#scheduleReopen(watch);
       else {
-        const passed = watch?.pass(answer);
-        if (passed !== undefined) this.#listener.onAnswer(passed);
+        const forwarded = watch?.filter(response);
+        if (forwarded !== undefined) this.#listener.onResponse(forwarded);
       }
     }
     this.#pump();
@@ -305,88 +311,89 @@ export class Router implements LinkUser {
    * Retries a watch that the member cannot serve right now, after a delay or on the next
    * connection, whichever comes first.
    */
-  #reopenSoon(watch: ResumedWatch): void {
+  #scheduleReopen(watch: ResumableWatch): void {
     watch.detach();
-    this.#reopenTimer ??= this.#options.clock.setTimer(WATCH_RETRY_MS, () => {
+    this.#reopenTimer ??= this.#options.clock.setTimer(ROUTER_WATCH_RETRY_MS, () => {
       this.#reopenTimer = undefined;
-      const { link } = this.#choice;
-      for (const each of this.#watches.values()) if (each.isDetached && link !== undefined) each.open(link, this.revision);
+      const { connection } = this.#selector;
+      for (const detached of this.#watches.values())
+        if (detached.isDetached && connection !== undefined) detached.open(connection, this.revision);
     });
   }
 
   /** Watches and reads continue on the next connection automatically, but a change must be requeued. */
-  #onTokenRefused(answer: FromNode, routed: RoutedCall | undefined): void {
-    this.#isTokenRefused = true;
+  #onTokenRejected(response: FromNode, routed: RoutedCall | undefined): void {
+    this.#isTokenRejected = true;
     if (routed?.isChange !== true) return;
     // An earlier attempt may still arrive, so the write must keep its sequence numbers. But the
     // session caches a rejection that came through the log, so a retry would only repeat it.
-    if (routed.isInDoubt && answer.kind === "written") return this.#onCallAnswered(routed, answer);
+    if (routed.isInDoubt && response.kind === "written") return this.#onCallResponse(routed, response);
     if (!routed.isInDoubt && routed.call.kind === "write" && routed.numbers !== undefined) {
-      this.#session.unnumber(routed.call, routed.numbers);
+      this.#session.clearSequence(routed.call, routed.numbers);
       routed.numbers = undefined;
-      routed.isRepeatable = false;
+      routed.isRetryable = false;
     }
     this.#resets.forget(routed);
-    this.#unqueue(routed);
-    this.#queue(routed);
+    this.#dequeue(routed);
+    this.#enqueue(routed);
   }
 
-  #onCallAnswered(routed: RoutedCall, answer: FromNode): void {
-    routed.check(answer);
-    if (answer.kind !== "failed") {
-      this.#remove(routed, answer.kind === "written" ? answer.results : undefined);
-      return routed.answer(answer);
+  #onCallResponse(routed: RoutedCall, response: FromNode): void {
+    routed.checkResponse(response);
+    if (response.kind !== "failed") {
+      this.#remove(routed, response.kind === "written" ? response.results : undefined);
+      return routed.reply(response);
     }
-    const { code, mayHaveApplied } = answer.error;
-    const hasTime = routed.call.timeoutMs > STREAM_WAIT_MS_MAX && routed.endsAt > this.#options.clock.now();
-    const isOverdue = code === "TIMEOUT" && routed.call.kind !== "backup";
-    if (!isOverdue || !hasTime || !routed.isRepeatable) return this.#fail(routed, fromWire(answer.error));
+    const { code, mayHaveApplied } = response.error;
+    const hasTime = routed.call.timeoutMs > REMOTE_REQUEST_WAIT_MS_MAX && routed.timeoutAt > this.#options.clock.now();
+    const isTimeout = code === "TIMEOUT" && routed.call.kind !== "backup";
+    if (!isTimeout || !hasTime || !routed.isRetryable) return this.#fail(routed, fromWire(response.error));
     // The member timed out before the caller's deadline, so retry.
     routed.isInDoubt ||= mayHaveApplied;
     this.#resets.forget(routed);
-    this.#unqueue(routed);
+    this.#dequeue(routed);
     this.#requeue();
   }
 
   /** Requeues all calls that are not in flight, in submission order. */
   #requeue(): void {
-    this.#waitingChanges.clear();
-    this.#waitingOthers.clear();
-    for (const routed of this.#calls.values()) if (!this.#sent.has(routed)) this.#queue(routed);
+    this.#queuedChanges.clear();
+    this.#queuedOthers.clear();
+    for (const routed of this.#calls.values()) if (!this.#inFlight.has(routed)) this.#enqueue(routed);
   }
 
-  onLinkLost(error: EngineError): void {
-    this.#isTokenRefused = false;
-    const rejected = this.#resets.onLinkLost(error, this.#sent);
-    for (const routed of this.#sent) {
+  onConnectionLost(error: EngineError): void {
+    this.#isTokenRejected = false;
+    const rejected = this.#resets.onConnectionLost(error, this.#inFlight);
+    for (const routed of this.#inFlight) {
       routed.isInDoubt = true;
-      if (routed.isRepeatable && !rejected.has(routed)) this.#unqueue(routed);
+      if (routed.isRetryable && !rejected.has(routed)) this.#dequeue(routed);
       else this.#fail(routed, rejected.get(routed) ?? error);
     }
     this.#requeue();
   }
 
-  onLink(link: MemberLink, isRestored: boolean): void {
-    if (link.user !== this.#user) this.#session.forget();
-    this.#user = link.user;
+  onConnection(connection: MemberConnection, isRestored: boolean): void {
+    if (connection.user !== this.#user) this.#session.reset();
+    this.#user = connection.user;
     if (isRestored) {
       // The sequence numbers are meaningless in the restored log, and may even belong to another
       // client.
-      this.#session.forget();
+      this.#session.reset();
       this.#watches.clear();
-      const error = noEndpoint("the cluster was restored while the call was in flight");
-      for (const routed of this.#waitingChanges) if (routed.isInDoubt || routed.numbers !== undefined) this.#fail(routed, error);
+      const error = noEndpointError("the cluster was restored while the call was in flight");
+      for (const routed of this.#queuedChanges) if (routed.isInDoubt || routed.numbers !== undefined) this.#fail(routed, error);
     }
-    for (const watch of this.#watches.values()) watch.open(link, this.revision);
-    this.#listener.onLink(link, isRestored);
+    for (const watch of this.#watches.values()) watch.open(connection, this.revision);
+    this.#listener.onConnection(connection, isRestored);
     this.#pump();
   }
 
   onNoChange(): void {
-    const { link, problem } = this.#choice;
-    if (link !== undefined) return this.#pump();
-    if (problem.code === "UNAUTHENTICATED") this.#failAll(problem);
-    this.#listener.onUnreachable(problem);
+    const { connection, lastError } = this.#selector;
+    if (connection !== undefined) return this.#pump();
+    if (lastError.code === "UNAUTHENTICATED") this.#failAll(lastError);
+    this.#listener.onUnreachable(lastError);
   }
 
   /** Fails all calls and watches, because waiting does not fix rejected credentials. */
@@ -394,49 +401,49 @@ export class Router implements LinkUser {
     const watches = [...this.#watches.keys()];
     this.#watches.clear();
     for (const routed of this.#calls.values()) this.#fail(routed, error);
-    for (const call of watches) this.#listener.onAnswer({ kind: "failed", call, error: toWire(error) });
+    for (const call of watches) this.#listener.onResponse({ kind: "failed", call, error: toWire(error) });
     this.#pump();
   }
 
   #armTimer(): void {
     const { clock } = this.#options;
-    const at = this.#deadlines.first?.deadline;
-    if (at === undefined || at >= this.#timerAt) return;
+    const deadline = this.#deadlines.first?.deadline;
+    if (deadline === undefined || deadline >= this.#timerAt) return;
     this.#timer?.cancel();
-    this.#timerAt = at;
-    this.#timer = clock.setTimer(Math.max(0, at - clock.now()), () => this.#expire());
+    this.#timerAt = deadline;
+    this.#timer = clock.setTimer(Math.max(0, deadline - clock.now()), () => this.#expire());
   }
 
   #expire(): void {
     const now = this.#options.clock.now();
     for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
-      const isSent = this.#sent.has(due);
-      if (isSent && due.deadline === due.endsAt) {
+      const isSent = this.#inFlight.has(due);
+      if (isSent && due.deadline === due.timeoutAt) {
         // Start the grace period now: if this thread was blocked, the response may already be in
         // the socket.
         this.#deadlines.remove(due);
-        due.deadline = now + GRACE_MS;
+        due.deadline = now + ROUTER_TIMEOUT_GRACE_MS;
         this.#deadlines.add(due);
         continue;
       }
-      if (isSent) this.#choice.link?.send({ kind: "cancel", call: due.call.call });
+      if (isSent) this.#selector.connection?.send({ kind: "cancel", call: due.call.call });
       due.isInDoubt ||= isSent;
-      this.#fail(due, this.#timeoutOf(due, isSent));
+      this.#fail(due, this.#createTimeoutError(due, isSent));
     }
     this.#timerAt = Number.POSITIVE_INFINITY;
     this.#armTimer();
     this.#pump();
   }
 
-  #timeoutOf({ call: { timeoutMs } }: RoutedCall, isSent: boolean): EngineError {
-    const { link, problem } = this.#choice;
-    if (link === undefined && problem.code === "UNAUTHENTICATED") return problem;
-    const waitedFor = link?.status.ready === false ? "leader" : link === undefined || isSent ? "connection" : "queue";
-    const reason = link === undefined ? `: ${problem.message}` : waitedFor === "leader" ? ": no leader" : "";
+  #createTimeoutError({ call: { timeoutMs } }: RoutedCall, isSent: boolean): EngineError {
+    const { connection, lastError } = this.#selector;
+    if (connection === undefined && lastError.code === "UNAUTHENTICATED") return lastError;
+    const waitedFor = connection?.status.ready === false ? "leader" : connection === undefined || isSent ? "connection" : "queue";
+    const reason = connection === undefined ? `: ${lastError.message}` : waitedFor === "leader" ? ": no leader" : "";
     return new EngineError("TIMEOUT", `call timed out after ${timeoutMs} ms${reason}`, { timeoutMs, waitedFor });
   }
 }
 
-function bytesOf({ call }: RoutedCall): number {
+function writeBytesOf({ call }: RoutedCall): number {
   return call.kind === "write" ? call.record.length : 0;
 }

@@ -4,19 +4,19 @@
  * which the application was blocked does not count against the member.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { MemberLink } from "./link.ts";
+import type { MemberConnection } from "./link.ts";
 
-/** Number of checks per `silenceMsMax` or `connectTimeoutMs`, whichever is shorter. */
-const LOOKS = 10;
+/** Number of checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter. */
+const LIVENESS_CHECKS_PER_TIMEOUT = 10;
 /**
  * Fraction of the connect timeout that a ping may take while calls are waiting. The rest is left
  * for the next connection.
  */
-const PING_SHARE = 0.6;
+const LIVENESS_PING_TIMEOUT_FRACTION = 0.6;
 
-export interface SilenceOptions {
+export interface LivenessOptions {
   readonly clock: Clock;
-  readonly silenceMsMax: number;
+  readonly pingTimeoutMs: number;
   readonly connectTimeoutMs: number;
 }
 
@@ -24,34 +24,37 @@ export interface SilenceOptions {
  * `isAwaited` returns whether calls are waiting on the connection. Returns a function that stops
  * monitoring.
  */
-export function watchSilence(
-  link: MemberLink,
-  options: SilenceOptions,
+export function monitorLiveness(
+  connection: MemberConnection,
+  options: LivenessOptions,
   isAwaited: () => boolean,
   onDead: () => void,
 ): () => void {
-  const { clock, silenceMsMax, connectTimeoutMs } = options;
-  const lookMs = Math.min(silenceMsMax, connectTimeoutMs) / LOOKS;
-  let { heard } = link;
+  const { clock, pingTimeoutMs, connectTimeoutMs } = options;
+  const intervalMs = Math.min(pingTimeoutMs, connectTimeoutMs) / LIVENESS_CHECKS_PER_TIMEOUT;
+  let { bytesReceived: receivedCount } = connection;
   let silentMs = 0;
   let sincePingMs = 0;
-  let isPinged = false;
-  const look = (): void => {
-    sincePingMs += lookMs;
-    silentMs = link.heard === heard ? silentMs + lookMs : 0;
-    isPinged &&= silentMs > 0;
-    heard = link.heard;
-    if (silentMs + lookMs >= silenceMsMax || (isPinged && isAwaited() && sincePingMs >= connectTimeoutMs * PING_SHARE))
+  let isPingPending = false;
+  const check = (): void => {
+    sincePingMs += intervalMs;
+    silentMs = connection.bytesReceived === receivedCount ? silentMs + intervalMs : 0;
+    isPingPending &&= silentMs > 0;
+    receivedCount = connection.bytesReceived;
+    if (
+      silentMs + intervalMs >= pingTimeoutMs ||
+      (isPingPending && isAwaited() && sincePingMs >= connectTimeoutMs * LIVENESS_PING_TIMEOUT_FRACTION)
+    )
       return onDead();
-    timer = clock.setTimer(lookMs, look);
+    timer = clock.setTimer(intervalMs, check);
     // etcd reports its leader only on request, so ping periodically even while responses are
     // arriving.
-    const isDue = sincePingMs >= silenceMsMax / 3 || !link.status.ready || (silentMs > 0 && isAwaited());
-    if (isPinged || !isDue) return;
-    isPinged = true;
+    const isPingDue = sincePingMs >= pingTimeoutMs / 3 || !connection.status.ready || (silentMs > 0 && isAwaited());
+    if (isPingPending || !isPingDue) return;
+    isPingPending = true;
     sincePingMs = 0;
-    link.ping();
+    connection.ping();
   };
-  let timer: Timer = clock.setTimer(lookMs, look);
+  let timer: Timer = clock.setTimer(intervalMs, check);
   return () => timer.cancel();
 }

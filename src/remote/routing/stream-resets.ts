@@ -11,11 +11,11 @@ import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { RoutedCall } from "./routed-call.ts";
 
 /** Maximum bytes of suspects in flight. A larger request is sent alone. */
-const WINDOW_BYTES: number = 64 << 10;
+const STREAM_RESET_WINDOW_BYTES: number = 64 << 10;
 /** A request is at the start of its stream if it is this many times larger than everything before it. */
-const DOMINANCE = 16;
+const STREAM_RESET_DOMINANCE_FACTOR = 16;
 
-export class StreamResets {
+export class StreamResetRecovery {
   /** The suspects, each with its offset in the current stream, or undefined until it is resent. */
   readonly #suspects = new Map<RoutedCall, number | undefined>();
   #streamBytes = 0;
@@ -25,8 +25,8 @@ export class StreamResets {
   admits(routed: RoutedCall): boolean {
     if (this.#suspects.size === 0) return true;
     const bytes = requestBytesOf(routed);
-    if (this.#suspects.has(routed)) return this.#inFlightBytes === 0 || this.#inFlightBytes + bytes <= WINDOW_BYTES;
-    return this.#inFlightBytes === 0 || (!routed.isChange && bytes <= WINDOW_BYTES);
+    if (this.#suspects.has(routed)) return this.#inFlightBytes === 0 || this.#inFlightBytes + bytes <= STREAM_RESET_WINDOW_BYTES;
+    return this.#inFlightBytes === 0 || (!routed.isChange && bytes <= STREAM_RESET_WINDOW_BYTES);
   }
 
   onSent(routed: RoutedCall): void {
@@ -46,15 +46,15 @@ export class StreamResets {
   }
 
   /** Returns the calls in flight that must not be resent, each with its error. */
-  onLinkLost({ cause }: EngineError, inFlight: Iterable<RoutedCall>): ReadonlyMap<RoutedCall, EngineError> {
+  onConnectionLost({ cause }: EngineError, inFlight: Iterable<RoutedCall>): ReadonlyMap<RoutedCall, EngineError> {
     // A lost connection, and a server that stops, are UNAVAILABLE.
     const isReset = RpcError.is(cause) && cause.code === GrpcStatus.INTERNAL;
     const rejected = new Map<RoutedCall, EngineError>();
     for (const routed of inFlight) {
       const offset = this.#suspects.get(routed);
       const bytes = requestBytesOf(routed);
-      if (isReset && offset !== undefined && bytes > WINDOW_BYTES && offset * DOMINANCE <= bytes)
-        rejected.set(routed, tooLarge(bytes));
+      if (isReset && offset !== undefined && bytes > STREAM_RESET_WINDOW_BYTES && offset * STREAM_RESET_DOMINANCE_FACTOR <= bytes)
+        rejected.set(routed, createTooLargeError(bytes));
       if (isReset || offset !== undefined) this.#suspects.set(routed, undefined);
     }
     this.#streamBytes = 0;
@@ -69,7 +69,7 @@ function requestBytesOf({ call }: RoutedCall): number {
   return call.kind === "readTxn" ? call.txn.length : 0;
 }
 
-function tooLarge(bytes: number): EngineError {
+function createTooLargeError(bytes: number): EngineError {
   const reason = `a request of ${bytes} bytes caused a stream reset twice; if a proxy limits request bodies, remove the limit (nginx: client_max_body_size 0)`;
-  return new EngineError("REFUSED", reason, { reason });
+  return new EngineError("REJECTED", reason, { reason });
 }

@@ -8,18 +8,18 @@ import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { createTestCluster, type TestCluster } from "../../testing/test-cluster.ts";
 
 const NODES = ["n1", "n2", "n3"];
-const FAULTS = 4;
+const FAULT_COUNT = 4;
 
 /** Rejects if a guarantee is violated. Resolves with the number of connections made. */
 export async function simulate(seed: number): Promise<number> {
   const cluster = await createTestCluster({ seed });
   const random = new SimRandom(seed);
-  const answers: number[] = [];
+  const results: number[] = [];
   let connections = 0;
-  let isOver = false;
-  const count = async (client: Client): Promise<void> => {
-    while (!isOver) {
-      answers.push(await client.increment("n"));
+  let isStopped = false;
+  const incrementLoop = async (client: Client): Promise<void> => {
+    while (!isStopped) {
+      results.push(await client.increment("n"));
       await cluster.clock.sleep(random.between(0, 400));
     }
   };
@@ -29,23 +29,23 @@ export async function simulate(seed: number): Promise<number> {
       log: ({ message }: { message: string }) => void (connections += Number(message === "connected")),
     };
     const clients = [await cluster.connect(options), await cluster.connect(options)];
-    const watched = Promise.all(clients.map(watchToTheEnd));
-    const counted = Promise.all([...clients, ...clients].map(count));
-    for (let i = 0; i < FAULTS; i++) await disturb(cluster, random, i);
-    isOver = true;
-    await counted;
+    const watched = Promise.all(clients.map(watchUntilDeleted));
+    const incrementers = Promise.all([...clients, ...clients].map(incrementLoop));
+    for (let i = 0; i < FAULT_COUNT; i++) await injectFault(cluster, random, i);
+    isStopped = true;
+    await incrementers;
     const { prevKvs } = await clients[0]!.delete("n", { prevKv: true });
-    const [wanted, seen] = [answers.map((_, at) => at + 1), await watched];
-    assert.equal(prevKvs[0]?.text(), String(answers.length), "each call is applied once");
-    assert.deepEqual(new Set(answers), new Set(wanted), "each call gets a distinct result");
-    assert.deepEqual(seen, [wanted, wanted], "each watch sees each change once");
+    const [expected, seen] = [results.map((_, index) => index + 1), await watched];
+    assert.equal(prevKvs[0]?.text(), String(results.length), "each call is applied once");
+    assert.deepEqual(new Set(results), new Set(expected), "each call gets a distinct result");
+    assert.deepEqual(seen, [expected, expected], "each watch sees each change once");
     return connections;
   } finally {
     await cluster.close();
   }
 }
 
-async function watchToTheEnd(client: Client): Promise<readonly number[]> {
+async function watchUntilDeleted(client: Client): Promise<readonly number[]> {
   const seen: number[] = [];
   for await (const batch of client.watch("n")) {
     if (batch.kind !== "events") continue;
@@ -55,7 +55,7 @@ async function watchToTheEnd(client: Client): Promise<readonly number[]> {
   return seen;
 }
 
-async function disturb(cluster: TestCluster, random: SimRandom, round: number): Promise<void> {
+async function injectFault(cluster: TestCluster, random: SimRandom, round: number): Promise<void> {
   await cluster.clock.sleep(random.between(100, 1_000));
   const { name } = await cluster.leader();
   // The leader still receives and applies the client's writes, but its responses never arrive.

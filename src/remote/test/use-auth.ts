@@ -1,11 +1,11 @@
 /** Exercises `client.auth` against this server and against etcd. */
 import assert from "node:assert/strict";
 import { connect, type Client } from "../../index.ts";
-import { APP_LOGIN } from "./users.ts";
+import { APP_CREDENTIALS } from "./users.ts";
 
 /** Calls every `client.auth` method. The client has root's password, and auth starts out disabled. */
-export async function useAuth({ auth }: Client, endpoints: readonly string[]): Promise<void> {
-  await assert.rejects(auth.enable(), { code: "REFUSED", message: /no user "root"/ });
+export async function runAuthScenario({ auth }: Client, endpoints: readonly string[]): Promise<void> {
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /no user "root"/ });
   await auth.addRole({ name: "root" });
   await auth.addUser({ name: "root", password: "right", roles: ["root"] });
   await auth.enable();
@@ -20,7 +20,7 @@ export async function useAuth({ auth }: Client, endpoints: readonly string[]): P
   await assert.rejects(auth.addRole({ name: "app" }), { code: "ALREADY_EXISTS", details: { what: "role", id: "app" } });
   await assert.rejects(auth.addUser({ name: "half", roles: ["none"] }), { code: "NOT_FOUND", mayHaveApplied: false });
   await assert.rejects(auth.addUser({ name: "long", password: "x".repeat(73) }), { code: "INVALID_ARGUMENT" });
-  await assert.rejects(auth.deleteUser("root"), { code: "REFUSED" });
+  await assert.rejects(auth.deleteUser("root"), { code: "REJECTED" });
   await auth.addUser({ name: "app", password: "first" });
   await auth.changePassword("app", "right");
   await auth.grantRole("app", "app");
@@ -39,7 +39,7 @@ export async function useAuth({ auth }: Client, endpoints: readonly string[]): P
     }),
     { code: "UNAUTHENTICATED" },
   );
-  const app = await connect({ endpoints, connectTimeoutMs: 10_000, timeoutMs: 30_000, thread: "inline", auth: APP_LOGIN });
+  const app = await connect({ endpoints, connectTimeoutMs: 10_000, timeoutMs: 30_000, thread: "inline", auth: APP_CREDENTIALS });
   try {
     await app.put("app/k", "v");
     await assert.rejects(app.auth.deleteRole("app"), { code: "PERMISSION_DENIED", details: { access: "admin" } });

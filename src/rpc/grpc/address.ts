@@ -17,14 +17,14 @@ export interface EndpointAddress {
  * Parses an endpoint; see `RpcClientOptions.endpoints` for the accepted forms. Throws TypeError for
  * anything else.
  */
-export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddress {
+export function parseEndpoint(text: string, hasTlsOptions: boolean): EndpointAddress {
   const unix = /^unix(s?):(?:\/\/)?(.+)$/s.exec(text);
   if (unix !== null) {
-    return { host: "", port: 0, path: unix[2], isTls: isTlsGiven || unix[1] === "s", authority: "localhost" };
+    return { host: "", port: 0, path: unix[2], isTls: hasTlsOptions || unix[1] === "s", authority: "localhost" };
   }
   // gRPC has fixed paths, so the path of a URL is ignored, as etcd's client does.
   const url = /^(https?):\/\/([^/?#]*)[^@]*$/is.exec(text);
-  const isTls = url === null ? isTlsGiven : url[1]!.toLowerCase() === "https";
+  const isTls = url === null ? hasTlsOptions : url[1]!.toLowerCase() === "https";
   const parts = /^(\[[0-9a-fA-F:.]+(?:%[\w.-]+)?\]|[^:/@[\]\s]+)(?::([0-9]{1,5}))?$/.exec(url?.[2] ?? text);
   const port = Number(parts?.[2] ?? (url === null ? 0 : isTls ? 443 : 80));
   if (parts === null || port < 1 || port > 65_535) {

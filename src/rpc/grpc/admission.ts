@@ -83,7 +83,7 @@ export class PendingRequest implements StreamListener {
     const { remoteEnded } = stream;
     const listener = open(remoteEnded && frames.length === 0);
     stream.listener = listener;
-    for (const [at, frame] of frames.entries())
-      if (!stream.isClosed) listener.onData(frame, 0, frame.length, remoteEnded && at === frames.length - 1);
+    for (const [index, frame] of frames.entries())
+      if (!stream.isClosed) listener.onData(frame, 0, frame.length, remoteEnded && index === frames.length - 1);
   }
 }

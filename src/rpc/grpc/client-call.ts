@@ -3,7 +3,13 @@
  * with the server's status or an earlier error. If the server guarantees that it did not process
  * the request, the call is retried transparently, on another connection if there is one.
  */
-import { bytesOf, MessageReader, WAITING_MESSAGE_BYTES, writeMessage, type MessageSink } from "./message-framing.ts";
+import {
+  checkEncodedMessage,
+  MessageReader,
+  QUEUED_MESSAGE_OVERHEAD_BYTES,
+  writeMessage,
+  type MessageSink,
+} from "./message-framing.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
@@ -13,12 +19,12 @@ import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./inbox.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
-import { errorOfHead, responseHeadOf } from "./response-head.ts";
-import { errorOfReset, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
+import { errorFromHead, parseResponseHead } from "./response-head.ts";
+import { errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";
 
 /** Maximum number of attempts per call. */
-const ATTEMPTS_MAX = 4;
+const GRPC_CALL_ATTEMPTS_MAX = 4;
 
 /** A call's interface to its client. */
 export interface CallOwner {
@@ -48,27 +54,27 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   readonly #owner: CallOwner;
   #stream: Stream | undefined = undefined;
   #reader: MessageReader | undefined = undefined;
-  #headReceived = false;
+  #headersReceived = false;
   #isSettled = false;
   #error: RpcError | undefined = undefined;
   /**
    * Encoded requests waiting for the stream. A single request is retained in case the call must be
    * retried.
    */
-  #early: Uint8Array[] = [];
-  #earlyBytes = 0;
+  #buffered: Uint8Array[] = [];
+  #bufferedBytes = 0;
   /**
    * How many of those bytes are charged to the client's budget: all while the call waits for a
    * connection, and none afterwards.
    */
-  #earlyHeld = 0;
+  #bufferedChargedBytes = 0;
   /** The budget for unread messages, and how many bytes this call holds in it. */
   #memory: ByteBudget | undefined = undefined;
-  #held = 0;
+  #chargedBytes = 0;
   #requestEnded = false;
   #attempts = 0;
   #inbox: MessageQueue<Response> | undefined = undefined;
-  #deferred = 0;
+  #deferredWindowBytes = 0;
   #response: Response | undefined = undefined;
   #hasResponse = false;
   #resolve: ((response: Response) => void) | undefined = undefined;
@@ -87,8 +93,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
           this.#stream?.consumed(windowBytes);
           // Once the call has ended, unread messages belong to the caller and are no longer
           // counted.
-          if (this.#held === 0) return;
-          this.#held -= messageBytes;
+          if (this.#chargedBytes === 0) return;
+          this.#chargedBytes -= messageBytes;
           this.#memory!.release(messageBytes);
         },
         () => this.cancel(),
@@ -157,7 +163,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   }
 
   /** Sends the request of a single-request method. */
-  sendOnly(message: Request): void {
+  sendSingle(message: Request): void {
     this.#write(this.method.encodeRequest(message), true);
   }
 
@@ -169,20 +175,20 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const fields = hasDeadline
       ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now()), ...(headers ?? [])]
       : headers;
-    this.#giveEarly();
+    this.#releaseBufferedCharge();
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);
     this.#stream = stream;
     this.#reader = new MessageReader(this, this.#owner.messageBytesMax, connection.memory, undefined);
-    stream.sendHeaders(connection.headOf(this.method.path), fields, false);
-    const messages = this.#early;
+    stream.sendHeaders(connection.getHeaderTemplate(this.method.path), fields, false);
+    const messages = this.#buffered;
     for (let i = 0; i < messages.length; i++) writeMessage(stream, messages[i]!, this.#requestEnded && i === messages.length - 1);
     if (this.#requestEnded) {
       if (messages.length === 0) stream.end();
       if (this.#hasOneRequest) return;
     }
-    this.#early = [];
-    this.#earlyBytes = 0;
+    this.#buffered = [];
+    this.#bufferedBytes = 0;
   }
 
   /** Fails the call, either before it was sent or because its connection was lost. */
@@ -192,7 +198,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   onHeaders(block: HeaderBlock, end: boolean): void {
     if (this.#isSettled) return;
-    const head = responseHeadOf(block);
+    const head = parseResponseHead(block);
     if (end) {
       // An error status stands even if its trailers are truncated, but an OK with truncated
       // trailers becomes an error.
@@ -204,7 +210,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       return;
     }
     if (head.httpStatus !== 200) {
-      this.#settle(new RpcError(statusOfHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
+      this.#settle(new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
     } else if (!head.isGrpc) {
       this.#settle(new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type"));
     } else if (block.oversized) {
@@ -214,22 +220,22 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
         new RpcError(GrpcStatus.INTERNAL, `server used an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
       );
     } else {
-      this.#headReceived = true;
-      this.#forgetRequest();
+      this.#headersReceived = true;
+      this.#discardRequest();
     }
   }
 
   onData(source: Buffer, start: number, end: number, last: boolean): void {
-    this.#deferred = 0;
+    this.#deferredWindowBytes = 0;
     const stream = this.#stream;
     if (this.#isSettled) return;
-    if (!this.#headReceived) {
+    if (!this.#headersReceived) {
       this.#settle(new RpcError(GrpcStatus.INTERNAL, "received data before response headers"));
       return;
     }
-    const problem = this.#reader!.push(source, start, end);
-    stream!.consumed(end - start - this.#deferred);
-    if (problem !== undefined) this.#settle(problem);
+    const error = this.#reader!.push(source, start, end);
+    stream!.consumed(end - start - this.#deferredWindowBytes);
+    if (error !== undefined) this.#settle(error);
     else if (last) this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
   }
 
@@ -244,9 +250,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       return false;
     }
     if (this.#inbox !== undefined) {
-      if (this.#inbox.add(message, frameBytes, bytes.length + WAITING_MESSAGE_BYTES)) return true;
-      this.#deferred += frameBytes;
-      return this.#hold(bytes.length + WAITING_MESSAGE_BYTES);
+      if (this.#inbox.add(message, frameBytes, bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES)) return true;
+      this.#deferredWindowBytes += frameBytes;
+      return this.#charge(bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES);
     }
     if (this.#hasResponse) {
       this.#settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
@@ -254,13 +260,13 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     }
     this.#hasResponse = true;
     this.#response = message;
-    return this.#hold(bytes.length);
+    return this.#charge(bytes.length);
   }
 
   /** Charges the budget for a message that is waiting to be read or for its call to end. */
-  #hold(bytes: number): boolean {
+  #charge(bytes: number): boolean {
     if (this.#memory!.reserve(bytes)) {
-      this.#held += bytes;
+      this.#chargedBytes += bytes;
       return true;
     }
     this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
@@ -272,14 +278,14 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   onReset(reset: StreamReset): void {
     if (this.#isSettled) return;
     this.#reader?.release();
-    if (reset.unprocessed && !this.#headReceived && this.#hasOneRequest && this.#attempts < ATTEMPTS_MAX) {
+    if (reset.unprocessed && !this.#headersReceived && this.#hasOneRequest && this.#attempts < GRPC_CALL_ATTEMPTS_MAX) {
       this.#stream = undefined;
-      this.#owner.sendMemory.forceReserve(this.#earlyBytes);
-      this.#earlyHeld = this.#earlyBytes;
+      this.#owner.sendMemory.forceReserve(this.#bufferedBytes);
+      this.#bufferedChargedBytes = this.#bufferedBytes;
       this.#owner.dispatch(this);
       return;
     }
-    this.#settle(errorOfReset(reset, this.#headReceived));
+    this.#settle(errorFromReset(reset, this.#headersReceived));
   }
 
   onDeadline(): void {
@@ -287,7 +293,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   }
 
   #onTrailers(block: HeaderBlock): void {
-    const error = errorOfHead(responseHeadOf(block));
+    const error = errorFromHead(parseResponseHead(block));
     if (error !== undefined) {
       this.#settle(error);
     } else if (!(this.#reader?.isBetweenMessages ?? true)) {
@@ -303,20 +309,20 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     return this.method.kind !== "bidi";
   }
 
-  #giveEarly(): void {
-    if (this.#earlyHeld === 0) return;
-    this.#owner.sendMemory.release(this.#earlyHeld);
-    this.#earlyHeld = 0;
+  #releaseBufferedCharge(): void {
+    if (this.#bufferedChargedBytes === 0) return;
+    this.#owner.sendMemory.release(this.#bufferedChargedBytes);
+    this.#bufferedChargedBytes = 0;
   }
 
-  #forgetRequest(): void {
-    this.#giveEarly();
-    if (this.#early.length > 0) this.#early = [];
-    this.#earlyBytes = 0;
+  #discardRequest(): void {
+    this.#releaseBufferedCharge();
+    if (this.#buffered.length > 0) this.#buffered = [];
+    this.#bufferedBytes = 0;
   }
 
   #write(encoded: Uint8Array, end: boolean): void {
-    const bytes = bytesOf(encoded);
+    const bytes = checkEncodedMessage(encoded);
     if (end) this.#requestEnded = true;
     if (this.#stream === undefined) {
       if (!this.#owner.sendMemory.reserve(bytes.length)) {
@@ -327,9 +333,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
         );
         return;
       }
-      this.#earlyHeld += bytes.length;
-      this.#early.push(bytes);
-      this.#earlyBytes += bytes.length;
+      this.#bufferedChargedBytes += bytes.length;
+      this.#buffered.push(bytes);
+      this.#bufferedBytes += bytes.length;
     } else {
       writeMessage(this.#stream, bytes, end);
     }
@@ -348,13 +354,13 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     }
     // Timers and abort signals settle calls too, so a failed assertion must not propagate.
     try {
-      this.#forgetRequest();
+      this.#discardRequest();
       this.#reader?.release();
-      this.#memory?.release(this.#held);
+      this.#memory?.release(this.#chargedBytes);
     } catch (failure) {
       stream?.connection.abort(failure);
     }
-    this.#held = 0;
+    this.#chargedBytes = 0;
     this.#owner.onSettled(this);
     this.#inbox?.end(error);
     if (error === undefined) this.#resolve?.(this.#response as Response);

@@ -3,23 +3,23 @@ import { connect as connectTcp, isIP, type Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
-import { ConnectionClock } from "../http2/connection-clock.ts";
+import { ConnectionTimeouts } from "../http2/connection-clock.ts";
 import type { Http2Error } from "../http2/errors.ts";
 import type { Http2Limits } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import type { Turn } from "../http2/turn-end-writes.ts";
-import { FrameRules } from "../http2/frame-rules.ts";
+import type { WriteBatcher } from "../http2/turn-end-writes.ts";
+import { FrameHandler } from "../http2/frame-rules.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** Maximum number of header templates per connection, more than a service has methods. */
-const TEMPLATES_MAX = 1024;
+const GRPC_HEADER_TEMPLATES_MAX = 1024;
 const USER_AGENT = "grpc-typescript/1.0";
 
 /** Settings shared by all connections of a client. */
 export interface ConnectionSettings {
   readonly limits: Http2Limits;
-  readonly turn: Turn;
+  readonly batcher: WriteBatcher;
   readonly tls: ConnectionOptions | undefined;
   readonly connectTimeoutMs: number;
   readonly keepsAlive: boolean;
@@ -34,7 +34,7 @@ export interface ClientConnectionEvents {
   /** Called when the server accepts no further calls on this connection. */
   onGoaway(code: number, reason: string): void;
   /** Called when a call has ended, which may free capacity for another. */
-  onRoom(): void;
+  onCapacity(): void;
   /** Called once, when the connection has ended or could not be opened. */
   onEnd(error: Error | undefined): void;
 }
@@ -49,7 +49,7 @@ export class ClientConnection {
   readonly #socket: Socket;
   readonly #timer: NodeJS.Timeout;
   #connection: Http2Connection | undefined;
-  #clock: ConnectionClock | undefined;
+  #timeouts: ConnectionTimeouts | undefined;
   #isReady = false;
   #isEnded = false;
 
@@ -75,7 +75,7 @@ export class ClientConnection {
       }
       this.#socket.removeListener("error", onFailure);
       this.#socket.removeListener("close", onClose);
-      this.#begin(keepaliveTimeMs);
+      this.#startHttp2(keepaliveTimeMs);
     });
     this.#timer = setTimeout(
       () => this.#onEnd(new Error(`connection timed out after ${settings.connectTimeoutMs} ms`)),
@@ -90,8 +90,8 @@ export class ClientConnection {
   }
 
   /** Whether the server has responded to any call. */
-  get hasAnswered(): boolean {
-    return this.#connection !== undefined && this.#connection.hasAnswered;
+  get hasResponded(): boolean {
+    return this.#connection !== undefined && this.#connection.hasResponded;
   }
 
   get bytesRead(): number {
@@ -99,15 +99,15 @@ export class ClientConnection {
   }
 
   /** Whether a call can start now. */
-  get hasRoom(): boolean {
-    return this.#isReady && this.#connection!.hasRoom && !this.#connection!.sender.isCongested;
+  get hasCapacity(): boolean {
+    return this.#isReady && this.#connection!.hasCapacity && !this.#connection!.sender.isCongested;
   }
 
   /** Returns the request headers that are common to all calls of a method. */
-  headOf(path: string): HeaderTemplate {
+  getHeaderTemplate(path: string): HeaderTemplate {
     let template = this.#templates.get(path);
     if (template === undefined) {
-      if (this.#templates.size >= TEMPLATES_MAX) this.#templates.clear();
+      if (this.#templates.size >= GRPC_HEADER_TEMPLATES_MAX) this.#templates.clear();
       const { authority, isTls } = this.#address;
       // prettier-ignore
       template = createHeaderTemplate([
@@ -121,8 +121,8 @@ export class ClientConnection {
   }
 
   /** Checks the timeouts. */
-  check(nowMs: number): void {
-    this.#clock?.check(nowMs);
+  checkTimeouts(nowMs: number): void {
+    this.#timeouts?.check(nowMs);
   }
 
   /** Closes the connection and ends all its calls immediately. */
@@ -131,14 +131,14 @@ export class ClientConnection {
     else this.#connection.close(Http2ErrorCode.NO_ERROR, reason);
   }
 
-  #begin(keepaliveTimeMs: number): void {
-    const { limits, turn } = this.#settings;
+  #startHttp2(keepaliveTimeMs: number): void {
+    const { limits, batcher } = this.#settings;
     const connection = new Http2Connection({
-      createFrameSink: (created) => new FrameRules(created),
+      createFrameSink: (created) => new FrameHandler(created),
       socket: this.#socket,
       isServer: false,
       limits,
-      turn,
+      batcher,
       events: {
         onRequest: () => {
           throw new Error("unexpected stream opened by the server");
@@ -146,15 +146,15 @@ export class ClientConnection {
         onReady: () => this.#onSettings(),
         onGoaway: (code, reason) => this.#events.onGoaway(code, reason),
         onStreamEnd: () => {
-          if (this.#isReady) this.#events.onRoom();
+          if (this.#isReady) this.#events.onCapacity();
         },
         onEnd: (error: Http2Error | undefined) => this.#onEnd(error),
       },
     });
     this.#connection = connection;
-    this.#clock = new ConnectionClock(connection, performance.now(), keepaliveTimeMs);
+    this.#timeouts = new ConnectionTimeouts(connection, performance.now(), keepaliveTimeMs);
     this.#socket.on("drain", () => {
-      if (this.#isReady) this.#events.onRoom();
+      if (this.#isReady) this.#events.onCapacity();
     });
     connection.flush();
   }
@@ -162,7 +162,7 @@ export class ClientConnection {
   #onSettings(): void {
     if (this.#isEnded) return;
     if (this.#isReady) {
-      this.#events.onRoom();
+      this.#events.onCapacity();
       return;
     }
     this.#isReady = true;
@@ -196,6 +196,6 @@ function openSocket(address: EndpointAddress, settings: ConnectionSettings): Soc
   const target = path === undefined ? { host: ip, port } : { path };
   if (!address.isTls) return connectTcp({ ...target, noDelay: true });
   // The server name has no trailing dot (RFC 6066, section 3).
-  const named = path === undefined && isIP(host) === 0 ? { servername: host.replace(/\.$/, "") } : {};
-  return connectTls({ ...named, ...settings.tls, ...target, ALPNProtocols: ["h2"] });
+  const sni = path === undefined && isIP(host) === 0 ? { servername: host.replace(/\.$/, "") } : {};
+  return connectTls({ ...sni, ...settings.tls, ...target, ALPNProtocols: ["h2"] });
 }

@@ -17,7 +17,7 @@ import { Http2ErrorCode, FrameType, Http2Setting } from "../http2/protocol.ts";
 import { CERTIFICATE, KEY } from "../test/certificate.ts";
 import { frame, number32 } from "../test/raw-peer.ts";
 import { ListeningServer } from "../test/listening-server.ts";
-import { deadPort, listen, startRawServer } from "../test/raw-server.ts";
+import { unusedPort, listen, startRawServer } from "../test/raw-server.ts";
 import { onlyResponse } from "../test/streams.ts";
 import { Chat, Count, Echo, Hang, startClient, startServer } from "../test/server.ts";
 import { until } from "../../host/test/until.ts";
@@ -26,27 +26,27 @@ const EMPTY = new Uint8Array(0);
 const { headers, rstStream, goaway } = FrameType;
 
 test("calls fail fast without a server, and succeed soon after it starts", async (context) => {
-  const port = await deadPort();
+  const port = await unusedPort();
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
   const server = new ListeningServer().add(Echo, (request) => request);
   context.after(() => server.close());
   await server.listen({ port, host: "127.0.0.1" });
-  await untilReady(client);
+  await waitUntilReady(client);
 });
 
 test("a client uses the next endpoint when one is down, and recovers when the server returns", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port, {
-    endpoints: [`127.0.0.1:${await deadPort()}`, `http://127.0.0.1:${port}`],
+    endpoints: [`127.0.0.1:${await unusedPort()}`, `http://127.0.0.1:${port}`],
   });
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
   await server.close();
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
-  const again = new ListeningServer().add(Echo, (request) => request);
-  context.after(() => again.close());
-  await again.listen({ port, host: "127.0.0.1" });
-  await untilReady(client);
+  const restarted = new ListeningServer().add(Echo, (request) => request);
+  context.after(() => restarted.close());
+  await restarted.listen({ port, host: "127.0.0.1" });
+  await waitUntilReady(client);
 });
 
 test("an unresponsive endpoint delays a call by a few tenths of a second, not by connectTimeoutMs", async (context) => {
@@ -81,11 +81,11 @@ test("a call is retried only if the server guarantees that it was not processed"
   const port = await startRawServer(context, (peer) => {
     void (async () => {
       for (;;) {
-        const found = await peer.next((candidate) => candidate.type === headers);
-        if (found === undefined) return;
+        const request = await peer.next((candidate) => candidate.type === headers);
+        if (request === undefined) return;
         attempts++;
         const code = attempts <= 2 ? Http2ErrorCode.REFUSED_STREAM : Http2ErrorCode.INTERNAL_ERROR;
-        peer.send(frame(rstStream, 0, found.streamId, number32(code)));
+        peer.send(frame(rstStream, 0, request.streamId, number32(code)));
       }
     })();
   });
@@ -104,7 +104,7 @@ test("after a GOAWAY, calls beyond its last stream are retried on a new connecti
   const port = await startRawServer(context, (peer) => {
     peers++;
     void (async () => {
-      const first = await peer.next((found) => found.type === headers && found.streamId === 3);
+      const first = await peer.next((candidate) => candidate.type === headers && candidate.streamId === 3);
       // The second connection receives one call and then closes.
       if (first === undefined) return;
       peer.send(frame(goaway, 0, 0, Buffer.concat([number32(1), number32(0)])));
@@ -136,13 +136,13 @@ test("a lost connection fails its calls with UNAVAILABLE, and the next call open
   const sockets: Socket[] = [];
   // A proxy that can break the connection.
   const proxy = createServer((socket) => {
-    const onward = connect(port, "127.0.0.1");
+    const upstream = connect(port, "127.0.0.1");
     sockets.push(socket);
-    socket.pipe(onward);
-    onward.pipe(socket);
+    socket.pipe(upstream);
+    upstream.pipe(socket);
     socket.on("error", () => {});
-    onward.on("error", () => {});
-    socket.on("close", () => onward.destroy());
+    upstream.on("error", () => {});
+    socket.on("close", () => upstream.destroy());
   });
   const proxyPort = await listen(context, proxy);
   const client = startClient(context, proxyPort);
@@ -171,13 +171,13 @@ test("the server's stream limit and windows are respected, even when they change
     (peer) => {
       void (async () => {
         for (;;) {
-          const found = await peer.next((candidate) => candidate.type === headers);
-          if (found === undefined) return;
+          const request = await peer.next((candidate) => candidate.type === headers);
+          if (request === undefined) return;
           openMax = Math.max(openMax, ++open);
           setImmediate(() => {
             open--;
             const block = peer.block(":status", "200", "content-type", "application/grpc", "grpc-status", "5");
-            peer.send(frame(headers, 5, found.streamId, block));
+            peer.send(frame(headers, 5, request.streamId, block));
           });
         }
       })();
@@ -194,22 +194,22 @@ test("the server's stream limit and windows are respected, even when they change
 test("TLS with ALPN, with and without a client certificate", async (context) => {
   const tls = { cert: CERTIFICATE, key: KEY, ca: CERTIFICATE, requestCert: true, rejectUnauthorized: false };
   const { port } = await startServer(context, { tls });
-  const named = startClient(context, 0, {
+  const authenticated = startClient(context, 0, {
     endpoints: [`https://localhost:${port}`],
     tls: { ca: CERTIFICATE, cert: CERTIFICATE, key: KEY },
   });
-  assert.equal((await named.unary(Echo, EMPTY)).length, 0);
+  assert.equal((await authenticated.unary(Echo, EMPTY)).length, 0);
   const anonymous = startClient(context, 0, { endpoints: [`127.0.0.1:${port}`], tls: { ca: CERTIFICATE } });
   const big = Buffer.alloc(1_000_000, 3);
   assert.deepEqual(Buffer.from(await anonymous.unary(Echo, big)), big);
   const untrusting = startClient(context, 0, { endpoints: [`https://127.0.0.1:${port}`] });
   await assert.rejects(untrusting.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
-  const clear = startClient(context, port);
-  await assert.rejects(clear.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
+  const plaintext = startClient(context, port);
+  await assert.rejects(plaintext.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
 });
 
 /** Retries until a call succeeds, because a client backs off before redialing a lost endpoint. */
-async function untilReady(client: RpcClient): Promise<void> {
+async function waitUntilReady(client: RpcClient): Promise<void> {
   let isReady = false;
   await until(() => {
     client.unary(Echo, EMPTY).then(
@@ -235,7 +235,7 @@ for (const tls of [undefined, { cert: CERTIFICATE, key: KEY }]) {
         exchange.respond(200, { "Content-Type": "text/plain" }, Buffer.from(text));
       },
     });
-    const get = (path: string, body: string): Promise<string> =>
+    const post = (path: string, body: string): Promise<string> =>
       new Promise((resolve, reject) => {
         const options = { port, host: "127.0.0.1", path, method: "POST" };
         const request = tls === undefined ? httpRequest(options) : httpsRequest({ ...options, ca: CERTIFICATE });
@@ -247,8 +247,8 @@ for (const tls of [undefined, { cert: CERTIFICATE, key: KEY }]) {
         request.on("error", reject);
         request.end(body);
       });
-    assert.equal(await get("/one", "hello"), "1.1 POST /one 5");
-    assert.equal(await get("/large", "x".repeat(500_000)), "1.1 POST /large 500000");
+    assert.equal(await post("/one", "hello"), "1.1 POST /one 5");
+    assert.equal(await post("/large", "x".repeat(500_000)), "1.1 POST /large 500000");
     const session = connectHttp2(`${tls === undefined ? "http" : "https"}://127.0.0.1:${port}`, { ca: CERTIFICATE });
     context.after(() => session.destroy());
     const stream = session.request({ ":method": "POST", ":path": "/two", "x-a": "b" });
@@ -268,11 +268,11 @@ test("a plain HTTP/2 response can be streamed, and reports when its client disco
     onHttpRequest: (exchange) => {
       exchange.onCancel = () => cancelled++;
       exchange.respond(200, {});
-      const more = (): void => {
+      const writeMore = (): void => {
         while (exchange.write(Buffer.alloc(10_000)));
       };
-      exchange.onDrain = more;
-      more();
+      exchange.onDrain = writeMore;
+      writeMore();
     },
   });
   const session = connectHttp2(`http://127.0.0.1:${port}`);
@@ -287,7 +287,9 @@ test("a plain HTTP/2 response can be streamed, and reports when its client disco
   const tooLarge = session.request({ ":method": "POST", ":path": "/" });
   tooLarge.on("error", () => {});
   tooLarge.end(Buffer.alloc(2000));
-  const status = await new Promise((resolve) => tooLarge.on("response", (found) => resolve(found[":status"])));
+  const status = await new Promise((resolve) =>
+    tooLarge.on("response", (responseHeaders) => resolve(responseHeaders[":status"])),
+  );
   assert.equal(status, 413);
 });
 
@@ -310,7 +312,7 @@ test("invalid endpoints are rejected", () => {
 });
 
 test("a stream that never starts can still be used and canceled", async (context) => {
-  const client = startClient(context, await deadPort());
+  const client = startClient(context, await unusedPort());
   const call = client.stream(Count);
   call.send(new Uint8Array(10));
   await assert.rejects(onlyResponse(call), { code: GrpcStatus.UNAVAILABLE });

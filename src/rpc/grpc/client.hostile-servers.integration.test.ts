@@ -9,7 +9,7 @@ import { ByteBudget } from "../../host/byte-budget.ts";
 import { HTTP2_LIMITS } from "../http2/limits.ts";
 import { Http2ErrorCode, FrameType, Http2Setting, STREAM_ID_MAX } from "../http2/protocol.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";
-import { Turn } from "../http2/turn-end-writes.ts";
+import { WriteBatcher } from "../http2/turn-end-writes.ts";
 import { Endpoint } from "./endpoint.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { frame, grpcMessage, number32, type RawPeer } from "../test/raw-peer.ts";
@@ -20,7 +20,7 @@ import { until } from "../../host/test/until.ts";
 const EMPTY = new Uint8Array(0);
 const { data, headers, rstStream, ping, goaway, pushPromise } = FrameType;
 
-const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
+const HOSTILE_SERVERS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
   ["resets an idle stream", GrpcStatus.UNAVAILABLE, () => [frame(rstStream, 0, 99, number32(8))]],
   ["pushes", GrpcStatus.INTERNAL, () => [frame(pushPromise, 4, 1, number32(2))]],
   ["opens a stream", GrpcStatus.INTERNAL, (peer) => [frame(headers, 5, 2, peer.block(":status", "200"))]],
@@ -33,22 +33,30 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
     GrpcStatus.INTERNAL,
     (peer) => [frame(headers, 4, 1, peer.block(":status", "200", ":path", "/"))],
   ],
-  ["ends without trailers", GrpcStatus.INTERNAL, (peer) => [head(peer), frame(data, 1, 1, [0, 0, 0, 0, 0])]],
+  ["ends without trailers", GrpcStatus.INTERNAL, (peer) => [responseHeaders(peer), frame(data, 1, 1, [0, 0, 0, 0, 0])]],
   [
     "ends within a message",
     GrpcStatus.INTERNAL,
-    (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 9, 1]), frame(headers, 5, 1, peer.block("grpc-status", "0"))],
+    (peer) => [
+      responseHeaders(peer),
+      frame(data, 0, 1, [0, 0, 0, 0, 9, 1]),
+      frame(headers, 5, 1, peer.block("grpc-status", "0")),
+    ],
   ],
-  ["ends without a message", GrpcStatus.INTERNAL, (peer) => [head(peer), frame(headers, 5, 1, peer.block("grpc-status", "0"))]],
+  [
+    "ends without a message",
+    GrpcStatus.INTERNAL,
+    (peer) => [responseHeaders(peer), frame(headers, 5, 1, peer.block("grpc-status", "0"))],
+  ],
   [
     "sends two messages to a unary call",
     GrpcStatus.INTERNAL,
-    (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0])],
+    (peer) => [responseHeaders(peer), frame(data, 0, 1, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0])],
   ],
   [
     "responds without a status",
     GrpcStatus.UNKNOWN,
-    (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0]), frame(headers, 5, 1, peer.block("x-a", "b"))],
+    (peer) => [responseHeaders(peer), frame(data, 0, 1, [0, 0, 0, 0, 0]), frame(headers, 5, 1, peer.block("x-a", "b"))],
   ],
   [
     "responds with HTML",
@@ -69,7 +77,7 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
   [
     "claims a huge message",
     GrpcStatus.RESOURCE_EXHAUSTED,
-    (peer) => [head(peer), frame(data, 0, 1, [0, 0xff, 0xff, 0xff, 0xff])],
+    (peer) => [responseHeaders(peer), frame(data, 0, 1, [0, 0xff, 0xff, 0xff, 0xff])],
   ],
   [
     "sends huge headers",
@@ -89,17 +97,17 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
   ],
 ];
 
-function head(peer: RawPeer): Buffer {
+function responseHeaders(peer: RawPeer): Buffer {
   return frame(headers, 4, 1, peer.block(":status", "200", "content-type", "application/grpc"));
 }
 
-for (const [name, code, parts] of HOSTILE) {
+for (const [name, code, frames] of HOSTILE_SERVERS) {
   test(`a server that ${name} fails only that call`, async (context) => {
     let attempts = 0;
     const port = await startRawServer(context, (peer) => {
       void (async () => {
-        const found = await peer.next((candidate) => candidate.type === headers);
-        if (found !== undefined && ++attempts <= 4) peer.send(...parts(peer));
+        const request = await peer.next((candidate) => candidate.type === headers);
+        if (request !== undefined && ++attempts <= 4) peer.send(...frames(peer));
       })();
     });
     const client = startClient(context, port);
@@ -121,23 +129,24 @@ for (const [name, code, parts] of HOSTILE) {
 /** Calls `onStream` for each stream that the client opens. */
 async function onEachStream(peer: RawPeer, onStream: (streamId: number) => void): Promise<void> {
   for (;;) {
-    const found = await peer.next((candidate) => candidate.type === headers);
-    if (found === undefined) return;
-    onStream(found.streamId);
+    const request = await peer.next((candidate) => candidate.type === headers);
+    if (request === undefined) return;
+    onStream(request.streamId);
   }
 }
 
 /** Returns response headers and `count` messages, without ending the call. */
-function unfinished(peer: RawPeer, id: number, messageBytes: number, count: number): Buffer {
+function unfinishedResponse(peer: RawPeer, id: number, messageBytes: number, count: number): Buffer {
   const bytes = Buffer.concat(Array.from({ length: count }, () => grpcMessage(new Uint8Array(messageBytes))));
-  const parts = [frame(headers, 4, id, peer.block(":status", "200", "content-type", "application/grpc"))];
-  for (let at = 0; at < bytes.length; at += 16_384) parts.push(frame(data, 0, id, bytes.subarray(at, at + 16_384)));
-  return Buffer.concat(parts);
+  const frames = [frame(headers, 4, id, peer.block(":status", "200", "content-type", "application/grpc"))];
+  for (let offset = 0; offset < bytes.length; offset += 16_384)
+    frames.push(frame(data, 0, id, bytes.subarray(offset, offset + 16_384)));
+  return Buffer.concat(frames);
 }
 
 test("unread responses count toward connectionMemoryBytesMax and fail their call at the limit", async (context) => {
   const port = await startRawServer(context, (peer) => {
-    void onEachStream(peer, (id) => peer.send(unfinished(peer, id, 50_000, 5)));
+    void onEachStream(peer, (id) => peer.send(unfinishedResponse(peer, id, 50_000, 5)));
   });
   const client = startClient(context, port, { connectionMemoryBytesMax: 200_000 });
   const call = client.stream(Chat);
@@ -150,7 +159,7 @@ test("unread responses count toward connectionMemoryBytesMax and fail their call
 
 test("unary responses also count until their status arrives", async (context) => {
   const port = await startRawServer(context, (peer) => {
-    void onEachStream(peer, (id) => peer.send(unfinished(peer, id, 200_000, 1)));
+    void onEachStream(peer, (id) => peer.send(unfinishedResponse(peer, id, 200_000, 1)));
   });
   const client = startClient(context, port, { memoryBytesMax: 700_000 });
   const calls = Array.from({ length: 4 }, () => client.unary(Echo, EMPTY));
@@ -161,14 +170,14 @@ test("unary responses also count until their status arrives", async (context) =>
 
 test("late data for a canceled call is free up to its window size, and charged beyond that", async (context) => {
   let flood = (_messages: number): void => {};
-  let speakOn: ((id: number) => void) | undefined;
+  let sendOnStream: ((id: number) => void) | undefined;
   const port = await startRawServer(context, (peer) => {
     const small = frame(data, 0, 1, grpcMessage(new Uint8Array(0)));
     flood = (messages) => peer.socket.write(Buffer.concat(Array.from({ length: messages }, () => small)));
     void onEachStream(peer, (id) => {
       peer.send(frame(headers, 4, id, peer.block(":status", "200", "content-type", "application/grpc")));
       if (id === 1) peer.send(small);
-      else speakOn = () => peer.send(frame(data, 0, id, grpcMessage(new Uint8Array(7))));
+      else sendOnStream = () => peer.send(frame(data, 0, id, grpcMessage(new Uint8Array(7))));
     });
   });
   const client = startClient(context, port, {
@@ -181,9 +190,9 @@ test("late data for a canceled call is free up to its window size, and charged b
   await assert.rejects(reader.next(), { code: GrpcStatus.CANCELLED });
   const other = client.stream(Chat);
   const otherReader = other[Symbol.asyncIterator]();
-  await until(() => speakOn !== undefined);
+  await until(() => sendOnStream !== undefined);
   flood(19_000);
-  speakOn!(3);
+  sendOnStream!(3);
   assert.equal((await otherReader.next()).value?.length, 7);
   flood(2000);
   await assert.rejects(otherReader.next(), { code: GrpcStatus.RESOURCE_EXHAUSTED });
@@ -217,7 +226,9 @@ test("oversized trailers turn an OK into an error and leave an error unchanged",
 
 test("a server that has started responding cannot claim that it did not process the call", async (context) => {
   const port = await startRawServer(context, (peer) => {
-    void onEachStream(peer, () => peer.send(head(peer), frame(rstStream, 0, 1, number32(Http2ErrorCode.REFUSED_STREAM))));
+    void onEachStream(peer, () =>
+      peer.send(responseHeaders(peer), frame(rstStream, 0, 1, number32(Http2ErrorCode.REFUSED_STREAM))),
+    );
   });
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: true });
@@ -244,12 +255,12 @@ test("a connection that runs out of stream IDs is replaced, and closes after its
   let lost = 0;
   let ended = 0;
   let onReady: () => void = () => {};
-  const isReady = new Promise<void>((resolve) => (onReady = resolve));
+  const ready = new Promise<void>((resolve) => (onReady = resolve));
   const endpoint = new Endpoint(
     { host: "127.0.0.1", port, path: undefined, isTls: false, authority: "test" },
     {
       limits: HTTP2_LIMITS,
-      turn: new Turn(1_000_000),
+      batcher: new WriteBatcher(1_000_000),
       tls: undefined,
       keepsAlive: true,
       connectTimeoutMs: 5000,
@@ -260,26 +271,26 @@ test("a connection that runs out of stream IDs is replaced, and closes after its
       onReady,
       onFailed: (_endpoint, error) => assert.fail(error),
       onLost: () => lost++,
-      onRoom() {},
+      onCapacity() {},
       onConnection() {},
       onConnectionEnd: () => ended++,
     },
   );
   endpoint.connect();
-  await isReady;
+  await ready;
   const connection = endpoint.connection!;
   connection.http2.lastStreamId = STREAM_ID_MAX - 6;
-  let answers = 0;
-  const listener = { ...IGNORING_LISTENER, onHeaders: (_block: unknown, end: boolean) => void (answers += end ? 1 : 0) };
+  let responses = 0;
+  const listener = { ...IGNORING_LISTENER, onHeaders: (_block: unknown, end: boolean) => void (responses += end ? 1 : 0) };
   for (const isLast of [false, true]) {
-    assert.deepEqual([connection.hasRoom, lost], [true, 0]);
+    assert.deepEqual([connection.hasCapacity, lost], [true, 0]);
     const stream = connection.http2.openStream(listener);
-    stream.sendHeaders(connection.headOf("/test.Raw/Echo"), undefined, false);
+    stream.sendHeaders(connection.getHeaderTemplate("/test.Raw/Echo"), undefined, false);
     stream.write(grpcMessage(EMPTY));
     stream.end();
-    assert.deepEqual([connection.hasRoom, lost], isLast ? [false, 1] : [true, 0]);
+    assert.deepEqual([connection.hasCapacity, lost], isLast ? [false, 1] : [true, 0]);
   }
-  await until(() => answers === 2 && ended === 1);
+  await until(() => responses === 2 && ended === 1);
   assert.equal(endpoint.connection, undefined);
 });
 

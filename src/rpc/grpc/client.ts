@@ -7,13 +7,13 @@ import type { ConnectionOptions } from "node:tls";
 import {
   resolveHttp2Limits,
   sweepIntervalMs,
-  wholeNumber,
+  resolveIntegerOption,
   type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
 } from "../http2/limits.ts";
-import { Turn } from "../http2/turn-end-writes.ts";
+import { WriteBatcher } from "../http2/turn-end-writes.ts";
 import { parseEndpoint } from "./address.ts";
 import type { RpcCallOptions } from "./call-options.ts";
 import { ClientCall, type AnyClientCall, type CallOwner } from "./client-call.ts";
@@ -31,9 +31,9 @@ const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT: number = 64 << 20;
 const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
 
 /** Maximum number of calls waiting for a connection with capacity. */
-const WAITING_CALLS_MAX = 100_000;
+const GRPC_QUEUED_CALLS_MAX = 100_000;
 /** Delay before the next endpoint is dialed in parallel. */
-const STAGGER_MS = 300;
+const GRPC_DIAL_STAGGER_MS = 300;
 
 export interface RpcClientOptions {
   /**
@@ -85,17 +85,17 @@ export class RpcClient implements CallOwner {
   /** Number of calls in progress or queued. */
   #calls = 0;
   #waiting: AnyClientCall[] = [];
-  #waitingFirst = 0;
+  #waitingHead = 0;
   #waitingCount = 0;
   #lastError: Error | undefined;
   #staggerTimer: NodeJS.Timeout | undefined;
-  #sweep: NodeJS.Timeout | undefined;
+  #sweepTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
   /** Throws TypeError or RangeError for invalid options. */
   constructor(options: RpcClientOptions) {
     if (options.endpoints.length === 0) throw new TypeError("at least one endpoint is required");
-    this.messageBytesMax = wholeNumber(
+    this.messageBytesMax = resolveIntegerOption(
       "messageBytesMax",
       options.messageBytesMax,
       GRPC_MESSAGE_BYTES_DEFAULT,
@@ -105,22 +105,24 @@ export class RpcClient implements CallOwner {
     this.#limits = resolveHttp2Limits(options.limits);
     const { keepsAlive = true } = options;
     this.#deadlines = new Deadlines({ keepsAlive });
-    const turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT));
-    this.sendMemory = turn.sendMemory;
+    const batcher = new WriteBatcher(
+      resolveIntegerOption("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT),
+    );
+    this.sendMemory = batcher.sendMemory;
     const settings: ConnectionSettings = {
       limits: this.#limits,
-      turn,
+      batcher,
       tls: options.tls,
       keepsAlive,
-      connectTimeoutMs: wholeNumber(
+      connectTimeoutMs: resolveIntegerOption(
         "connectTimeoutMs",
         options.connectTimeoutMs,
         GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
         1,
         TIMER_MS_MAX,
       ),
-      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      connectionMemoryBytesMax: wholeNumber(
+      memory: new ByteBudget(resolveIntegerOption("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      connectionMemoryBytesMax: resolveIntegerOption(
         "connectionMemoryBytesMax",
         options.connectionMemoryBytesMax,
         GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
@@ -136,7 +138,7 @@ export class RpcClient implements CallOwner {
             options.onLost?.(isDraining);
             this.#onLost();
           },
-          onRoom: () => {
+          onCapacity: () => {
             if (this.#waitingCount > 0) this.#drainWaiting();
           },
           onConnection: (connection) => this.#onConnection(connection),
@@ -153,7 +155,7 @@ export class RpcClient implements CallOwner {
   ): Promise<Response> {
     const call = new ClientCall(this, method, options);
     const response = call.response();
-    this.#begin(call, request);
+    this.#startCall(call, request);
     return response;
   }
 
@@ -164,14 +166,14 @@ export class RpcClient implements CallOwner {
     options?: RpcCallOptions,
   ): ClientCall<Request, Response> {
     const call = new ClientCall(this, method, options);
-    this.#begin(call, request);
+    this.#startCall(call, request);
     return call;
   }
 
   /** Starts a bidirectional streaming call. */
   stream<Request, Response>(method: Method<Request, Response, "bidi">, options?: RpcCallOptions): ClientCall<Request, Response> {
     const call = new ClientCall(this, method, options);
-    this.#begin(call, undefined);
+    this.#startCall(call, undefined);
     return call;
   }
 
@@ -199,19 +201,19 @@ export class RpcClient implements CallOwner {
     clearTimeout(this.#staggerTimer);
     this.#failWaiting(() => new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
     for (const connection of [...this.#connections]) connection.close("the client is closed");
-    clearInterval(this.#sweep);
+    clearInterval(this.#sweepTimer);
     this.#deadlines.clear();
   }
 
   /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void {
     // Do not overtake queued calls.
-    const connection = this.#waitingCount > 0 ? undefined : this.#pick();
+    const connection = this.#waitingCount > 0 ? undefined : this.#pickConnection();
     if (connection !== undefined) {
       call.start(connection);
       return;
     }
-    if (this.#waitingCount >= WAITING_CALLS_MAX) {
+    if (this.#waitingCount >= GRPC_QUEUED_CALLS_MAX) {
       call.fail(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection", { mayHaveRun: false }));
       return;
     }
@@ -231,14 +233,14 @@ export class RpcClient implements CallOwner {
       this.#waitingCount--;
       if (this.#waitingCount === 0) {
         this.#clearWaiting();
-      } else if (this.#waiting.length - this.#waitingFirst > this.#waitingCount * 2 + 64) {
-        this.#waiting = this.#waiting.slice(this.#waitingFirst).filter((waiting) => waiting.isWaiting);
-        this.#waitingFirst = 0;
+      } else if (this.#waiting.length - this.#waitingHead > this.#waitingCount * 2 + 64) {
+        this.#waiting = this.#waiting.slice(this.#waitingHead).filter((waiting) => waiting.isWaiting);
+        this.#waitingHead = 0;
       }
     }
   }
 
-  #begin<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
+  #startCall<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
     this.#calls++;
     // The call was aborted before it started, and onSettled() has already accounted for it.
     if (call.isSettled) return;
@@ -257,7 +259,7 @@ export class RpcClient implements CallOwner {
     }
     if (call.method.kind !== "bidi") {
       try {
-        call.sendOnly(request as Request);
+        call.sendSingle(request as Request);
       } catch (error) {
         call.fail(new RpcError(GrpcStatus.INTERNAL, "failed to encode request message", { cause: error, mayHaveRun: false }));
         return;
@@ -268,13 +270,13 @@ export class RpcClient implements CallOwner {
     this.dispatch(call);
   }
 
-  #pick(): ClientConnection | undefined {
-    return this.#endpoints.find(({ connection }) => connection?.hasRoom === true)?.connection;
+  #pickConnection(): ClientConnection | undefined {
+    return this.#endpoints.find(({ connection }) => connection?.hasCapacity === true)?.connection;
   }
 
   #drainWaiting(): void {
     while (this.#waitingCount > 0) {
-      const connection = this.#pick();
+      const connection = this.#pickConnection();
       if (connection === undefined) break;
       const call = this.#shiftWaiting();
       if (call === undefined) break;
@@ -283,12 +285,12 @@ export class RpcClient implements CallOwner {
   }
 
   #shiftWaiting(): AnyClientCall | undefined {
-    while (this.#waitingFirst < this.#waiting.length) {
-      const call = this.#waiting[this.#waitingFirst]!;
-      this.#waitingFirst++;
-      if (this.#waitingFirst >= 1024) {
-        this.#waiting.splice(0, this.#waitingFirst);
-        this.#waitingFirst = 0;
+    while (this.#waitingHead < this.#waiting.length) {
+      const call = this.#waiting[this.#waitingHead]!;
+      this.#waitingHead++;
+      if (this.#waitingHead >= 1024) {
+        this.#waiting.splice(0, this.#waitingHead);
+        this.#waitingHead = 0;
       }
       if (!call.isWaiting) continue;
       call.isWaiting = false;
@@ -301,7 +303,7 @@ export class RpcClient implements CallOwner {
 
   #clearWaiting(): void {
     this.#waiting = [];
-    this.#waitingFirst = 0;
+    this.#waitingHead = 0;
     clearTimeout(this.#staggerTimer);
     this.#staggerTimer = undefined;
   }
@@ -320,11 +322,11 @@ export class RpcClient implements CallOwner {
       return;
     }
     next.connect();
-    this.#stagger();
+    this.#scheduleStaggeredDial();
   }
 
   /** If an attempt is slow, dials the next endpoint in parallel. */
-  #stagger(): void {
+  #scheduleStaggeredDial(): void {
     if (this.#staggerTimer !== undefined || this.#endpoints.length === 1) return;
     this.#staggerTimer = setTimeout(() => {
       this.#staggerTimer = undefined;
@@ -333,12 +335,12 @@ export class RpcClient implements CallOwner {
       const next = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
       if (next === undefined) return;
       next.connect();
-      this.#stagger();
-    }, STAGGER_MS).unref();
+      this.#scheduleStaggeredDial();
+    }, GRPC_DIAL_STAGGER_MS).unref();
   }
 
-  #onReady(ready: Endpoint): void {
-    for (const endpoint of this.#endpoints) if (endpoint !== ready && endpoint.isConnecting) endpoint.cancelConnect();
+  #onReady(readyEndpoint: Endpoint): void {
+    for (const endpoint of this.#endpoints) if (endpoint !== readyEndpoint && endpoint.isConnecting) endpoint.cancelConnect();
     this.#drainWaiting();
   }
 
@@ -349,9 +351,9 @@ export class RpcClient implements CallOwner {
     this.#failWaiting(() => new RpcError(GrpcStatus.UNAVAILABLE, message, { cause, mayHaveRun: false }));
   }
 
-  #failWaiting(error: () => RpcError): void {
-    const calls = this.#waiting.slice(this.#waitingFirst).filter((call) => call.isWaiting);
-    for (const call of calls) call.fail(error());
+  #failWaiting(createError: () => RpcError): void {
+    const calls = this.#waiting.slice(this.#waitingHead).filter((call) => call.isWaiting);
+    for (const call of calls) call.fail(createError());
   }
 
   #onFailed(error: Error): void {
@@ -367,20 +369,20 @@ export class RpcClient implements CallOwner {
 
   #onConnection(connection: ClientConnection): void {
     this.#connections.add(connection);
-    if (this.#sweep !== undefined) return;
-    this.#sweep = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits));
-    this.#sweep.unref();
+    if (this.#sweepTimer !== undefined) return;
+    this.#sweepTimer = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits));
+    this.#sweepTimer.unref();
   }
 
   #onConnectionEnd(connection: ClientConnection): void {
     this.#connections.delete(connection);
     if (this.#connections.size > 0) return;
-    clearInterval(this.#sweep);
-    this.#sweep = undefined;
+    clearInterval(this.#sweepTimer);
+    this.#sweepTimer = undefined;
   }
 
   #checkTimeouts(): void {
     const nowMs = performance.now();
-    for (const connection of this.#connections) connection.check(nowMs);
+    for (const connection of this.#connections) connection.checkTimeouts(nowMs);
   }
 }

@@ -30,31 +30,31 @@ export class Deadlines {
     return this.#heap.length;
   }
 
-  add(timed: Expiring): void {
-    this.#heap.push(timed);
-    timed.heapIndex = this.#heap.length - 1;
-    this.#rise(timed);
-    if (timed.heapIndex === 0 && timed.deadlineAtMs < this.#timerAtMs) this.#arm();
+  add(item: Expiring): void {
+    this.#heap.push(item);
+    item.heapIndex = this.#heap.length - 1;
+    this.#siftUp(item);
+    if (item.heapIndex === 0 && item.deadlineAtMs < this.#timerAtMs) this.#arm();
   }
 
   /** Removes an object if it is in the heap. The timer is not rescheduled, and may fire once spuriously. */
-  remove(timed: Expiring): void {
-    const index = timed.heapIndex;
+  remove(item: Expiring): void {
+    const index = item.heapIndex;
     if (index < 0) return;
-    timed.heapIndex = -1;
+    item.heapIndex = -1;
     const last = this.#heap.pop()!;
-    if (last !== timed) {
+    if (last !== item) {
       this.#heap[index] = last;
       last.heapIndex = index;
-      this.#rise(last);
-      this.#sink(last);
+      this.#siftUp(last);
+      this.#siftDown(last);
     }
     if (this.#heap.length === 0 && this.#keepsAlive) this.#disarm();
   }
 
   /** Removes all deadlines. */
   clear(): void {
-    for (const timed of this.#heap) timed.heapIndex = -1;
+    for (const item of this.#heap) item.heapIndex = -1;
     this.#heap.length = 0;
     this.#disarm();
   }
@@ -79,44 +79,44 @@ export class Deadlines {
     this.#timerAtMs = Number.POSITIVE_INFINITY;
     const nowMs = performance.now();
     while (this.#heap.length > 0 && this.#heap[0]!.deadlineAtMs <= nowMs) {
-      const timed = this.#heap[0]!;
-      this.remove(timed);
-      timed.onDeadline();
+      const item = this.#heap[0]!;
+      this.remove(item);
+      item.onDeadline();
     }
     if (this.#heap.length > 0 && this.#timer === undefined) this.#arm();
   }
 
-  #rise(timed: Expiring): void {
+  #siftUp(item: Expiring): void {
     const heap = this.#heap;
-    let index = timed.heapIndex;
+    let index = item.heapIndex;
     while (index > 0) {
       const parentIndex = (index - 1) >>> 1;
       const parent = heap[parentIndex]!;
-      if (parent.deadlineAtMs <= timed.deadlineAtMs) break;
+      if (parent.deadlineAtMs <= item.deadlineAtMs) break;
       heap[index] = parent;
       parent.heapIndex = index;
       index = parentIndex;
     }
-    heap[index] = timed;
-    timed.heapIndex = index;
+    heap[index] = item;
+    item.heapIndex = index;
   }
 
-  #sink(timed: Expiring): void {
+  #siftDown(item: Expiring): void {
     const heap = this.#heap;
     const { length } = heap;
-    let index = timed.heapIndex;
+    let index = item.heapIndex;
     for (;;) {
       let childIndex = index * 2 + 1;
       if (childIndex >= length) break;
       const right = childIndex + 1;
       if (right < length && heap[right]!.deadlineAtMs < heap[childIndex]!.deadlineAtMs) childIndex = right;
       const child = heap[childIndex]!;
-      if (child.deadlineAtMs >= timed.deadlineAtMs) break;
+      if (child.deadlineAtMs >= item.deadlineAtMs) break;
       heap[index] = child;
       child.heapIndex = index;
       index = childIndex;
     }
-    heap[index] = timed;
-    timed.heapIndex = index;
+    heap[index] = item;
+    item.heapIndex = index;
   }
 }

@@ -8,12 +8,12 @@ import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 
-/** Initial backoff. Each subsequent one is PAUSE_FACTOR times as long. */
-const PAUSE_MS_MIN = 100;
-const PAUSE_MS_MAX = 10_000;
-const PAUSE_FACTOR = 1.6;
+/** Initial backoff. Each subsequent one is GRPC_BACKOFF_FACTOR times as long. */
+const GRPC_BACKOFF_MS_MIN = 100;
+const GRPC_BACKOFF_MS_MAX = 10_000;
+const GRPC_BACKOFF_FACTOR = 1.6;
 /** ±20% jitter, so that clients do not all reconnect at once. */
-const JITTER = 0.2;
+const GRPC_BACKOFF_JITTER = 0.2;
 
 const random = createNodeRandom();
 
@@ -27,7 +27,7 @@ export interface EndpointEvents {
    * `retryAtMs` on. `isDraining` means a graceful GOAWAY, after which calls in flight still complete.
    */
   onLost(endpoint: Endpoint, isDraining: boolean): void;
-  onRoom(): void;
+  onCapacity(): void;
   onConnection(connection: ClientConnection): void;
   onConnectionEnd(connection: ClientConnection): void;
 }
@@ -43,10 +43,10 @@ export class Endpoint {
   readonly #settings: ConnectionSettings;
   readonly #events: EndpointEvents;
   #attempt: ClientConnection | undefined = undefined;
-  #pauseMs = 0;
+  #backoffMs = 0;
   #readyAtMs = 0;
   /** Number of consecutive connections that became ready but soon ended without serving a call. */
-  #useless = 0;
+  #shortLivedConnections = 0;
   #keepaliveTimeMs: number;
 
   constructor(address: EndpointAddress, settings: ConnectionSettings, events: EndpointEvents) {
@@ -65,7 +65,7 @@ export class Endpoint {
     } catch (error) {
       // Invalid TLS options count as a failed attempt.
       this.isConnecting = false;
-      this.#pause();
+      this.#backOff();
       this.#events.onFailed(this, error as Error);
     }
   }
@@ -82,17 +82,17 @@ export class Endpoint {
       onGoaway: (code, reason) => {
         // Double the keepalive interval when the server reports too many pings (gRFC A8).
         if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings") this.#keepaliveTimeMs *= 2;
-        this.#leave(connection, code === Http2ErrorCode.NO_ERROR);
+        this.#detach(connection, code === Http2ErrorCode.NO_ERROR);
       },
-      onRoom: () => this.#events.onRoom(),
+      onCapacity: () => this.#events.onCapacity(),
       onEnd: (error) => {
         this.#events.onConnectionEnd(connection);
         if (this.connection === connection) {
-          this.#leave(connection, false);
+          this.#detach(connection, false);
         } else if (this.#attempt === connection) {
           this.#attempt = undefined;
           this.isConnecting = false;
-          this.#pause();
+          this.#backOff();
           this.#events.onFailed(this, error ?? new Error("connection closed"));
         }
       },
@@ -109,23 +109,23 @@ export class Endpoint {
     attempt?.close("another endpoint connected first");
   }
 
-  #leave(connection: ClientConnection, isDraining: boolean): void {
+  #detach(connection: ClientConnection, isDraining: boolean): void {
     if (this.connection !== connection) return;
     this.connection = undefined;
-    if (connection.hasAnswered || performance.now() - this.#readyAtMs >= PAUSE_MS_MAX) {
-      this.#useless = 0;
-      this.#pauseMs = 0;
+    if (connection.hasResponded || performance.now() - this.#readyAtMs >= GRPC_BACKOFF_MS_MAX) {
+      this.#shortLivedConnections = 0;
+      this.#backoffMs = 0;
       this.retryAtMs = 0;
-    } else if (++this.#useless > 1) {
+    } else if (++this.#shortLivedConnections > 1) {
       // Back off from a server that keeps accepting and closing connections. A single occurrence
       // may be chance, such as a server that was shutting down.
-      this.#pause();
+      this.#backOff();
     }
     this.#events.onLost(this, isDraining);
   }
 
-  #pause(): void {
-    this.#pauseMs = nextBackoff(this.#pauseMs, PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR);
-    this.retryAtMs = performance.now() + withJitter(this.#pauseMs, random, 1 - JITTER, 1 + JITTER);
+  #backOff(): void {
+    this.#backoffMs = nextBackoff(this.#backoffMs, GRPC_BACKOFF_MS_MIN, GRPC_BACKOFF_MS_MAX, GRPC_BACKOFF_FACTOR);
+    this.retryAtMs = performance.now() + withJitter(this.#backoffMs, random, 1 - GRPC_BACKOFF_JITTER, 1 + GRPC_BACKOFF_JITTER);
   }
 }

@@ -1,6 +1,6 @@
 /** Types of server handlers and their arguments. */
 import type { MessageListener } from "./inbox.ts";
-import type { Later } from "./later-response.ts";
+import type { DeferredResponse } from "./later-response.ts";
 import type { LongMessage } from "./long-message.ts";
 import type { Method } from "./method.ts";
 import type { CallPeer } from "./peer.ts";
@@ -11,7 +11,7 @@ import type { RpcError } from "./status.ts";
  * keeps the call open until it calls `end` or `fail`.
  */
 export interface Handlers<Request, Response> {
-  unary: (request: Request, call: CallContext) => Response | Promise<Response> | Later<Response>;
+  unary: (request: Request, call: CallContext) => Response | Promise<Response> | DeferredResponse<Response>;
   serverStream: (request: Request, call: ResponseStream<Response>) => void | Promise<void>;
   bidi: (call: DuplexStream<Request, Response>) => void | Promise<void>;
 }
@@ -48,7 +48,7 @@ export interface CallContext {
    * only once its headers arrive, so a handler that may stay silent for a long time should call
    * this as soon as the client can no longer miss anything.
    */
-  sendHead(): void;
+  sendHeaders(): void;
 }
 
 /** The sending side of a response stream. */

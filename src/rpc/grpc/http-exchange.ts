@@ -4,16 +4,22 @@
  */
 import { TLSSocket } from "node:tls";
 import { assert } from "../../core/assert.ts";
-import { SEND_BYTES_HIGH } from "./message-framing.ts";
-import { type HeaderBlock, HeaderName, headerNameOf, isHeaderNameValid, isHeaderValueValid } from "../hpack/header-field.ts";
-import { messageHeadOf } from "../http2/message-head.ts";
+import { STREAM_SEND_BYTES_HIGH } from "./message-framing.ts";
+import {
+  type HeaderBlock,
+  HeaderName,
+  classifyHeaderName,
+  isHeaderNameValid,
+  isHeaderValueValid,
+} from "../hpack/header-field.ts";
+import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Ticket } from "./admission.ts";
-import { callPeerOf, type CallPeer } from "./peer.ts";
+import { getCallPeer, type CallPeer } from "./peer.ts";
 
-const BODY_BYTES_MIN = 1024;
+const HTTP2_BODY_BUFFER_BYTES_MIN = 1024;
 const NO_BODY: Buffer = Buffer.alloc(0);
 
 /** Receives plain requests with their complete bodies. */
@@ -23,7 +29,7 @@ export type HttpRequestListener = (exchange: HttpExchange) => void;
  * Returns the first value of a request header, or undefined. Cookies are joined, because browsers
  * send each in a separate field (RFC 9113, section 8.2.3).
  */
-export function httpHeaderOf(block: HeaderBlock, name: string): string | undefined {
+export function getHttpHeader(block: HeaderBlock, name: string): string | undefined {
   const lower = name.toLowerCase();
   if (lower !== "cookie") return block.get(lower);
   const cookies = block.fields.filter((field) => field.name === lower);
@@ -56,12 +62,12 @@ export class HttpExchange implements StreamListener {
   #body: Buffer = NO_BODY;
   #bodyBytes = 0;
   /** Bytes that the exchange and its body hold in the connection's budget. */
-  #heldBytes: number;
+  #reservedBytes: number;
   /** Whether the request was passed to the listener or handled without it. */
   #isDelivered = false;
-  #headSent = false;
+  #headersSent = false;
   /** Whether the response has ended or the client has disconnected. */
-  #isOver = false;
+  #isFinished = false;
   #incompleteSinceMs = 0;
 
   constructor(
@@ -72,29 +78,29 @@ export class HttpExchange implements StreamListener {
       readonly memory: ByteBudget;
       readonly ticket?: Ticket | undefined;
       /** Bytes already reserved from the budget, which the exchange releases when it ends. */
-      readonly heldBytes: number;
+      readonly reservedBytes: number;
       readonly onFailure: (error: unknown, path: string) => void;
     },
     onRequest: HttpRequestListener,
   ) {
-    const head = messageHeadOf(block);
+    const head = parseMessageHead(block);
     this.method = head.method ?? "";
     this.path = head.path ?? "";
     this.authority = head.authority ?? block.get("host") ?? "";
     this.isSecure = stream.connection.socket instanceof TLSSocket;
-    this.peer = callPeerOf(stream.connection.socket);
+    this.peer = getCallPeer(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;
     this.#bodyBytesMax = options.bodyBytesMax;
     this.#memory = options.memory;
     this.ticket = options.ticket;
-    this.#heldBytes = options.heldBytes;
+    this.#reservedBytes = options.reservedBytes;
     this.#onFailure = options.onFailure;
     this.#onRequest = onRequest;
   }
 
   header(name: string): string | undefined {
-    return httpHeaderOf(this.#block, name);
+    return getHttpHeader(this.#block, name);
   }
 
   /** The request body, not copied. The listener owns it. */
@@ -110,17 +116,17 @@ export class HttpExchange implements StreamListener {
    * including HTTP/1.1 connection-specific headers such as `connection` and `transfer-encoding`.
    */
   respond(status: number, headers: Readonly<Record<string, string>>, body?: Uint8Array): void {
-    assert(!this.#headSent, "a request gets one response");
+    assert(!this.#headersSent, "a request gets one response");
     if (!Number.isInteger(status) || status < 200 || status > 599) throw new RangeError(`invalid response status: ${status}`);
     const fields = [":status", String(status)];
     for (const [name, value] of Object.entries(headers)) {
       const lower = name.toLowerCase();
-      const isForbidden = lower.startsWith(":") || headerNameOf(lower) === HeaderName.connectionSpecific;
+      const isForbidden = lower.startsWith(":") || classifyHeaderName(lower) === HeaderName.connectionSpecific;
       if (isForbidden || !isHeaderNameValid(lower) || !isHeaderValueValid(value))
         throw new TypeError(`invalid response header: ${lower}`);
       fields.push(lower, value);
     }
-    this.#headSent = true;
+    this.#headersSent = true;
     this.ticket?.charge(body?.length ?? 0);
     this.#stream.sendHeaders(undefined, fields, body !== undefined && body.length === 0);
     if (body === undefined) return;
@@ -136,11 +142,11 @@ export class HttpExchange implements StreamListener {
    * wait for `onDrain`, or if the client has disconnected and `onCancel` was called.
    */
   write(bytes: Uint8Array): boolean {
-    if (this.#isOver) return false;
-    assert(this.#headSent, "a response body follows its headers");
+    if (this.#isFinished) return false;
+    assert(this.#headersSent, "a response body follows its headers");
     this.#stream.write(bytes);
     if (this.#stream.isClosed) return false;
-    if (this.#stream.queuedBytes < SEND_BYTES_HIGH) return true;
+    if (this.#stream.queuedBytes < STREAM_SEND_BYTES_HIGH) return true;
     this.#stream.wantsWritable = true;
     return false;
   }
@@ -158,10 +164,10 @@ export class HttpExchange implements StreamListener {
   }
 
   /** Ends the exchange if its request has been incomplete for too long. */
-  checkRequest(nowMs: number, timeoutMs: number): void {
+  checkRequestTimeout(nowMs: number, timeoutMs: number): void {
     if (this.#isDelivered) return;
     if (this.#incompleteSinceMs === 0) this.#incompleteSinceMs = nowMs;
-    else if (nowMs - this.#incompleteSinceMs >= timeoutMs) this.#answer(408);
+    else if (nowMs - this.#incompleteSinceMs >= timeoutMs) this.#respondWithStatus(408);
   }
 
   onHeaders(): void {
@@ -172,9 +178,9 @@ export class HttpExchange implements StreamListener {
     this.#stream.consumed(end - start);
     if (this.#isDelivered) return;
     this.ticket?.charge(end - start);
-    if (this.#collect(source, start, end)) {
+    if (this.#appendBody(source, start, end)) {
       if (last) this.#deliver();
-    } else if (this.ticket === undefined) this.#answer(413);
+    } else if (this.ticket === undefined) this.#respondWithStatus(413);
     else this.deny();
   }
 
@@ -185,35 +191,35 @@ export class HttpExchange implements StreamListener {
   }
 
   onWritable(): void {
-    this.#run(this.onDrain);
+    this.#runCallback(this.onDrain);
   }
 
   onReset(_reset: StreamReset): void {
     this.#isDelivered = true;
     this.#finish();
-    this.#run(this.onCancel);
+    this.#runCallback(this.onCancel);
   }
 
   #deliver(): void {
     if (this.#isDelivered) return;
     this.#isDelivered = true;
-    this.#run(() => this.#onRequest(this));
+    this.#runCallback(() => this.#onRequest(this));
   }
 
   /**
    * Copies received bytes into the body. Otherwise the body would pin the socket's buffers, and
    * many small frames would cost more than a few large ones.
    */
-  #collect(source: Buffer, start: number, end: number): boolean {
+  #appendBody(source: Buffer, start: number, end: number): boolean {
     const needed = this.#bodyBytes + end - start;
     if (needed > this.#bodyBytesMax) return false;
-    const held = this.#body;
-    if (needed > held.length) {
-      const size = Math.min(this.#bodyBytesMax, Math.max(needed, held.length * 2, BODY_BYTES_MIN));
-      if (!this.#memory.reserve(size - held.length)) return false;
-      this.#heldBytes += size - held.length;
+    const buffer = this.#body;
+    if (needed > buffer.length) {
+      const size = Math.min(this.#bodyBytesMax, Math.max(needed, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
+      if (!this.#memory.reserve(size - buffer.length)) return false;
+      this.#reservedBytes += size - buffer.length;
       this.#body = Buffer.allocUnsafeSlow(size);
-      held.copy(this.#body, 0, 0, this.#bodyBytes);
+      buffer.copy(this.#body, 0, 0, this.#bodyBytes);
     }
     source.copy(this.#body, this.#bodyBytes, start, end);
     this.#bodyBytes = needed;
@@ -221,26 +227,26 @@ export class HttpExchange implements StreamListener {
   }
 
   /** Responds without involving the listener, because the request was too slow or too large. */
-  #answer(status: number): void {
+  #respondWithStatus(status: number): void {
     this.#isDelivered = true;
     this.respond(status, {}, NO_BODY);
   }
 
   /** Runs a callback. An exception ends only this exchange, not the connection. */
-  #run(callback: (() => void) | undefined): void {
+  #runCallback(callback: (() => void) | undefined): void {
     try {
       callback?.();
     } catch (error) {
       this.#onFailure(error, this.path);
-      if (this.#headSent) this.abort();
+      if (this.#headersSent) this.abort();
       else this.respond(500, {}, NO_BODY);
     }
   }
 
   #finish(): void {
-    this.#isOver = true;
-    const bytes = this.#heldBytes;
-    this.#heldBytes = 0;
+    this.#isFinished = true;
+    const bytes = this.#reservedBytes;
+    this.#reservedBytes = 0;
     try {
       this.#memory.release(bytes);
     } catch (error) {

@@ -11,35 +11,35 @@ export interface MessageListener<Message> {
   onEnd(error: Error | undefined): void;
 }
 
-interface TakeWaiter<Message> {
+interface PendingRead<Message> {
   resolve(result: IteratorResult<Message, undefined>): void;
   reject(error: Error): void;
 }
 
 export class MessageQueue<Message> implements AsyncIterator<Message, undefined> {
-  readonly #consumed: (windowBytes: number, messageBytes: number) => void;
+  readonly #onConsumed: (windowBytes: number, messageBytes: number) => void;
   readonly #onAbandoned: () => void;
   #messages: Message[] = [];
   /** Two numbers per message: the window bytes not yet returned, and the message size. */
   #bytes: number[] = [];
-  #first = 0;
-  #waiters: TakeWaiter<Message>[] | undefined;
+  #head = 0;
+  #waiters: PendingRead<Message>[] | undefined;
   #listener: MessageListener<Message> | undefined;
   #isEnded = false;
   #error: Error | undefined;
 
   /**
-   * `consumed` is called after messages are read, with the bytes to return to the window and the
+   * `onConsumed` is called after messages are read, with the bytes to return to the window and the
    * messages' size. `onAbandoned` is called if the reader stops iterating early.
    */
-  constructor(consumed: (windowBytes: number, messageBytes: number) => void, onAbandoned: () => void) {
-    this.#consumed = consumed;
+  constructor(onConsumed: (windowBytes: number, messageBytes: number) => void, onAbandoned: () => void) {
+    this.#onConsumed = onConsumed;
     this.#onAbandoned = onAbandoned;
   }
 
   /**
    * Adds a message. Returns true if the reader took it immediately, in which case the caller
-   * returns its bytes to the window. Otherwise `consumed` is called when it is read.
+   * returns its bytes to the window. Otherwise `onConsumed` is called when it is read.
    */
   add(message: Message, windowBytes: number, messageBytes: number): boolean {
     if (this.#isEnded) return true;
@@ -73,28 +73,28 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
 
   /** Drops the queued messages, which will never be read. */
   drop(): void {
-    if (this.#first === this.#messages.length) return;
+    if (this.#head === this.#messages.length) return;
     let windowBytes = 0;
     let messageBytes = 0;
-    for (let i = this.#first * 2; i < this.#bytes.length; i += 2) {
+    for (let i = this.#head * 2; i < this.#bytes.length; i += 2) {
       windowBytes += this.#bytes[i]!;
       messageBytes += this.#bytes[i + 1]!;
     }
     this.#messages = [];
     this.#bytes = [];
-    this.#first = 0;
-    this.#consumed(windowBytes, messageBytes);
+    this.#head = 0;
+    this.#onConsumed(windowBytes, messageBytes);
   }
 
   /** Delivers all messages to a listener, starting with the queued ones. */
   listen(listener: MessageListener<Message>): void {
-    while (this.#first < this.#messages.length) listener.onMessage(this.#shift());
+    while (this.#head < this.#messages.length) listener.onMessage(this.#shift());
     if (this.#isEnded) listener.onEnd(this.#error);
     else this.#listener = listener;
   }
 
   next(): Promise<IteratorResult<Message, undefined>> {
-    if (this.#first < this.#messages.length) return Promise.resolve({ value: this.#shift(), done: false });
+    if (this.#head < this.#messages.length) return Promise.resolve({ value: this.#shift(), done: false });
     if (this.#isEnded) {
       return this.#error === undefined ? Promise.resolve({ value: undefined, done: true }) : Promise.reject(this.#error);
     }
@@ -114,20 +114,20 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   }
 
   #shift(): Message {
-    const message = this.#messages[this.#first]!;
-    const windowBytes = this.#bytes[this.#first * 2]!;
-    const messageBytes = this.#bytes[this.#first * 2 + 1]!;
-    this.#first++;
-    if (this.#first === this.#messages.length) {
+    const message = this.#messages[this.#head]!;
+    const windowBytes = this.#bytes[this.#head * 2]!;
+    const messageBytes = this.#bytes[this.#head * 2 + 1]!;
+    this.#head++;
+    if (this.#head === this.#messages.length) {
       this.#messages = [];
       this.#bytes = [];
-      this.#first = 0;
-    } else if (this.#first >= 1024) {
-      this.#messages.splice(0, this.#first);
-      this.#bytes.splice(0, this.#first * 2);
-      this.#first = 0;
+      this.#head = 0;
+    } else if (this.#head >= 1024) {
+      this.#messages.splice(0, this.#head);
+      this.#bytes.splice(0, this.#head * 2);
+      this.#head = 0;
     }
-    this.#consumed(windowBytes, messageBytes);
+    this.#onConsumed(windowBytes, messageBytes);
     return message;
   }
 }

@@ -1,36 +1,36 @@
 /** Tests two features for high-throughput handlers: a Later instead of a promise, and three-part messages. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Later } from "./later-response.ts";
+import { DeferredResponse } from "./later-response.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { rawMethod } from "../test/methods.ts";
 import { Echo, Flood, startClient, startServer } from "../test/server.ts";
 import { until } from "../../host/test/until.ts";
 
-class Answer extends Later<Uint8Array> {
-  give(response: Uint8Array): void {
+class ManualResponse extends DeferredResponse<Uint8Array> {
+  resolve(response: Uint8Array): void {
     this.succeed(response);
   }
 
-  refuse(error: unknown): void {
+  reject(error: unknown): void {
     this.fail(error);
   }
 }
 
 test("a Later completes or fails its call, whether it settles before or after being returned", async (context) => {
   const { server, port, seen } = await startServer(context);
-  const waiting: Answer[] = [];
+  const waiting: ManualResponse[] = [];
   const observed: unknown[] = [];
   server.add({ ...Echo, path: "/test.Raw/Later" }, (request) => {
-    const answer = new Answer();
-    answer.observe({ onResponse: () => observed.push("response"), onError: () => observed.push("error") });
-    if (request[0] === 1) answer.give(request);
-    else if (request[0] === 2) answer.refuse(new RpcError(GrpcStatus.ABORTED, "no"));
-    else waiting.push(answer);
+    const response = new ManualResponse();
+    response.observe({ onResponse: () => observed.push("response"), onError: () => observed.push("error") });
+    if (request[0] === 1) response.resolve(request);
+    else if (request[0] === 2) response.reject(new RpcError(GrpcStatus.ABORTED, "no"));
+    else waiting.push(response);
     // The second result has no effect.
-    if (request[0]! <= 2) answer.refuse(new Error("again"));
-    return answer;
+    if (request[0]! <= 2) response.reject(new Error("again"));
+    return response;
   });
   const client = startClient(context, port);
   const call = (byte: number, timeoutMs = 10_000): Promise<Uint8Array> =>
@@ -40,8 +40,8 @@ test("a Later completes or fails its call, whether it settles before or after be
   const calls = [call(3), call(4)];
   await until(() => waiting.length === 2);
   assert.equal(server.runningCalls, 2);
-  waiting[1]!.refuse(new TypeError("a secret"));
-  waiting[0]!.give(Uint8Array.of(7));
+  waiting[1]!.reject(new TypeError("a secret"));
+  waiting[0]!.resolve(Uint8Array.of(7));
   assert.deepEqual(await calls[0], Uint8Array.of(7));
   await assert.rejects(calls[1]!, { code: GrpcStatus.UNKNOWN, message: "the handler failed" });
   assert.equal(seen.failures.length, 1);
@@ -49,11 +49,11 @@ test("a Later completes or fails its call, whether it settles before or after be
   await assert.rejects(call(5, 20), { code: GrpcStatus.DEADLINE_EXCEEDED });
   await until(() => waiting.length === 3);
   assert.equal(server.runningCalls, 1);
-  waiting[2]!.give(Uint8Array.of(9));
+  waiting[2]!.resolve(Uint8Array.of(9));
   assert.equal(server.runningCalls, 0);
   assert.deepEqual(observed, ["response", "error", "error", "response", "response"]);
-  const promised = new Answer();
-  promised.give(Uint8Array.of(1));
+  const promised = new ManualResponse();
+  promised.resolve(Uint8Array.of(1));
   assert.deepEqual(await promised.promise(), Uint8Array.of(1));
 });
 
@@ -86,14 +86,14 @@ test("a three-part message arrives as one, whatever the part sizes", async (cont
     }
   });
   const client = startClient(context, port, { limits: { streamWindowBytes: 65_536 } });
-  const found: string[] = [];
-  let foundBytes = 0;
+  const received: string[] = [];
+  let receivedBytes = 0;
   for await (const message of client.serverStream(rawMethod("Parts", "serverStream"), Uint8Array.of(0))) {
-    foundBytes += message.length;
-    found.push(Buffer.from(message).toString("base64"));
+    receivedBytes += message.length;
+    received.push(Buffer.from(message).toString("base64"));
   }
-  const wanted = Array.from({ length: 20 }, () => SIZES.map((size) => Buffer.concat(parts(size)).toString("base64"))).flat();
-  assert.deepEqual(found, wanted);
-  assert.equal(encodedBytes, foundBytes);
+  const expected = Array.from({ length: 20 }, () => SIZES.map((size) => Buffer.concat(parts(size)).toString("base64"))).flat();
+  assert.deepEqual(received, expected);
+  assert.equal(encodedBytes, receivedBytes);
   assert.ok(waits > 0);
 });

@@ -5,15 +5,15 @@
  */
 
 /** Receives the response or the error. */
-export interface LaterListener {
+export interface DeferredResponseListener {
   onResponse(response: unknown): void;
   onError(error: unknown): void;
 }
 
 /** Base class for objects that wait for a response. Subclasses call succeed() or fail() once. */
-export abstract class Later<Response> {
-  #listener: LaterListener | undefined = undefined;
-  #observer: LaterListener | undefined = undefined;
+export abstract class DeferredResponse<Response> {
+  #listener: DeferredResponseListener | undefined = undefined;
+  #observer: DeferredResponseListener | undefined = undefined;
   #state: "waiting" | "succeeded" | "failed" = "waiting";
   #outcome: unknown = undefined;
 
@@ -34,14 +34,14 @@ export abstract class Later<Response> {
   }
 
   /** Sets the only listener, which is called now or later and must not throw. */
-  listen(listener: LaterListener): void {
+  listen(listener: DeferredResponseListener): void {
     this.#listener = listener;
     if (this.#state === "succeeded") listener.onResponse(this.#outcome);
     else if (this.#state === "failed") listener.onError(this.#outcome);
   }
 
   /** Sets an observer, which is called before the listener, or immediately if the response is ready. */
-  observe(observer: LaterListener): void {
+  observe(observer: DeferredResponseListener): void {
     this.#observer = observer;
     if (this.#state === "succeeded") observer.onResponse(this.#outcome);
     else if (this.#state === "failed") observer.onError(this.#outcome);

@@ -10,14 +10,14 @@ import { RpcError, GrpcStatus } from "./status.ts";
 export class LongMessage {
   readonly bytes: number;
   /** The content, `bytes` long in total. A chunk must not be modified once it has been yielded. */
-  readonly pieces: AsyncIterable<Uint8Array>;
+  readonly chunks: AsyncIterable<Uint8Array>;
 
   /** Throws RpcError if the length exceeds gRPC's maximum. */
-  constructor(bytes: number, pieces: AsyncIterable<Uint8Array>) {
+  constructor(bytes: number, chunks: AsyncIterable<Uint8Array>) {
     if (bytes > GRPC_PREFIX_LENGTH_MAX)
       throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: message of ${bytes} bytes is too large to send`);
     this.bytes = bytes;
-    this.pieces = pieces;
+    this.chunks = chunks;
   }
 }
 
@@ -29,16 +29,16 @@ export class LongMessage {
  * incomplete, and the call must be failed.
  */
 export async function writeLongMessage(stream: Stream, message: LongMessage, writable: () => Promise<void>): Promise<void> {
-  const { bytes, pieces } = message;
+  const { bytes, chunks } = message;
   const prefix = Buffer.allocUnsafe(PREFIX_BYTES);
   writePrefix(prefix, 0, bytes);
   stream.write(prefix);
-  let left = bytes;
-  for await (const piece of pieces) {
-    left -= piece.length;
-    if (left < 0) break;
-    stream.write(piece);
+  let remaining = bytes;
+  for await (const chunk of chunks) {
+    remaining -= chunk.length;
+    if (remaining < 0) break;
+    stream.write(chunk);
     await writable();
   }
-  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "data changed while the response was being sent");
+  if (remaining !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "data changed while the response was being sent");
 }

@@ -7,7 +7,7 @@
  * to a memory budget.
  */
 import type { Stream } from "../http2/stream.ts";
-import { COPIED_BYTES_MAX } from "../http2/output.ts";
+import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../http2/output.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
 import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
@@ -17,10 +17,10 @@ import { RpcError, GrpcStatus } from "./status.ts";
 export const GRPC_PREFIX_LENGTH_MAX = 4_294_967_295;
 
 /** High-water mark of a stream's send queue, above which `send` signals backpressure. */
-export const SEND_BYTES_HIGH = 65_536;
+export const STREAM_SEND_BYTES_HIGH = 65_536;
 
 /** Approximate overhead per queued message, so that empty messages count too. */
-export const WAITING_MESSAGE_BYTES = 128;
+export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
 
 /** Size of the prefix: the compression flag and the message length. */
 export const PREFIX_BYTES = 5;
@@ -28,8 +28,8 @@ export const PREFIX_BYTES = 5;
  * From this size, a message sent to many clients is referenced rather than copied for each, so that
  * the single copy stays hot in the CPU cache.
  */
-const REFERENCED_BYTES_MIN = 3_072;
-const COLLECTED_BYTES_MIN = 4096;
+const ZERO_COPY_MESSAGE_BYTES_MIN = 3_072;
+const REASSEMBLY_BUFFER_BYTES_MIN = 4096;
 
 /** Receives the messages of a stream. */
 export interface MessageSink {
@@ -41,7 +41,7 @@ export interface MessageSink {
 }
 
 /** Charges the peer for decompression work. */
-export interface InflationCharge {
+export interface InflationMeter {
   /**
    * Called after each decompression attempt, before the sink receives the message. Returning false
    * stops the reader.
@@ -52,25 +52,25 @@ export interface InflationCharge {
 /** Reads the messages of one stream. */
 export class MessageReader {
   /** Number of messages read. */
-  messagesDone = 0;
+  messagesRead = 0;
   readonly #sink: MessageSink;
   readonly #messageBytesMax: number;
   readonly #budget: ByteBudget;
-  readonly #charge: InflationCharge | undefined;
+  readonly #meter: InflationMeter | undefined;
   /** The part of the prefix received so far, with the flag and the length parsed separately. */
   #prefixBytes = 0;
   #prefixFlag = 0;
   #prefixLength = 0;
   /** The message being reassembled. */
-  #collected: Uint8Array | undefined = undefined;
-  #collectedBytes = 0;
+  #partial: Uint8Array | undefined = undefined;
+  #partialBytes = 0;
 
-  /** `charge` is given if the peer declared gzip. Without it, a compressed message is an error. */
-  constructor(sink: MessageSink, messageBytesMax: number, budget: ByteBudget, charge: InflationCharge | undefined) {
+  /** `meter` is given if the peer declared gzip. Without it, a compressed message is an error. */
+  constructor(sink: MessageSink, messageBytesMax: number, budget: ByteBudget, meter: InflationMeter | undefined) {
     this.#sink = sink;
     this.#messageBytesMax = messageBytesMax;
     this.#budget = budget;
-    this.#charge = charge;
+    this.#meter = meter;
   }
 
   /** Whether no message is partially received. */
@@ -94,9 +94,9 @@ export class MessageReader {
       }
       if (this.#prefixBytes < PREFIX_BYTES) return undefined;
       const length = this.#prefixLength;
-      if (this.#collected === undefined) {
-        const problem = this.#prefixProblem();
-        if (problem !== undefined) return problem;
+      if (this.#partial === undefined) {
+        const error = this.#checkPrefix();
+        if (error !== undefined) return error;
         if (end - start >= length) {
           this.#prefixBytes = 0;
           const view = new Uint8Array(source.buffer, source.byteOffset + start, length);
@@ -106,18 +106,18 @@ export class MessageReader {
           continue;
         }
       }
-      const count = Math.min(end - start, length - this.#collectedBytes);
-      const failure = this.#collect(source, start, count);
+      const count = Math.min(end - start, length - this.#partialBytes);
+      const failure = this.#appendPartial(source, start, count);
       if (failure !== undefined) return failure;
       start += count;
-      if (this.#collectedBytes === length) {
-        const whole = this.#collected!.subarray(0, length);
-        this.#budget.release(this.#collected!.length);
-        this.#collected = undefined;
-        this.#collectedBytes = 0;
+      if (this.#partialBytes === length) {
+        const message = this.#partial!.subarray(0, length);
+        this.#budget.release(this.#partial!.length);
+        this.#partial = undefined;
+        this.#partialBytes = 0;
         this.#prefixBytes = 0;
-        const stopped = this.#emit(whole, start - from);
-        if (stopped !== undefined) return stopped === STOPPED ? undefined : stopped;
+        const outcome = this.#emit(message, start - from);
+        if (outcome !== undefined) return outcome === STOPPED ? undefined : outcome;
       }
     }
     return undefined;
@@ -125,46 +125,46 @@ export class MessageReader {
 
   /** Drops the partially reassembled message. */
   release(): void {
-    if (this.#collected === undefined) return;
-    this.#budget.release(this.#collected.length);
-    this.#collected = undefined;
+    if (this.#partial === undefined) return;
+    this.#budget.release(this.#partial.length);
+    this.#partial = undefined;
   }
 
-  #prefixProblem(): RpcError | undefined {
+  #checkPrefix(): RpcError | undefined {
     if (this.#prefixFlag > 1) return new RpcError(GrpcStatus.INTERNAL, `invalid message compression flag ${this.#prefixFlag}`);
-    if (this.#prefixFlag === 1 && this.#charge === undefined)
+    if (this.#prefixFlag === 1 && this.#meter === undefined)
       return new RpcError(GrpcStatus.INTERNAL, "received a compressed message without grpc-encoding");
-    if (this.#prefixLength > this.#messageBytesMax) return tooLarge(this.#prefixLength, this.#messageBytesMax);
+    if (this.#prefixLength > this.#messageBytesMax) return createTooLargeError(this.#prefixLength, this.#messageBytesMax);
     return undefined;
   }
 
-  #collect(source: Buffer, start: number, count: number): RpcError | undefined {
-    const needed = this.#collectedBytes + count;
-    const held = this.#collected;
-    if (held === undefined || held.length < needed) {
-      const heldBytes = held === undefined ? 0 : held.length;
-      const size = Math.min(this.#prefixLength, Math.max(needed, heldBytes * 2, COLLECTED_BYTES_MIN));
-      if (!this.#budget.reserve(size - heldBytes)) {
+  #appendPartial(source: Buffer, start: number, count: number): RpcError | undefined {
+    const needed = this.#partialBytes + count;
+    const buffer = this.#partial;
+    if (buffer === undefined || buffer.length < needed) {
+      const capacity = buffer === undefined ? 0 : buffer.length;
+      const size = Math.min(this.#prefixLength, Math.max(needed, capacity * 2, REASSEMBLY_BUFFER_BYTES_MIN));
+      if (!this.#budget.reserve(size - capacity)) {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for incomplete messages exceeded");
       }
       const grown = new Uint8Array(new ArrayBuffer(size));
-      if (held !== undefined) grown.set(held.subarray(0, this.#collectedBytes));
-      this.#collected = grown;
+      if (buffer !== undefined) grown.set(buffer.subarray(0, this.#partialBytes));
+      this.#partial = grown;
     }
-    this.#collected!.set(source.subarray(start, start + count), this.#collectedBytes);
-    this.#collectedBytes = needed;
+    this.#partial!.set(source.subarray(start, start + count), this.#partialBytes);
+    this.#partialBytes = needed;
     return undefined;
   }
 
   #emit(bytes: Uint8Array, frameBytes: number): RpcError | typeof STOPPED | undefined {
-    this.messagesDone++;
+    this.messagesRead++;
     if (this.#prefixFlag === 1) {
       const inflated = decompress(bytes, this.#messageBytesMax);
       // Charge a failed decompression as a maximum-size message, because it may have taken as long.
       const inflatedBytes = typeof inflated === "string" ? this.#messageBytesMax : inflated.length;
-      if (!this.#charge!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
+      if (!this.#meter!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
       if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "failed to decompress message");
-      if (inflated === "tooLarge") return tooLarge("more", this.#messageBytesMax);
+      if (inflated === "tooLarge") return createTooLargeError("more", this.#messageBytesMax);
       bytes = inflated;
     }
     return this.#sink.onMessage(bytes, frameBytes) ? undefined : STOPPED;
@@ -173,12 +173,12 @@ export class MessageReader {
 
 const STOPPED = Symbol("stopped");
 
-function tooLarge(bytes: number | "more", bytesMax: number): RpcError {
+function createTooLargeError(bytes: number | "more", bytesMax: number): RpcError {
   return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: received message larger than max (${bytes} vs. ${bytesMax})`);
 }
 
 /** Validates an encoder's result before any of it is sent. Throws TypeError if it is not a Uint8Array. */
-export function bytesOf(encoded: unknown): Uint8Array {
+export function checkEncodedMessage(encoded: unknown): Uint8Array {
   if (!(encoded instanceof Uint8Array)) throw new TypeError("encoder must return a Uint8Array");
   return encoded;
 }
@@ -189,14 +189,14 @@ export function bytesOf(encoded: unknown): Uint8Array {
  */
 export function writeMessage(stream: Stream, bytes: Uint8Array, end: boolean): void {
   const { length } = bytes;
-  if (length + PREFIX_BYTES <= COPIED_BYTES_MAX) {
-    const place = stream.room(length + PREFIX_BYTES, end);
-    if (place >= 0) {
+  if (length + PREFIX_BYTES <= HTTP2_COPIED_PAYLOAD_BYTES_MAX) {
+    const offset = stream.reserveData(length + PREFIX_BYTES, end);
+    if (offset >= 0) {
       const { buffer } = stream.connection.sender.output;
-      writePrefix(buffer, place, length);
-      if (length <= 32) for (let i = 0; i < length; i++) buffer[place + PREFIX_BYTES + i] = bytes[i]!;
-      else buffer.set(bytes, place + PREFIX_BYTES);
-      if (end) stream.filledToEnd();
+      writePrefix(buffer, offset, length);
+      if (length <= 32) for (let i = 0; i < length; i++) buffer[offset + PREFIX_BYTES + i] = bytes[i]!;
+      else buffer.set(bytes, offset + PREFIX_BYTES);
+      if (end) stream.commitEnd();
       return;
     }
   }
@@ -213,10 +213,12 @@ export function writeMessage(stream: Stream, bytes: Uint8Array, end: boolean): v
  */
 export function writeMessageParts(stream: Stream, first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
   const length = first.length + second.length + third.length;
-  const isReferenced = third.length >= REFERENCED_BYTES_MIN;
-  const place =
-    length + PREFIX_BYTES > FRAME_BYTES_DEFAULT ? -1 : stream.room(length + PREFIX_BYTES, false, isReferenced ? third.length : 0);
-  if (place < 0) {
+  const isReferenced = third.length >= ZERO_COPY_MESSAGE_BYTES_MIN;
+  const offset =
+    length + PREFIX_BYTES > FRAME_BYTES_DEFAULT
+      ? -1
+      : stream.reserveData(length + PREFIX_BYTES, false, isReferenced ? third.length : 0);
+  if (offset < 0) {
     const head = Buffer.allocUnsafe(PREFIX_BYTES + first.length + second.length);
     writePrefix(head, 0, length);
     head.set(first, PREFIX_BYTES);
@@ -226,19 +228,19 @@ export function writeMessageParts(stream: Stream, first: Uint8Array, second: Uin
     return;
   }
   const { buffer } = stream.connection.sender.output;
-  writePrefix(buffer, place, length);
-  let at = place + PREFIX_BYTES;
-  for (let i = 0; i < first.length; i++) buffer[at++] = first[i]!;
-  for (let i = 0; i < second.length; i++) buffer[at++] = second[i]!;
-  if (isReferenced) stream.connection.sender.output.piece(third);
-  else buffer.set(third, at);
+  writePrefix(buffer, offset, length);
+  let position = offset + PREFIX_BYTES;
+  for (let i = 0; i < first.length; i++) buffer[position++] = first[i]!;
+  for (let i = 0; i < second.length; i++) buffer[position++] = second[i]!;
+  if (isReferenced) stream.connection.sender.output.appendSegment(third);
+  else buffer.set(third, position);
 }
 
 /** Writes the prefix of an uncompressed message at target[at]. */
-export function writePrefix(target: Uint8Array, at: number, length: number): void {
-  target[at] = 0;
-  target[at + 1] = length >>> 24;
-  target[at + 2] = length >>> 16;
-  target[at + 3] = length >>> 8;
-  target[at + 4] = length;
+export function writePrefix(target: Uint8Array, position: number, length: number): void {
+  target[position] = 0;
+  target[position + 1] = length >>> 24;
+  target[position + 2] = length >>> 16;
+  target[position + 3] = length >>> 8;
+  target[position + 4] = length;
 }

@@ -27,7 +27,7 @@ const peers = new WeakMap<Socket, CallPeer>();
  * is accepted: later the OS may no longer report the address, and a renegotiation may have
  * introduced an unverified certificate.
  */
-export function callPeerOf(socket: Socket): CallPeer {
+export function getCallPeer(socket: Socket): CallPeer {
   let peer = peers.get(socket);
   if (peer === undefined) peers.set(socket, (peer = new SocketPeer(socket)));
   return peer;
@@ -36,18 +36,18 @@ export function callPeerOf(socket: Socket): CallPeer {
 /** Parses the certificate's names lazily. */
 class SocketPeer implements CallPeer {
   readonly address: string;
-  #unread: X509Certificate | undefined;
+  #unparsed: X509Certificate | undefined;
   #certificate: PeerCertificate | undefined;
 
   constructor(socket: Socket) {
     this.address = socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, "") ?? "local";
-    if (socket instanceof TLSSocket && socket.authorized) this.#unread = socket.getPeerX509Certificate();
+    if (socket instanceof TLSSocket && socket.authorized) this.#unparsed = socket.getPeerX509Certificate();
   }
 
   get certificate(): PeerCertificate | undefined {
-    if (this.#unread !== undefined) {
-      this.#certificate = { commonName: commonNameOf(this.#unread) || undefined, altNames: altNamesOf(this.#unread) };
-      this.#unread = undefined;
+    if (this.#unparsed !== undefined) {
+      this.#certificate = { commonName: commonNameOf(this.#unparsed) || undefined, altNames: altNamesOf(this.#unparsed) };
+      this.#unparsed = undefined;
     }
     return this.#certificate;
   }

@@ -11,20 +11,20 @@ import { CLIENT_PREFACE } from "../http2/protocol.ts";
  * and all of them for HTTP/1.1. Neither is called if the connection ends before the protocol is
  * known.
  */
-export function sniffProtocol(socket: Socket, onHttp2: (rest: Buffer) => void, onHttp1: (read: Buffer) => void): void {
-  let held: Buffer | undefined;
+export function sniffProtocol(socket: Socket, onHttp2: (rest: Buffer) => void, onHttp1: (received: Buffer) => void): void {
+  let buffered: Buffer | undefined;
   const onData = (chunk: Buffer): void => {
-    const read = held === undefined ? chunk : Buffer.concat([held, chunk]);
-    const length = Math.min(read.length, CLIENT_PREFACE.length);
-    const matches = CLIENT_PREFACE.compare(read, 0, length, 0, length) === 0;
+    const received = buffered === undefined ? chunk : Buffer.concat([buffered, chunk]);
+    const length = Math.min(received.length, CLIENT_PREFACE.length);
+    const matches = CLIENT_PREFACE.compare(received, 0, length, 0, length) === 0;
     if (matches && length < CLIENT_PREFACE.length) {
-      held = read;
+      buffered = received;
       return;
     }
     socket.removeListener("data", onData);
     socket.removeListener("error", onError);
-    if (matches) onHttp2(read.subarray(CLIENT_PREFACE.length));
-    else onHttp1(read);
+    if (matches) onHttp2(received.subarray(CLIENT_PREFACE.length));
+    else onHttp1(received);
   };
   const onError = (): void => {
     socket.destroy();

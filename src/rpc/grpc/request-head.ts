@@ -1,6 +1,6 @@
 /** Parses the gRPC fields in request headers. Each distinct header block is parsed only once. */
 import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
-import { messageHeadOf } from "../http2/message-head.ts";
+import { parseMessageHead } from "../http2/message-head.ts";
 import { parseTimeout } from "./timeout.ts";
 
 /** The parsed headers of a gRPC request. */
@@ -16,9 +16,9 @@ export interface RequestHead {
 }
 
 /** Parses a request's headers. The result is cached on the block. */
-export function requestHeadOf(block: HeaderBlock): RequestHead {
+export function parseRequestHead(block: HeaderBlock): RequestHead {
   if (block.parsed !== undefined) return block.parsed as RequestHead;
-  const { path, method } = messageHeadOf(block);
+  const { path, method } = parseMessageHead(block);
   let isGrpc = false;
   let timeoutMs: number | undefined;
   let encoding = "identity";

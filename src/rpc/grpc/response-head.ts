@@ -3,9 +3,9 @@
  * only once.
  */
 import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
-import { messageHeadOf } from "../http2/message-head.ts";
+import { parseMessageHead } from "../http2/message-head.ts";
 import { isGrpcContentType } from "./request-head.ts";
-import { decodeStatusMessage, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
+import { decodeStatusMessage, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 
 /** The parsed headers or trailers of a gRPC response. */
 export interface ResponseHead {
@@ -20,7 +20,7 @@ export interface ResponseHead {
 }
 
 /** Parses headers or trailers. The result is cached on the block. */
-export function responseHeadOf(block: HeaderBlock): ResponseHead {
+export function parseResponseHead(block: HeaderBlock): ResponseHead {
   if (block.parsed !== undefined) return block.parsed as ResponseHead;
   let isGrpc = false;
   let encoding = "identity";
@@ -42,17 +42,17 @@ export function responseHeadOf(block: HeaderBlock): ResponseHead {
         break;
     }
   }
-  const head: ResponseHead = { httpStatus: messageHeadOf(block).status, isGrpc, encoding, status, message };
+  const head: ResponseHead = { httpStatus: parseMessageHead(block).status, isGrpc, encoding, status, message };
   block.parsed = head;
   return head;
 }
 
 /** Returns the error that the headers or trailers represent, or undefined for OK. */
-export function errorOfHead(head: ResponseHead): RpcError | undefined {
+export function errorFromHead(head: ResponseHead): RpcError | undefined {
   if (head.status === GrpcStatus.OK) return undefined;
   if (head.status > 0) return new RpcError(head.status, head.message);
   if (head.httpStatus !== 0 && head.httpStatus !== 200) {
-    return new RpcError(statusOfHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`);
+    return new RpcError(statusFromHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`);
   }
   return new RpcError(GrpcStatus.UNKNOWN, "response ended without grpc-status");
 }

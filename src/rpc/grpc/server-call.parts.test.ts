@@ -12,21 +12,21 @@ import type { RpcError } from "./status.ts";
 
 test("deadlines expire in order, and removed ones never do", async () => {
   const deadlines = new Deadlines({ keepsAlive: true });
-  const passed: number[] = [];
+  const expired: number[] = [];
   const startMs = performance.now();
-  const make = (afterMs: number): Expiring => ({
+  const createEntry = (afterMs: number): Expiring => ({
     deadlineAtMs: startMs + afterMs,
     heapIndex: -1,
-    onDeadline: () => void passed.push(afterMs),
+    onDeadline: () => void expired.push(afterMs),
   });
   const times = Array.from({ length: 200 }, (_, i) => ((i * 7919) % 200) / 10);
-  const made = times.map(make);
-  for (const one of made) deadlines.add(one);
-  for (const [i, one] of made.entries()) if (i % 3 === 0) deadlines.remove(one);
-  for (const one of made) if (one.heapIndex === -1) deadlines.remove(one);
-  await new Promise<void>((resolve) => deadlines.add({ ...make(25), onDeadline: resolve }));
+  const entries = times.map(createEntry);
+  for (const entry of entries) deadlines.add(entry);
+  for (const [i, entry] of entries.entries()) if (i % 3 === 0) deadlines.remove(entry);
+  for (const entry of entries) if (entry.heapIndex === -1) deadlines.remove(entry);
+  await new Promise<void>((resolve) => deadlines.add({ ...createEntry(25), onDeadline: resolve }));
   assert.deepEqual(
-    passed,
+    expired,
     times.filter((_, i) => i % 3 !== 0).sort((a, b) => a - b),
   );
   assert.equal(deadlines.size, 0);
@@ -36,18 +36,19 @@ test("the deadline heap keeps its invariant under any additions and removals", (
   fc.assert(
     fc.property(fc.array(fc.record({ at: fc.nat(50), remove: fc.nat() }), { maxLength: 60 }), (steps) => {
       const deadlines = new Deadlines({ keepsAlive: false });
-      const inside: Expiring[] = [];
+      const entries: Expiring[] = [];
       for (const { at, remove } of steps) {
-        const timed: Expiring = { deadlineAtMs: performance.now() + 1e6 + at, heapIndex: -1, onDeadline() {} };
-        deadlines.add(timed);
-        inside.push(timed);
-        if (remove % 3 === 0) deadlines.remove(inside.splice(remove % inside.length, 1)[0]!);
-        const byPlace = inside.toSorted((a, b) => a.heapIndex - b.heapIndex);
+        const added: Expiring = { deadlineAtMs: performance.now() + 1e6 + at, heapIndex: -1, onDeadline() {} };
+        deadlines.add(added);
+        entries.push(added);
+        if (remove % 3 === 0) deadlines.remove(entries.splice(remove % entries.length, 1)[0]!);
+        const byHeapIndex = entries.toSorted((a, b) => a.heapIndex - b.heapIndex);
         assert.deepEqual(
-          byPlace.map((one) => one.heapIndex),
-          byPlace.map((_, i) => i),
+          byHeapIndex.map((entry) => entry.heapIndex),
+          byHeapIndex.map((_, i) => i),
         );
-        for (const [i, one] of byPlace.entries()) if (i > 0) assert.ok(byPlace[(i - 1) >> 1]!.deadlineAtMs <= one.deadlineAtMs);
+        for (const [i, entry] of byHeapIndex.entries())
+          if (i > 0) assert.ok(byHeapIndex[(i - 1) >> 1]!.deadlineAtMs <= entry.deadlineAtMs);
       }
       deadlines.clear();
       assert.equal(deadlines.size, 0);
@@ -55,7 +56,7 @@ test("the deadline heap keeps its invariant under any additions and removals", (
   );
 });
 
-interface Read {
+interface ReadOutcome {
   readonly messages: string[];
   readonly problem: RpcError | undefined;
   readonly frameBytes: number;
@@ -65,7 +66,7 @@ interface Read {
 function read(
   chunks: readonly Buffer[],
   options: { readonly isCompressed?: boolean; readonly bytesMax?: number; readonly budget?: ByteBudget } = {},
-): Read {
+): ReadOutcome {
   const messages: string[] = [];
   let frameBytes = 0;
   const sink = {
@@ -94,13 +95,15 @@ test("messages are reassembled however they are split into frames, and the reass
       fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1 }),
       (messages, cuts) => {
         const bytes = Buffer.concat(
-          messages.map(([message, zip]) => grpcMessage(zip ? gzipSync(message) : message, zip ? 1 : 0)),
+          messages.map(([message, isCompressed]) =>
+            grpcMessage(isCompressed ? gzipSync(message) : message, isCompressed ? 1 : 0),
+          ),
         );
         const chunks: Buffer[] = [];
-        for (let at = 0, i = 0; at < bytes.length; i++) {
+        for (let offset = 0, i = 0; offset < bytes.length; i++) {
           const length = cuts[i % cuts.length]!;
-          chunks.push(bytes.subarray(at, at + length));
-          at += length;
+          chunks.push(bytes.subarray(offset, offset + length));
+          offset += length;
         }
         const budget = new ByteBudget(1_000_000);
         const result = read(chunks, { isCompressed: true, budget });

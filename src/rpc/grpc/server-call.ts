@@ -9,32 +9,32 @@
 import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 import {
-  SEND_BYTES_HIGH,
-  bytesOf,
+  STREAM_SEND_BYTES_HIGH,
+  checkEncodedMessage,
   MessageReader,
-  WAITING_MESSAGE_BYTES,
+  QUEUED_MESSAGE_OVERHEAD_BYTES,
   writeMessage,
   writeMessageParts,
   type MessageSink,
 } from "./message-framing.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { WRITABLE_BYTES } from "../http2/sender.ts";
+import { STREAM_WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
-import { Later, type LaterListener } from "./later-response.ts";
+import { DeferredResponse, type DeferredResponseListener } from "./later-response.ts";
 import { LongMessage, writeLongMessage } from "./long-message.ts";
 import type { DuplexStream, Registration } from "./handler.ts";
 import type { CallPeer } from "./peer.ts";
-import { requestHeadOf } from "./request-head.ts";
-import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
+import { parseRequestHead } from "./request-head.ts";
+import { errorFromReset, RpcError, GrpcStatus, errorFromHandlerFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
 /** Far below the limit at which a connection's streams are reset. */
-const CONGESTED_BYTES: number = 1 << 20;
+const GRPC_CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
 /** A call's interface to the session of its connection. */
@@ -50,7 +50,9 @@ export interface CallSession {
 }
 
 /** A call of any kind. Handlers see it through the interface for their kind. */
-export class ServerCall implements StreamListener, MessageSink, Expiring, LaterListener, DuplexStream<unknown, unknown> {
+export class ServerCall
+  implements StreamListener, MessageSink, Expiring, DeferredResponseListener, DuplexStream<unknown, unknown>
+{
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   readonly #stream: Stream;
@@ -61,7 +63,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   readonly #memory: ByteBudget;
   /** Set if the call is unauthenticated. */
   readonly #ticket: Ticket | undefined;
-  #headSent = false;
+  #headersSent = false;
   /** Whether the trailers were sent or the call was canceled. */
   #isSettled = false;
   #cancellation: RpcError | undefined = undefined;
@@ -71,10 +73,10 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    * Bytes that the open call holds in the connection's budget, released once both the call and its
    * handler have ended.
    */
-  #heldBytes: number;
+  #reservedBytes: number;
   /** Decoded only when the request has ended, so that its bytes are all that a waiting request holds. */
   #request: Uint8Array | undefined = undefined;
-  #heldRequestBytes = 0;
+  #reservedRequestBytes = 0;
   requestBytes = 0;
   #hasRequest = false;
   /**
@@ -85,14 +87,14 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #returnedPromise = false;
   #inbox: MessageQueue<unknown> | undefined = undefined;
   /** Bytes of the current frame whose messages are queued in the inbox. */
-  #deferred = 0;
+  #deferredWindowBytes = 0;
   /** When a check first found the request incomplete, and its message count at that time. */
   #incompleteSinceMs = 0;
   #incompleteMessages = 0;
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
   #writableWaiters: { resolve: () => void; reject: (error: RpcError) => void }[] | undefined = undefined;
 
-  /** `heldBytes` were already taken from `memory`. The call gives them back at the end. */
+  /** `reservedBytes` were already taken from `memory`. The call gives them back at the end. */
   constructor(
     stream: Stream,
     session: CallSession,
@@ -100,18 +102,18 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     block: HeaderBlock,
     {
       memory,
-      heldBytes,
+      reservedBytes,
       ticket,
-    }: { readonly memory: ByteBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
+    }: { readonly memory: ByteBudget; readonly reservedBytes: number; readonly ticket: Ticket | undefined },
   ) {
     this.#memory = memory;
     this.#ticket = ticket;
-    this.#heldBytes = heldBytes;
+    this.#reservedBytes = reservedBytes;
     this.#stream = stream;
     this.#session = session;
     this.#registration = registration;
     this.#block = block;
-    const isCompressed = requestHeadOf(block).encoding === "gzip";
+    const isCompressed = parseRequestHead(block).encoding === "gzip";
     const bytesMax = ticket?.bytesMax ?? session.messageBytesMax;
     this.#reader = new MessageReader(this, bytesMax, memory, isCompressed ? stream.connection : undefined);
   }
@@ -120,7 +122,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    * Starts the handler if it does not have to wait for a request message. `end` means that the
    * request has already ended.
    */
-  begin(end: boolean): void {
+  start(end: boolean): void {
     if (this.#registration.method.kind === "bidi") {
       this.#inbox = new MessageQueue(
         (windowBytes, messageBytes) => {
@@ -130,21 +132,21 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
         () => {},
       );
       if (end) this.#inbox.end(undefined);
-      this.#run(this);
+      this.#runHandler(this);
     } else if (end) {
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended without a message"));
     }
   }
 
   /** Fails the call if its request, or one message of a request stream, has been incomplete for too long. */
-  checkRequest(nowMs: number, timeoutMs: number): void {
+  checkRequestTimeout(nowMs: number, timeoutMs: number): void {
     const isStreaming = this.#inbox !== undefined;
     const isIncomplete = isStreaming ? !this.#reader.isBetweenMessages : !this.#isHandling;
     if (!isIncomplete || this.#isSettled) {
       this.#incompleteSinceMs = 0;
-    } else if (this.#incompleteSinceMs === 0 || this.#incompleteMessages !== this.#reader.messagesDone) {
+    } else if (this.#incompleteSinceMs === 0 || this.#incompleteMessages !== this.#reader.messagesRead) {
       this.#incompleteSinceMs = nowMs;
-      this.#incompleteMessages = this.#reader.messagesDone;
+      this.#incompleteMessages = this.#reader.messagesRead;
     } else if (nowMs - this.#incompleteSinceMs >= timeoutMs) {
       this.#reject(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "timed out receiving the request"));
     }
@@ -156,16 +158,15 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   onData(source: Buffer, start: number, end: number, last: boolean): void {
-    this.#deferred = 0;
+    this.#deferredWindowBytes = 0;
     this.#ticket?.charge(end - start);
     if (this.#isSettled) {
       this.#stream.consumed(end - start);
       return;
     }
-    const problem = this.#reader.push(source, start, end);
-    this.#stream.consumed(end - start - this.#deferred);
-    if (problem !== undefined)
-      this.#reject(problem.code === GrpcStatus.RESOURCE_EXHAUSTED ? (this.#ticket?.deny() ?? problem) : problem);
+    const error = this.#reader.push(source, start, end);
+    this.#stream.consumed(end - start - this.#deferredWindowBytes);
+    if (error !== undefined) this.#reject(error.code === GrpcStatus.RESOURCE_EXHAUSTED ? (this.#ticket?.deny() ?? error) : error);
     else if (last) this.#onRequestEnd();
     // A view that waits would keep the socket's whole read buffer in memory.
     else if (this.#request?.buffer === source.buffer) this.#request = new Uint8Array(this.#request);
@@ -186,7 +187,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   onMessage(received: Uint8Array, frameBytes: number): boolean {
     let bytes = received;
     if (this.#ticket !== undefined) {
-      if (this.#reader.messagesDone > UNAUTHENTICATED_MESSAGES_MAX) this.#reject(this.#ticket.deny());
+      if (this.#reader.messagesRead > UNAUTHENTICATED_MESSAGES_MAX) this.#reject(this.#ticket.deny());
       else this.#ticket.charge(TICKET_ITEM_BYTES + bytes.length);
       if (this.#isSettled) return false;
       bytes = new Uint8Array(bytes);
@@ -195,13 +196,13 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       const message = this.#decode(bytes);
       if (message === UNDECODABLE) return false;
       try {
-        if (this.#inbox.add(message, frameBytes, bytes.length + WAITING_MESSAGE_BYTES)) return !this.#isSettled;
+        if (this.#inbox.add(message, frameBytes, bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES)) return !this.#isSettled;
       } catch (error) {
         this.fail(error);
         return false;
       }
-      this.#deferred += frameBytes;
-      return this.#hold(bytes.length + WAITING_MESSAGE_BYTES);
+      this.#deferredWindowBytes += frameBytes;
+      return this.#charge(bytes.length + QUEUED_MESSAGE_OVERHEAD_BYTES);
     }
     if (this.#hasRequest) {
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary request"));
@@ -209,12 +210,12 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     }
     this.#hasRequest = true;
     this.#request = bytes;
-    this.requestBytes = this.#heldRequestBytes = bytes.length;
-    return this.#hold(bytes.length);
+    this.requestBytes = this.#reservedRequestBytes = bytes.length;
+    return this.#charge(bytes.length);
   }
 
   /** Charges the budget for a message that is waiting for its handler or for the end of its request. */
-  #hold(bytes: number): boolean {
+  #charge(bytes: number): boolean {
     if (this.#memory.reserve(bytes)) return true;
     // Ending the call releases these bytes too, so reserve them now, briefly exceeding the limit.
     this.#memory.forceReserve(bytes);
@@ -233,9 +234,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   #releaseRequest(): void {
     this.#request = undefined;
-    if (this.#heldRequestBytes === 0) return;
-    this.#memory.release(this.#heldRequestBytes);
-    this.#heldRequestBytes = 0;
+    if (this.#reservedRequestBytes === 0) return;
+    this.#memory.release(this.#reservedRequestBytes);
+    this.#reservedRequestBytes = 0;
   }
 
   onWritable(): void {
@@ -245,7 +246,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   onReset(reset: StreamReset): void {
-    const error = errorOfReset(reset);
+    const error = errorFromReset(reset);
     this.#cancel(
       reset.by === "network" || reset.code === Http2ErrorCode.NO_ERROR ? new RpcError(GrpcStatus.CANCELLED, reset.reason) : error,
     );
@@ -282,22 +283,22 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     } else {
       const request = this.#decode(this.#request!);
       this.#releaseRequest();
-      if (request !== UNDECODABLE) this.#run(request);
+      if (request !== UNDECODABLE) this.#runHandler(request);
     }
   }
 
-  #run(first: unknown): void {
+  #runHandler(input: unknown): void {
     assert(!this.#isHandling, "a call runs its handler once");
     this.#isHandling = true;
     this.#session.onHandlerStart();
     let result: unknown;
     try {
-      result = this.#registration.handler(first, this);
+      result = this.#registration.handler(input, this);
     } catch (error) {
       this.#onHandlerError(error);
       return;
     }
-    if (result instanceof Later) {
+    if (result instanceof DeferredResponse) {
       this.#returnedPromise = true;
       result.listen(this);
     } else if (typeof result === "object" && result !== null && typeof (result as PromiseLike<unknown>).then === "function") {
@@ -356,8 +357,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   #releaseCall(): void {
-    const bytes = this.#heldBytes;
-    this.#heldBytes = 0;
+    const bytes = this.#reservedBytes;
+    this.#reservedBytes = 0;
     this.#memory.release(bytes);
   }
 
@@ -365,7 +366,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#isSettled) return;
     const bytes = this.#encode(response);
     if (bytes === undefined) return;
-    this.sendHead();
+    this.sendHeaders();
     this.#sendMessage(bytes);
     this.end();
   }
@@ -387,9 +388,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   #encode(message: unknown): Uint8Array | undefined {
     try {
-      return bytesOf(this.#registration.method.encodeResponse(message));
+      return checkEncodedMessage(this.#registration.method.encodeResponse(message));
     } catch (error) {
-      const failure = statusOfFailure(error);
+      const failure = errorFromHandlerFailure(error);
       const isOutOfMemory = failure.code === GrpcStatus.RESOURCE_EXHAUSTED;
       this.fail(
         isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "failed to encode response message", { cause: error }),
@@ -402,7 +403,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     try {
       writeMessage(this.#stream, bytes, false);
     } catch (error) {
-      this.#breakOff(error);
+      this.#abort(error);
     }
   }
 
@@ -413,7 +414,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    * status. Never throws, because some callers are promise callbacks and timers, where an exception
    * would crash the process.
    */
-  #breakOff(error: unknown): void {
+  #abort(error: unknown): void {
     this.#session.onHandlerFailure(error, this.#registration.method.path);
     this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
     this.#cancel(new RpcError(GrpcStatus.INTERNAL, "failed to write response", { cause: error }));
@@ -428,7 +429,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   get isCongested(): boolean {
-    return !this.#isSettled && this.#stream.connection.sender.queuedBytes > CONGESTED_BYTES;
+    return !this.#isSettled && this.#stream.connection.sender.queuedBytes > GRPC_CONGESTED_BYTES;
   }
 
   get isCancelled(): boolean {
@@ -440,13 +441,13 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     else if (!this.#isSettled) (this.#cancelCallbacks ??= []).push(callback);
   }
 
-  sendHead(): void {
-    if (this.#headSent || this.#isSettled) return;
-    this.#headSent = true;
+  sendHeaders(): void {
+    if (this.#headersSent || this.#isSettled) return;
+    this.#headersSent = true;
     try {
       this.#stream.sendHeaders(this.#session.head, undefined, false);
     } catch (error) {
-      this.#breakOff(error);
+      this.#abort(error);
     }
   }
 
@@ -454,40 +455,40 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#isSettled) return false;
     const bytes = this.#encode(message);
     if (bytes === undefined) return false;
-    this.sendHead();
+    this.sendHeaders();
     this.#sendMessage(bytes);
-    return this.#stream.queuedBytes < SEND_BYTES_HIGH;
+    return this.#stream.queuedBytes < STREAM_SEND_BYTES_HIGH;
   }
 
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): boolean {
     if (this.#isSettled) return false;
-    this.sendHead();
+    this.sendHeaders();
     this.#registration.method.onEncoded?.(first.length + second.length + third.length);
     try {
       writeMessageParts(this.#stream, first, second, third);
     } catch (error) {
-      this.#breakOff(error);
+      this.#abort(error);
     }
     return this.#stream.queue === undefined;
   }
 
   sendLong(message: LongMessage): Promise<void> {
     if (!this.#isSettled) {
-      this.sendHead();
+      this.sendHeaders();
       this.#registration.method.onEncoded?.(message.bytes);
     }
-    return writeLongMessage(this.#stream, message, () => this.#whenQueued(SEND_BYTES_HIGH));
+    return writeLongMessage(this.#stream, message, () => this.#waitForQueueBelow(STREAM_SEND_BYTES_HIGH));
   }
 
   writable(): Promise<void> {
-    return this.#whenQueued(WRITABLE_BYTES);
+    return this.#waitForQueueBelow(STREAM_WRITABLE_BYTES);
   }
 
   drained(): Promise<void> {
-    return this.#whenQueued(1);
+    return this.#waitForQueueBelow(1);
   }
 
-  #whenQueued(belowBytes: number): Promise<void> {
+  #waitForQueueBelow(belowBytes: number): Promise<void> {
     const error = this.#cancellation ?? this.#failure;
     if (error !== undefined) return Promise.reject(error);
     // Yield to the event loop, which a handler that keeps sending after the call has ended would
@@ -500,21 +501,21 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   end(): void {
     if (this.#isSettled) return;
-    this.sendHead();
+    this.sendHeaders();
     // If the headers could not be sent, the call has already ended.
     if (this.isCancelled) return;
     this.#settle(undefined);
     try {
       this.#stream.end(this.#session.okTrailers);
     } catch (error) {
-      this.#breakOff(error);
+      this.#abort(error);
     }
   }
 
   fail(error: unknown): void {
     if (this.#isSettled) return;
     if (!RpcError.is(error)) this.#session.onHandlerFailure(error, this.#registration.method.path);
-    const failure = statusOfFailure(error);
+    const failure = errorFromHandlerFailure(error);
     this.#failure = failure;
     this.#sendStatus(failure);
     this.#settle(failure);
@@ -533,14 +534,14 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     try {
       assert(!this.#isSettled, "a call sends one status");
       const fields = statusFields(error);
-      if (this.#headSent) {
+      if (this.#headersSent) {
         this.#stream.end(undefined, fields);
       } else {
-        this.#headSent = true;
+        this.#headersSent = true;
         this.#stream.sendHeaders(this.#session.head, fields, true);
       }
     } catch (failure) {
-      this.#breakOff(failure);
+      this.#abort(failure);
     }
   }
 

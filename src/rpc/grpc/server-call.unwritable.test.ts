@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Later } from "./later-response.ts";
+import { DeferredResponse } from "./later-response.ts";
 import { Echo, startClient, startServer } from "../test/server.ts";
 import { rawMethod } from "../test/methods.ts";
 import type { RpcServer } from "./server.ts";
@@ -20,7 +20,7 @@ function unwritable(): Uint8Array {
   });
 }
 
-class Soon extends Later<Uint8Array> {
+class DeferredUnwritable extends DeferredResponse<Uint8Array> {
   constructor() {
     super();
     setImmediate(() => this.succeed(unwritable()));
@@ -34,7 +34,7 @@ const EMPTY = new Uint8Array(0);
 const HANDLERS: Readonly<Record<string, (server: RpcServer) => void>> = {
   "a value": (server) => server.add(Unary, unwritable),
   "a promise": (server) => server.add(Unary, () => Promise.resolve(unwritable())),
-  "a deferred response": (server) => server.add(Unary, () => new Soon()),
+  "a deferred response": (server) => server.add(Unary, () => new DeferredUnwritable()),
   "a message sent by a timer": (server) =>
     server.add(Stream, (_request, call) => void setImmediate(() => call.send(unwritable()))),
   "parts sent by a timer": (server) =>
@@ -66,10 +66,10 @@ test("a call whose response cannot be allocated gets an error that says so", asy
     throw new RangeError("Array buffer allocation failed");
   };
   server.add(Unary, fail);
-  const Unencoded = { ...rawMethod("Unencoded", "unary"), encodeResponse: fail };
-  server.add(Unencoded, () => EMPTY);
+  const Unencodable = { ...rawMethod("Unencoded", "unary"), encodeResponse: fail };
+  server.add(Unencodable, () => EMPTY);
   const client = startClient(context, port);
-  for (const method of [Unary, Unencoded])
+  for (const method of [Unary, Unencodable])
     // oxlint-disable-next-line no-await-in-loop -- one after another
     await assert.rejects(client.unary(method, EMPTY, { timeoutMs: 10_000 }), { code: GrpcStatus.RESOURCE_EXHAUSTED });
 });

@@ -6,14 +6,14 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "../http2/connection.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import type { Stream, StreamListener } from "../http2/stream.ts";
-import { messageHeadOf } from "../http2/message-head.ts";
+import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { PendingRequest, TICKET_REQUEST_BYTES, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
-import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
+import { HttpExchange, getHttpHeader, type HttpRequestListener } from "./http-exchange.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { callPeerOf, type CallPeer } from "./peer.ts";
-import { requestHeadOf } from "./request-head.ts";
+import { getCallPeer, type CallPeer } from "./peer.ts";
+import { parseRequestHead } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
 import { ServerCall, type CallSession } from "./server-call.ts";
 import { encodeStatusMessage, GrpcStatus } from "./status.ts";
@@ -27,10 +27,10 @@ const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
  * Approximate overhead per call, excluding headers and messages, held from its headers until its
  * handler ends.
  */
-const OPEN_CALL_BYTES = 1024;
+const GRPC_CALL_OVERHEAD_BYTES = 1024;
 
 /** A connection is not read while so many of its tickets wait. One read could otherwise open a thousand requests. */
-const QUEUED_TICKETS_MAX = 4;
+const CONNECTION_QUEUED_TICKETS_MAX = 4;
 
 /** A session's interface to its server. */
 export interface SessionOwner {
@@ -65,12 +65,12 @@ export class ServerSession implements CallSession {
   readonly #handlersMax: number;
   #running = 0;
   /** The tickets that wait for their turn. */
-  #queued = 0;
+  #queuedTickets = 0;
 
   constructor(connection: Http2Connection, owner: SessionOwner) {
     this.#owner = owner;
     this.#connection = connection;
-    this.peer = callPeerOf(connection.socket);
+    this.peer = getCallPeer(connection.socket);
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
     this.memory = new ByteBudget(owner.connectionMemoryBytesMax, owner.memory);
@@ -95,25 +95,26 @@ export class ServerSession implements CallSession {
   }
 
   /** Fails calls whose requests take too long to arrive. */
-  check(nowMs: number): void {
+  checkTimeouts(nowMs: number): void {
     const { requestTimeoutMs } = this.#owner;
     if (requestTimeoutMs === 0) return;
     for (const { listener } of this.#connection.streams.values()) {
-      if (listener instanceof ServerCall || listener instanceof HttpExchange) listener.checkRequest(nowMs, requestTimeoutMs);
+      if (listener instanceof ServerCall || listener instanceof HttpExchange)
+        listener.checkRequestTimeout(nowMs, requestTimeoutMs);
     }
   }
 
   /** Handles a request's headers and returns the listener for its stream. */
   onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener {
     const { admission } = this.#owner;
-    const ticket = admission?.isActive === true ? admission.admit(this.#headersOf(block), () => evict(stream)) : undefined;
+    const ticket = admission?.isActive === true ? admission.admit(this.#toRequestHeaders(block), () => evict(stream)) : undefined;
     if (ticket === undefined) return this.#open(stream, block, end, undefined);
     const pending = new PendingRequest(stream, ticket);
     this.#tickets.set(stream, ticket);
     stream.listener = pending;
     ticket.charge(TICKET_REQUEST_BYTES + block.listBytes);
-    if (++this.#queued >= QUEUED_TICKETS_MAX) this.#connection.pause();
-    void ticket.started.then(() => --this.#queued === 0 && this.#connection.resume());
+    if (++this.#queuedTickets >= CONNECTION_QUEUED_TICKETS_MAX) this.#connection.pause();
+    void ticket.started.then(() => --this.#queuedTickets === 0 && this.#connection.resume());
     void ticket.verdict
       .then((verdict) => {
         if (stream.isClosed) return;
@@ -130,38 +131,38 @@ export class ServerSession implements CallSession {
     this.#tickets.delete(stream);
   }
 
-  #headersOf(block: HeaderBlock): RequestHeaders {
-    const { isGrpc, method, path } = requestHeadOf(block);
+  #toRequestHeaders(block: HeaderBlock): RequestHeaders {
+    const { isGrpc, method, path } = parseRequestHead(block);
     const { peer } = this;
     if (isGrpc && method === "POST") return { isGrpc, path, host: "", isSecure: false, peer, header: (name) => block.get(name) };
-    const host = messageHeadOf(block).authority ?? block.get("host") ?? "";
+    const host = parseMessageHead(block).authority ?? block.get("host") ?? "";
     const isSecure = this.#connection.socket instanceof TLSSocket;
-    return { isGrpc: false, path, host, isSecure, peer, header: (name) => httpHeaderOf(block, name) };
+    return { isGrpc: false, path, host, isSecure, peer, header: (name) => getHttpHeader(block, name) };
   }
 
-  #open(stream: Stream, block: HeaderBlock, end: boolean, limited: Limited | undefined): StreamListener {
+  #open(stream: Stream, block: HeaderBlock, end: boolean, limited: Unauthenticated | undefined): StreamListener {
     if (limited === undefined) this.isTrusted = true;
     // The ticket accounts for an unauthenticated request.
     const memory = limited === undefined ? this.memory : new ByteBudget(Number.POSITIVE_INFINITY);
-    const head = requestHeadOf(block);
-    if (!head.isGrpc || head.method !== "POST") return this.#onOtherRequest(stream, block, end, { memory, limited });
+    const head = parseRequestHead(block);
+    if (!head.isGrpc || head.method !== "POST") return this.#onHttpRequest(stream, block, end, { memory, limited });
     const owner = this.#owner;
     if (limited?.isRejected === true) {
       const { code, message } = limited.ticket.deny();
-      return this.#refuse(stream, code, message);
+      return this.#reject(stream, code, message);
     }
     if (this.#running >= this.#handlersMax) {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
     }
-    if (owner.running >= owner.callsMax) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many concurrent calls");
-    if (block.oversized) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "request headers exceed the size limit");
+    if (owner.running >= owner.callsMax) return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many concurrent calls");
+    if (block.oversized) return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "request headers exceed the size limit");
     const registration = owner.registrations.get(head.path);
     if (registration === undefined)
-      return this.#refuse(stream, GrpcStatus.UNIMPLEMENTED, `unknown method ${head.path.slice(0, 256)}`);
+      return this.#reject(stream, GrpcStatus.UNIMPLEMENTED, `unknown method ${head.path.slice(0, 256)}`);
     if (head.encoding !== "identity" && head.encoding !== "gzip") {
       const fields = ["grpc-accept-encoding", "identity,gzip"];
-      return this.#refuse(
+      return this.#reject(
         stream,
         GrpcStatus.UNIMPLEMENTED,
         `grpc-encoding ${head.encoding.slice(0, 64)} is not supported`,
@@ -170,11 +171,11 @@ export class ServerSession implements CallSession {
     }
     const { timeoutMs } = head;
     if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
-      return this.#refuse(stream, GrpcStatus.INTERNAL, "malformed grpc-timeout");
-    const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.reserve(heldBytes))
-      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for open calls exceeded");
-    const call = new ServerCall(stream, this, registration, block, { memory, heldBytes, ticket: limited?.ticket });
+      return this.#reject(stream, GrpcStatus.INTERNAL, "malformed grpc-timeout");
+    const reservedBytes = GRPC_CALL_OVERHEAD_BYTES + block.listBytes;
+    if (!memory.reserve(reservedBytes))
+      return this.#reject(stream, GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for open calls exceeded");
+    const call = new ServerCall(stream, this, registration, block, { memory, reservedBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
       call.deadlineAtMs = performance.now() + timeoutMs;
       this.deadlines.add(call);
@@ -182,20 +183,24 @@ export class ServerSession implements CallSession {
     // A bidirectional call starts its handler here, before the connection knows the listener.
     // Nothing is delivered until it does.
     stream.listener = call;
-    call.begin(end);
+    call.start(end);
     return call;
   }
 
-  #refuse(stream: Stream, code: number, message: string, more: readonly string[] = []): StreamListener {
-    stream.sendHeaders(this.head, ["grpc-status", String(code), "grpc-message", encodeStatusMessage(message), ...more], true);
+  #reject(stream: Stream, code: number, message: string, extraFields: readonly string[] = []): StreamListener {
+    stream.sendHeaders(
+      this.head,
+      ["grpc-status", String(code), "grpc-message", encodeStatusMessage(message), ...extraFields],
+      true,
+    );
     return IGNORING_LISTENER;
   }
 
-  #onOtherRequest(
+  #onHttpRequest(
     stream: Stream,
     block: HeaderBlock,
     end: boolean,
-    { memory, limited }: { readonly memory: ByteBudget; readonly limited: Limited | undefined },
+    { memory, limited }: { readonly memory: ByteBudget; readonly limited: Unauthenticated | undefined },
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
     const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
@@ -204,8 +209,8 @@ export class ServerSession implements CallSession {
       stream.sendHeaders(createHeaderTemplate(block.oversized ? TOO_LARGE_HEAD : NOT_GRPC_HEAD), undefined, true);
       return IGNORING_LISTENER;
     }
-    const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.reserve(heldBytes)) {
+    const reservedBytes = GRPC_CALL_OVERHEAD_BYTES + block.listBytes;
+    if (!memory.reserve(reservedBytes)) {
       stream.sendHeaders(createHeaderTemplate(BUSY_HEAD), undefined, true);
       return IGNORING_LISTENER;
     }
@@ -216,7 +221,7 @@ export class ServerSession implements CallSession {
         bodyBytesMax,
         memory,
         ticket: limited?.ticket,
-        heldBytes,
+        reservedBytes,
         onFailure: (error, path) => this.onHandlerFailure(error, path),
       },
       onHttpRequest,
@@ -229,7 +234,7 @@ export class ServerSession implements CallSession {
 }
 
 /** An unauthenticated request after its verdict. */
-interface Limited {
+interface Unauthenticated {
   readonly ticket: Ticket;
   readonly isRejected: boolean;
 }

@@ -4,7 +4,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
 import { createServer as createTlsServer } from "node:tls";
-import { WAITING_MESSAGE_BYTES } from "./message-framing.ts";
+import { QUEUED_MESSAGE_OVERHEAD_BYTES } from "./message-framing.ts";
 import { RpcServer } from "./server.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { Http2ErrorCode, FrameType, Http2Setting } from "../http2/protocol.ts";
@@ -37,7 +37,7 @@ test("request trailers end the request", async (context) => {
   peer.destroy();
 });
 
-for (const [name, parts] of [
+for (const [name, frames] of [
   ["has no message", [frame(data, END_STREAM, 1)]],
   ["ends within a message", [frame(data, END_STREAM, 1, [0, 0, 0, 0, 9, 1])]],
   ["has two messages", [frame(data, END_STREAM, 1, Buffer.concat([grpcMessage(EMPTY), grpcMessage(EMPTY)]))]],
@@ -45,7 +45,7 @@ for (const [name, parts] of [
   test(`a unary request that ${name} fails with INTERNAL`, async (context) => {
     const { port, server } = await startServer(context);
     const peer = await RawPeer.connect(port);
-    peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")), ...parts);
+    peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")), ...frames);
     assert.equal((await peer.headers(1))?.get("grpc-status"), "13");
     assert.deepEqual([server.runningCalls, server.memoryBytes], [0, 0]);
     peer.destroy();
@@ -110,10 +110,10 @@ test("unread messages count toward connectionMemoryBytesMax and are released whe
   assert.ok(openBytes > 1024 && openBytes < 1680, String(openBytes));
   for (let i = 0; i < 5; i++) peer.send(frame(data, 0, 1, grpcMessage(Buffer.alloc(10_000))));
   assert.equal(await peer.sync(), true);
-  assert.equal(server.memoryBytes, openBytes + 5 * (10_000 + WAITING_MESSAGE_BYTES));
+  assert.equal(server.memoryBytes, openBytes + 5 * (10_000 + QUEUED_MESSAGE_OVERHEAD_BYTES));
   peer.send(frame(headers, END_HEADERS, 3, peer.request("/test.Raw/Echo")));
   assert.equal((await peer.headers(3))?.get("grpc-status"), "8");
-  assert.equal(server.memoryBytes, openBytes + 5 * (10_000 + WAITING_MESSAGE_BYTES));
+  assert.equal(server.memoryBytes, openBytes + 5 * (10_000 + QUEUED_MESSAGE_OVERHEAD_BYTES));
   peer.send(frame(data, 0, 1, grpcMessage(Buffer.alloc(10_000))));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
   assert.deepEqual([server.memoryBytes, server.runningCalls], [0, 0]);
@@ -196,11 +196,11 @@ test("a server can drain a connection even if the peer never acknowledges a ping
 
 test("a connection accepted elsewhere is served", async (context) => {
   const server = new RpcServer().add(Echo, (request) => request);
-  const front = createServer((socket) => server.accept(socket));
-  await new Promise<void>((resolve) => front.listen(0, "127.0.0.1", resolve));
-  context.after(() => front.close());
+  const listener = createServer((socket) => server.accept(socket));
+  await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
+  context.after(() => listener.close());
   context.after(() => server.close());
-  const client = startClient(context, (front.address() as AddressInfo).port);
+  const client = startClient(context, (listener.address() as AddressInfo).port);
   assert.equal((await client.unary(Echo, Buffer.alloc(4))).length, 4);
 });
 
@@ -208,8 +208,8 @@ test("a TLS server without HTTP/2 is rejected, and an interrupted handshake has 
   const http1 = createTlsServer({ cert: CERTIFICATE, key: KEY, ALPNProtocols: ["http/1.1"] });
   await new Promise<void>((resolve) => http1.listen(0, "127.0.0.1", resolve));
   context.after(() => http1.close());
-  const other = startClient(context, (http1.address() as AddressInfo).port, { tls: { ca: CERTIFICATE } });
-  await assert.rejects(other.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
+  const http1Client = startClient(context, (http1.address() as AddressInfo).port, { tls: { ca: CERTIFICATE } });
+  await assert.rejects(http1Client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
   const { port } = await startServer(context, { tls: { cert: CERTIFICATE, key: KEY } });
   const peer = await RawPeer.connect(port, false);
   peer.send(Buffer.from("this is no TLS"));
@@ -237,20 +237,23 @@ test("an incomplete plain request ends with 408, and one with trailers is served
   const slow = session.request({ ":method": "POST", ":path": "/" });
   slow.on("error", () => {});
   slow.write("beginning");
-  assert.equal(await new Promise((resolve) => slow.on("response", (found) => resolve(found[":status"]))), 408);
-  const trailing = session.request({ ":method": "POST", ":path": "/", "x-b": "c" }, { waitForTrailers: true });
-  trailing.on("wantTrailers", () => trailing.sendTrailers({ "x-trailer": "1" }));
-  trailing.end("body");
+  assert.equal(
+    await new Promise((resolve) => slow.on("response", (responseHeaders) => resolve(responseHeaders[":status"]))),
+    408,
+  );
+  const withTrailers = session.request({ ":method": "POST", ":path": "/", "x-b": "c" }, { waitForTrailers: true });
+  withTrailers.on("wantTrailers", () => withTrailers.sendTrailers({ "x-trailer": "1" }));
+  withTrailers.end("body");
   let text = "";
-  for await (const chunk of trailing) text += String(chunk);
+  for await (const chunk of withTrailers) text += String(chunk);
   assert.equal(text, "part");
   assert.deepEqual(seen, ["4 c"]);
   // A request canceled before it is complete is never delivered.
-  const given = session.request({ ":method": "POST", ":path": "/" });
-  given.on("error", () => {});
-  given.write("beginning");
-  given.close(8);
-  await new Promise((resolve) => given.on("close", resolve));
+  const canceled = session.request({ ":method": "POST", ":path": "/" });
+  canceled.on("error", () => {});
+  canceled.write("beginning");
+  canceled.close(8);
+  await new Promise((resolve) => canceled.on("close", resolve));
   assert.equal(seen.length, 1);
 });
 

@@ -18,10 +18,11 @@ const EMPTY = new Uint8Array(0);
 const LARGE = new Uint8Array(16_000);
 
 /** Repeatedly sends bytes until the connection closes, at most `times` times. Returns the GOAWAY code. */
-async function flood(peer: RawPeer, times: number, part: (i: number) => Uint8Array): Promise<number | "closed"> {
+async function flood(peer: RawPeer, times: number, createChunk: (i: number) => Uint8Array): Promise<number | "closed"> {
   for (let i = 0; i < times && !peer.isClosed; i++) {
-    const more = peer.socket.write(part(i));
-    if (!more) await new Promise<void>((resolve) => (peer.socket.once("drain", resolve), peer.socket.once("close", resolve)));
+    const canWriteMore = peer.socket.write(createChunk(i));
+    if (!canWriteMore)
+      await new Promise<void>((resolve) => (peer.socket.once("drain", resolve), peer.socket.once("close", resolve)));
   }
   return peer.goawayCode();
 }
@@ -35,34 +36,34 @@ const FLOODS: readonly (readonly [string, (peer: RawPeer, i: number) => Uint8Arr
   ["PRIORITY", () => frame(priority, 0, 1, new Uint8Array(5))],
   ["frames of an unknown type", () => frame(0x99, 0, 0)],
   ["WINDOW_UPDATEs", () => frame(windowUpdate, 0, 0, number32(1))],
-  ["empty DATA", (peer, i) => (i === 0 ? open(peer, "Count") : frame(data, 0, 1))],
+  ["empty DATA", (peer, i) => (i === 0 ? openStream(peer, "Count") : frame(data, 0, 1))],
   [
     "DATA that is all padding",
-    (peer, i) => (i === 0 ? open(peer, "Count") : frame(data, 8, 1, Buffer.alloc(256, 255).fill(255, 0, 1))),
+    (peer, i) => (i === 0 ? openStream(peer, "Count") : frame(data, 8, 1, Buffer.alloc(256, 255).fill(255, 0, 1))),
   ],
   [
     "DATA for a stream that was reset",
     (peer, i) =>
       // The first frame is free because the stream's window allowed it before the reset.
       i === 0
-        ? Buffer.concat([open(peer, "Count"), frame(headers, END_HEADERS, 1, peer.block("a", "b"))])
+        ? Buffer.concat([openStream(peer, "Count"), frame(headers, END_HEADERS, 1, peer.block("a", "b"))])
         : frame(data, 0, 1, LARGE),
   ],
   [
     "RST_STREAM for a closed stream",
-    (peer, i) => (i === 0 ? Buffer.concat([open(peer, "Nothing")]) : frame(rstStream, 0, 1, number32(8))),
+    (peer, i) => (i === 0 ? Buffer.concat([openStream(peer, "Nothing")]) : frame(rstStream, 0, 1, number32(8))),
   ],
 ];
 
-function open(peer: RawPeer, method: string, id = 1): Buffer {
+function openStream(peer: RawPeer, method: string, id = 1): Buffer {
   return frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`));
 }
 
-for (const [name, part] of FLOODS) {
+for (const [name, createChunk] of FLOODS) {
   test(`a flood of ${name} ends with ENHANCE_YOUR_CALM after controlFramesBurst`, async (context) => {
     const { port, server } = await startServer(context, { limits: { controlFramesBurst: 100, controlFramesPerSecond: 0 } });
     const peer = await RawPeer.connect(port);
-    assert.equal(await flood(peer, 300, (i) => part(peer, i)), Http2ErrorCode.ENHANCE_YOUR_CALM);
+    assert.equal(await flood(peer, 300, (i) => createChunk(peer, i)), Http2ErrorCode.ENHANCE_YOUR_CALM);
     await until(() => server.connections === 0 && server.runningCalls === 0);
   });
 }
@@ -72,8 +73,8 @@ test("useful work earns control frame budget, so a peer can acknowledge every me
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(Buffer.alloc(100));
   for (let id = 1; id < 400; id += 2) {
-    peer.send(open(peer, "Echo", id), frame(data, END_STREAM, id, message));
-    assert.ok((await peer.next((found) => found.type === data)) !== undefined);
+    peer.send(openStream(peer, "Echo", id), frame(data, END_STREAM, id, message));
+    assert.ok((await peer.next((candidate) => candidate.type === data)) !== undefined);
     peer.send(frame(windowUpdate, 0, 0, number32(105)), frame(ping, 0, 0, new Uint8Array(8)));
   }
   peer.destroy();
@@ -92,7 +93,7 @@ test("rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and running han
   const code = await flood(peer, 1000, (i) => {
     const id = i * 2 + 1;
     return Buffer.concat([
-      open(peer, "Stubborn", id),
+      openStream(peer, "Stubborn", id),
       frame(data, END_STREAM, id, grpcMessage(EMPTY)),
       frame(rstStream, 0, id, number32(8)),
     ]);
@@ -148,7 +149,7 @@ test("headers above headerListBytesMax fail their call, and the connection stays
   peer.destroy();
 });
 
-const SILENCES: readonly (readonly [
+const STALLED_PEERS: readonly (readonly [
   string,
   number | "closed",
   RpcServerOptions["limits"],
@@ -181,7 +182,7 @@ const SILENCES: readonly (readonly [
     "sends half a frame (frameTimeoutMs)",
     Http2ErrorCode.ENHANCE_YOUR_CALM,
     { frameTimeoutMs: 60 },
-    (peer) => [open(peer, "Count"), frame(data, 0, 1, Buffer.alloc(50)).subarray(0, 20)],
+    (peer) => [openStream(peer, "Count"), frame(data, 0, 1, Buffer.alloc(50)).subarray(0, 20)],
     true,
   ],
   [
@@ -207,11 +208,11 @@ const SILENCES: readonly (readonly [
   ],
 ];
 
-for (const [name, code, limits, parts, greet] of SILENCES) {
+for (const [name, code, limits, chunks, sendsPreface] of STALLED_PEERS) {
   test(`a peer that ${name} ends with ${typeof code === "number" ? errorCodeName(code) : "a closed connection"}`, async (context) => {
     const { port, server } = await startServer(context, { limits: limits! });
-    const peer = await RawPeer.connect(port, greet);
-    for (const part of parts(peer)) peer.send(part);
+    const peer = await RawPeer.connect(port, sendsPreface);
+    for (const chunk of chunks(peer)) peer.send(chunk);
     assert.equal(await peer.goawayCode(), code);
     peer.destroy();
     await until(() => server.connections === 0 && server.runningCalls === 0);
@@ -221,7 +222,7 @@ for (const [name, code, limits, parts, greet] of SILENCES) {
 test("a half-open connection is detected even if it has open calls", async (context) => {
   const { port, server, seen } = await startServer(context, { limits: { keepaliveTimeMs: 50, keepaliveTimeoutMs: 50 } });
   const peer = await RawPeer.connect(port);
-  peer.send(open(peer, "Hang"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
+  peer.send(openStream(peer, "Hang"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
   await until(() => server.runningCalls === 1);
   await until(() => seen.cancelled === 1 && server.connections === 0);
   peer.destroy();
@@ -231,8 +232,8 @@ test("a peer that acknowledges pings stays connected even if it sends nothing el
   const { port, server } = await startServer(context, { limits: { keepaliveTimeMs: 30, keepaliveTimeoutMs: 5000 } });
   const peer = await RawPeer.connect(port);
   for (let i = 0; i < 4; i++) {
-    const found = await peer.next((candidate) => candidate.type === ping);
-    peer.send(frame(ping, 1, 0, found!.payload));
+    const pingFrame = await peer.next((candidate) => candidate.type === ping);
+    peer.send(frame(ping, 1, 0, pingFrame!.payload));
   }
   assert.equal(server.connections, 1);
   peer.destroy();
@@ -241,21 +242,21 @@ test("a peer that acknowledges pings stays connected even if it sends nothing el
 test("a trickling request fails after requestTimeoutMs, whatever else its connection does", async (context) => {
   const { port, server } = await startServer(context, { requestTimeoutMs: 80 });
   const peer = await RawPeer.connect(port);
-  peer.send(open(peer, "Echo"), frame(data, 0, 1, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
-  peer.send(open(peer, "Count", 3), frame(data, 0, 3, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
+  peer.send(openStream(peer, "Echo"), frame(data, 0, 1, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
+  peer.send(openStream(peer, "Count", 3), frame(data, 0, 3, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
   // A request stream may pause between messages.
-  peer.send(open(peer, "Count", 5), frame(data, 0, 5, grpcMessage(new Uint8Array(10))));
-  let isOver = false;
+  peer.send(openStream(peer, "Count", 5), frame(data, 0, 5, grpcMessage(new Uint8Array(10))));
+  let isDone = false;
   const trickle = (): void => {
-    if (isOver) return;
+    if (isDone) return;
     peer.socket.write(Buffer.concat([frame(data, 0, 1, [1]), frame(data, 0, 3, [1])]));
     setTimeout(trickle, 10);
   };
   trickle();
   // No response headers were sent for either call, so each gets only a status.
-  const one = await peer.headers(1);
-  isOver = true;
-  assert.equal(one?.get("grpc-status"), "4");
+  const firstStatus = await peer.headers(1);
+  isDone = true;
+  assert.equal(firstStatus?.get("grpc-status"), "4");
   await until(() => server.runningCalls === 1);
   peer.destroy();
 });
@@ -275,7 +276,7 @@ test("a slow reader stalls only its own streams and is then disconnected (writeT
     frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0x7fff_ffff)),
     frame(windowUpdate, 0, 0, number32(0x7fff_0000)),
   );
-  peer.send(open(peer, "Endless"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
+  peer.send(openStream(peer, "Endless"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
   await until(() => sentBytes > 0);
   const client = startClient(context, port);
   assert.equal((await client.unary(Echo, Buffer.from("hi"))).length, 2);
@@ -290,7 +291,7 @@ test("a peer that grants no window loses its stream after windowTimeoutMs, but n
   const { port } = await startServer(context, { limits: { windowTimeoutMs: 80 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
-  peer.send(open(peer, "Echo"), frame(data, END_STREAM, 1, grpcMessage(Buffer.alloc(100))));
+  peer.send(openStream(peer, "Echo"), frame(data, END_STREAM, 1, grpcMessage(Buffer.alloc(100))));
   assert.equal(await peer.resetCode(1), Http2ErrorCode.CANCEL);
   assert.equal(await peer.sync(), true);
   peer.destroy();
@@ -300,7 +301,7 @@ test("a peer cannot earn budget from the frames that its one-byte windows cause"
   const { port } = await startServer(context, { limits: { controlFramesBurst: 100, controlFramesPerSecond: 0 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
-  peer.send(open(peer, "Echo"), frame(data, END_STREAM, 1, grpcMessage(Buffer.alloc(3000))));
+  peer.send(openStream(peer, "Echo"), frame(data, END_STREAM, 1, grpcMessage(Buffer.alloc(3000))));
   assert.equal(await flood(peer, 1000, () => frame(windowUpdate, 0, 1, number32(1))), Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
@@ -325,27 +326,27 @@ test("the server stops reading from a peer that triggers many responses without 
 test("calls beyond callsMax fail with RESOURCE_EXHAUSTED", async (context) => {
   const { port, server } = await startServer(context, { callsMax: 2 });
   const peer = await RawPeer.connect(port);
-  for (const id of [1, 3]) peer.send(open(peer, "Hang", id), frame(data, END_STREAM, id, grpcMessage(EMPTY)));
+  for (const id of [1, 3]) peer.send(openStream(peer, "Hang", id), frame(data, END_STREAM, id, grpcMessage(EMPTY)));
   await until(() => server.runningCalls === 2);
-  peer.send(open(peer, "Hang", 5), frame(data, END_STREAM, 5, grpcMessage(EMPTY)));
+  peer.send(openStream(peer, "Hang", 5), frame(data, END_STREAM, 5, grpcMessage(EMPTY)));
   assert.equal((await peer.headers(5))?.get("grpc-status"), "8");
   peer.destroy();
 });
 
 test("a peer that vanishes at any point leaks no memory", async (context) => {
   const { port, server } = await startServer(context);
-  const whole = (peer: RawPeer): Buffer =>
+  const traffic = (peer: RawPeer): Buffer =>
     Buffer.concat([
-      open(peer, "Count"),
+      openStream(peer, "Count"),
       frame(data, 0, 1, grpcMessage(Buffer.alloc(100))),
-      open(peer, "Hang", 3),
+      openStream(peer, "Hang", 3),
       frame(data, END_STREAM, 3, grpcMessage(EMPTY)),
     ]);
   const peers: RawPeer[] = [];
-  const length = whole(await RawPeer.connect(port)).length;
+  const length = traffic(await RawPeer.connect(port)).length;
   for (let cut = 1; cut < length; cut += 7) {
     const peer = await RawPeer.connect(port);
-    peer.send(whole(peer).subarray(0, cut));
+    peer.send(traffic(peer).subarray(0, cut));
     peers.push(peer);
   }
   for (const peer of peers) peer.socket.resetAndDestroy();
@@ -361,7 +362,7 @@ test("a call counts as a reset if the client violates the gRPC protocol while it
   });
   const peer = await RawPeer.connect(port);
   const code = await flood(peer, 1000, (i) =>
-    Buffer.concat([open(peer, "StubbornStream", i * 2 + 1), frame(data, END_STREAM, i * 2 + 1, [9, 0, 0, 0, 0])]),
+    Buffer.concat([openStream(peer, "StubbornStream", i * 2 + 1), frame(data, END_STREAM, i * 2 + 1, [9, 0, 0, 0, 0])]),
   );
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
   assert.ok(runningMax <= 51, String(runningMax));

@@ -7,10 +7,10 @@ import { InvariantError } from "../../core/assert.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { Http2Connection } from "../http2/connection.ts";
-import { FrameRules } from "../http2/frame-rules.ts";
+import { FrameHandler } from "../http2/frame-rules.ts";
 import { HTTP2_LIMITS } from "../http2/limits.ts";
 import type { Stream } from "../http2/stream.ts";
-import { Turn } from "../http2/turn-end-writes.ts";
+import { WriteBatcher } from "../http2/turn-end-writes.ts";
 import { Echo, Hang, startClient, startServer } from "../test/server.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { Registration } from "./handler.ts";
@@ -23,7 +23,7 @@ const REQUEST = Uint8Array.of(1);
 /** The internals of a server with one pending call, which a test may corrupt. */
 interface Exposed {
   readonly owner: SessionOwner;
-  readonly turn: Turn;
+  readonly turn: WriteBatcher;
   readonly stream: Stream;
   readonly call: ServerCall;
   /** Makes the handler return. */
@@ -34,12 +34,12 @@ interface Exposed {
 async function startExposedServer(context: TestContext): Promise<{ port: number; failures: unknown[]; pending: Exposed[] }> {
   const failures: unknown[] = [];
   const pending: Exposed[] = [];
-  const turn = new Turn(1 << 20);
+  const batcher = new WriteBatcher(1 << 20);
   let stream: Stream;
   const hang: Registration["handler"] = (_request, call) =>
     new Promise((resolve) => {
       assert.ok(call instanceof ServerCall);
-      pending.push({ owner, turn, stream, call, respond: () => resolve(REQUEST) });
+      pending.push({ owner, turn: batcher, stream, call, respond: () => resolve(REQUEST) });
     });
   const owner: SessionOwner = {
     registrations: new Map<string, Registration>([
@@ -65,8 +65,8 @@ async function startExposedServer(context: TestContext): Promise<{ port: number;
         socket,
         isServer: true,
         limits: HTTP2_LIMITS,
-        turn,
-        createFrameSink: (created) => new FrameRules(created),
+        batcher,
+        createFrameSink: (created) => new FrameHandler(created),
         events: {
           onRequest: (opened, block, end) => session.onRequest((stream = opened), block, end),
           onReady() {},
@@ -101,10 +101,10 @@ const BUGS: Readonly<Record<string, (exposed: Exposed) => void>> = {
   "in flow control": ({ stream }) => stream.consumed(1_000),
   "in a stream's state": ({ stream }) => {
     stream.localEnded = true;
-    stream.filledToEnd();
+    stream.commitEnd();
   },
   "while flushing": ({ stream, turn, call }) => {
-    call.sendHead();
+    call.sendHeaders();
     stream.write(new Uint8Array(10));
     drain(turn.sendMemory);
   },

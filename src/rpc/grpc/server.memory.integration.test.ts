@@ -17,31 +17,31 @@ const END_STREAM = 1;
 const END_HEADERS = 4;
 const EMPTY = new Uint8Array(0);
 
-function open(peer: RawPeer, method: string, id = 1): Buffer {
+function openStream(peer: RawPeer, method: string, id = 1): Buffer {
   return frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`));
 }
 
 test("a handler that ignores backpressure has its call fail at sendQueueBytesMax", async (context) => {
   const { port, server } = await startServer(context, { limits: { sendQueueBytesMax: 1_000_000 } });
-  let refusedAt = 0;
+  let sentCount = 0;
   server.add({ ...Echo, path: "/test.Raw/Careless", kind: "serverStream" }, async (_request, call) => {
     while (!call.isCancelled) {
       call.send(new Uint8Array(10_000));
-      refusedAt++;
+      sentCount++;
     }
   });
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
-  peer.send(open(peer, "Careless"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
+  peer.send(openStream(peer, "Careless"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
   assert.equal(await peer.resetCode(1), Http2ErrorCode.ENHANCE_YOUR_CALM);
-  assert.ok(refusedAt > 90 && refusedAt < 120, String(refusedAt));
+  assert.ok(sentCount > 90 && sentCount < 120, String(sentCount));
   peer.destroy();
 });
 
 test("a message above messageBytesMax fails its call as soon as its length is read", async (context) => {
   const { port } = await startServer(context, { messageBytesMax: 1000 });
   const peer = await RawPeer.connect(port);
-  peer.send(open(peer, "Echo"), frame(data, 0, 1, Buffer.from([0, 0, 0, 3, 0xe9])));
+  peer.send(openStream(peer, "Echo"), frame(data, 0, 1, Buffer.from([0, 0, 0, 3, 0xe9])));
   const block = await peer.headers(1);
   assert.equal(block?.get("grpc-status"), "8");
   assert.equal(block.get("grpc-message"), "grpc: received message larger than max (1001 vs. 1000)");
@@ -51,11 +51,11 @@ test("a message above messageBytesMax fails its call as soon as its length is re
 test("memory is allocated for received bytes rather than the declared length, and is limited (connectionMemoryBytesMax)", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 70_000 });
   const peer = await RawPeer.connect(port);
-  const claim = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
-  for (let id = 1; id <= 19; id += 2) peer.send(open(peer, "Count", id));
+  const partialMessage = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
+  for (let id = 1; id <= 19; id += 2) peer.send(openStream(peer, "Count", id));
   assert.equal(await peer.sync(), true);
   const openBytes = server.memoryBytes;
-  for (let id = 1; id <= 19; id += 2) peer.send(frame(data, 0, id, claim));
+  for (let id = 1; id <= 19; id += 2) peer.send(frame(data, 0, id, partialMessage));
   assert.equal(await peer.sync(), true);
   assert.equal(server.memoryBytes, openBytes + 10 * 4096);
   // Three streams' buffers can grow, but not the fourth's.
@@ -68,10 +68,10 @@ test("memory is allocated for received bytes rather than the declared length, an
 
 test("incomplete messages are limited across all connections (memoryBytesMax)", async (context) => {
   const { port, server } = await startServer(context, { memoryBytesMax: 12_000 });
-  const claim = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
+  const partialMessage = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
   const peers = await Promise.all([1, 2, 3].map(() => RawPeer.connect(port)));
   for (const peer of peers) {
-    peer.send(open(peer, "Count"), frame(data, 0, 1, claim));
+    peer.send(openStream(peer, "Count"), frame(data, 0, 1, partialMessage));
     if (peer !== peers[2]) assert.equal(await peer.sync(), true);
   }
   assert.equal((await peers[2]!.headers(1))?.get("grpc-status"), "8");
@@ -86,7 +86,8 @@ test("a gzip bomb fails its call at the message limit", async (context) => {
   assert.ok(bomb.length < 100_000);
   const message = grpcMessage(bomb, 1);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo", "grpc-encoding", "gzip")));
-  for (let at = 0; at < message.length; at += 10_000) peer.send(frame(data, 0, 1, message.subarray(at, at + 10_000)));
+  for (let offset = 0; offset < message.length; offset += 10_000)
+    peer.send(frame(data, 0, 1, message.subarray(offset, offset + 10_000)));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
   peer.destroy();
 });
@@ -108,7 +109,7 @@ test("the headers of open calls count toward connectionMemoryBytesMax", async (c
 test("empty messages count while they are queued", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 50_000 });
   const peer = await RawPeer.connect(port);
-  peer.send(open(peer, "Ignore"), frame(data, 0, 1, Buffer.alloc(5000)));
+  peer.send(openStream(peer, "Ignore"), frame(data, 0, 1, Buffer.alloc(5000)));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
   assert.deepEqual([server.memoryBytes, server.runningCalls], [0, 0]);
   peer.destroy();

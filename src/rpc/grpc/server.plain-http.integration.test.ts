@@ -25,7 +25,7 @@ async function readAll(socket: Socket): Promise<string> {
   return text;
 }
 
-function socketOf(context: TestContext, port: number): Socket {
+function openSocket(context: TestContext, port: number): Socket {
   const socket = connect({ port, host: "127.0.0.1", noDelay: true });
   context.after(() => socket.destroy());
   return socket;
@@ -42,13 +42,13 @@ test("an HTTP/1.1 request reaches its server intact, even if it arrives byte by 
     });
   });
   const { port, server } = await startServer(context, { http1 });
-  const whole =
+  const requests =
     "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhelloGET /b HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-  for (const step of [1, 3, whole.length]) {
-    const socket = socketOf(context, port);
+  for (const step of [1, 3, requests.length]) {
+    const socket = openSocket(context, port);
     const reading = readAll(socket);
-    for (let at = 0; at < whole.length; at += step) {
-      socket.write(whole.slice(at, at + step));
+    for (let offset = 0; offset < requests.length; offset += step) {
+      socket.write(requests.slice(offset, offset + step));
       await new Promise((resolve) => setImmediate(resolve));
     }
     assert.equal((await reading).match(/HTTP\/1\.1 200/g)?.length, 2);
@@ -58,7 +58,7 @@ test("an HTTP/1.1 request reaches its server intact, even if it arrives byte by 
     [1, 2, 3].flatMap(() => ["POST /a hello", "GET /b "]),
   );
   for (const start of [0, 5, 15, 20, 23]) {
-    const socket = socketOf(context, port);
+    const socket = openSocket(context, port);
     const reading = readAll(socket);
     // The bytes start like the preface and then diverge. node:http does not recognize this method
     // and closes the connection.
@@ -83,7 +83,7 @@ test("a TLS client without ALPN is routed by its first bytes, and one that negot
   const http1 = createHttp1Server((_request, response) => response.end("one"));
   const tls = { cert: CERTIFICATE, key: KEY };
   const { port } = await startServer(context, { tls, http1 });
-  const { port: onlyHttp2 } = await startServer(context, { tls });
+  const { port: http2OnlyPort } = await startServer(context, { tls });
   const get = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
   for (const [options, expected] of [
     [{}, /200 OK/],
@@ -97,9 +97,9 @@ test("a TLS client without ALPN is routed by its first bytes, and one that negot
     assert.match(await readAll(socket), expected);
   }
   // Without an HTTP/1.1 server, the connection is rejected in the handshake or closed.
-  const refused = connectTls({ port: onlyHttp2, host: "127.0.0.1", ca: CERTIFICATE, ALPNProtocols: ["http/1.1"] });
-  assert.equal(await readAll(refused), "");
-  const closed = connectTls({ port: onlyHttp2, host: "127.0.0.1", ca: CERTIFICATE });
+  const rejected = connectTls({ port: http2OnlyPort, host: "127.0.0.1", ca: CERTIFICATE, ALPNProtocols: ["http/1.1"] });
+  assert.equal(await readAll(rejected), "");
+  const closed = connectTls({ port: http2OnlyPort, host: "127.0.0.1", ca: CERTIFICATE });
   closed.write(get);
   assert.equal(await readAll(closed), "");
 });

@@ -7,27 +7,27 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { Server as HttpServer } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { Http2Connection, LINGER_MS } from "../http2/connection.ts";
+import { Http2Connection, HTTP2_LINGER_MS } from "../http2/connection.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
-import { ConnectionClock } from "../http2/connection-clock.ts";
+import { ConnectionTimeouts } from "../http2/connection-clock.ts";
 import {
   resolveHttp2Limits,
   sweepIntervalMs,
-  wholeNumber,
+  resolveIntegerOption,
   type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
 } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { Turn } from "../http2/turn-end-writes.ts";
-import { FrameRules } from "../http2/frame-rules.ts";
+import { WriteBatcher } from "../http2/turn-end-writes.ts";
+import { FrameHandler } from "../http2/frame-rules.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
-import { callPeerOf } from "./peer.ts";
+import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
@@ -93,15 +93,15 @@ export class RpcServer {
   readonly #options: RpcServerOptions;
   readonly #registrations = new Map<string, Registration>();
   readonly #owner: SessionOwner;
-  readonly #turn: Turn;
-  readonly #connections = new Map<Http2Connection, { readonly clock: ConnectionClock; readonly session: ServerSession }>();
+  readonly #batcher: WriteBatcher;
+  readonly #connections = new Map<Http2Connection, { readonly timeouts: ConnectionTimeouts; readonly session: ServerSession }>();
   /** Sockets whose protocol is not known yet, with their accept times. */
-  readonly #undecided = new Map<Socket, number>();
+  readonly #sniffing = new Map<Socket, number>();
   readonly #http1Sockets = new Set<Socket>();
   /** Sockets of gracefully closed connections whose clients have not read everything yet. */
   readonly #lingering = new Set<Socket>();
   readonly #connectionsBySocket = new WeakMap<Socket, Http2Connection>();
-  #sweep: NodeJS.Timeout | undefined;
+  #sweepTimer: NodeJS.Timeout | undefined;
   #isClosing = false;
   readonly #onEmpty: (() => void)[] = [];
 
@@ -109,27 +109,33 @@ export class RpcServer {
   constructor(options: RpcServerOptions = {}) {
     this.#options = options;
     this.#limits = resolveHttp2Limits(options.limits);
-    this.#turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT));
+    this.#batcher = new WriteBatcher(
+      resolveIntegerOption("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT),
+    );
     const { onHandlerFailure } = options;
     this.#owner = {
       registrations: this.#registrations,
       deadlines: new Deadlines({ keepsAlive: false }),
-      messageBytesMax: wholeNumber(
+      messageBytesMax: resolveIntegerOption(
         "messageBytesMax",
         options.messageBytesMax,
         GRPC_MESSAGE_BYTES_DEFAULT,
         0,
         GRPC_PREFIX_LENGTH_MAX,
       ),
-      bodyBytesMax: wholeNumber("bodyBytesMax", options.bodyBytesMax, options.messageBytesMax ?? GRPC_MESSAGE_BYTES_DEFAULT),
-      connectionMemoryBytesMax: wholeNumber(
+      bodyBytesMax: resolveIntegerOption(
+        "bodyBytesMax",
+        options.bodyBytesMax,
+        options.messageBytesMax ?? GRPC_MESSAGE_BYTES_DEFAULT,
+      ),
+      connectionMemoryBytesMax: resolveIntegerOption(
         "connectionMemoryBytesMax",
         options.connectionMemoryBytesMax,
         GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
       ),
-      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
-      callsMax: wholeNumber("callsMax", options.callsMax, GRPC_SERVER_CALLS_DEFAULT),
-      requestTimeoutMs: wholeNumber("requestTimeoutMs", options.requestTimeoutMs, GRPC_REQUEST_TIMEOUT_MS_DEFAULT),
+      memory: new ByteBudget(resolveIntegerOption("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      callsMax: resolveIntegerOption("callsMax", options.callsMax, GRPC_SERVER_CALLS_DEFAULT),
+      requestTimeoutMs: resolveIntegerOption("requestTimeoutMs", options.requestTimeoutMs, GRPC_REQUEST_TIMEOUT_MS_DEFAULT),
       onHttpRequest: options.onHttpRequest,
       admission: options.admission,
       running: 0,
@@ -179,33 +185,33 @@ export class RpcServer {
       return;
     }
     // Capture the peer now, while its address is known and its certificate is the verified one.
-    callPeerOf(socket);
-    if (this.#sweep === undefined) {
-      this.#sweep = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
-      this.#sweep.unref();
+    getCallPeer(socket);
+    if (this.#sweepTimer === undefined) {
+      this.#sweepTimer = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
+      this.#sweepTimer.unref();
     }
     if (socket instanceof TLSSocket && socket.alpnProtocol === "http/1.1") {
-      this.#toHttp1(socket, undefined);
+      this.#serveHttp1(socket, undefined);
       return;
     }
-    this.#undecided.set(socket, performance.now());
+    this.#sniffing.set(socket, performance.now());
     const onClose = (): void => {
-      this.#undecided.delete(socket);
+      this.#sniffing.delete(socket);
     };
     socket.once("close", onClose);
-    const decide = (): void => {
-      this.#undecided.delete(socket);
+    const stopSniffing = (): void => {
+      this.#sniffing.delete(socket);
       socket.removeListener("close", onClose);
     };
     sniffProtocol(
       socket,
       (rest) => {
-        decide();
-        this.#toHttp2(socket, rest);
+        stopSniffing();
+        this.#serveHttp2(socket, rest);
       },
-      (read) => {
-        decide();
-        this.#toHttp1(socket, read);
+      (received) => {
+        stopSniffing();
+        this.#serveHttp1(socket, received);
       },
     );
   }
@@ -225,7 +231,7 @@ export class RpcServer {
    */
   async close(options: { readonly graceMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
-    for (const socket of this.#undecided.keys()) socket.destroy();
+    for (const socket of this.#sniffing.keys()) socket.destroy();
     const graceMs = Math.min(options.graceMs ?? 0, TIMER_MS_MAX);
     if (graceMs > 0 && !this.#isEmpty) {
       const idle = [...this.#connections.keys()]
@@ -235,39 +241,39 @@ export class RpcServer {
       // Idle clients have nothing pending, so do not spend the whole grace period on those that do
       // not react.
       const timer = setTimeout(() => {
-        for (const { connection, lastStreamId } of idle) if (connection.lastStreamId === lastStreamId) endIdle(connection);
-      }, LINGER_MS);
-      await this.#emptyWithin(graceMs);
+        for (const { connection, lastStreamId } of idle) if (connection.lastStreamId === lastStreamId) closeIdle(connection);
+      }, HTTP2_LINGER_MS);
+      await this.#waitUntilEmpty(graceMs);
       clearTimeout(timer);
     }
     for (const socket of this.#lingering) socket.destroy();
     for (const connection of [...this.#connections.keys()]) connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
     for (const socket of this.#http1Sockets) socket.destroy();
     this.#owner.deadlines.clear();
-    clearInterval(this.#sweep);
+    clearInterval(this.#sweepTimer);
   }
 
   get #isEmpty(): boolean {
     return this.#connections.size === 0 && this.#lingering.size === 0;
   }
 
-  #emptyWithin(graceMs: number): Promise<void> {
+  #waitUntilEmpty(graceMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, graceMs);
       this.#onEmpty.push(() => {
         clearTimeout(timer);
         resolve();
       });
-      this.#tellIfEmpty();
+      this.#notifyIfEmpty();
     });
   }
 
-  #tellIfEmpty(): void {
+  #notifyIfEmpty(): void {
     if (this.#isEmpty) for (const onEmpty of this.#onEmpty.splice(0)) onEmpty();
   }
 
-  /** `read` holds the bytes already read from the socket. */
-  #toHttp1(socket: Socket, read: Buffer | undefined): void {
+  /** `received` holds the bytes already read from the socket. */
+  #serveHttp1(socket: Socket, received: Buffer | undefined): void {
     const { http1 } = this.#options;
     if (http1 === undefined) {
       socket.destroy();
@@ -277,15 +283,15 @@ export class RpcServer {
     socket.allowHalfOpen = true;
     this.#http1Sockets.add(socket);
     socket.once("close", () => this.#http1Sockets.delete(socket));
-    if (read !== undefined) {
+    if (received !== undefined) {
       socket.pause();
-      socket.unshift(read);
+      socket.unshift(received);
     }
     http1.emit("connection", socket);
-    if (read !== undefined) socket.resume();
+    if (received !== undefined) socket.resume();
   }
 
-  #toHttp2(socket: Socket, rest: Buffer): void {
+  #serveHttp2(socket: Socket, rest: Buffer): void {
     let session: ServerSession | undefined = undefined;
     const events: Http2ConnectionEvents = {
       onRequest: (stream, block, end) => session!.onRequest(stream, block, end),
@@ -299,22 +305,22 @@ export class RpcServer {
           this.#lingering.add(socket);
           socket.once("close", () => {
             this.#lingering.delete(socket);
-            this.#tellIfEmpty();
+            this.#notifyIfEmpty();
           });
         }
-        this.#tellIfEmpty();
+        this.#notifyIfEmpty();
       },
     };
     const connection = new Http2Connection({
-      createFrameSink: (created) => new FrameRules(created),
+      createFrameSink: (created) => new FrameHandler(created),
       socket,
       isServer: true,
       limits: this.#limits,
-      turn: this.#turn,
+      batcher: this.#batcher,
       events,
     });
     session = new ServerSession(connection, this.#owner);
-    this.#connections.set(connection, { clock: new ConnectionClock(connection, performance.now()), session });
+    this.#connections.set(connection, { timeouts: new ConnectionTimeouts(connection, performance.now()), session });
     this.#connectionsBySocket.set(socket, connection);
     if (rest.length > 0) connection.receive(rest);
     if (this.#isClosing) connection.drain();
@@ -322,27 +328,27 @@ export class RpcServer {
 
   #checkTimeouts(): void {
     const nowMs = performance.now();
-    for (const [socket, sinceMs] of this.#undecided) {
+    for (const [socket, sinceMs] of this.#sniffing) {
       if (nowMs - sinceMs >= this.#limits.handshakeTimeoutMs) socket.destroy();
     }
     let unsentBytes = 0;
-    for (const [connection, { clock, session }] of this.#connections) {
+    for (const [connection, { timeouts, session }] of this.#connections) {
       try {
-        clock.check(nowMs);
-        session.check(nowMs);
+        timeouts.check(nowMs);
+        session.checkTimeouts(nowMs);
       } catch (error) {
         connection.abort(error);
       }
       unsentBytes += connection.sender.output.unsentBytes;
     }
-    if (unsentBytes > this.#turn.sendMemory.bytesMax) this.#relieve(unsentBytes - this.#turn.sendMemory.bytesMax);
+    if (unsentBytes > this.#batcher.sendMemory.bytesMax) this.#shedConnections(unsentBytes - this.#batcher.sendMemory.bytesMax);
   }
 
   /**
    * Frees memory when many connections together have too much to write, although each is within
    * its limit. Connections with many waiting bytes are destroyed, the unauthenticated ones first.
    */
-  #relieve(excessBytes: number): void {
+  #shedConnections(excessBytes: number): void {
     const ordered = [...this.#connections].toSorted(([, a], [, b]) => Number(a.session.isTrusted) - Number(b.session.isTrusted));
     for (const [connection] of ordered) {
       if (excessBytes <= 0) return;
@@ -358,7 +364,7 @@ function isIdle({ streams, sender, socket }: Http2Connection): boolean {
   return streams.size === 0 && sender.queuedBytes === 0 && sender.output.unsentBytes === 0 && socket.writableLength === 0;
 }
 
-function endIdle(connection: Http2Connection): void {
+function closeIdle(connection: Http2Connection): void {
   if (connection.isClosed) connection.socket.destroy();
   else connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
 }

@@ -2,17 +2,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { HeaderBlock, HeaderField, headerNameOf } from "../hpack/header-field.ts";
+import { HeaderBlock, HeaderField, classifyHeaderName } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { isGrpcContentType, requestHeadOf } from "./request-head.ts";
-import { errorOfHead, responseHeadOf } from "./response-head.ts";
-import { decodeStatusMessage, encodeStatusMessage, errorOfReset, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
+import { isGrpcContentType, parseRequestHead } from "./request-head.ts";
+import { errorFromHead, parseResponseHead } from "./response-head.ts";
+import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout, parseTimeout } from "./timeout.ts";
 
 function block(...fields: [string, string][]): HeaderBlock {
-  const made = new HeaderBlock();
-  for (const [name, value] of fields) made.fields.push(new HeaderField(name, value, headerNameOf(name), true));
-  return made;
+  const headerBlock = new HeaderBlock();
+  for (const [name, value] of fields) headerBlock.fields.push(new HeaderField(name, value, classifyHeaderName(name), true));
+  return headerBlock;
 }
 
 test("timeouts are parsed in every unit, and invalid ones are rejected", () => {
@@ -65,25 +65,25 @@ test("a gRPC content type is recognized with or without a suffix", () => {
 });
 
 test("request headers are parsed once per header block", () => {
-  const made = block(
+  const headerBlock = block(
     [":method", "POST"],
     [":path", "/a/b"],
     ["content-type", "application/grpc"],
     ["grpc-timeout", "x"],
     ["grpc-encoding", "gzip"],
   );
-  const head = requestHeadOf(made);
+  const head = parseRequestHead(headerBlock);
   assert.deepEqual(head, { path: "/a/b", method: "POST", isGrpc: true, timeoutMs: Number.NaN, encoding: "gzip" });
-  assert.equal(requestHeadOf(made), head);
+  assert.equal(parseRequestHead(headerBlock), head);
 });
 
 test("a response's headers and trailers yield a status", () => {
   const failed = block([":status", "200"], ["grpc-status", "5"], ["grpc-message", "not%20here"], ["x-a", "1"]);
-  const error = errorOfHead(responseHeadOf(failed));
+  const error = errorFromHead(parseResponseHead(failed));
   assert.ok(RpcError.is(error));
   assert.deepEqual([error.code, error.message], [5, "not here"]);
-  const fine = block(["grpc-status", "0"]);
-  assert.equal(errorOfHead(responseHeadOf(fine)), undefined);
+  const succeeded = block(["grpc-status", "0"]);
+  assert.equal(errorFromHead(parseResponseHead(succeeded)), undefined);
   for (const [fields, code] of [
     [[[":status", "404"]], GrpcStatus.UNIMPLEMENTED],
     [[[":status", "503"]], GrpcStatus.UNAVAILABLE],
@@ -91,8 +91,8 @@ test("a response's headers and trailers yield a status", () => {
     [[["grpc-status", "zero"]], GrpcStatus.UNKNOWN],
     [[["grpc-status", "-0"]], GrpcStatus.UNKNOWN],
   ] as const) {
-    const made = block(...(fields as unknown as [string, string][]));
-    assert.equal(errorOfHead(responseHeadOf(made))?.code, code);
+    const headerBlock = block(...(fields as unknown as [string, string][]));
+    assert.equal(errorFromHead(parseResponseHead(headerBlock))?.code, code);
   }
 });
 
@@ -108,9 +108,9 @@ test("HTTP statuses and resets map to the statuses that gRPC specifies", () => {
     [504, 14],
     [500, 2],
   ] as const)
-    assert.equal(statusOfHttp(http), code);
+    assert.equal(statusFromHttp(http), code);
   const reset = (code: number, by: "us" | "peer" | "network" = "peer", unprocessed = false): [number, boolean] => {
-    const error = errorOfReset({ code, by, unprocessed, reason: "x" });
+    const error = errorFromReset({ code, by, unprocessed, reason: "x" });
     return [error.code, error.mayHaveRun];
   };
   assert.deepEqual(reset(Http2ErrorCode.REFUSED_STREAM, "peer", true), [GrpcStatus.UNAVAILABLE, false]);

@@ -2,16 +2,16 @@
 import { encodeStatusMessage, GrpcStatus, type RpcError } from "./status.ts";
 
 /** Limits on the error message before and after encoding, to stay within the peer's header size limit. */
-const MESSAGE_LENGTH_MAX = 2048;
-const ENCODED_LENGTH_MAX = 4096;
+const GRPC_STATUS_MESSAGE_LENGTH_MAX = 2048;
+const GRPC_STATUS_ENCODED_LENGTH_MAX = 4096;
 
 /** Returns alternating names and values. */
 export function statusFields(error: RpcError): string[] {
   // An error with code OK or an invalid code would confuse the client, so send UNKNOWN instead.
   const code = Number.isInteger(error.code) && error.code > 0 ? error.code : GrpcStatus.UNKNOWN;
-  let message = encodeStatusMessage(error.message.slice(0, MESSAGE_LENGTH_MAX));
+  let message = encodeStatusMessage(error.message.slice(0, GRPC_STATUS_MESSAGE_LENGTH_MAX));
   // A character encodes to at most nine bytes, so this loop runs at most three times.
-  for (let length = MESSAGE_LENGTH_MAX / 2; message.length > ENCODED_LENGTH_MAX; length /= 2) {
+  for (let length = GRPC_STATUS_MESSAGE_LENGTH_MAX / 2; message.length > GRPC_STATUS_ENCODED_LENGTH_MAX; length /= 2) {
     message = encodeStatusMessage(error.message.slice(0, length));
   }
   return ["grpc-status", String(code), "grpc-message", message];

@@ -60,14 +60,14 @@ export class RpcError extends Error {
 }
 
 /**
- * Returns the error for a call whose stream was reset. `isAnswered` means that a response had
+ * Returns the error for a call whose stream was reset. `hasResponseStarted` means that a response had
  * started, so the call may have run regardless of the reset's code.
  */
-export function errorOfReset(reset: StreamReset, isAnswered = false): RpcError {
-  return new RpcError(statusOfReset(reset), reset.reason, { mayHaveRun: isAnswered || !reset.unprocessed });
+export function errorFromReset(reset: StreamReset, hasResponseStarted = false): RpcError {
+  return new RpcError(statusFromReset(reset), reset.reason, { mayHaveRun: hasResponseStarted || !reset.unprocessed });
 }
 
-function statusOfReset(reset: StreamReset): StatusCode {
+function statusFromReset(reset: StreamReset): StatusCode {
   if (reset.unprocessed || reset.by === "network") return GrpcStatus.UNAVAILABLE;
   switch (reset.code) {
     case Http2ErrorCode.REFUSED_STREAM:
@@ -84,7 +84,7 @@ function statusOfReset(reset: StreamReset): StatusCode {
 }
 
 /** Returns the status of a call whose handler threw `error`. */
-export function statusOfFailure(error: unknown): RpcError {
+export function errorFromHandlerFailure(error: unknown): RpcError {
   if (RpcError.is(error)) return error;
   // V8 and Node.js have no error code for running out of memory.
   const isOutOfMemory =
@@ -96,7 +96,7 @@ export function statusOfFailure(error: unknown): RpcError {
 }
 
 /** Maps a non-200 HTTP status to a gRPC status, for a response without grpc-status. */
-export function statusOfHttp(httpStatus: number): StatusCode {
+export function statusFromHttp(httpStatus: number): StatusCode {
   switch (httpStatus) {
     case 400:
       return GrpcStatus.INTERNAL;
@@ -118,19 +118,19 @@ export function statusOfHttp(httpStatus: number): StatusCode {
 
 /** Percent-encodes `grpc-message` as UTF-8. Percent signs and everything but printable ASCII become %XX. */
 export function encodeStatusMessage(message: string): string {
-  let plain = true;
-  for (let i = 0; i < message.length && plain; i++) {
+  let isPlain = true;
+  for (let i = 0; i < message.length && isPlain; i++) {
     const c = message.charCodeAt(i);
-    plain = c >= 0x20 && c <= 0x7e && c !== 0x25;
+    isPlain = c >= 0x20 && c <= 0x7e && c !== 0x25;
   }
   // Leading and trailing spaces would be stripped from a header value, so they are encoded.
-  if (plain && !message.startsWith(" ") && !message.endsWith(" ")) return message;
+  if (isPlain && !message.startsWith(" ") && !message.endsWith(" ")) return message;
   const bytes = Buffer.from(message, "utf8");
   let text = "";
   for (let i = 0; i < bytes.length; i++) {
     const c = bytes[i]!;
-    const atEnd = c === 0x20 && (i === 0 || i === bytes.length - 1);
-    if (c >= 0x20 && c <= 0x7e && c !== 0x25 && !atEnd) text += String.fromCharCode(c);
+    const isEdgeSpace = c === 0x20 && (i === 0 || i === bytes.length - 1);
+    if (c >= 0x20 && c <= 0x7e && c !== 0x25 && !isEdgeSpace) text += String.fromCharCode(c);
     else text += `%${c < 16 ? "0" : ""}${c.toString(16).toUpperCase()}`;
   }
   return text;

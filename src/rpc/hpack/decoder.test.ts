@@ -16,27 +16,27 @@ function decodeHex(decoder: HpackDecoder, hex: string): HeaderBlock | undefined 
   return decoder.decode(bytes, 0, bytes.length);
 }
 
-function newDecoder(tableBytesMax = 4096): HpackDecoder {
+function createDecoder(tableBytesMax = 4096): HpackDecoder {
   return new HpackDecoder({ tableBytesMax, listBytesMax: 65_536 });
 }
 
 function encode(encoder: HpackEncoder, fields: readonly [string, string][], repeats = false): Buffer {
   const flat = fields.flat();
   const target = Buffer.alloc(encodedBytesMax(flat) + 12);
-  let at = encoder.begin(target, 0);
-  for (const [name, value] of fields) at = encoder.field(name, value, repeats, target, at);
-  return target.subarray(0, at);
+  let offset = encoder.writeSizeUpdates(target, 0);
+  for (const [name, value] of fields) offset = encoder.writeField(name, value, repeats, target, offset);
+  return target.subarray(0, offset);
 }
 
 test("the RFC's single-representation examples decode (RFC 7541 C.2)", () => {
-  const decoder = newDecoder();
+  const decoder = createDecoder();
   assert.deepEqual(pairs(decodeHex(decoder, "400a637573746f6d2d6b65790d637573746f6d2d686561646572")), [
     ["custom-key", "custom-header"],
   ]);
   assert.equal(decoder.tableBytes, 55);
-  assert.deepEqual(pairs(decodeHex(newDecoder(), "040c2f73616d706c652f70617468")), [[":path", "/sample/path"]]);
-  assert.deepEqual(pairs(decodeHex(newDecoder(), "100870617373776f726406736563726574")), [["password", "secret"]]);
-  assert.deepEqual(pairs(decodeHex(newDecoder(), "82")), [[":method", "GET"]]);
+  assert.deepEqual(pairs(decodeHex(createDecoder(), "040c2f73616d706c652f70617468")), [[":path", "/sample/path"]]);
+  assert.deepEqual(pairs(decodeHex(createDecoder(), "100870617373776f726406736563726574")), [["password", "secret"]]);
+  assert.deepEqual(pairs(decodeHex(createDecoder(), "82")), [[":method", "GET"]]);
 });
 
 const REQUESTS: readonly [string, string][][] = [
@@ -77,7 +77,7 @@ for (const [name, blocks] of [
   ],
 ] as const) {
   test(`the RFC's requests ${name} decode`, () => {
-    const decoder = newDecoder();
+    const decoder = createDecoder();
     assert.deepEqual(
       blocks.map((hex) => pairs(decodeHex(decoder, hex))),
       REQUESTS,
@@ -129,7 +129,7 @@ for (const [name, blocks] of [
   ],
 ] as const) {
   test(`the RFC's responses ${name} decode, with evictions from a 256-byte table`, () => {
-    const decoder = newDecoder(256);
+    const decoder = createDecoder(256);
     assert.deepEqual(
       blocks.map((hex) => pairs(decodeHex(decoder, hex))),
       RESPONSES,
@@ -154,7 +154,7 @@ for (const [name, hex, error] of [
   ["a table size update after a field", "8220", /after a field/],
 ] as const) {
   test(`the decoder rejects ${name}`, () => {
-    const decoder = newDecoder();
+    const decoder = createDecoder();
     assert.equal(decodeHex(decoder, hex), undefined);
     assert.match(decoder.error, error);
   });
@@ -170,7 +170,7 @@ test("fields beyond the limit are dropped and the block is flagged, but the tabl
 });
 
 test("a repeated block is the same object until the table changes", () => {
-  const decoder = newDecoder();
+  const decoder = createDecoder();
   decodeHex(decoder, "4001610162");
   const first = decodeHex(decoder, "be82");
   assert.equal(decodeHex(decoder, "be82"), first);
@@ -182,7 +182,7 @@ test("a repeated block is the same object until the table changes", () => {
 });
 
 test("an entry larger than the table empties it", () => {
-  const decoder = newDecoder(64);
+  const decoder = createDecoder(64);
   decodeHex(decoder, "4001610162");
   assert.equal(decoder.tableLength, 1);
   decodeHex(decoder, `40 01 61 3f ${"62".repeat(63)}`);
@@ -238,7 +238,7 @@ test("the decoder reads everything that the encoder writes, across many blocks a
       ),
       (blocks) => {
         const encoder = new HpackEncoder();
-        const decoder = newDecoder();
+        const decoder = createDecoder();
         for (const block of blocks) {
           if (block.resize !== undefined) encoder.setTableBytesMax(block.resize);
           const bytes = encode(encoder, block.fields as [string, string][], block.repeats);
@@ -255,10 +255,10 @@ test("the decoder reads everything that the encoder writes, across many blocks a
 
 test("a template's bytes are cached once they only reference table entries, and re-encoded when the table changes", () => {
   const encoder = new HpackEncoder();
-  const decoder = newDecoder();
+  const decoder = createDecoder();
   const template = createHeaderTemplate([":status", "200", "content-type", "application/grpc"]);
   const target = Buffer.alloc(256);
-  const write = (): Buffer => target.subarray(0, encoder.template(template, target, encoder.begin(target, 0)));
+  const write = (): Buffer => target.subarray(0, encoder.template(template, target, encoder.writeSizeUpdates(target, 0)));
   const lengths: number[] = [];
   for (let i = 0; i < 3; i++) {
     const bytes = write();
@@ -300,7 +300,7 @@ test("credentials and per-call fields never enter the table", () => {
 test("arbitrary bytes yield a block or an error, and the table never exceeds its size", () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 100 }), { maxLength: 20 }), (blocks) => {
-      const decoder = newDecoder(256);
+      const decoder = createDecoder(256);
       for (const bytes of blocks) {
         const block = decoder.decode(Buffer.from(bytes), 0, bytes.length);
         assert.ok(decoder.tableBytes <= 256 && decoder.tableLength <= 8);
@@ -323,22 +323,22 @@ test("names and values with forbidden characters are detected", () => {
 });
 
 test("a repeated token is not decoded again, and no other token is mistaken for it", () => {
-  const [encoder, decoder] = [new HpackEncoder(), newDecoder()];
-  const pass = (name: string, value: string): HeaderBlock => {
+  const [encoder, decoder] = [new HpackEncoder(), createDecoder()];
+  const roundTrip = (name: string, value: string): HeaderBlock => {
     const bytes = encode(encoder, [[name, value]]);
     const block = decoder.decode(bytes, 0, bytes.length);
     assert.deepEqual(pairs(block), [[name, value]]);
     return block!;
   };
   const token = "eyJhbGciOiJFZERTQSJ9".repeat(30);
-  const first = pass("token", token);
-  assert.equal(pass("token", token), first);
-  const withMore = encode(encoder, Object.entries({ token, "grpc-timeout": "5S" }));
-  assert.equal(decoder.decode(withMore, 0, withMore.length)?.fields[0], first.fields[0]);
+  const first = roundTrip("token", token);
+  assert.equal(roundTrip("token", token), first);
+  const withTimeout = encode(encoder, Object.entries({ token, "grpc-timeout": "5S" }));
+  assert.equal(decoder.decode(withTimeout, 0, withTimeout.length)?.fields[0], first.fields[0]);
   for (const other of [`${token.slice(0, -1)}8`, `${token}9`, token.slice(0, -1), "short"]) {
-    pass("token", other);
-    pass("token", token);
+    roundTrip("token", other);
+    roundTrip("token", token);
   }
-  pass("authorization", token);
+  roundTrip("authorization", token);
   assert.equal(decoder.tableLength, 0);
 });

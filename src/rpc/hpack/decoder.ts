@@ -12,7 +12,7 @@ import {
   HeaderBlock,
   HeaderField,
   headerFieldBytes,
-  headerNameOf,
+  classifyHeaderName,
   isHeaderNameValid,
   isHeaderValueValid,
 } from "./header-field.ts";
@@ -23,16 +23,16 @@ import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
  * Number of cached blocks per connection, and the maximum size of each. A block with an RSA-signed
  * token is about 600 bytes.
  */
-const REMEMBERED_MAX = 4;
-const REMEMBERED_BYTES_MAX = 1_024;
+const HPACK_CACHED_BLOCKS_MAX = 4;
+const HPACK_CACHED_BLOCK_BYTES_MAX = 1_024;
 /** Up to this length, a loop compares bytes faster than a call of `Buffer.compare` does. */
-const LOOP_BYTES_MAX = 64;
+const HPACK_LOOP_COMPARE_BYTES_MAX = 64;
 
 /** The last credential is cached too, if its encoded size is in this range. */
-const LONG_VALUE_BYTES_MIN = 48;
-const LONG_VALUE_BYTES_MAX = 4_096;
+const HPACK_CACHED_CREDENTIAL_BYTES_MIN = 48;
+const HPACK_CACHED_CREDENTIAL_BYTES_MAX = 4_096;
 
-interface Remembered {
+interface CachedBlock {
   readonly bytes: Uint8Array;
   readonly block: HeaderBlock;
 }
@@ -54,12 +54,12 @@ export class HpackDecoder {
   #newest = 0;
   #count = 0;
   /** Incremented on every table change, which invalidates the cached blocks. */
-  #changes = 0;
-  #remembered: Remembered[] | undefined;
-  #rememberedAt = -1;
-  #rememberedNext = 0;
+  #tableVersion = 0;
+  #cache: CachedBlock[] | undefined;
+  #cacheVersion = -1;
+  #cacheNext = 0;
   /** The last long credential, with its encoded value including the length prefix. */
-  #long: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
+  #lastCredential: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
   #position = 0;
 
   /**
@@ -88,11 +88,11 @@ export class HpackDecoder {
    */
   decode(source: Buffer, start: number, end: number): HeaderBlock | undefined {
     const length = end - start;
-    if (length <= REMEMBERED_BYTES_MAX && this.#rememberedAt === this.#changes) {
-      const known = this.#find(source, start, length);
-      if (known !== undefined) return known;
+    if (length <= HPACK_CACHED_BLOCK_BYTES_MAX && this.#cacheVersion === this.#tableVersion) {
+      const cached = this.#findCached(source, start, length);
+      if (cached !== undefined) return cached;
     }
-    const changesBefore = this.#changes;
+    const versionBefore = this.#tableVersion;
     const block = new HeaderBlock();
     this.#position = start;
     let fieldSeen = false;
@@ -100,16 +100,16 @@ export class HpackDecoder {
       const first = source[this.#position]!;
       let field: HeaderField | undefined;
       if (first >= 0x80) {
-        const index = this.#integer(source, end, 7);
+        const index = this.#readInteger(source, end, 7);
         if (index < 0) return undefined;
-        field = this.#entry(index);
+        field = this.#getEntry(index);
         if (field === undefined) return undefined;
       } else if (first >= 0x40) {
-        field = this.#literal(source, end, 6);
+        field = this.#readLiteral(source, end, 6);
         if (field === undefined) return undefined;
         this.#insert(field);
       } else if (first >= 0x20) {
-        const capacity = this.#integer(source, end, 5);
+        const capacity = this.#readInteger(source, end, 5);
         if (capacity < 0) return undefined;
         // Size updates are allowed only at the start of a block, and only up to our limit (RFC
         // 7541, section 4.2).
@@ -118,7 +118,7 @@ export class HpackDecoder {
         this.#resize(capacity);
         continue;
       } else {
-        field = this.#literal(source, end, 4);
+        field = this.#readLiteral(source, end, 4);
         if (field === undefined) return undefined;
       }
       fieldSeen = true;
@@ -126,7 +126,8 @@ export class HpackDecoder {
       if (block.listBytes > this.#listBytesMax) block.oversized = true;
       else block.fields.push(field);
     }
-    if (this.#changes === changesBefore && length <= REMEMBERED_BYTES_MAX) this.#remember(source, start, end, block);
+    if (this.#tableVersion === versionBefore && length <= HPACK_CACHED_BLOCK_BYTES_MAX)
+      this.#addToCache(source, start, end, block);
     return block;
   }
 
@@ -135,34 +136,34 @@ export class HpackDecoder {
     return undefined;
   }
 
-  #find(source: Buffer, start: number, length: number): HeaderBlock | undefined {
-    const remembered = this.#remembered!;
-    next: for (let i = 0; i < remembered.length; i++) {
-      const bytes = remembered[i]!.bytes;
+  #findCached(source: Buffer, start: number, length: number): HeaderBlock | undefined {
+    const cache = this.#cache!;
+    next: for (let i = 0; i < cache.length; i++) {
+      const bytes = cache[i]!.bytes;
       if (bytes.length !== length) continue;
-      const looped = Math.min(length, LOOP_BYTES_MAX);
-      for (let j = 0; j < looped; j++) if (bytes[j] !== source[start + j]) continue next;
-      if (looped === length || source.compare(bytes, 0, length, start, start + length) === 0) return remembered[i]!.block;
+      const loopBytes = Math.min(length, HPACK_LOOP_COMPARE_BYTES_MAX);
+      for (let j = 0; j < loopBytes; j++) if (bytes[j] !== source[start + j]) continue next;
+      if (loopBytes === length || source.compare(bytes, 0, length, start, start + length) === 0) return cache[i]!.block;
     }
     return undefined;
   }
 
-  #remember(source: Buffer, start: number, end: number, block: HeaderBlock): void {
-    const remembered = (this.#remembered ??= []);
-    if (this.#rememberedAt !== this.#changes) {
-      remembered.length = 0;
-      this.#rememberedNext = 0;
-      this.#rememberedAt = this.#changes;
+  #addToCache(source: Buffer, start: number, end: number, block: HeaderBlock): void {
+    const cache = (this.#cache ??= []);
+    if (this.#cacheVersion !== this.#tableVersion) {
+      cache.length = 0;
+      this.#cacheNext = 0;
+      this.#cacheVersion = this.#tableVersion;
     }
-    remembered[this.#rememberedNext] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
-    this.#rememberedNext = (this.#rememberedNext + 1) % REMEMBERED_MAX;
+    cache[this.#cacheNext] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
+    this.#cacheNext = (this.#cacheNext + 1) % HPACK_CACHED_BLOCKS_MAX;
   }
 
   /**
    * Reads an integer with an N-bit prefix (RFC 7541, section 5.1). Returns -1 and sets `error` if
    * it is truncated or above 2^28.
    */
-  #integer(source: Buffer, end: number, prefixBits: number): number {
+  #readInteger(source: Buffer, end: number, prefixBits: number): number {
     const mask = (1 << prefixBits) - 1;
     let value = source[this.#position++]! & mask;
     if (value < mask) return value;
@@ -179,10 +180,10 @@ export class HpackDecoder {
     return -1;
   }
 
-  #string(source: Buffer, end: number): string | undefined {
+  #readString(source: Buffer, end: number): string | undefined {
     if (this.#position >= end) return this.#fail("truncated string");
     const huffman = source[this.#position]! >= 0x80;
-    const length = this.#integer(source, end, 7);
+    const length = this.#readInteger(source, end, 7);
     if (length < 0) return undefined;
     const start = this.#position;
     const stop = start + length;
@@ -196,47 +197,51 @@ export class HpackDecoder {
     return scratch.toString("latin1", 0, written);
   }
 
-  #literal(source: Buffer, end: number, prefixBits: number): HeaderField | undefined {
-    const index = this.#integer(source, end, prefixBits);
+  #readLiteral(source: Buffer, end: number, prefixBits: number): HeaderField | undefined {
+    const index = this.#readInteger(source, end, prefixBits);
     if (index < 0) return undefined;
     let name: string | undefined;
     let kind: number;
     let nameValid: boolean;
     if (index === 0) {
-      name = this.#string(source, end);
+      name = this.#readString(source, end);
       if (name === undefined) return undefined;
-      kind = headerNameOf(name);
+      kind = classifyHeaderName(name);
       nameValid = isHeaderNameValid(name);
     } else {
-      const named = this.#entry(index);
-      if (named === undefined) return undefined;
-      name = named.name;
-      kind = named.kind;
+      const entry = this.#getEntry(index);
+      if (entry === undefined) return undefined;
+      name = entry.name;
+      kind = entry.kind;
       nameValid = index <= STATIC_TABLE_LENGTH || isHeaderNameValid(name);
     }
     const start = this.#position;
-    const long = this.#long;
-    if (long?.field.name === name) {
-      const stop = start + long.bytes.length;
-      if (stop <= end && long.bytes.compare(source, start, stop) === 0) {
+    const credential = this.#lastCredential;
+    if (credential?.field.name === name) {
+      const stop = start + credential.bytes.length;
+      if (stop <= end && credential.bytes.compare(source, start, stop) === 0) {
         this.#position = stop;
-        return long.field;
+        return credential.field;
       }
     }
-    const value = this.#string(source, end);
+    const value = this.#readString(source, end);
     if (value === undefined) return undefined;
     const field = new HeaderField(name, value, kind, nameValid && isHeaderValueValid(value));
     const length = this.#position - start;
-    if (length >= LONG_VALUE_BYTES_MIN && length <= LONG_VALUE_BYTES_MAX && CREDENTIAL_NAMES.has(name)) {
+    if (
+      length >= HPACK_CACHED_CREDENTIAL_BYTES_MIN &&
+      length <= HPACK_CACHED_CREDENTIAL_BYTES_MAX &&
+      CREDENTIAL_NAMES.has(name)
+    ) {
       // A pooled buffer would pin its entire pool.
       const bytes = Buffer.allocUnsafeSlow(length);
       source.copy(bytes, 0, start, this.#position);
-      this.#long = { bytes, field };
+      this.#lastCredential = { bytes, field };
     }
     return field;
   }
 
-  #entry(index: number): HeaderField | undefined {
+  #getEntry(index: number): HeaderField | undefined {
     if (index <= STATIC_TABLE_LENGTH) {
       if (index === 0) return this.#fail("index 0");
       return STATIC_TABLE[index];
@@ -247,7 +252,7 @@ export class HpackDecoder {
   }
 
   #insert(field: HeaderField): void {
-    this.#changes++;
+    this.#tableVersion++;
     const bytes = headerFieldBytes(field.name, field.value);
     this.#evict(this.#tableCapacity - bytes);
     // An entry larger than the table empties it, which is not an error (RFC 7541, section 4.4).
@@ -273,16 +278,16 @@ export class HpackDecoder {
 
   #evict(bytesMax: number): void {
     while (this.#tableBytes > bytesMax && this.#count > 0) {
-      const at = (this.#newest - this.#count + 1) & (this.#ring.length - 1);
-      const oldest = this.#ring[at]!;
-      this.#ring[at] = undefined;
+      const slot = (this.#newest - this.#count + 1) & (this.#ring.length - 1);
+      const oldest = this.#ring[slot]!;
+      this.#ring[slot] = undefined;
       this.#count--;
       this.#tableBytes -= headerFieldBytes(oldest.name, oldest.value);
     }
   }
 
   #resize(capacity: number): void {
-    this.#changes++;
+    this.#tableVersion++;
     this.#tableCapacity = capacity;
     this.#evict(capacity);
   }

@@ -12,11 +12,11 @@ import { huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 import { staticIndexOf, staticNameIndexOf, STATIC_TABLE_LENGTH } from "./static-table.ts";
 
 /** Maximum table size used, even if the peer offers more. */
-const TABLE_BYTES_MAX = 4096;
+const HPACK_ENCODER_TABLE_BYTES_MAX = 4096;
 /** Maximum size of an indexed field. */
-const INDEXED_FIELD_BYTES_MAX = 512;
+const HPACK_INDEXED_FIELD_BYTES_MAX = 512;
 /** Number of names whose last value is tracked to detect repetition. */
-const RECENT_NAMES_MAX = 64;
+const HPACK_RECENT_NAMES_MAX = 64;
 
 const NEVER_REPEATS: ReadonlySet<string> = new Set([
   "grpc-timeout",
@@ -55,7 +55,7 @@ export function encodedBytesMax(fields: readonly string[]): number {
 export class HpackEncoder {
   /** Incremented on every table change. */
   version = 0;
-  #capacity = TABLE_BYTES_MAX;
+  #capacity = HPACK_ENCODER_TABLE_BYTES_MAX;
   #bytes = 0;
   /** Entry keys (`name LF value`) in insertion order. Entry number n is at position n - #evicted. */
   #entries: string[] = [];
@@ -73,17 +73,17 @@ export class HpackEncoder {
    * The size updates owed at the start of the next block: the lowest size since the last block, and
    * the current one (RFC 7541, section 4.2).
    */
-  #updateLowest = -1;
-  #updateOwed = false;
+  #lowestPendingSize = -1;
+  #isUpdatePending = false;
 
   /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   setTableBytesMax(bytes: number): void {
-    const capacity = Math.min(bytes, TABLE_BYTES_MAX);
+    const capacity = Math.min(bytes, HPACK_ENCODER_TABLE_BYTES_MAX);
     if (capacity === this.#capacity) return;
     this.#capacity = capacity;
     this.#evict(capacity);
-    this.#updateLowest = this.#updateLowest < 0 ? capacity : Math.min(this.#updateLowest, capacity);
-    this.#updateOwed = true;
+    this.#lowestPendingSize = this.#lowestPendingSize < 0 ? capacity : Math.min(this.#lowestPendingSize, capacity);
+    this.#isUpdatePending = true;
     this.version++;
   }
 
@@ -101,13 +101,13 @@ export class HpackEncoder {
    * Writes any pending size updates, at most 12 bytes, which must precede a block's first field.
    * Returns the offset after them.
    */
-  begin(target: Uint8Array, at: number): number {
-    if (!this.#updateOwed) return at;
-    this.#updateOwed = false;
-    if (this.#updateLowest < this.#capacity) at = writeInteger(target, at, 0x20, 5, this.#updateLowest);
-    this.#updateLowest = -1;
+  writeSizeUpdates(target: Uint8Array, offset: number): number {
+    if (!this.#isUpdatePending) return offset;
+    this.#isUpdatePending = false;
+    if (this.#lowestPendingSize < this.#capacity) offset = writeInteger(target, offset, 0x20, 5, this.#lowestPendingSize);
+    this.#lowestPendingSize = -1;
     this.version++;
-    return writeInteger(target, at, 0x20, 5, this.#capacity);
+    return writeInteger(target, offset, 0x20, 5, this.#capacity);
   }
 
   /**
@@ -115,56 +115,56 @@ export class HpackEncoder {
    * and should be indexed immediately. The name must be lowercase, and both strings must be valid
    * latin1.
    */
-  field(name: string, value: string, repeats: boolean, target: Uint8Array, at: number): number {
+  writeField(name: string, value: string, repeats: boolean, target: Uint8Array, offset: number): number {
     const staticIndex = staticIndexOf(name, value);
-    if (staticIndex !== 0) return writeInteger(target, at, 0x80, 7, staticIndex);
-    if (CREDENTIAL_NAMES.has(name)) return this.#credential(name, value, target, at);
-    if (NEVER_REPEATS.has(name) || name.endsWith("-bin")) return this.#literal(0, 4, name, value, target, at);
+    if (staticIndex !== 0) return writeInteger(target, offset, 0x80, 7, staticIndex);
+    if (CREDENTIAL_NAMES.has(name)) return this.#writeCredential(name, value, target, offset);
+    if (NEVER_REPEATS.has(name) || name.endsWith("-bin")) return this.#writeLiteral(0, 4, name, value, target, offset);
     const key = `${name}\n${value}`;
     const number = this.#numbers.get(key);
-    if (number !== undefined) return writeInteger(target, at, 0x80, 7, this.#indexOf(number));
+    if (number !== undefined) return writeInteger(target, offset, 0x80, 7, this.#indexOf(number));
     const bytes = headerFieldBytes(name, value);
-    if (bytes > INDEXED_FIELD_BYTES_MAX || bytes > this.#capacity || !(repeats || this.#seenBefore(name, value))) {
-      return this.#literal(0, 4, name, value, target, at);
+    if (bytes > HPACK_INDEXED_FIELD_BYTES_MAX || bytes > this.#capacity || !(repeats || this.#seenBefore(name, value))) {
+      return this.#writeLiteral(0, 4, name, value, target, offset);
     }
-    at = this.#literal(0x40, 6, name, value, target, at);
+    offset = this.#writeLiteral(0x40, 6, name, value, target, offset);
     this.#insert(name, key, bytes);
-    return at;
+    return offset;
   }
 
   /** Writes a template's fields and returns the offset after them. */
-  template(template: HeaderTemplate, target: Uint8Array, at: number): number {
+  template(template: HeaderTemplate, target: Uint8Array, offset: number): number {
     const { bytes, fields } = template;
     if (template.version === this.version) {
-      for (let i = 0; i < bytes.length; i++) target[at + i] = bytes[i]!;
-      return at + bytes.length;
+      for (let i = 0; i < bytes.length; i++) target[offset + i] = bytes[i]!;
+      return offset + bytes.length;
     }
-    const start = at;
+    const start = offset;
     const { version } = this;
-    for (let i = 0; i < fields.length; i += 2) at = this.field(fields[i]!, fields[i + 1]!, true, target, at);
+    for (let i = 0; i < fields.length; i += 2) offset = this.writeField(fields[i]!, fields[i + 1]!, true, target, offset);
     if (version === this.version) {
       // No field was added to the table, so this encoding stays valid until one is.
-      template.bytes = Uint8Array.prototype.slice.call(target, start, at);
+      template.bytes = Uint8Array.prototype.slice.call(target, start, offset);
       template.version = version;
     }
-    return at;
+    return offset;
   }
 
   /** Writes a credential. It is never indexed, so its encoding does not depend on the table. */
-  #credential(name: string, value: string, target: Uint8Array, at: number): number {
+  #writeCredential(name: string, value: string, target: Uint8Array, offset: number): number {
     const last = this.#lastCredential;
     if (last?.name === name && last.value === value) {
-      target.set(last.bytes, at);
-      return at + last.bytes.length;
+      target.set(last.bytes, offset);
+      return offset + last.bytes.length;
     }
-    const end = this.#literal(0x10, 4, name, value, target, at);
-    this.#lastCredential = { name, value, bytes: Uint8Array.prototype.slice.call(target, at, end) };
+    const end = this.#writeLiteral(0x10, 4, name, value, target, offset);
+    this.#lastCredential = { name, value, bytes: Uint8Array.prototype.slice.call(target, offset, end) };
     return end;
   }
 
   #seenBefore(name: string, value: string): boolean {
     if (this.#recent.get(name) === value) return true;
-    if (this.#recent.size >= RECENT_NAMES_MAX) this.#recent.clear();
+    if (this.#recent.size >= HPACK_RECENT_NAMES_MAX) this.#recent.clear();
     this.#recent.set(name, value);
     return false;
   }
@@ -173,15 +173,15 @@ export class HpackEncoder {
     return STATIC_TABLE_LENGTH + this.#evicted + this.#entries.length - number;
   }
 
-  #literal(pattern: number, prefixBits: number, name: string, value: string, target: Uint8Array, at: number): number {
+  #writeLiteral(pattern: number, prefixBits: number, name: string, value: string, target: Uint8Array, offset: number): number {
     let index = staticNameIndexOf(name);
     if (index === 0) {
       const number = this.#nameNumbers.get(name);
       if (number !== undefined) index = this.#indexOf(number);
     }
-    at = writeInteger(target, at, pattern, prefixBits, index);
-    if (index === 0) at = writeString(target, at, name);
-    return writeString(target, at, value);
+    offset = writeInteger(target, offset, pattern, prefixBits, index);
+    if (index === 0) offset = writeString(target, offset, name);
+    return writeString(target, offset, value);
   }
 
   #insert(name: string, key: string, bytes: number): void {
@@ -211,31 +211,31 @@ export class HpackEncoder {
  * Writes an integer with an N-bit prefix (RFC 7541, section 5.1), and returns the offset after it.
  * `pattern` supplies the bits above the prefix.
  */
-export function writeInteger(target: Uint8Array, at: number, pattern: number, prefixBits: number, value: number): number {
+export function writeInteger(target: Uint8Array, offset: number, pattern: number, prefixBits: number, value: number): number {
   const mask = (1 << prefixBits) - 1;
   if (value < mask) {
-    target[at] = pattern | value;
-    return at + 1;
+    target[offset] = pattern | value;
+    return offset + 1;
   }
-  target[at++] = pattern | mask;
+  target[offset++] = pattern | mask;
   value -= mask;
   while (value >= 0x80) {
-    target[at++] = (value & 0x7f) | 0x80;
+    target[offset++] = (value & 0x7f) | 0x80;
     value >>>= 7;
   }
-  target[at] = value;
-  return at + 1;
+  target[offset] = value;
+  return offset + 1;
 }
 
 /** Writes a string, with Huffman coding if that is shorter. */
-function writeString(target: Uint8Array, at: number, text: string): number {
+function writeString(target: Uint8Array, offset: number, text: string): number {
   const length = text.length;
-  const coded = huffmanEncodedBytes(text);
-  if (coded < length) {
-    at = writeInteger(target, at, 0x80, 7, coded);
-    return huffmanEncode(text, target, at);
+  const huffmanBytes = huffmanEncodedBytes(text);
+  if (huffmanBytes < length) {
+    offset = writeInteger(target, offset, 0x80, 7, huffmanBytes);
+    return huffmanEncode(text, target, offset);
   }
-  at = writeInteger(target, at, 0, 7, length);
-  for (let i = 0; i < length; i++) target[at + i] = text.charCodeAt(i);
-  return at + length;
+  offset = writeInteger(target, offset, 0, 7, length);
+  for (let i = 0; i < length; i++) target[offset + i] = text.charCodeAt(i);
+  return offset + length;
 }

@@ -55,7 +55,7 @@ export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set([
 ]);
 
 /** Returns the HeaderName for a lowercase name. */
-export function headerNameOf(name: string): number {
+export function classifyHeaderName(name: string): number {
   return kinds.get(name) ?? (name.charCodeAt(0) === 0x3a ? HeaderName.unknownPseudo : HeaderName.other);
 }
 

@@ -1,5 +1,5 @@
 /** HPACK's static table (RFC 7541, appendix A). Indexes start at 1, as on the wire. */
-import { HeaderField, headerNameOf } from "./header-field.ts";
+import { HeaderField, classifyHeaderName } from "./header-field.ts";
 
 // prettier-ignore
 const ENTRIES: readonly (readonly [string, string])[] = [
@@ -22,7 +22,7 @@ export const STATIC_TABLE_LENGTH = 61;
 /** The fields by index, from 1 to 61. Position 0 is a placeholder that no index may refer to. */
 export const STATIC_TABLE: readonly HeaderField[] = [
   new HeaderField("", "", 0, false),
-  ...ENTRIES.map(([name, value]) => new HeaderField(name, value, headerNameOf(name), true)),
+  ...ENTRIES.map(([name, value]) => new HeaderField(name, value, classifyHeaderName(name), true)),
 ];
 
 const indexes = new Map<string, number>();

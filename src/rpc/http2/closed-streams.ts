@@ -6,7 +6,7 @@
  * are errors (RFC 9113, sections 5.1 and 5.1.1). Only the last 256 streams are tracked, and older
  * ones are reported as "forgotten".
  */
-const REMEMBERED = 256;
+const HTTP2_CLOSED_STREAMS_MAX = 256;
 
 /** What is known about a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";
@@ -20,16 +20,16 @@ export class ClosedStreams {
   #ring: Float64Array | undefined;
 
   add(id: number, resetByUs: boolean): void {
-    this.#ring ??= new Float64Array(REMEMBERED);
-    this.#ring[(id >>> 1) % REMEMBERED] = id * 2 + (resetByUs ? 1 : 0);
+    this.#ring ??= new Float64Array(HTTP2_CLOSED_STREAMS_MAX);
+    this.#ring[(id >>> 1) % HTTP2_CLOSED_STREAMS_MAX] = id * 2 + (resetByUs ? 1 : 0);
   }
 
   /** Returns how a stream ended. The ID must not exceed the highest one that the peer has used. */
   lookUp(id: number): ClosedStream {
     if (this.#ring === undefined) return "skipped";
-    const found = this.#ring[(id >>> 1) % REMEMBERED]!;
-    const foundId = Math.floor(found / 2);
-    if (foundId === id) return found % 2 === 1 ? "reset" : "ended";
-    return foundId < id ? "skipped" : "forgotten";
+    const entry = this.#ring[(id >>> 1) % HTTP2_CLOSED_STREAMS_MAX]!;
+    const entryId = Math.floor(entry / 2);
+    if (entryId === id) return entry % 2 === 1 ? "reset" : "ended";
+    return entryId < id ? "skipped" : "forgotten";
   }
 }

@@ -7,18 +7,18 @@ import type { Http2Connection } from "./connection.ts";
 import { Http2ErrorCode } from "./protocol.ts";
 
 /** How long a draining server waits for its PING to be acknowledged before it sends the second GOAWAY. */
-const DRAIN_PING_MS = 2000;
+const HTTP2_DRAIN_PING_TIMEOUT_MS = 2000;
 
 /** Checks the timeouts of one connection. */
-export class ConnectionClock {
+export class ConnectionTimeouts {
   readonly #connection: Http2Connection;
   readonly #startedAtMs: number;
   #activeAtMs: number;
   #pingSentAtMs = 0;
   #frameSinceMs = 0;
-  #framesDone = 0;
+  #framesReceived = 0;
   #writeSinceMs = 0;
-  #writesDone = 0;
+  #writesCompleted = 0;
   #drainingSinceMs = 0;
   /** False for a client, which pings only while it has calls. */
   readonly #pingsWhenIdle: boolean;
@@ -52,8 +52,8 @@ export class ConnectionClock {
 
   #checkFrame(nowMs: number): void {
     const connection = this.#connection;
-    if (!connection.isInFrame || connection.framesDone !== this.#framesDone) {
-      this.#framesDone = connection.framesDone;
+    if (!connection.isInFrame || connection.framesReceived !== this.#framesReceived) {
+      this.#framesReceived = connection.framesReceived;
       this.#frameSinceMs = connection.isInFrame ? nowMs : 0;
     } else if (this.#frameSinceMs === 0) {
       this.#frameSinceMs = nowMs;
@@ -65,8 +65,8 @@ export class ConnectionClock {
   #checkWrite(nowMs: number): void {
     const connection = this.#connection;
     const { output } = connection.sender;
-    if (!output.isWriting || output.writesDone !== this.#writesDone) {
-      this.#writesDone = output.writesDone;
+    if (!output.isWriting || output.writesCompleted !== this.#writesCompleted) {
+      this.#writesCompleted = output.writesCompleted;
       this.#writeSinceMs = output.isWriting ? nowMs : 0;
     } else if (this.#writeSinceMs === 0) {
       this.#writeSinceMs = nowMs;
@@ -111,6 +111,6 @@ export class ConnectionClock {
   #checkDrain(nowMs: number): void {
     if (!this.#connection.isDraining) return;
     if (this.#drainingSinceMs === 0) this.#drainingSinceMs = nowMs;
-    else if (nowMs - this.#drainingSinceMs >= DRAIN_PING_MS) this.#connection.finishDrain();
+    else if (nowMs - this.#drainingSinceMs >= HTTP2_DRAIN_PING_TIMEOUT_MS) this.#connection.finishDrain();
   }
 }

@@ -48,8 +48,8 @@ test("a token bucket allows its burst, then whatever time and work have earned",
     [1, 2, 3, 4].map(() => budget.spend()),
     [true, true, true, false],
   );
-  const quick = new TokenBucket(1, 1e9);
-  for (let i = 0; i < 100; i++) assert.equal(quick.spend(), true);
+  const fastRefill = new TokenBucket(1, 1e9);
+  for (let i = 0; i < 100; i++) assert.equal(fastRefill.spend(), true);
 });
 
 test("recently closed streams are remembered", () => {
@@ -72,10 +72,10 @@ test("a send queue returns bytes in order, however they are enqueued and dequeue
     fc.property(
       fc.array(fc.oneof(fc.nat(6000), fc.constantFrom(0, 4096, 4097, 20_000)), { maxLength: 20 }),
       fc.array(fc.tuple(fc.boolean(), fc.integer({ min: 1, max: 9000 })), { minLength: 1, maxLength: 20 }),
-      (writes, takes) => {
+      (writes, reads) => {
         const queue = new StreamSendQueue();
         const expected: number[] = [];
-        const got: number[] = [];
+        const actual: number[] = [];
         let next = 0;
         for (const [i, length] of writes.entries()) {
           const bytes = Uint8Array.from({ length }, () => next++ & 0xff);
@@ -84,19 +84,19 @@ test("a send queue returns bytes in order, however they are enqueued and dequeue
           // Small writes are copied, so the caller may reuse their memory. It must not modify large
           // ones.
           if (length <= 4096) bytes.fill(0);
-          const [copy, count] = takes[i % takes.length]!;
-          const take = Math.min(count, queue.bytes);
-          if (take === 0) continue;
-          if (copy) {
-            const target = Buffer.alloc(take);
-            queue.copyTo(target, 0, take);
-            got.push(...target);
+          const [shouldCopy, count] = reads[i % reads.length]!;
+          const readBytes = Math.min(count, queue.bytes);
+          if (readBytes === 0) continue;
+          if (shouldCopy) {
+            const target = Buffer.alloc(readBytes);
+            queue.copyTo(target, 0, readBytes);
+            actual.push(...target);
           } else {
-            got.push(...queue.take(take));
+            actual.push(...queue.dequeue(readBytes));
           }
         }
-        while (queue.bytes > 0) got.push(...queue.take(queue.bytes));
-        assert.deepEqual(got, expected);
+        while (queue.bytes > 0) actual.push(...queue.dequeue(queue.bytes));
+        assert.deepEqual(actual, expected);
       },
     ),
     { numRuns: 50 },

@@ -1,7 +1,7 @@
 /**
  * One HTTP/2 connection, server or client (RFC 9113). This file covers its lifecycle, its streams
  * and the receive path. `Sender` handles sending, `Http2FrameReader` splits the input into frames,
- * and `FrameRules` has the rules for each frame type.
+ * and `FrameHandler` has the rules for each frame type.
  *
  * No input from the peer causes an exception. Either the frame is handled, or the stream is reset,
  * or the connection is closed with a GOAWAY. An exception, such as a failed assertion, is therefore
@@ -29,7 +29,7 @@ import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
 import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
-import type { Turn } from "./turn-end-writes.ts";
+import type { WriteBatcher } from "./turn-end-writes.ts";
 import { StreamTable } from "./stream-table.ts";
 
 /** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
@@ -43,7 +43,7 @@ const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
  * How long input is still read and discarded after a GOAWAY that closes the connection immediately.
  * Otherwise a TCP reset could discard the GOAWAY before the peer has read it.
  */
-export const LINGER_MS = 500;
+export const HTTP2_LINGER_MS = 500;
 
 /**
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its
@@ -72,20 +72,20 @@ export class Http2Connection implements StreamConnection {
   /** Whether a header block is partially received. */
   isInBlock = false;
   /** Number of complete frames received. All frames of a header block count as one. */
-  framesDone = 0;
+  framesReceived = 0;
   /** Whether anything was received since the last timeout check. */
   wasActive = false;
   /** Client: whether the server has responded to any request. */
-  hasAnswered = false;
+  hasResponded = false;
   /** Bytes that may still be in flight for streams that this side has reset, based on their windows. */
   lateBytes = 0;
   readonly #events: Http2ConnectionEvents;
-  readonly #turn: Turn;
+  readonly #batcher: WriteBatcher;
   readonly #reader: Http2FrameReader;
   #isDirty = false;
   #finalStreamId = STREAM_ID_MAX;
   /** Describes the error in the peer's GOAWAY, or is empty. */
-  #farewell = "";
+  #goawayReason = "";
   readonly #pings: (() => void)[] = [];
   #pingsSent = 0;
 
@@ -93,7 +93,7 @@ export class Http2Connection implements StreamConnection {
     readonly socket: Socket;
     readonly isServer: boolean;
     readonly limits: Http2Limits;
-    readonly turn: Turn;
+    readonly batcher: WriteBatcher;
     readonly events: Http2ConnectionEvents;
     /** Creates the receiver of the frames, which validates them and drives this connection. */
     readonly createFrameSink: (connection: Http2Connection) => FrameSink;
@@ -102,12 +102,12 @@ export class Http2Connection implements StreamConnection {
     this.socket = socket;
     this.isServer = options.isServer;
     this.limits = limits;
-    this.#turn = options.turn;
+    this.#batcher = options.batcher;
     this.#events = options.events;
     this.controlBudget = new TokenBucket(limits.controlFramesBurst, limits.controlFramesPerSecond);
     this.resetBudget = new TokenBucket(limits.resetsBurst, limits.resetsPerSecond);
     this.decoder = new HpackDecoder({ tableBytesMax: HEADER_TABLE_BYTES_DEFAULT, listBytesMax: limits.headerListBytesMax });
-    this.sender = new Sender(socket, this.#turn, limits, this.controlBudget, {
+    this.sender = new Sender(socket, this.#batcher, limits, this.controlBudget, {
       onDirty: () => this.#onDirty(),
       onLocalEnd: (stream) => this.onLocalEnd(stream),
       onQueueFull: (stream) => this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "send queue limit exceeded"),
@@ -118,9 +118,9 @@ export class Http2Connection implements StreamConnection {
     socket.on("data", (chunk: Buffer) => this.receive(chunk));
     socket.on("drain", () => this.#onDrain());
     socket.on("end", () => this.#onSocketEnd());
-    socket.on("error", (error) => this.#lose(error));
-    socket.on("close", () => this.#lose(undefined));
-    this.#greet();
+    socket.on("error", (error) => this.#onSocketLost(error));
+    socket.on("close", () => this.#onSocketLost(undefined));
+    this.#sendPreface();
   }
 
   /**
@@ -157,12 +157,12 @@ export class Http2Connection implements StreamConnection {
   }
 
   /** Client: whether a stream can be opened now. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return !this.isDraining && !this.isClosed && this.streams.size < this.peerStreamsMax && this.lastStreamId < STREAM_ID_MAX - 2;
   }
 
   /**
-   * Client: opens a stream. `hasRoom` must be true. The caller must send the request headers
+   * Client: opens a stream. `hasCapacity` must be true. The caller must send the request headers
    * immediately, because stream IDs must be used in order.
    */
   openStream(listener: StreamListener): Stream {
@@ -182,9 +182,9 @@ export class Http2Connection implements StreamConnection {
   }
 
   /** Sends a PING and calls back when it is acknowledged. Does nothing if too many are outstanding. */
-  ping(onAnswer: () => void): void {
+  ping(onAck: () => void): void {
     if (this.isClosed || this.#pings.length >= HTTP2_PINGS_IN_FLIGHT_MAX) return;
-    this.#pings.push(onAnswer);
+    this.#pings.push(onAck);
     const payload = Buffer.alloc(8);
     payload.writeUInt32BE(++this.#pingsSent % 0xffff_ffff, 4);
     this.sender.ping(false, payload, 0);
@@ -211,7 +211,7 @@ export class Http2Connection implements StreamConnection {
 
   /** Closes the connection immediately, resetting open streams. */
   close(code: number, reason: string): void {
-    this.#end(code, reason, code === Http2ErrorCode.NO_ERROR ? undefined : new Http2Error(code, "us", reason));
+    this.#shutdown(code, reason, code === Http2ErrorCode.NO_ERROR ? undefined : new Http2Error(code, "us", reason));
   }
 
   /** Destroys the socket without notifying the peer. */
@@ -325,12 +325,12 @@ export class Http2Connection implements StreamConnection {
 
   /** Records that bytes were consumed or discarded. */
   onRead(bytes: number): void {
-    this.receiveWindow.read(bytes);
-    this.grant();
+    this.receiveWindow.onRead(bytes);
+    this.replenishWindow();
   }
 
   /** Replenishes the connection's receive window if it has shrunk enough. */
-  grant(): void {
+  replenishWindow(): void {
     const bytes = this.receiveWindow.grant();
     if (bytes > 0 && !this.isClosed) this.sender.windowUpdate(0, bytes);
   }
@@ -342,7 +342,7 @@ export class Http2Connection implements StreamConnection {
       send: this.sender.initialWindow,
       receive: this.limits.streamWindowBytes,
     });
-    stream.headReceived = true;
+    stream.headersReceived = true;
     stream.remoteEnded = end;
     this.streams.add(stream);
     this.controlBudget.earn();
@@ -351,7 +351,7 @@ export class Http2Connection implements StreamConnection {
   }
 
   /** Server: returns whether the peer may open a stream with this ID now. */
-  mayOpen(id: number): boolean {
+  canOpen(id: number): boolean {
     return this.streams.size < this.limits.concurrentStreamsMax && id <= this.#finalStreamId;
   }
 
@@ -375,14 +375,14 @@ export class Http2Connection implements StreamConnection {
     if (!this.isServer) this.#events.onReady();
   }
 
-  onPingAnswer(): void {
+  onPingAck(): void {
     this.#pings.shift()?.();
   }
 
   onGoaway(lastStreamId: number, code: number, reason: string): void {
     this.isDraining = true;
     if (code !== Http2ErrorCode.NO_ERROR)
-      this.#farewell = `received GOAWAY ${errorCodeName(code)}${reason === "" ? "" : ` ${JSON.stringify(reason)}`}`;
+      this.#goawayReason = `received GOAWAY ${errorCodeName(code)}${reason === "" ? "" : ` ${JSON.stringify(reason)}`}`;
     if (!this.isServer) {
       for (const stream of this.streams.values()) {
         if (stream.id > lastStreamId) this.onPeerReset(stream, Http2ErrorCode.REFUSED_STREAM, true, "the server is going away");
@@ -390,7 +390,7 @@ export class Http2Connection implements StreamConnection {
       this.#events.onGoaway(code, reason);
     }
     if (code !== Http2ErrorCode.NO_ERROR && this.streams.size === 0)
-      this.#end(Http2ErrorCode.NO_ERROR, "", new Http2Error(code, "peer", reason));
+      this.#shutdown(Http2ErrorCode.NO_ERROR, "", new Http2Error(code, "peer", reason));
     else this.closeIfDrained();
   }
 
@@ -413,13 +413,13 @@ export class Http2Connection implements StreamConnection {
     ) {
       // The last responses may still be in our buffers or the kernel's, so give a slow reader time
       // to receive them.
-      this.#end(Http2ErrorCode.NO_ERROR, "", undefined, this.isServer ? this.limits.writeTimeoutMs : LINGER_MS);
+      this.#shutdown(Http2ErrorCode.NO_ERROR, "", undefined, this.isServer ? this.limits.writeTimeoutMs : HTTP2_LINGER_MS);
     }
   }
 
-  #greet(): void {
+  #sendPreface(): void {
     const { limits, sender } = this;
-    if (!this.isServer) sender.output.piece(CLIENT_PREFACE);
+    if (!this.isServer) sender.output.appendSegment(CLIENT_PREFACE);
     const settings: number[] = [];
     if (this.isServer) settings.push(Http2Setting.maxConcurrentStreams, limits.concurrentStreamsMax);
     else settings.push(Http2Setting.enablePush, 0);
@@ -430,14 +430,14 @@ export class Http2Connection implements StreamConnection {
       limits.headerListBytesMax,
     );
     sender.settings(settings);
-    const more = limits.connectionWindowBytes - WINDOW_BYTES_DEFAULT;
-    if (more > 0) sender.windowUpdate(0, more);
+    const increment = limits.connectionWindowBytes - WINDOW_BYTES_DEFAULT;
+    if (increment > 0) sender.windowUpdate(0, increment);
   }
 
   #onDirty(): void {
     if (this.#isDirty || this.isClosed) return;
     this.#isDirty = true;
-    this.#turn.add(this);
+    this.#batcher.add(this);
   }
 
   #onDrain(): void {
@@ -477,7 +477,7 @@ export class Http2Connection implements StreamConnection {
       // RST_STREAM, so the peer knows of the reset by then.
       this.lateBytes = Math.min(this.lateBytes + stream.receiveWindow, this.limits.connectionWindowBytes);
     }
-    if (stream.queue !== undefined) this.sender.forget(stream);
+    if (stream.queue !== undefined) this.sender.discardQueue(stream);
     if (stream.unconsumed > 0) {
       this.onRead(stream.unconsumed);
       stream.unconsumed = 0;
@@ -490,16 +490,16 @@ export class Http2Connection implements StreamConnection {
     // The peer has closed its side, and HTTP/2 cannot use a half-closed connection.
     if (this.isClosed) this.socket.destroy();
     else
-      this.#end(
+      this.#shutdown(
         Http2ErrorCode.NO_ERROR,
         "",
-        new Http2Error(Http2ErrorCode.NO_ERROR, "network", this.#farewell || "connection closed by peer"),
+        new Http2Error(Http2ErrorCode.NO_ERROR, "network", this.#goawayReason || "connection closed by peer"),
       );
   }
 
-  #lose(cause: Error | undefined): void {
+  #onSocketLost(cause: Error | undefined): void {
     if (this.isClosed) return;
-    const reason = this.#farewell || (cause === undefined ? "connection closed" : cause.message);
+    const reason = this.#goawayReason || (cause === undefined ? "connection closed" : cause.message);
     this.#finish(
       new Http2Error(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause === undefined ? undefined : { cause }),
       "network",
@@ -507,7 +507,7 @@ export class Http2Connection implements StreamConnection {
     this.socket.destroy();
   }
 
-  #end(code: number, reason: string, error: Http2Error | undefined, lingerMs: number = LINGER_MS): void {
+  #shutdown(code: number, reason: string, error: Http2Error | undefined, lingerMs: number = HTTP2_LINGER_MS): void {
     if (this.isClosed) return;
     if (error?.by !== "network") {
       this.sender.goaway(this.isServer ? this.lastStreamId : 0, code, reason);
@@ -528,14 +528,14 @@ export class Http2Connection implements StreamConnection {
     this.#reader.stop();
     const code = error?.code ?? Http2ErrorCode.NO_ERROR;
     let reason = "connection closed";
-    if (error !== undefined) reason = error.by === "us" ? error.message : error.by === "peer" ? this.#farewell : error.reason;
+    if (error !== undefined) reason = error.by === "us" ? error.message : error.by === "peer" ? this.#goawayReason : error.reason;
     const streams = this.streams.values();
     this.streams.clear();
     for (const stream of streams) {
       stream.isClosed = true;
       // A failure must not keep the other streams from ending.
       try {
-        this.sender.forget(stream);
+        this.sender.discardQueue(stream);
       } catch (failure) {
         this.abort(failure);
       }

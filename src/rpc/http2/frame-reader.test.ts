@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { frame } from "../test/raw-peer.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
 
-interface Got {
+interface ReceivedFrame {
   readonly type: number;
   readonly flags: number;
   readonly streamId: number;
@@ -12,8 +12,8 @@ interface Got {
 }
 
 class Collector implements FrameSink {
-  readonly frames: Got[] = [];
-  tooLarge = -1;
+  readonly frames: ReceivedFrame[] = [];
+  oversizedLength = -1;
   stopAfter = Number.POSITIVE_INFINITY;
 
   onFrame(type: number, flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
@@ -22,7 +22,7 @@ class Collector implements FrameSink {
   }
 
   onFrameTooLarge(length: number): void {
-    this.tooLarge = length;
+    this.oversizedLength = length;
   }
 }
 
@@ -36,22 +36,22 @@ const anyFrame = fc.record({
 test("the same frames are read however their bytes are split", () => {
   fc.assert(
     fc.property(fc.array(anyFrame, { maxLength: 12 }), fc.array(fc.nat(80), { minLength: 1, maxLength: 60 }), (frames, cuts) => {
-      const bytes = Buffer.concat(frames.map((one) => frame(one.type, one.flags, one.streamId, one.payload)));
+      const bytes = Buffer.concat(frames.map((input) => frame(input.type, input.flags, input.streamId, input.payload)));
       const collector = new Collector();
       const reader = new Http2FrameReader(collector);
-      let at = 0;
-      for (let i = 0; at < bytes.length; i++) {
-        const end = Math.min(bytes.length, at + (cuts[i % cuts.length]! || 1));
+      let offset = 0;
+      for (let i = 0; offset < bytes.length; i++) {
+        const end = Math.min(bytes.length, offset + (cuts[i % cuts.length]! || 1));
         // Pass a copy and overwrite it afterward, because frames may use a chunk only during the
         // call.
-        const chunk = Buffer.from(bytes.subarray(at, end));
+        const chunk = Buffer.from(bytes.subarray(offset, end));
         reader.push(chunk);
         chunk.fill(0xee);
-        at = end;
+        offset = end;
       }
       assert.deepEqual(
         collector.frames,
-        frames.map((one) => ({ ...one, payload: Buffer.from(one.payload).toString("hex") })),
+        frames.map((input) => ({ ...input, payload: Buffer.from(input.payload).toString("hex") })),
       );
       assert.equal(reader.isInFrame, false);
     }),
@@ -65,7 +65,7 @@ for (const cut of [0, 3, 9, 12]) {
     const bytes = Buffer.concat([frame(0, 0, 1, Buffer.alloc(16_385)), frame(0, 0, 1)]);
     reader.push(bytes.subarray(0, cut));
     reader.push(bytes.subarray(cut));
-    assert.equal(collector.tooLarge, 16_385);
+    assert.equal(collector.oversizedLength, 16_385);
     assert.deepEqual(collector.frames, []);
   });
 }

@@ -20,8 +20,8 @@ export interface FrameSink {
 export class Http2FrameReader {
   readonly #sink: FrameSink;
   /** The partial frame, and how many of its bytes have arrived. */
-  #held: Buffer | undefined;
-  #heldBytes = 0;
+  #partial: Buffer | undefined;
+  #partialBytes = 0;
   #stopped = false;
   /** The bytes that have arrived during a pause. Undefined if there is no pause. */
   #unread: Buffer[] | undefined;
@@ -32,29 +32,29 @@ export class Http2FrameReader {
 
   /** Whether a frame is partially received. */
   get isInFrame(): boolean {
-    return this.#heldBytes > 0;
+    return this.#partialBytes > 0;
   }
 
   /** Feeds the next bytes. The sink may retain views of them after this call. */
   push(chunk: Buffer): void {
-    let at = 0;
+    let offset = 0;
     if (this.#stopped) return;
-    if (this.isPaused) return this.#keep(chunk);
-    if (this.#heldBytes > 0) {
-      at = this.#completeHeld(chunk);
-      if (at < 0) return;
+    if (this.isPaused) return this.#bufferUnread(chunk);
+    if (this.#partialBytes > 0) {
+      offset = this.#completePartial(chunk);
+      if (offset < 0) return;
     }
     const end = chunk.length;
-    while (end - at >= HTTP2_FRAME_HEADER_BYTES) {
-      if (this.#unread !== undefined) return this.#keep(chunk.subarray(at));
-      const length = (chunk[at]! << 16) | (chunk[at + 1]! << 8) | chunk[at + 2]!;
-      const frameEnd = at + HTTP2_FRAME_HEADER_BYTES + length;
-      if (length > FRAME_BYTES_DEFAULT) return this.#tooLarge(length);
+    while (end - offset >= HTTP2_FRAME_HEADER_BYTES) {
+      if (this.#unread !== undefined) return this.#bufferUnread(chunk.subarray(offset));
+      const length = (chunk[offset]! << 16) | (chunk[offset + 1]! << 8) | chunk[offset + 2]!;
+      const frameEnd = offset + HTTP2_FRAME_HEADER_BYTES + length;
+      if (length > FRAME_BYTES_DEFAULT) return this.#onTooLarge(length);
       if (frameEnd > end) break;
-      if (!this.#emit(chunk, at, frameEnd)) return;
-      at = frameEnd;
+      if (!this.#emit(chunk, offset, frameEnd)) return;
+      offset = frameEnd;
     }
-    if (at < end) this.#hold(chunk, at, end);
+    if (offset < end) this.#startPartial(chunk, offset, end);
   }
 
   get isPaused(): boolean {
@@ -72,7 +72,7 @@ export class Http2FrameReader {
     for (const chunk of unread) this.push(chunk);
   }
 
-  #keep(chunk: Buffer): void {
+  #bufferUnread(chunk: Buffer): void {
     this.#unread!.push(chunk);
   }
 
@@ -80,64 +80,71 @@ export class Http2FrameReader {
   stop(): void {
     this.#stopped = true;
     this.#unread = undefined;
-    this.#held = undefined;
-    this.#heldBytes = 0;
+    this.#partial = undefined;
+    this.#partialBytes = 0;
   }
 
-  #emit(source: Buffer, at: number, frameEnd: number): boolean {
-    const streamId = ((source[at + 5]! & 0x7f) << 24) | (source[at + 6]! << 16) | (source[at + 7]! << 8) | source[at + 8]!;
+  #emit(source: Buffer, offset: number, frameEnd: number): boolean {
+    const streamId =
+      ((source[offset + 5]! & 0x7f) << 24) | (source[offset + 6]! << 16) | (source[offset + 7]! << 8) | source[offset + 8]!;
     return (
-      this.#sink.onFrame(source[at + 3]!, source[at + 4]!, streamId, source, at + HTTP2_FRAME_HEADER_BYTES, frameEnd) &&
-      !this.#stopped
+      this.#sink.onFrame(
+        source[offset + 3]!,
+        source[offset + 4]!,
+        streamId,
+        source,
+        offset + HTTP2_FRAME_HEADER_BYTES,
+        frameEnd,
+      ) && !this.#stopped
     );
   }
 
-  #tooLarge(length: number): void {
+  #onTooLarge(length: number): void {
     this.stop();
     this.#sink.onFrameTooLarge(length);
   }
 
-  #hold(chunk: Buffer, at: number, end: number): void {
-    const available = end - at;
+  #startPartial(chunk: Buffer, offset: number, end: number): void {
+    const available = end - offset;
     let size = HTTP2_FRAME_HEADER_BYTES;
-    if (available >= HTTP2_FRAME_HEADER_BYTES) size += (chunk[at]! << 16) | (chunk[at + 1]! << 8) | chunk[at + 2]!;
-    this.#held = Buffer.allocUnsafe(size);
-    chunk.copy(this.#held, 0, at, end);
-    this.#heldBytes = available;
+    if (available >= HTTP2_FRAME_HEADER_BYTES) size += (chunk[offset]! << 16) | (chunk[offset + 1]! << 8) | chunk[offset + 2]!;
+    this.#partial = Buffer.allocUnsafe(size);
+    chunk.copy(this.#partial, 0, offset, end);
+    this.#partialBytes = available;
   }
 
   /**
    * Completes the partial frame from the chunk. Returns the number of bytes consumed, or -1 if the
    * reader must stop or wait for more.
    */
-  #completeHeld(chunk: Buffer): number {
-    let held = this.#held!;
-    let at = 0;
-    if (this.#heldBytes < HTTP2_FRAME_HEADER_BYTES) {
-      const copied = Math.min(HTTP2_FRAME_HEADER_BYTES - this.#heldBytes, chunk.length);
-      chunk.copy(held, this.#heldBytes, 0, copied);
-      at = copied;
-      this.#heldBytes += copied;
-      if (this.#heldBytes < HTTP2_FRAME_HEADER_BYTES) return -1;
+  #completePartial(chunk: Buffer): number {
+    let partial = this.#partial!;
+    let offset = 0;
+    if (this.#partialBytes < HTTP2_FRAME_HEADER_BYTES) {
+      const copied = Math.min(HTTP2_FRAME_HEADER_BYTES - this.#partialBytes, chunk.length);
+      chunk.copy(partial, this.#partialBytes, 0, copied);
+      offset = copied;
+      this.#partialBytes += copied;
+      if (this.#partialBytes < HTTP2_FRAME_HEADER_BYTES) return -1;
     }
-    const length = (held[0]! << 16) | (held[1]! << 8) | held[2]!;
+    const length = (partial[0]! << 16) | (partial[1]! << 8) | partial[2]!;
     if (length > FRAME_BYTES_DEFAULT) {
-      this.#tooLarge(length);
+      this.#onTooLarge(length);
       return -1;
     }
     const size = HTTP2_FRAME_HEADER_BYTES + length;
-    if (held.length < size) {
+    if (partial.length < size) {
       const larger = Buffer.allocUnsafe(size);
-      held.copy(larger, 0, 0, this.#heldBytes);
-      this.#held = held = larger;
+      partial.copy(larger, 0, 0, this.#partialBytes);
+      this.#partial = partial = larger;
     }
-    const copied = Math.min(size - this.#heldBytes, chunk.length - at);
-    chunk.copy(held, this.#heldBytes, at, at + copied);
-    at += copied;
-    this.#heldBytes += copied;
-    if (this.#heldBytes < size) return -1;
-    this.#held = undefined;
-    this.#heldBytes = 0;
-    return this.#emit(held, 0, size) ? at : -1;
+    const copied = Math.min(size - this.#partialBytes, chunk.length - offset);
+    chunk.copy(partial, this.#partialBytes, offset, offset + copied);
+    offset += copied;
+    this.#partialBytes += copied;
+    if (this.#partialBytes < size) return -1;
+    this.#partial = undefined;
+    this.#partialBytes = 0;
+    return this.#emit(partial, 0, size) ? offset : -1;
   }
 }

@@ -20,7 +20,7 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   [
     "DATA with padding as long as the frame (6.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [open(peer), frame(data, PADDED, 1, [4, 1, 2, 3])],
+    (peer) => [openStream(peer), frame(data, PADDED, 1, [4, 1, 2, 3])],
   ],
   ["HEADERS on stream 0 (6.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [frame(headers, END_HEADERS, 0, peer.request("/a/b"))]],
   [
@@ -49,9 +49,9 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   [
     "HEADERS on a stream that has ended (5.1)",
     Http2ErrorCode.STREAM_CLOSED,
-    (peer) => [...call(peer), frame(headers, END_HEADERS | END_STREAM, 1, peer.request("/test.Raw/Echo"))],
+    (peer) => [...echoCall(peer), frame(headers, END_HEADERS | END_STREAM, 1, peer.request("/test.Raw/Echo"))],
   ],
-  ["DATA on a stream that has ended (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...call(peer), frame(data, 0, 1, [1])]],
+  ["DATA on a stream that has ended (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...echoCall(peer), frame(data, 0, 1, [1])]],
   [
     "a frame of another stream within a header block (6.10)",
     Http2ErrorCode.PROTOCOL_ERROR,
@@ -67,7 +67,11 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   ["PRIORITY on stream 0 (6.3)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(priority, 0, 0, new Uint8Array(5))]],
   ["RST_STREAM on stream 0 (6.4)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(rstStream, 0, 0, number32(8))]],
   ["RST_STREAM on an idle stream (6.4)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(rstStream, 0, 1, number32(8))]],
-  ["RST_STREAM of a wrong length (6.4)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [open(peer), frame(rstStream, 0, 1, [1])]],
+  [
+    "RST_STREAM of a wrong length (6.4)",
+    Http2ErrorCode.FRAME_SIZE_ERROR,
+    (peer) => [openStream(peer), frame(rstStream, 0, 1, [1])],
+  ],
   ["SETTINGS on a stream (6.5)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(settings, 0, 1)]],
   ["SETTINGS of a wrong length (6.5)", Http2ErrorCode.FRAME_SIZE_ERROR, () => [frame(settings, 0, 0, [1, 2, 3])]],
   [
@@ -112,7 +116,7 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
     "a stream's window beyond 2^31 - 1 by settings (6.9.2)",
     Http2ErrorCode.FLOW_CONTROL_ERROR,
     (peer) => [
-      open(peer),
+      openStream(peer),
       frame(windowUpdate, 0, 1, number32(1000)),
       frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0x7fff_ffff)),
     ],
@@ -120,26 +124,26 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   [
     "a frame larger than allowed (4.2)",
     Http2ErrorCode.FRAME_SIZE_ERROR,
-    (peer) => [open(peer), frame(data, 0, 1, new Uint8Array(16_385))],
+    (peer) => [openStream(peer), frame(data, 0, 1, new Uint8Array(16_385))],
   ],
 ];
 
-function open(peer: RawPeer): Buffer {
+function openStream(peer: RawPeer): Buffer {
   return frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Count"));
 }
 
-function call(peer: RawPeer): Buffer[] {
+function echoCall(peer: RawPeer): Buffer[] {
   return [
     frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")),
     frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0))),
   ];
 }
 
-for (const [name, code, parts] of CONNECTION_ERRORS) {
+for (const [name, code, frames] of CONNECTION_ERRORS) {
   test(`the connection closes with ${errorCodeName(code)} after ${name}`, async (context) => {
     const { port } = await startServer(context);
     const peer = await RawPeer.connect(port);
-    peer.send(...parts(peer));
+    peer.send(...frames(peer));
     assert.equal(await peer.goawayCode(), code);
     await peer.closed();
   });
@@ -147,108 +151,134 @@ for (const [name, code, parts] of CONNECTION_ERRORS) {
 
 /** Peer frames that reset stream 1 and leave the connection open. */
 const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
-  ["DATA after END_STREAM (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(data, 0, 1, [1])]],
+  ["DATA after END_STREAM (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hangingCall(peer), frame(data, 0, 1, [1])]],
   [
     "HEADERS after END_STREAM (5.1)",
     Http2ErrorCode.STREAM_CLOSED,
-    (peer) => [...hang(peer), frame(headers, 5, 1, peer.block("x-a", "b"))],
+    (peer) => [...hangingCall(peer), frame(headers, 5, 1, peer.block("x-a", "b"))],
   ],
   [
     "trailers that do not end the stream (8.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [open(peer), frame(headers, END_HEADERS, 1, peer.block("x-a", "b"))],
+    (peer) => [openStream(peer), frame(headers, END_HEADERS, 1, peer.block("x-a", "b"))],
   ],
   [
     "trailers with a pseudo-header (8.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [open(peer), frame(headers, 5, 1, peer.block(":path", "/"))],
+    (peer) => [openStream(peer), frame(headers, 5, 1, peer.block(":path", "/"))],
   ],
-  ["WINDOW_UPDATE of 0 (6.9)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [open(peer), frame(windowUpdate, 0, 1, number32(0))]],
+  [
+    "WINDOW_UPDATE of 0 (6.9)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    (peer) => [openStream(peer), frame(windowUpdate, 0, 1, number32(0))],
+  ],
   [
     "a window beyond 2^31 - 1 (6.9.1)",
     Http2ErrorCode.FLOW_CONTROL_ERROR,
-    (peer) => [open(peer), frame(windowUpdate, 0, 1, number32(0x7fff_ffff))],
+    (peer) => [openStream(peer), frame(windowUpdate, 0, 1, number32(0x7fff_ffff))],
   ],
-  ["PRIORITY of a wrong length (6.3)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [open(peer), frame(priority, 0, 1, [1])]],
-  ["an upper-case name (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "X-a", "b")]],
-  ["trailing whitespace in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "x-a", "b ")]],
-  ["a line break in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "x-a", "b\r\nc")]],
-  ["a connection-specific header (8.2.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "connection", "close")]],
-  ["te other than trailers (8.2.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "te", "gzip")]],
+  ["PRIORITY of a wrong length (6.3)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [openStream(peer), frame(priority, 0, 1, [1])]],
+  ["an upper-case name (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [requestWithHeaders(peer, "X-a", "b")]],
+  ["trailing whitespace in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [requestWithHeaders(peer, "x-a", "b ")]],
+  ["a line break in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [requestWithHeaders(peer, "x-a", "b\r\nc")]],
+  [
+    "a connection-specific header (8.2.2)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    (peer) => [requestWithHeaders(peer, "connection", "close")],
+  ],
+  ["te other than trailers (8.2.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [requestWithHeaders(peer, "te", "gzip")]],
   [
     "a pseudo-header after a regular header (8.3)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":scheme", "http", "x-a", "b", ":path", "/a/b")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":scheme", "http", "x-a", "b", ":path", "/a/b")],
   ],
   [
     "an unknown pseudo-header (8.3)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":scheme", "http", ":path", "/a/b", ":x", "y")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":scheme", "http", ":path", "/a/b", ":x", "y")],
   ],
   [
     "a repeated pseudo-header (8.3)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":scheme", "http", ":path", "/", ":path", "/")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":scheme", "http", ":path", "/", ":path", "/")],
   ],
   [
     "a request without :path (8.3.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":scheme", "http")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":scheme", "http")],
   ],
-  ["a request without :method (8.3.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [head(peer, ":path", "/", ":scheme", "http")]],
+  [
+    "a request without :method (8.3.1)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    (peer) => [headersFrame(peer, ":path", "/", ":scheme", "http")],
+  ],
   [
     "a request with an empty :path (8.3.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":path", "", ":scheme", "http")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":path", "", ":scheme", "http")],
   ],
   [
     "a request with :status (8.3)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [head(peer, ":method", "POST", ":path", "/", ":scheme", "http", ":status", "200")],
+    (peer) => [headersFrame(peer, ":method", "POST", ":path", "/", ":scheme", "http", ":status", "200")],
   ],
   [
     "more data than content-length (8.1.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [opening(peer, "content-length", "3"), frame(data, 0, 1, new Uint8Array(4))],
+    (peer) => [requestWithHeaders(peer, "content-length", "3"), frame(data, 0, 1, new Uint8Array(4))],
   ],
   [
     "less data than content-length (8.1.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [opening(peer, "content-length", "9"), frame(data, 1, 1, new Uint8Array(4))],
+    (peer) => [requestWithHeaders(peer, "content-length", "9"), frame(data, 1, 1, new Uint8Array(4))],
   ],
   [
     "no data in spite of content-length (8.1.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
-    (peer) => [opening(peer, "content-length", "9"), frame(headers, 5, 1, peer.block("a", "b"))],
+    (peer) => [requestWithHeaders(peer, "content-length", "9"), frame(headers, 5, 1, peer.block("a", "b"))],
   ],
-  ["a malformed content-length (8.1.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "content-length", "-1")]],
+  [
+    "a malformed content-length (8.1.1)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    (peer) => [requestWithHeaders(peer, "content-length", "-1")],
+  ],
 ];
 
-function hang(peer: RawPeer): Buffer[] {
+function hangingCall(peer: RawPeer): Buffer[] {
   return [
     frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Hang")),
     frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0))),
   ];
 }
 
-function opening(peer: RawPeer, ...more: string[]): Buffer {
+function requestWithHeaders(peer: RawPeer, ...extraFields: string[]): Buffer {
   return frame(
     headers,
     END_HEADERS,
     1,
-    peer.block(":method", "POST", ":scheme", "http", ":path", "/test.Raw/Count", "content-type", "application/grpc", ...more),
+    peer.block(
+      ":method",
+      "POST",
+      ":scheme",
+      "http",
+      ":path",
+      "/test.Raw/Count",
+      "content-type",
+      "application/grpc",
+      ...extraFields,
+    ),
   );
 }
 
-function head(peer: RawPeer, ...fields: string[]): Buffer {
+function headersFrame(peer: RawPeer, ...fields: string[]): Buffer {
   return frame(headers, END_HEADERS, 1, peer.block(...fields));
 }
 
-for (const [name, code, parts] of STREAM_ERRORS) {
+for (const [name, code, frames] of STREAM_ERRORS) {
   test(`the stream is reset with ${errorCodeName(code)} after ${name}, and the connection continues`, async (context) => {
     const { port, server } = await startServer(context);
     const peer = await RawPeer.connect(port);
-    peer.send(...parts(peer));
+    peer.send(...frames(peer));
     assert.equal(await peer.resetCode(1), code);
     // Late frames for a reset stream are not an error.
     peer.send(frame(data, 0, 1, [1, 2, 3]), frame(windowUpdate, 0, 1, number32(5)));
@@ -265,7 +295,7 @@ test("unknown frames and settings, PRIORITY, and WINDOW_UPDATE for closed stream
     frame(0x77, 0xff, 0, [1, 2, 3]),
     frame(priority, 0, 9, new Uint8Array(5)),
     frame(settings, 0, 0, settingsPayload(0x77, 1, Http2Setting.maxHeaderListSize, 1 << 20)),
-    ...call(peer),
+    ...echoCall(peer),
     frame(windowUpdate, 0, 1, number32(5)),
     frame(rstStream, 0, 1, number32(8)),
   );
@@ -286,8 +316,8 @@ test("padding is stripped from DATA and HEADERS, and priority fields are skipped
     ),
     frame(data, END_STREAM | PADDED, 1, Buffer.concat([Buffer.from([5]), message, Buffer.alloc(5)])),
   );
-  const answer = await peer.next((found) => found.type === data);
-  assert.deepEqual(answer?.payload, message);
+  const response = await peer.next((candidate) => candidate.type === data);
+  assert.deepEqual(response?.payload, message);
   peer.destroy();
 });
 
@@ -302,21 +332,21 @@ test("a header block may span CONTINUATION frames, including empty ones", async 
     frame(continuation, END_HEADERS, 1, block.subarray(20)),
     frame(data, END_STREAM, 1, grpcMessage(Buffer.from("hi"))),
   );
-  const answer = await peer.next((found) => found.type === data);
-  assert.equal(answer?.payload.toString("latin1", 5), "hi");
+  const response = await peer.next((candidate) => candidate.type === data);
+  assert.equal(response?.payload.toString("latin1", 5), "hi");
   peer.destroy();
 });
 
 test("bytes may arrive one at a time", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port, false);
-  const bytes = Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), ...call(peer)]);
+  const bytes = Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), ...echoCall(peer)]);
   for (const byte of bytes) {
     peer.socket.write(Buffer.from([byte]));
     await new Promise((resolve) => setImmediate(resolve));
   }
-  const answer = await peer.next((found) => found.type === data);
-  assert.deepEqual(answer?.payload, grpcMessage(new Uint8Array(0)));
+  const response = await peer.next((candidate) => candidate.type === data);
+  assert.deepEqual(response?.payload, grpcMessage(new Uint8Array(0)));
   peer.destroy();
 });
 
@@ -349,10 +379,10 @@ test("a server's settings reflect its limits", async (context) => {
   });
   const peer = await RawPeer.connect(port, false);
   peer.send(CLIENT_PREFACE, frame(settings, 0, 0));
-  const found = await peer.next((candidate) => candidate.type === settings);
+  const settingsFrame = await peer.next((candidate) => candidate.type === settings);
   const values = new Map<number, number>();
-  for (let at = 0; at < found!.payload.length; at += 6)
-    values.set(found!.payload.readUInt16BE(at), found!.payload.readUInt32BE(at + 2));
+  for (let offset = 0; offset < settingsFrame!.payload.length; offset += 6)
+    values.set(settingsFrame!.payload.readUInt16BE(offset), settingsFrame!.payload.readUInt32BE(offset + 2));
   assert.deepEqual(
     [...values].sort(([a], [b]) => a - b),
     [
@@ -384,11 +414,11 @@ test("a draining server announces shutdown, serves late requests, and then names
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Count")));
   await until(() => server.runningCalls === 1);
   const closing = server.close({ graceMs: 5000 });
-  const first = await peer.next((found) => found.type === goaway);
+  const first = await peer.next((candidate) => candidate.type === goaway);
   assert.equal(first?.payload.readUInt32BE(0), 0x7fff_ffff);
-  const probe = await peer.next((found) => found.type === ping);
+  const probe = await peer.next((candidate) => candidate.type === ping);
   peer.send(frame(headers, END_HEADERS, 3, peer.request("/test.Raw/Count")), frame(ping, 1, 0, probe!.payload));
-  const second = await peer.next((found) => found.type === goaway);
+  const second = await peer.next((candidate) => candidate.type === goaway);
   assert.equal(second?.payload.readUInt32BE(0), 3);
   peer.send(frame(headers, END_HEADERS, 5, peer.request("/test.Raw/Count")));
   assert.equal(await peer.resetCode(5), Http2ErrorCode.REFUSED_STREAM);

@@ -6,7 +6,7 @@
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "./connection.ts";
 import type { FrameSink } from "./frame-reader.ts";
-import { messageHeadOf, requestProblem, responseProblem, trailersProblem } from "./message-head.ts";
+import { parseMessageHead, validateRequestHead, validateResponseHead, validateTrailers } from "./message-head.ts";
 import {
   Http2ErrorCode,
   FLAG_ACK,
@@ -26,7 +26,7 @@ import { GOAWAY_REASON_BYTES_MAX } from "./limits.ts";
 const EMPTY: Buffer = Buffer.alloc(0);
 
 /** Applies the rules to the frames of one connection. */
-export class FrameRules implements FrameSink {
+export class FrameHandler implements FrameSink {
   readonly #connection: Http2Connection;
   /** The header block that is awaiting END_HEADERS: its stream (0 if none), flags and fragments. */
   #blockStreamId = 0;
@@ -43,7 +43,7 @@ export class FrameRules implements FrameSink {
     if (!connection.settingsReceived && type !== FrameType.settings) {
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
     }
-    if (this.#blockStreamId === 0) connection.framesDone++;
+    if (this.#blockStreamId === 0) connection.framesReceived++;
     else if (type !== FrameType.continuation || streamId !== this.#blockStreamId) {
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "header block interrupted by another frame");
     }
@@ -69,7 +69,7 @@ export class FrameRules implements FrameSink {
       case FrameType.priority:
         return this.#onPriority(streamId, end - start);
       default:
-        return this.#pay();
+        return this.#chargeOverhead();
     }
   }
 
@@ -78,14 +78,14 @@ export class FrameRules implements FrameSink {
   }
 
   /** Takes one token from the overhead frame budget, and closes the connection if it is exhausted. */
-  #pay(): boolean {
+  #chargeOverhead(): boolean {
     return (
       this.#connection.controlBudget.spend() ||
       this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many overhead frames")
     );
   }
 
-  #payReset(): boolean {
+  #chargeReset(): boolean {
     return (
       this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
     );
@@ -94,21 +94,21 @@ export class FrameRules implements FrameSink {
   /** Returns whether the stream was never opened. */
   #isIdle(streamId: number): boolean {
     const { isServer, lastStreamId } = this.#connection;
-    const ofClient = (streamId & 1) === 1;
+    const isClientInitiated = (streamId & 1) === 1;
     // Servers never open streams here, so an even ID is always idle.
-    return !ofClient || streamId > lastStreamId || (!isServer && lastStreamId === 0);
+    return !isClientInitiated || streamId > lastStreamId || (!isServer && lastStreamId === 0);
   }
 
   #resetForError(stream: Stream, code: number, reason: string): boolean {
     this.#connection.failStream(stream, code, reason);
-    return this.#payReset();
+    return this.#chargeReset();
   }
 
   #onData(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     const length = end - start;
     const stream = connection.streams.get(streamId);
-    if (!connection.receiveWindow.take(length))
+    if (!connection.receiveWindow.onReceived(length))
       return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "connection flow-control window exceeded");
     if ((flags & FLAG_PADDED) !== 0) {
       const padding = length === 0 ? 1 : source[start]! + 1;
@@ -126,20 +126,20 @@ export class FrameRules implements FrameSink {
       connection.onRead(length);
       return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window exceeded");
     }
-    if (stream.remoteEnded || !stream.headReceived) {
+    if (stream.remoteEnded || !stream.headersReceived) {
       connection.onRead(length);
       const code = stream.remoteEnded ? Http2ErrorCode.STREAM_CLOSED : Http2ErrorCode.PROTOCOL_ERROR;
       return this.#resetForError(stream, code, "DATA before HEADERS or after END_STREAM");
     }
     stream.unconsumed += length;
-    connection.grant();
+    connection.replenishWindow();
     const padding = length - (end - start);
     if (padding > 0) stream.consumed(padding);
-    if (end === start && !last && !this.#pay()) return false;
+    if (end === start && !last && !this.#chargeOverhead()) return false;
     if (end > start) connection.controlBudget.earn();
-    if (stream.contentLeft >= 0) {
-      stream.contentLeft -= end - start;
-      if (stream.contentLeft < 0 || (last && stream.contentLeft > 0)) {
+    if (stream.contentRemaining >= 0) {
+      stream.contentRemaining -= end - start;
+      if (stream.contentRemaining < 0 || (last && stream.contentRemaining > 0)) {
         return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body length does not match content-length");
       }
     }
@@ -153,9 +153,9 @@ export class FrameRules implements FrameSink {
    * Charges for data on a stream that this side has reset. Up to the stream's window is free,
    * because it may already have been in flight.
    */
-  #payLate(bytes: number): boolean {
+  #chargeLateData(bytes: number): boolean {
     const connection = this.#connection;
-    if (bytes === 0 || bytes > connection.lateBytes) return this.#pay();
+    if (bytes === 0 || bytes > connection.lateBytes) return this.#chargeOverhead();
     connection.lateBytes -= bytes;
     return true;
   }
@@ -166,7 +166,7 @@ export class FrameRules implements FrameSink {
     if (streamId === 0 || this.#isIdle(streamId))
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on an idle stream");
     // A client may reset streams at any time, so it discards frames that were in flight.
-    if (!connection.isServer) return this.#payLate(bytes);
+    if (!connection.isServer) return this.#chargeLateData(bytes);
     switch (connection.closedStreams.lookUp(streamId)) {
       case "ended":
         return connection.fail(Http2ErrorCode.STREAM_CLOSED, "frame on a closed stream");
@@ -174,9 +174,9 @@ export class FrameRules implements FrameSink {
         return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on a stream that was never opened");
       case "forgotten":
         connection.sender.rstStream(streamId, Http2ErrorCode.STREAM_CLOSED);
-        return this.#pay();
+        return this.#chargeOverhead();
       case "reset":
-        return this.#payLate(bytes);
+        return this.#chargeLateData(bytes);
     }
   }
 
@@ -185,11 +185,11 @@ export class FrameRules implements FrameSink {
     if (streamId === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "HEADERS on stream 0");
     if ((flags & (FLAG_PADDED | FLAG_PRIORITY)) !== 0) {
       const length = end - start;
-      const fixed = ((flags & FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & FLAG_PRIORITY) !== 0 ? 5 : 0);
+      const fixedBytes = ((flags & FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & FLAG_PRIORITY) !== 0 ? 5 : 0);
       const padding = (flags & FLAG_PADDED) !== 0 && length > 0 ? source[start]! : 0;
-      if (fixed > length) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "HEADERS too short for its flags");
-      if (fixed + padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
-      start += fixed;
+      if (fixedBytes > length) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "HEADERS too short for its flags");
+      if (fixedBytes + padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
+      start += fixedBytes;
       end -= padding;
     }
     if ((flags & FLAG_END_HEADERS) !== 0) return this.#onBlock(streamId, flags, source, start, end);
@@ -238,23 +238,23 @@ export class FrameRules implements FrameSink {
       return this.#onClosedStream(streamId, 0);
     }
     if (stream.remoteEnded) return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "HEADERS after END_STREAM");
-    const head = messageHeadOf(block);
-    if (stream.headReceived) {
-      const problem = !last ? "trailers without END_STREAM" : trailersProblem(head);
-      if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
-      if (stream.contentLeft > 0)
+    const head = parseMessageHead(block);
+    if (stream.headersReceived) {
+      const violation = !last ? "trailers without END_STREAM" : validateTrailers(head);
+      if (violation !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, violation);
+      if (stream.contentRemaining > 0)
         return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body is shorter than content-length");
     } else {
-      const problem = responseProblem(head);
-      if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
+      const violation = validateResponseHead(head);
+      if (violation !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, violation);
       // An informational (1xx) response is not the final response.
       if (head.status < 200)
         return last
           ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "stream ended before the final response")
-          : this.#pay();
-      stream.headReceived = true;
-      connection.hasAnswered = true;
-      stream.contentLeft = last ? -1 : head.contentLength;
+          : this.#chargeOverhead();
+      stream.headersReceived = true;
+      connection.hasResponded = true;
+      stream.contentRemaining = last ? -1 : head.contentLength;
     }
     connection.controlBudget.earn();
     if (last) stream.remoteEnded = true;
@@ -266,21 +266,21 @@ export class FrameRules implements FrameSink {
   #onRequest(streamId: number, block: HeaderBlock, last: boolean): boolean {
     const connection = this.#connection;
     connection.lastStreamId = streamId;
-    const head = messageHeadOf(block);
+    const head = parseMessageHead(block);
     // Fields beyond the limit were dropped, so a required field that appears to be missing may have
     // been among them.
-    const problem = requestProblem(head);
-    let refusal = -1;
-    if (problem !== "") refusal = block.oversized ? Http2ErrorCode.ENHANCE_YOUR_CALM : Http2ErrorCode.PROTOCOL_ERROR;
-    else if (last && head.contentLength > 0) refusal = Http2ErrorCode.PROTOCOL_ERROR;
-    else if (!connection.mayOpen(streamId)) refusal = Http2ErrorCode.REFUSED_STREAM;
-    if (refusal >= 0) {
+    const violation = validateRequestHead(head);
+    let rejectionCode = -1;
+    if (violation !== "") rejectionCode = block.oversized ? Http2ErrorCode.ENHANCE_YOUR_CALM : Http2ErrorCode.PROTOCOL_ERROR;
+    else if (last && head.contentLength > 0) rejectionCode = Http2ErrorCode.PROTOCOL_ERROR;
+    else if (!connection.canOpen(streamId)) rejectionCode = Http2ErrorCode.REFUSED_STREAM;
+    if (rejectionCode >= 0) {
       connection.closedStreams.add(streamId, true);
-      connection.sender.rstStream(streamId, refusal);
-      return this.#payReset();
+      connection.sender.rstStream(streamId, rejectionCode);
+      return this.#chargeReset();
     }
     const stream = connection.onRequest(streamId, block, last);
-    if (!last) stream.contentLeft = head.contentLength;
+    if (!last) stream.contentRemaining = head.contentLength;
     return !connection.isClosed;
   }
 
@@ -290,18 +290,18 @@ export class FrameRules implements FrameSink {
     if (streamId === 0 || this.#isIdle(streamId))
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "RST_STREAM for an idle stream");
     const stream = connection.streams.get(streamId);
-    if (stream === undefined) return this.#pay();
+    if (stream === undefined) return this.#chargeOverhead();
     const code = source.readUInt32BE(start);
     connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
     // A server may refuse streams or end them early, but a client that resets streams causes wasted
     // work and is charged.
-    return connection.isServer ? this.#payReset() : !connection.isClosed;
+    return connection.isServer ? this.#chargeReset() : !connection.isClosed;
   }
 
   #onWindowUpdate(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length");
-    if (!this.#pay()) return false;
+    if (!this.#chargeOverhead()) return false;
     const increment = source.readUInt32BE(start) & 0x7fff_ffff;
     if (streamId === 0) {
       if (increment === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
@@ -328,18 +328,18 @@ export class FrameRules implements FrameSink {
     if ((flags & FLAG_ACK) !== 0) {
       if (length !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
       if (!connection.settingsReceived) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
-      if (!this.#pay()) return false;
+      if (!this.#chargeOverhead()) return false;
       connection.settingsAcknowledged = true;
       return true;
     }
     if (length % 6 !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid SETTINGS length");
-    if (!this.#pay()) return false;
+    if (!this.#chargeOverhead()) return false;
     // Only the last value counts (RFC 9113, section 6.5.3), so a frame with many changes costs only
     // one pass over the streams.
     let initialWindow = -1;
-    for (let at = start; at < end; at += 6) {
-      const id = source.readUInt16BE(at);
-      const value = source.readUInt32BE(at + 2);
+    for (let offset = start; offset < end; offset += 6) {
+      const id = source.readUInt16BE(offset);
+      const value = source.readUInt32BE(offset + 2);
       switch (id) {
         case Http2Setting.headerTableSize:
           connection.sender.encoder.setTableBytesMax(value);
@@ -374,8 +374,8 @@ export class FrameRules implements FrameSink {
     const connection = this.#connection;
     if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PING on a stream");
     if (end - start !== 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PING length");
-    if (!this.#pay()) return false;
-    if ((flags & FLAG_ACK) !== 0) connection.onPingAnswer();
+    if (!this.#chargeOverhead()) return false;
+    if ((flags & FLAG_ACK) !== 0) connection.onPingAck();
     else connection.sender.ping(true, source, start);
     return !connection.isClosed;
   }
@@ -384,7 +384,7 @@ export class FrameRules implements FrameSink {
     const connection = this.#connection;
     if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "GOAWAY on a stream");
     if (end - start < 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "GOAWAY too short");
-    if (!this.#pay()) return false;
+    if (!this.#chargeOverhead()) return false;
     const lastStreamId = source.readUInt32BE(start) & 0x7fff_ffff;
     const reason = source.toString("utf8", start + 8, Math.min(end, start + 8 + GOAWAY_REASON_BYTES_MAX));
     connection.onGoaway(lastStreamId, source.readUInt32BE(start + 4), reason);
@@ -400,6 +400,6 @@ export class FrameRules implements FrameSink {
       if (stream === undefined) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
       return this.#resetForError(stream, Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
     }
-    return this.#pay();
+    return this.#chargeOverhead();
   }
 }

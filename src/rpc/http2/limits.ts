@@ -124,7 +124,7 @@ export const HTTP2_LIMITS: Http2Limits = {
   keepaliveTimeoutMs: 20_000,
 };
 
-const TIMEOUT: readonly [number, number] = [1, Number.MAX_SAFE_INTEGER];
+const TIMEOUT_RANGE: readonly [number, number] = [1, Number.MAX_SAFE_INTEGER];
 
 /**
  * Allowed ranges, where they differ from 0 to the maximum safe integer. A timeout of 0 would expire
@@ -140,25 +140,25 @@ const RANGES: Readonly<Partial<Record<keyof Http2Limits, readonly [number, numbe
   controlFramesBurst: [4, Number.MAX_SAFE_INTEGER],
   outputBytesHigh: [1, Number.MAX_SAFE_INTEGER],
   outputBytesMax: [1, Number.MAX_SAFE_INTEGER],
-  handshakeTimeoutMs: TIMEOUT,
-  frameTimeoutMs: TIMEOUT,
+  handshakeTimeoutMs: TIMEOUT_RANGE,
+  frameTimeoutMs: TIMEOUT_RANGE,
   writeTimeoutMs: [1, TIMER_MS_MAX],
-  windowTimeoutMs: TIMEOUT,
-  keepaliveTimeoutMs: TIMEOUT,
+  windowTimeoutMs: TIMEOUT_RANGE,
+  keepaliveTimeoutMs: TIMEOUT_RANGE,
 };
 
 /**
- * Returns an option's value, or `otherwise` if it is undefined. Throws RangeError unless it is an
+ * Returns an option's value, or `defaultValue` if it is undefined. Throws RangeError unless it is an
  * integer in range.
  */
-export function wholeNumber(
+export function resolveIntegerOption(
   name: string,
   value: number | undefined,
-  otherwise: number,
+  defaultValue: number,
   min = 0,
   max: number = Number.MAX_SAFE_INTEGER,
 ): number {
-  if (value === undefined) return otherwise;
+  if (value === undefined) return defaultValue;
   if (!Number.isInteger(value) || value < min || value > max) {
     throw new RangeError(`${name} must be an integer from ${min} to ${max}, got ${value}`);
   }
@@ -166,12 +166,12 @@ export function wholeNumber(
 }
 
 /** Merges the given limits with the defaults. Throws RangeError unless each is an integer in its range. */
-export function resolveHttp2Limits(given: Partial<Http2Limits> | undefined): Http2Limits {
-  if (given === undefined) return HTTP2_LIMITS;
+export function resolveHttp2Limits(overrides: Partial<Http2Limits> | undefined): Http2Limits {
+  if (overrides === undefined) return HTTP2_LIMITS;
   const limits: Record<keyof Http2Limits, number> = { ...HTTP2_LIMITS };
   for (const key of Object.keys(HTTP2_LIMITS) as (keyof Http2Limits)[]) {
     const [min, max] = RANGES[key] ?? [0, Number.MAX_SAFE_INTEGER];
-    limits[key] = wholeNumber(key, given[key], limits[key], min, max);
+    limits[key] = resolveIntegerOption(key, overrides[key], limits[key], min, max);
   }
   return limits;
 }
@@ -182,7 +182,7 @@ export function resolveHttp2Limits(given: Partial<Http2Limits> | undefined): Htt
  */
 export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
   const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;
-  let least = 4000;
+  let shortestMs = 4000;
   for (const ms of [
     handshakeTimeoutMs,
     frameTimeoutMs,
@@ -192,7 +192,7 @@ export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
     keepaliveTimeoutMs,
     timeoutMs,
   ]) {
-    if (ms > 0 && ms < least) least = ms;
+    if (ms > 0 && ms < shortestMs) shortestMs = ms;
   }
-  return Math.max(5, Math.floor(least / 4));
+  return Math.max(5, Math.floor(shortestMs / 4));
 }

@@ -7,7 +7,7 @@ import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
 /** The pseudo-headers of a block, and the other fields that HTTP/2 itself uses. */
 export interface MessageHead {
   /** Why the block is malformed, or an empty string. */
-  problem: string;
+  violation: string;
   method: string | undefined;
   scheme: string | undefined;
   path: string | undefined;
@@ -17,38 +17,38 @@ export interface MessageHead {
   /** The value of content-length, or -1 if absent. */
   contentLength: number;
   /** Whether the block has any pseudo-header. Trailers must have none. */
-  pseudo: boolean;
+  hasPseudoHeader: boolean;
 }
 
 /** Parses a block. The result is cached on the block. */
-export function messageHeadOf(block: HeaderBlock): MessageHead {
+export function parseMessageHead(block: HeaderBlock): MessageHead {
   if (block.head !== undefined) return block.head as MessageHead;
   const head: MessageHead = {
-    problem: "",
+    violation: "",
     method: undefined,
     scheme: undefined,
     path: undefined,
     authority: undefined,
     status: 0,
     contentLength: -1,
-    pseudo: false,
+    hasPseudoHeader: false,
   };
-  interpret(block, head);
+  parseFields(block, head);
   block.head = head;
   return head;
 }
 
-function interpret(block: HeaderBlock, head: MessageHead): void {
+function parseFields(block: HeaderBlock, head: MessageHead): void {
   let regularSeen = false;
   for (const field of block.fields) {
     const { kind, value } = field;
     if (!field.valid) {
-      head.problem = "invalid character in header name or value";
+      head.violation = "invalid character in header name or value";
       return;
     }
     if (kind >= HeaderName.method && kind <= HeaderName.unknownPseudo) {
-      if (regularSeen) head.problem = "pseudo-header after regular header";
-      head.pseudo = true;
+      if (regularSeen) head.violation = "pseudo-header after regular header";
+      head.hasPseudoHeader = true;
     } else {
       regularSeen = true;
     }
@@ -72,28 +72,28 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
         break;
       case HeaderName.status:
         repeated = head.status !== 0;
-        if (!/^[1-5][0-9][0-9]$/.test(value)) head.problem = "malformed :status";
+        if (!/^[1-5][0-9][0-9]$/.test(value)) head.violation = "malformed :status";
         else head.status = Number(value);
         break;
       case HeaderName.unknownPseudo:
-        head.problem = "unknown pseudo-header";
+        head.violation = "unknown pseudo-header";
         break;
       case HeaderName.connectionSpecific:
-        head.problem = "connection-specific header";
+        head.violation = "connection-specific header";
         break;
       case HeaderName.te:
-        if (value !== "trailers") head.problem = "te header with a value other than trailers";
+        if (value !== "trailers") head.violation = "te header with a value other than trailers";
         break;
       case HeaderName.contentLength:
         if (!/^[0-9]{1,15}$/.test(value) || (head.contentLength >= 0 && head.contentLength !== Number(value))) {
-          head.problem = "malformed content-length";
+          head.violation = "malformed content-length";
         } else {
           head.contentLength = Number(value);
         }
         break;
     }
-    if (repeated) head.problem = "duplicate pseudo-header";
-    if (head.problem !== "") return;
+    if (repeated) head.violation = "duplicate pseudo-header";
+    if (head.violation !== "") return;
   }
 }
 
@@ -101,8 +101,8 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
  * Returns why the headers are invalid for a request, or an empty string. CONNECT is not supported,
  * so every request needs a method, scheme and path.
  */
-export function requestProblem(head: MessageHead): string {
-  if (head.problem !== "") return head.problem;
+export function validateRequestHead(head: MessageHead): string {
+  if (head.violation !== "") return head.violation;
   if (head.status !== 0) return ":status in request";
   if (head.method === undefined || head.scheme === undefined || head.path === undefined || head.path === "") {
     return "request is missing :method, :scheme or :path";
@@ -111,8 +111,8 @@ export function requestProblem(head: MessageHead): string {
 }
 
 /** Returns why the headers are invalid for a response, or an empty string. */
-export function responseProblem(head: MessageHead): string {
-  if (head.problem !== "") return head.problem;
+export function validateResponseHead(head: MessageHead): string {
+  if (head.violation !== "") return head.violation;
   if (head.status === 0) return "response is missing :status";
   if (head.method !== undefined || head.scheme !== undefined || head.path !== undefined || head.authority !== undefined) {
     return "request pseudo-header in response";
@@ -121,6 +121,6 @@ export function responseProblem(head: MessageHead): string {
 }
 
 /** Returns why the headers are invalid as trailers, or an empty string. */
-export function trailersProblem(head: MessageHead): string {
-  return head.problem !== "" ? head.problem : head.pseudo ? "pseudo-header in trailers" : "";
+export function validateTrailers(head: MessageHead): string {
+  return head.violation !== "" ? head.violation : head.hasPseudoHeader ? "pseudo-header in trailers" : "";
 }

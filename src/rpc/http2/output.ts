@@ -6,16 +6,16 @@
 import type { Socket } from "node:net";
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES, FrameType } from "./protocol.ts";
 
-const CHUNK_BYTES = 32_768;
+const HTTP2_OUTPUT_CHUNK_BYTES = 32_768;
 /** Maximum number of pooled chunks, 2 MiB in total. */
-const FREE_CHUNKS_MAX = 64;
+const HTTP2_POOLED_CHUNKS_MAX = 64;
 /** Pending size at which output is flushed before the end of the event-loop iteration. */
-const EARLY_WRITE_BYTES = 65_536;
+const HTTP2_EARLY_FLUSH_BYTES = 65_536;
 /**
  * Payloads up to this size are copied into the chunk, because a separate piece costs more than the
  * copy.
  */
-export const COPIED_BYTES_MAX = 8192;
+export const HTTP2_COPIED_PAYLOAD_BYTES_MAX = 8192;
 
 interface Chunk {
   readonly buffer: Buffer;
@@ -28,21 +28,21 @@ export class ChunkPool {
   readonly #free: Chunk[] = [];
 
   /** Returns a chunk of at least `bytes` bytes. */
-  take(bytes: number): Chunk {
-    if (bytes > CHUNK_BYTES) return { buffer: Buffer.allocUnsafeSlow(bytes), inFlight: 0 };
-    return this.#free.pop() ?? { buffer: Buffer.allocUnsafeSlow(CHUNK_BYTES), inFlight: 0 };
+  acquire(bytes: number): Chunk {
+    if (bytes > HTTP2_OUTPUT_CHUNK_BYTES) return { buffer: Buffer.allocUnsafeSlow(bytes), inFlight: 0 };
+    return this.#free.pop() ?? { buffer: Buffer.allocUnsafeSlow(HTTP2_OUTPUT_CHUNK_BYTES), inFlight: 0 };
   }
 
   /** Returns a chunk that is no longer in use to the pool. */
-  give(chunk: Chunk): void {
-    if (chunk.buffer.length === CHUNK_BYTES && this.#free.length < FREE_CHUNKS_MAX) this.#free.push(chunk);
+  release(chunk: Chunk): void {
+    if (chunk.buffer.length === HTTP2_OUTPUT_CHUNK_BYTES && this.#free.length < HTTP2_POOLED_CHUNKS_MAX) this.#free.push(chunk);
   }
 }
 
 const NO_BUFFER: Buffer = Buffer.alloc(0);
 
 /** The frames pending for one socket. */
-export class Output {
+export class OutputBuffer {
   /** The chunk in which the next frame is built. Call `reserve` first. */
   buffer: Buffer = NO_BUFFER;
   /** The position of the next byte in `buffer`. */
@@ -52,28 +52,28 @@ export class Output {
   #chunk: Chunk | undefined;
   /** The bytes from #start to `position` have not been passed to the socket yet. */
   #start = 0;
-  #pieces: Buffer[] | undefined;
-  #pieceChunks: (Chunk | undefined)[] | undefined;
-  #pieceBytes = 0;
+  #segments: Buffer[] | undefined;
+  #segmentChunks: (Chunk | undefined)[] | undefined;
+  #segmentBytes = 0;
   /** The chunks of the socket's in-flight writes, in order. */
   readonly #inFlight: (Chunk | undefined)[] = [];
   /** Offset in `buffer`, length and stream of the last frame, if it is a DATA frame that can still grow. */
-  #dataAt = -1;
+  #dataOffset = -1;
   #dataLength = 0;
   #dataStreamId = 0;
   readonly #onWritten: (error?: Error | null) => void;
   /** Number of completed socket writes. If it stalls, the peer is not reading. */
-  writesDone = 0;
+  writesCompleted = 0;
 
   constructor(socket: Socket, pool: ChunkPool) {
     this.#socket = socket;
     this.#pool = pool;
-    this.#onWritten = (error) => this.#written(error);
+    this.#onWritten = (error) => this.#onWriteComplete(error);
   }
 
   /** Bytes not yet passed to the socket. */
   get pendingBytes(): number {
-    return this.#pieceBytes + this.position - this.#start;
+    return this.#segmentBytes + this.position - this.#start;
   }
 
   /** Bytes not yet accepted by the OS, including `pendingBytes`. */
@@ -88,24 +88,24 @@ export class Output {
 
   /** Ensures space for this many bytes at `position`. The last DATA frame can no longer grow afterwards. */
   reserve(bytes: number): void {
-    this.#dataAt = -1;
+    this.#dataOffset = -1;
     if (this.buffer.length - this.position < bytes) this.#nextChunk(bytes);
   }
 
   /** Writes a frame header. Call `reserve` first. */
-  header(length: number, type: number, flags: number, streamId: number): void {
+  writeFrameHeader(length: number, type: number, flags: number, streamId: number): void {
     const { buffer } = this;
-    const at = this.position;
-    buffer[at] = length >>> 16;
-    buffer[at + 1] = length >>> 8;
-    buffer[at + 2] = length;
-    buffer[at + 3] = type;
-    buffer[at + 4] = flags;
-    buffer[at + 5] = streamId >>> 24;
-    buffer[at + 6] = streamId >>> 16;
-    buffer[at + 7] = streamId >>> 8;
-    buffer[at + 8] = streamId;
-    this.position = at + HTTP2_FRAME_HEADER_BYTES;
+    const frameOffset = this.position;
+    buffer[frameOffset] = length >>> 16;
+    buffer[frameOffset + 1] = length >>> 8;
+    buffer[frameOffset + 2] = length;
+    buffer[frameOffset + 3] = type;
+    buffer[frameOffset + 4] = flags;
+    buffer[frameOffset + 5] = streamId >>> 24;
+    buffer[frameOffset + 6] = streamId >>> 16;
+    buffer[frameOffset + 7] = streamId >>> 8;
+    buffer[frameOffset + 8] = streamId;
+    this.position = frameOffset + HTTP2_FRAME_HEADER_BYTES;
   }
 
   /**
@@ -113,66 +113,66 @@ export class Output {
    * last frame if it belongs to the same stream and can grow, and otherwise starts a new one.
    * `length` is at most FRAME_BYTES_DEFAULT.
    */
-  data(streamId: number, length: number, flags: number): number {
-    const at = this.#dataAt;
+  reserveData(streamId: number, length: number, flags: number): number {
+    const frameOffset = this.#dataOffset;
     if (
-      at >= 0 &&
+      frameOffset >= 0 &&
       this.#dataStreamId === streamId &&
       this.#dataLength + length <= FRAME_BYTES_DEFAULT &&
       this.buffer.length - this.position >= length
     ) {
       const { buffer } = this;
-      const grown = this.#dataLength + length;
-      buffer[at] = grown >>> 16;
-      buffer[at + 1] = grown >>> 8;
-      buffer[at + 2] = grown;
-      buffer[at + 4]! |= flags;
-      this.#dataLength = grown;
-      if (flags !== 0) this.#dataAt = -1;
+      const newLength = this.#dataLength + length;
+      buffer[frameOffset] = newLength >>> 16;
+      buffer[frameOffset + 1] = newLength >>> 8;
+      buffer[frameOffset + 2] = newLength;
+      buffer[frameOffset + 4]! |= flags;
+      this.#dataLength = newLength;
+      if (flags !== 0) this.#dataOffset = -1;
     } else {
       this.reserve(HTTP2_FRAME_HEADER_BYTES + length);
       const start = this.position;
-      this.header(length, FrameType.data, flags, streamId);
+      this.writeFrameHeader(length, FrameType.data, flags, streamId);
       if (flags === 0) {
-        this.#dataAt = start;
+        this.#dataOffset = start;
         this.#dataLength = length;
         this.#dataStreamId = streamId;
       }
     }
-    const place = this.position;
-    this.position = place + length;
-    return place;
+    const offset = this.position;
+    this.position = offset + length;
+    return offset;
   }
 
   /**
    * Sets flags on the last frame if it is a DATA frame of this stream that can still grow. Returns
    * whether it did.
    */
-  flagData(streamId: number, flags: number): boolean {
-    if (this.#dataAt < 0 || this.#dataStreamId !== streamId) return false;
-    this.buffer[this.#dataAt + 4]! |= flags;
-    this.#dataAt = -1;
+  setDataFlags(streamId: number, flags: number): boolean {
+    if (this.#dataOffset < 0 || this.#dataStreamId !== streamId) return false;
+    this.buffer[this.#dataOffset + 4]! |= flags;
+    this.#dataOffset = -1;
     return true;
   }
 
   /** Appends bytes without copying them. They must not be modified until they are written. */
-  piece(bytes: Uint8Array): void {
-    this.#dataAt = -1;
+  appendSegment(bytes: Uint8Array): void {
+    this.#dataOffset = -1;
     this.#closeRegion();
-    this.#addPiece(bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), undefined);
+    this.#addSegment(bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), undefined);
   }
 
   /** Whether enough bytes are pending to flush before the end of the event-loop iteration. */
-  get wantsEarlyWrite(): boolean {
-    return this.pendingBytes >= EARLY_WRITE_BYTES;
+  get shouldFlushEarly(): boolean {
+    return this.pendingBytes >= HTTP2_EARLY_FLUSH_BYTES;
   }
 
   /** Passes all pending bytes to the socket, in one system call. */
   flush(): void {
-    this.#dataAt = -1;
-    const pieces = this.#pieces;
+    this.#dataOffset = -1;
+    const segments = this.#segments;
     const chunk = this.#chunk;
-    if (pieces === undefined) {
+    if (segments === undefined) {
       if (chunk === undefined || this.position === this.#start) return;
       const region = this.buffer.subarray(this.#start, this.position);
       this.#start = this.position;
@@ -182,14 +182,14 @@ export class Output {
       return;
     }
     this.#closeRegion();
-    const chunks = this.#pieceChunks!;
-    this.#pieces = undefined;
-    this.#pieceChunks = undefined;
-    this.#pieceBytes = 0;
+    const chunks = this.#segmentChunks!;
+    this.#segments = undefined;
+    this.#segmentChunks = undefined;
+    this.#segmentBytes = 0;
     this.#socket.cork();
-    for (let i = 0; i < pieces.length; i++) {
+    for (let i = 0; i < segments.length; i++) {
       this.#inFlight.push(chunks[i]);
-      this.#socket.write(pieces[i]!, this.#onWritten);
+      this.#socket.write(segments[i]!, this.#onWritten);
     }
     this.#socket.uncork();
   }
@@ -200,52 +200,52 @@ export class Output {
     this.buffer = NO_BUFFER;
     this.position = 0;
     this.#start = 0;
-    this.#dataAt = -1;
-    this.#pieces = undefined;
-    this.#pieceChunks = undefined;
-    this.#pieceBytes = 0;
+    this.#dataOffset = -1;
+    this.#segments = undefined;
+    this.#segmentChunks = undefined;
+    this.#segmentBytes = 0;
   }
 
   #nextChunk(bytes: number): void {
     this.#closeRegion();
     const old = this.#chunk;
-    const chunk = this.#pool.take(bytes);
+    const chunk = this.#pool.acquire(bytes);
     this.#chunk = chunk;
     this.buffer = chunk.buffer;
     this.position = 0;
     this.#start = 0;
-    if (old !== undefined && old.inFlight === 0) this.#pool.give(old);
+    if (old !== undefined && old.inFlight === 0) this.#pool.release(old);
   }
 
   #closeRegion(): void {
     const chunk = this.#chunk;
     if (chunk === undefined || this.position === this.#start) return;
     chunk.inFlight++;
-    this.#addPiece(this.buffer.subarray(this.#start, this.position), chunk);
+    this.#addSegment(this.buffer.subarray(this.#start, this.position), chunk);
     this.#start = this.position;
   }
 
-  #addPiece(bytes: Buffer, chunk: Chunk | undefined): void {
-    (this.#pieces ??= []).push(bytes);
-    (this.#pieceChunks ??= []).push(chunk);
-    this.#pieceBytes += bytes.length;
+  #addSegment(bytes: Buffer, chunk: Chunk | undefined): void {
+    (this.#segments ??= []).push(bytes);
+    (this.#segmentChunks ??= []).push(chunk);
+    this.#segmentBytes += bytes.length;
   }
 
-  #written(error: Error | null | undefined): void {
-    this.writesDone++;
+  #onWriteComplete(error: Error | null | undefined): void {
+    this.writesCompleted++;
     const chunk = this.#inFlight.shift();
     // After an error the OS may still be reading the chunk, so it is not returned to the pool.
     if (error !== undefined && error !== null) return;
     if (chunk === undefined || --chunk.inFlight > 0) return;
     if (chunk !== this.#chunk) {
-      this.#pool.give(chunk);
+      this.#pool.release(chunk);
     } else if (this.position === this.#start) {
       this.#chunk = undefined;
       this.buffer = NO_BUFFER;
       this.position = 0;
       this.#start = 0;
-      this.#dataAt = -1;
-      this.#pool.give(chunk);
+      this.#dataOffset = -1;
+      this.#pool.release(chunk);
     }
   }
 }

@@ -10,24 +10,24 @@ import type { Http2Limits } from "./limits.ts";
 export class ReceiveWindow {
   readonly #windowBytes: number;
   readonly #unreadBytesMax: number;
-  #left: number;
+  #remaining: number;
   #unread = 0;
 
   constructor(limits: Http2Limits) {
     this.#windowBytes = limits.connectionWindowBytes;
     this.#unreadBytesMax = limits.unreadBytesMax;
-    this.#left = limits.connectionWindowBytes;
+    this.#remaining = limits.connectionWindowBytes;
   }
 
   /** Records received bytes, including padding. Returns false if they exceed the window. */
-  take(bytes: number): boolean {
-    this.#left -= bytes;
+  onReceived(bytes: number): boolean {
+    this.#remaining -= bytes;
     this.#unread += bytes;
-    return this.#left >= 0;
+    return this.#remaining >= 0;
   }
 
   /** Records bytes that were read or discarded. */
-  read(bytes: number): void {
+  onRead(bytes: number): void {
     assert(bytes <= this.#unread, "a connection consumes only bytes that it has received");
     this.#unread -= bytes;
   }
@@ -38,9 +38,9 @@ export class ReceiveWindow {
    */
   grant(): number {
     const excess = this.#unread - this.#unreadBytesMax;
-    const lacking = this.#windowBytes - this.#left - (excess > 0 ? excess : 0);
-    if (lacking * 2 < this.#windowBytes) return 0;
-    this.#left += lacking;
-    return lacking;
+    const increment = this.#windowBytes - this.#remaining - (excess > 0 ? excess : 0);
+    if (increment * 2 < this.#windowBytes) return 0;
+    this.#remaining += increment;
+    return increment;
   }
 }

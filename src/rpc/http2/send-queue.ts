@@ -6,9 +6,9 @@
 import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 
-const GATHERED_BYTES_MAX = 4096;
-const TAIL_BYTES_MIN = 512;
-const TAIL_BYTES_MAX = 16_384;
+const SEND_QUEUE_COALESCED_BYTES_MAX = 4096;
+const SEND_QUEUE_BUFFER_BYTES_MIN = 512;
+const SEND_QUEUE_BUFFER_BYTES_MAX = 16_384;
 
 /** Trailers queued behind the data. */
 export interface Trailers {
@@ -17,7 +17,7 @@ export interface Trailers {
   readonly fields: readonly string[] | undefined;
 }
 
-interface Piece {
+interface Segment {
   readonly bytes: Buffer;
   start: number;
   end: number;
@@ -32,41 +32,41 @@ export class StreamSendQueue {
   /** Whether the stream ends after the queued bytes. */
   ended = false;
   trailers: Trailers | undefined = undefined;
-  readonly #pieces: Piece[] = [];
-  #first = 0;
+  readonly #segments: Segment[] = [];
+  #head = 0;
 
   /** Appends bytes. A large array is retained without copying. */
   push(bytes: Uint8Array): void {
     const length = bytes.length;
     if (length === 0) return;
     this.bytes += length;
-    if (length > GATHERED_BYTES_MAX) {
-      const whole = Buffer.from(bytes.buffer, bytes.byteOffset, length);
-      this.#pieces.push({ bytes: whole, start: 0, end: length, growable: false });
+    if (length > SEND_QUEUE_COALESCED_BYTES_MAX) {
+      const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, length);
+      this.#segments.push({ bytes: buffer, start: 0, end: length, growable: false });
       return;
     }
-    let tail = this.#pieces.at(-1);
+    let tail = this.#segments.at(-1);
     if (tail === undefined || !tail.growable || tail.bytes.length - tail.end < length) {
-      const grown = tail !== undefined && tail.growable ? tail.bytes.length * 2 : TAIL_BYTES_MIN;
-      const size = Math.max(length, Math.min(grown, TAIL_BYTES_MAX));
+      const nextSize = tail !== undefined && tail.growable ? tail.bytes.length * 2 : SEND_QUEUE_BUFFER_BYTES_MIN;
+      const size = Math.max(length, Math.min(nextSize, SEND_QUEUE_BUFFER_BYTES_MAX));
       tail = { bytes: Buffer.allocUnsafeSlow(size), start: 0, end: 0, growable: true };
-      this.#pieces.push(tail);
+      this.#segments.push(tail);
     }
     tail.bytes.set(bytes, tail.end);
     tail.end += length;
   }
 
   /** Moves the first `length` bytes into the target. */
-  copyTo(target: Buffer, at: number, length: number): void {
+  copyTo(target: Buffer, offset: number, length: number): void {
     assert(length <= this.bytes, "only queued bytes are sent");
     this.bytes -= length;
     while (length > 0) {
-      const piece = this.#pieces[this.#first]!;
-      const count = Math.min(length, piece.end - piece.start);
-      piece.bytes.copy(target, at, piece.start, piece.start + count);
-      at += count;
+      const segment = this.#segments[this.#head]!;
+      const count = Math.min(length, segment.end - segment.start);
+      segment.bytes.copy(target, offset, segment.start, segment.start + count);
+      offset += count;
       length -= count;
-      this.#advance(piece, count);
+      this.#advance(segment, count);
     }
   }
 
@@ -74,25 +74,25 @@ export class StreamSendQueue {
    * Dequeues up to `lengthMax` bytes and returns a view of them. The view never spans buffers, and
    * its contents are not modified afterward.
    */
-  take(lengthMax: number): Buffer {
-    const piece = this.#pieces[this.#first]!;
-    const count = Math.min(lengthMax, piece.end - piece.start);
-    const view = piece.bytes.subarray(piece.start, piece.start + count);
+  dequeue(lengthMax: number): Buffer {
+    const segment = this.#segments[this.#head]!;
+    const count = Math.min(lengthMax, segment.end - segment.start);
+    const view = segment.bytes.subarray(segment.start, segment.start + count);
     this.bytes -= count;
-    this.#advance(piece, count);
+    this.#advance(segment, count);
     return view;
   }
 
-  #advance(piece: Piece, count: number): void {
-    piece.start += count;
-    if (piece.start < piece.end) return;
-    this.#first++;
-    if (this.#first === this.#pieces.length) {
-      this.#pieces.length = 0;
-      this.#first = 0;
-    } else if (this.#first >= 64) {
-      this.#pieces.splice(0, this.#first);
-      this.#first = 0;
+  #advance(segment: Segment, count: number): void {
+    segment.start += count;
+    if (segment.start < segment.end) return;
+    this.#head++;
+    if (this.#head === this.#segments.length) {
+      this.#segments.length = 0;
+      this.#head = 0;
+    } else if (this.#head >= 64) {
+      this.#segments.splice(0, this.#head);
+      this.#head = 0;
     }
   }
 }

@@ -16,17 +16,17 @@ test("data waits for the stream and connection windows, and is split to fit them
   const message = grpcMessage(Buffer.alloc(40, 7));
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")), frame(data, END_STREAM, 1, message));
   const lengths: number[] = [];
-  const first = await peer.next((found) => found.type === data);
+  const first = await peer.next((candidate) => candidate.type === data);
   lengths.push(first!.payload.length);
   assert.equal(await peer.sync(), true);
   peer.send(frame(windowUpdate, 0, 1, number32(20)));
-  lengths.push((await peer.next((found) => found.type === data))!.payload.length);
+  lengths.push((await peer.next((candidate) => candidate.type === data))!.payload.length);
   // A change to the initial window size also applies to open streams, even if it shrinks their
   // windows.
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)), frame(windowUpdate, 0, 1, number32(10)));
   assert.equal(await peer.sync(), true);
   peer.send(frame(windowUpdate, 0, 1, number32(1000)));
-  const last = await peer.next((found) => found.type === data);
+  const last = await peer.next((candidate) => candidate.type === data);
   lengths.push(last!.payload.length);
   assert.deepEqual(lengths, [10, 20, 15]);
   const trailers = await peer.headers(1);
@@ -49,10 +49,10 @@ test("small messages also respect the connection window, however large the strea
   let window = 65_535;
   let received = 0;
   while (received < total) {
-    const found = await peer.next((candidate) => candidate.type === data);
-    assert.ok(found !== undefined);
-    received += found.payload.length;
-    window -= found.payload.length;
+    const dataFrame = await peer.next((candidate) => candidate.type === data);
+    assert.ok(dataFrame !== undefined);
+    received += dataFrame.payload.length;
+    window -= dataFrame.payload.length;
     assert.ok(window >= 0);
     if (window > 0 || received === total) continue;
     assert.equal(await peer.sync(), true);
@@ -64,34 +64,35 @@ test("small messages also respect the connection window, however large the strea
 
 test("messages sent alternately on two streams in one event-loop iteration do not mix", async (context) => {
   const { port, server } = await startServer(context);
-  const open: { send(message: Uint8Array): boolean; end(): void }[] = [];
+  const openCalls: { send(message: Uint8Array): boolean; end(): void }[] = [];
   server.add({ ...Chat, path: "/test.Raw/Both" }, (call) => {
-    open.push(call);
-    if (open.length < 2) return;
-    for (let i = 0; i < 2; i++) for (const one of open) one.send(Buffer.alloc(10, i));
+    openCalls.push(call);
+    if (openCalls.length < 2) return;
+    for (let i = 0; i < 2; i++) for (const stream of openCalls) stream.send(Buffer.alloc(10, i));
     // This is where messages could mix, because the headers have been sent and nothing separates
     // the messages.
     for (let i = 2; i < 50; i++)
-      for (const [which, one] of open.entries()) for (let j = 0; j <= which; j++) one.send(Buffer.alloc(10 + i, which * 100 + i));
-    for (const one of open) one.end();
+      for (const [index, stream] of openCalls.entries())
+        for (let j = 0; j <= index; j++) stream.send(Buffer.alloc(10 + i, index * 100 + i));
+    for (const stream of openCalls) stream.end();
   });
   const peer = await RawPeer.connect(port);
   for (const id of [1, 3]) peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Both")));
-  const got = new Map<number, Buffer[]>([
+  const payloads = new Map<number, Buffer[]>([
     [1, []],
     [3, []],
   ]);
-  for (let ends = 0; ends < 2;) {
-    const found = await peer.next((candidate) => candidate.type === data || candidate.type === headers);
-    assert.ok(found !== undefined);
-    if (found.type === data) got.get(found.streamId)!.push(found.payload);
-    else if ((found.flags & END_STREAM) !== 0) ends++;
+  for (let endedStreams = 0; endedStreams < 2;) {
+    const nextFrame = await peer.next((candidate) => candidate.type === data || candidate.type === headers);
+    assert.ok(nextFrame !== undefined);
+    if (nextFrame.type === data) payloads.get(nextFrame.streamId)!.push(nextFrame.payload);
+    else if ((nextFrame.flags & END_STREAM) !== 0) endedStreams++;
   }
-  for (const [which, id] of [1, 3].entries()) {
+  for (const [index, id] of [1, 3].entries()) {
     const expected = [grpcMessage(Buffer.alloc(10, 0)), grpcMessage(Buffer.alloc(10, 1))];
     for (let i = 2; i < 50; i++)
-      for (let j = 0; j <= which; j++) expected.push(grpcMessage(Buffer.alloc(10 + i, which * 100 + i)));
-    assert.deepEqual(Buffer.concat(got.get(id)!), Buffer.concat(expected));
+      for (let j = 0; j <= index; j++) expected.push(grpcMessage(Buffer.alloc(10 + i, index * 100 + i)));
+    assert.deepEqual(Buffer.concat(payloads.get(id)!), Buffer.concat(expected));
   }
   peer.destroy();
 });
@@ -150,9 +151,9 @@ test("unread streams do not block others on their connection, up to unreadBytesM
   const send = async (id: number): Promise<void> => {
     for (let i = 0; i < 4; i++) {
       while (granted < message.length) {
-        const found = await peer.next((candidate) => candidate.type === windowUpdate && candidate.streamId === 0);
-        assert.ok(found !== undefined);
-        granted += found.payload.readUInt32BE(0);
+        const update = await peer.next((candidate) => candidate.type === windowUpdate && candidate.streamId === 0);
+        assert.ok(update !== undefined);
+        granted += update.payload.readUInt32BE(0);
       }
       peer.send(frame(data, 0, id, message));
       granted -= message.length;

@@ -12,7 +12,7 @@ import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/enc
 import type { TokenBucket } from "./token-bucket.ts";
 import { type Http2Limits, GOAWAY_REASON_BYTES_MAX } from "./limits.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import { COPIED_BYTES_MAX, Output } from "./output.ts";
+import { HTTP2_COPIED_PAYLOAD_BYTES_MAX, OutputBuffer } from "./output.ts";
 import {
   FLAG_ACK,
   FLAG_END_HEADERS,
@@ -25,10 +25,10 @@ import {
 } from "./protocol.ts";
 import { StreamSendQueue } from "./send-queue.ts";
 import type { Stream } from "./stream.ts";
-import type { Turn } from "./turn-end-writes.ts";
+import type { WriteBatcher } from "./turn-end-writes.ts";
 
 /** A blocked stream is notified that it is writable once its queue falls below this size. */
-export const WRITABLE_BYTES = 32_768;
+export const STREAM_WRITABLE_BYTES = 32_768;
 
 /** The events that the sender reports to its connection. */
 export interface SenderEvents {
@@ -45,7 +45,7 @@ export interface SenderEvents {
 
 /** The sending half of one connection. */
 export class Sender {
-  readonly output: Output;
+  readonly output: OutputBuffer;
   readonly encoder: HpackEncoder = new HpackEncoder();
   /** The connection's send window, and the initial window of new streams. */
   window: number = WINDOW_BYTES_DEFAULT;
@@ -59,9 +59,9 @@ export class Sender {
   #first: Stream | undefined = undefined;
   #last: Stream | undefined = undefined;
 
-  constructor(socket: Socket, turn: Turn, limits: Http2Limits, controlBudget: TokenBucket, events: SenderEvents) {
-    this.output = new Output(socket, turn.pool);
-    this.#memory = turn.sendMemory;
+  constructor(socket: Socket, batcher: WriteBatcher, limits: Http2Limits, controlBudget: TokenBucket, events: SenderEvents) {
+    this.output = new OutputBuffer(socket, batcher.pool);
+    this.#memory = batcher.sendMemory;
     this.#limits = limits;
     this.#events = events;
     this.#controlBudget = controlBudget;
@@ -82,7 +82,7 @@ export class Sender {
     const { output } = this;
     const length = (values.length / 2) * 6;
     output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
-    output.header(length, FrameType.settings, 0, 0);
+    output.writeFrameHeader(length, FrameType.settings, 0, 0);
     for (let i = 0; i < values.length; i += 2) {
       output.position = output.buffer.writeUInt16BE(values[i]!, output.position);
       output.position = output.buffer.writeUInt32BE(values[i + 1]!, output.position);
@@ -92,16 +92,16 @@ export class Sender {
 
   settingsAck(): void {
     this.output.reserve(HTTP2_FRAME_HEADER_BYTES);
-    this.output.header(0, FrameType.settings, FLAG_ACK, 0);
+    this.output.writeFrameHeader(0, FrameType.settings, FLAG_ACK, 0);
     this.#events.onDirty();
   }
 
   /** Sends a PING or its acknowledgment, with the eight bytes at source[at] as payload. */
-  ping(ack: boolean, source: Buffer, at: number): void {
+  ping(ack: boolean, source: Buffer, offset: number): void {
     const { output } = this;
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8);
-    output.header(8, FrameType.ping, ack ? FLAG_ACK : 0, 0);
-    source.copy(output.buffer, output.position, at, at + 8);
+    output.writeFrameHeader(8, FrameType.ping, ack ? FLAG_ACK : 0, 0);
+    source.copy(output.buffer, output.position, offset, offset + 8);
     output.position += 8;
     this.#events.onDirty();
   }
@@ -110,7 +110,7 @@ export class Sender {
     const { output } = this;
     const text = Buffer.from(reason.slice(0, GOAWAY_REASON_BYTES_MAX), "latin1");
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8 + text.length);
-    output.header(8 + text.length, FrameType.goaway, 0, 0);
+    output.writeFrameHeader(8 + text.length, FrameType.goaway, 0, 0);
     output.position = output.buffer.writeUInt32BE(lastStreamId, output.position);
     output.position = output.buffer.writeUInt32BE(code, output.position);
     output.position += text.copy(output.buffer, output.position);
@@ -118,11 +118,11 @@ export class Sender {
   }
 
   rstStream(streamId: number, code: number): void {
-    this.#number(FrameType.rstStream, streamId, code);
+    this.#sendUint32Frame(FrameType.rstStream, streamId, code);
   }
 
   windowUpdate(streamId: number, increment: number): void {
-    this.#number(FrameType.windowUpdate, streamId, increment);
+    this.#sendUint32Frame(FrameType.windowUpdate, streamId, increment);
   }
 
   /**
@@ -130,9 +130,9 @@ export class Sender {
    * sending an empty DATA frame with the flag.
    */
   endOfStream(streamId: number): void {
-    if (this.output.flagData(streamId, FLAG_END_STREAM)) return;
+    if (this.output.setDataFlags(streamId, FLAG_END_STREAM)) return;
     this.output.reserve(HTTP2_FRAME_HEADER_BYTES);
-    this.output.header(0, FrameType.data, FLAG_END_STREAM, streamId);
+    this.output.writeFrameHeader(0, FrameType.data, FLAG_END_STREAM, streamId);
     this.#events.onDirty();
   }
 
@@ -145,11 +145,11 @@ export class Sender {
     if (fields !== undefined) bytesMax += encodedBytesMax(fields);
     if (bytesMax > FRAME_BYTES_DEFAULT) {
       const block = Buffer.allocUnsafe(bytesMax);
-      this.#longHeaders(streamId, block, this.#encode(template, fields, block, 0), end);
+      this.#sendFragmentedHeaders(streamId, block, this.#encode(template, fields, block, 0), end);
       return;
     }
     output.reserve(HTTP2_FRAME_HEADER_BYTES + bytesMax);
-    output.header(0, FrameType.headers, FLAG_END_HEADERS | (end ? FLAG_END_STREAM : 0), streamId);
+    output.writeFrameHeader(0, FrameType.headers, FLAG_END_HEADERS | (end ? FLAG_END_STREAM : 0), streamId);
     const { buffer, position } = output;
     const stop =
       fields === undefined && template !== undefined && template.version === encoder.version
@@ -162,7 +162,7 @@ export class Sender {
   }
 
   /** Reserves space in the output for stream data. See Stream.room for the caller's obligations. */
-  room(stream: Stream, length: number, flags: number, referenced: number): number {
+  reserveData(stream: Stream, length: number, flags: number, referencedBytes: number): number {
     const { output } = this;
     if (
       stream.queue !== undefined ||
@@ -174,17 +174,17 @@ export class Sender {
     ) {
       return -1;
     }
-    if (output.wantsEarlyWrite) output.flush();
+    if (output.shouldFlushEarly) output.flush();
     stream.sendWindow -= length;
     this.window -= length;
-    this.#earn();
+    this.#creditPeer();
     this.#events.onDirty();
-    if (referenced === 0) return output.data(stream.id, length, flags);
-    output.reserve(HTTP2_FRAME_HEADER_BYTES + length - referenced);
-    output.header(length, FrameType.data, flags, stream.id);
-    const place = output.position;
-    output.position = place + length - referenced;
-    return place;
+    if (referencedBytes === 0) return output.reserveData(stream.id, length, flags);
+    output.reserve(HTTP2_FRAME_HEADER_BYTES + length - referencedBytes);
+    output.writeFrameHeader(length, FrameType.data, flags, stream.id);
+    const offset = output.position;
+    output.position = offset + length - referencedBytes;
+    return offset;
   }
 
   /** Queues stream data until the windows and the socket allow sending it. Called by Stream.write. */
@@ -203,10 +203,10 @@ export class Sender {
 
   /** Applies the peer's new SETTINGS_INITIAL_WINDOW_SIZE. Returns false if a window overflows. */
   changeInitialWindow(streams: Iterable<Stream>, size: number): boolean {
-    const change = size - this.initialWindow;
+    const delta = size - this.initialWindow;
     this.initialWindow = size;
     for (const stream of streams) {
-      stream.sendWindow += change;
+      stream.sendWindow += delta;
       if (stream.sendWindow > WINDOW_BYTES_MAX) return false;
       if (stream.queue !== undefined && stream.sendWindow > 0) this.#schedule(stream);
     }
@@ -230,7 +230,7 @@ export class Sender {
   }
 
   /** Discards the queued data of a closed stream. */
-  forget(stream: Stream): void {
+  discardQueue(stream: Stream): void {
     if (stream.queue === undefined) return;
     const { bytes } = stream.queue;
     stream.queue = undefined;
@@ -250,7 +250,7 @@ export class Sender {
       stream.nextScheduled = undefined;
       stream.isScheduled = false;
       if (stream.queue !== undefined && stream.sendWindow > 0) this.#sendFrom(stream, stream.queue);
-      if (this.output.wantsEarlyWrite) this.output.flush();
+      if (this.output.shouldFlushEarly) this.output.flush();
     }
   }
 
@@ -266,17 +266,17 @@ export class Sender {
     stream.stalledAtMs = 0;
     // A frame truncated by a window earns the peer no credit. Otherwise tiny windows would pay for
     // their own updates with the frames that they cause.
-    if (last || length === FRAME_BYTES_DEFAULT) this.#earn();
-    if (length <= COPIED_BYTES_MAX) {
-      const place = output.data(stream.id, length, flags);
-      queue.copyTo(output.buffer, place, length);
+    if (last || length === FRAME_BYTES_DEFAULT) this.#creditPeer();
+    if (length <= HTTP2_COPIED_PAYLOAD_BYTES_MAX) {
+      const offset = output.reserveData(stream.id, length, flags);
+      queue.copyTo(output.buffer, offset, length);
     } else {
       output.reserve(HTTP2_FRAME_HEADER_BYTES);
-      output.header(length, FrameType.data, flags, stream.id);
-      for (let left = length; left > 0;) {
-        const view = queue.take(left);
-        output.piece(view);
-        left -= view.length;
+      output.writeFrameHeader(length, FrameType.data, flags, stream.id);
+      for (let remaining = length; remaining > 0;) {
+        const view = queue.dequeue(remaining);
+        output.appendSegment(view);
+        remaining -= view.length;
       }
     }
     if (!last) {
@@ -290,7 +290,7 @@ export class Sender {
         return;
       }
     }
-    if (stream.wantsWritable && stream.queuedBytes < WRITABLE_BYTES) {
+    if (stream.wantsWritable && stream.queuedBytes < STREAM_WRITABLE_BYTES) {
       stream.wantsWritable = false;
       stream.listener.onWritable();
     }
@@ -312,41 +312,46 @@ export class Sender {
   }
 
   /** Credits the peer for a full DATA frame: one WINDOW_UPDATE for the stream and one for the connection. */
-  #earn(): void {
+  #creditPeer(): void {
     this.#controlBudget.earn();
     this.#controlBudget.earn();
   }
 
-  #number(type: number, streamId: number, value: number): void {
+  #sendUint32Frame(type: number, streamId: number, value: number): void {
     const { output } = this;
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 4);
-    output.header(4, type, 0, streamId);
+    output.writeFrameHeader(4, type, 0, streamId);
     output.position = output.buffer.writeUInt32BE(value, output.position);
     this.#events.onDirty();
   }
 
-  #encode(template: HeaderTemplate | undefined, fields: readonly string[] | undefined, target: Uint8Array, at: number): number {
+  #encode(
+    template: HeaderTemplate | undefined,
+    fields: readonly string[] | undefined,
+    target: Uint8Array,
+    offset: number,
+  ): number {
     const { encoder } = this;
-    at = encoder.begin(target, at);
-    if (template !== undefined) at = encoder.template(template, target, at);
+    offset = encoder.writeSizeUpdates(target, offset);
+    if (template !== undefined) offset = encoder.template(template, target, offset);
     if (fields !== undefined) {
-      for (let i = 0; i < fields.length; i += 2) at = encoder.field(fields[i]!, fields[i + 1]!, false, target, at);
+      for (let i = 0; i < fields.length; i += 2) offset = encoder.writeField(fields[i]!, fields[i + 1]!, false, target, offset);
     }
-    return at;
+    return offset;
   }
 
   /** Sends a block that may exceed one frame, as HEADERS followed directly by CONTINUATION frames. */
-  #longHeaders(streamId: number, block: Buffer, stop: number, end: boolean): void {
+  #sendFragmentedHeaders(streamId: number, block: Buffer, stop: number, end: boolean): void {
     const { output } = this;
     let type: number = FrameType.headers;
-    for (let at = 0; at === 0 || at < stop;) {
-      const length = Math.min(stop - at, FRAME_BYTES_DEFAULT);
-      const flags = (at + length === stop ? FLAG_END_HEADERS : 0) | (at === 0 && end ? FLAG_END_STREAM : 0);
+    for (let offset = 0; offset === 0 || offset < stop;) {
+      const length = Math.min(stop - offset, FRAME_BYTES_DEFAULT);
+      const flags = (offset + length === stop ? FLAG_END_HEADERS : 0) | (offset === 0 && end ? FLAG_END_STREAM : 0);
       output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
-      output.header(length, type, flags, streamId);
-      block.copy(output.buffer, output.position, at, at + length);
+      output.writeFrameHeader(length, type, flags, streamId);
+      block.copy(output.buffer, output.position, offset, offset + length);
       output.position += length;
-      at += length;
+      offset += length;
       type = FrameType.continuation;
     }
   }

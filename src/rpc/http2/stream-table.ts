@@ -12,13 +12,13 @@ import type { Stream } from "./stream.ts";
 const SECRET_FACTOR = (Math.random() * 2 ** 32) | 1;
 const BUCKETS_LOG2_MIN = 2;
 
-const bucketsOf = (log2: number): (Stream | undefined)[] => Array.from({ length: 1 << log2 }, () => undefined);
+const createBuckets = (log2: number): (Stream | undefined)[] => Array.from({ length: 1 << log2 }, () => undefined);
 
 /** A hash table with intrusive chains. It doubles when full and never shrinks. */
 export class StreamTable {
   size = 0;
   #log2 = BUCKETS_LOG2_MIN;
-  #buckets = bucketsOf(BUCKETS_LOG2_MIN);
+  #buckets = createBuckets(BUCKETS_LOG2_MIN);
 
   get(id: number): Stream | undefined {
     let stream = this.#buckets[this.#bucketOf(id)];
@@ -30,8 +30,8 @@ export class StreamTable {
   add(stream: Stream): void {
     if (this.size === this.#buckets.length) {
       const streams = this.values();
-      this.#buckets = bucketsOf(++this.#log2);
-      for (const each of streams) this.#link(each);
+      this.#buckets = createBuckets(++this.#log2);
+      for (const existing of streams) this.#link(existing);
     }
     this.#link(stream);
     this.size++;
@@ -40,11 +40,11 @@ export class StreamTable {
   delete(stream: Stream): void {
     if (this.get(stream.id) !== stream) return;
     const bucket = this.#bucketOf(stream.id);
-    let before = this.#buckets[bucket]!;
-    if (before === stream) this.#buckets[bucket] = stream.nextInBucket;
+    let previous = this.#buckets[bucket]!;
+    if (previous === stream) this.#buckets[bucket] = stream.nextInBucket;
     else {
-      while (before.nextInBucket !== stream) before = before.nextInBucket!;
-      before.nextInBucket = stream.nextInBucket;
+      while (previous.nextInBucket !== stream) previous = previous.nextInBucket!;
+      previous.nextInBucket = stream.nextInBucket;
     }
     stream.nextInBucket = undefined;
     this.size--;
@@ -56,7 +56,7 @@ export class StreamTable {
     if (this.size === 0) return streams;
     for (const first of this.#buckets)
       for (let stream = first; stream !== undefined; stream = stream.nextInBucket) streams.push(stream);
-    return streams.sort((one, other) => one.id - other.id);
+    return streams.sort((a, b) => a.id - b.id);
   }
 
   clear(): void {

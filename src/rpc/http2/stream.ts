@@ -8,7 +8,7 @@ import type { HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { FLAG_END_STREAM } from "./protocol.ts";
 import type { StreamSendQueue } from "./send-queue.ts";
-import type { Output } from "./output.ts";
+import type { OutputBuffer } from "./output.ts";
 
 /**
  * Events that a stream reports to the layer above. They are delivered in frame order, and never
@@ -49,10 +49,10 @@ export interface StreamReset {
 
 /** A stream's interface to the sending half of its connection. `Sender` documents the members. */
 export interface StreamSender {
-  readonly output: Output;
+  readonly output: OutputBuffer;
   readonly queuedBytes: number;
   headers(streamId: number, template: HeaderTemplate | undefined, fields: readonly string[] | undefined, end: boolean): void;
-  room(stream: Stream, length: number, flags: number, referenced: number): number;
+  reserveData(stream: Stream, length: number, flags: number, referencedBytes: number): number;
   enqueue(stream: Stream, bytes: Uint8Array): void;
   endOfStream(streamId: number): void;
 }
@@ -84,9 +84,9 @@ export class Stream {
   remoteEnded = false;
   isClosed = false;
   /** Whether the request or response headers have arrived. Any further HEADERS are trailers. */
-  headReceived = false;
+  headersReceived = false;
   /** Bytes still expected according to content-length, or -1. */
-  contentLeft = -1;
+  contentRemaining = -1;
   /**
    * `unconsumed`: bytes received but not yet consumed. `ungranted`: bytes consumed but not yet
    * returned to the window.
@@ -137,16 +137,16 @@ export class Stream {
    * to wait, in which case the caller uses `write`.
    *
    * The caller must fill the space before anything else is sent and then, with `end`, call
-   * `filledToEnd`. No space is reserved for the last `referenced` bytes: they follow as a separate
+   * `commitEnd`. No space is reserved for the last `referencedBytes` bytes: they follow as a separate
    * piece (Output.piece) once the rest is filled.
    */
-  room(length: number, end: boolean, referenced = 0): number {
+  reserveData(length: number, end: boolean, referencedBytes = 0): number {
     if (this.isClosed || this.localEnded) return -1;
-    return this.connection.sender.room(this, length, end ? FLAG_END_STREAM : 0, referenced);
+    return this.connection.sender.reserveData(this, length, end ? FLAG_END_STREAM : 0, referencedBytes);
   }
 
-  /** Signals that the space from `room(length, true)` is filled, which ends our side of the stream. */
-  filledToEnd(): void {
+  /** Signals that the space from `reserveData(length, true)` is filled, which ends our side of the stream. */
+  commitEnd(): void {
     this.connection.onLocalEnd(this);
   }
 

@@ -12,11 +12,11 @@ export interface Flushable {
 }
 
 /** Shared by the connections of one server or client. */
-export class Turn {
+export class WriteBatcher {
   readonly pool: ChunkPool = new ChunkPool();
   /** Memory budget for data queued in the streams of all connections. */
   readonly sendMemory: ByteBudget;
-  #waiting: Flushable[] = [];
+  #pending: Flushable[] = [];
   #spare: Flushable[] = [];
   readonly #run: () => void = () => this.#flushAll();
 
@@ -26,14 +26,14 @@ export class Turn {
 
   /** Schedules a flush. The caller must not add the connection again before it is flushed. */
   add(connection: Flushable): void {
-    if (this.#waiting.push(connection) === 1) setImmediate(this.#run);
+    if (this.#pending.push(connection) === 1) setImmediate(this.#run);
   }
 
   #flushAll(): void {
-    const waiting = this.#waiting;
-    this.#waiting = this.#spare;
-    this.#spare = waiting;
-    for (let i = 0; i < waiting.length; i++) waiting[i]!.flush();
-    waiting.length = 0;
+    const pending = this.#pending;
+    this.#pending = this.#spare;
+    this.#spare = pending;
+    for (let i = 0; i < pending.length; i++) pending[i]!.flush();
+    pending.length = 0;
   }
 }

@@ -28,8 +28,8 @@ export class ListeningServer extends RpcServer {
   }
 
   /** Resolves with the port once listening. Defaults to a free port. */
-  async listen(place: ListenOptions = { port: 0, host: "127.0.0.1" }): Promise<number> {
-    await new Promise<void>((resolve, reject) => this.#listener.once("error", reject).listen(place, resolve));
+  async listen(address: ListenOptions = { port: 0, host: "127.0.0.1" }): Promise<number> {
+    await new Promise<void>((resolve, reject) => this.#listener.once("error", reject).listen(address, resolve));
     return (this.#listener.address() as AddressInfo).port;
   }
 

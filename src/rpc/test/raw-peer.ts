@@ -16,12 +16,12 @@ export interface RawFrame {
 /** Encodes a frame. */
 export function frame(type: number, flags: number, streamId: number, payload: Uint8Array | readonly number[] = []): Buffer {
   const body = Buffer.from(payload);
-  const head = Buffer.alloc(9);
-  head.writeUIntBE(body.length, 0, 3);
-  head[3] = type;
-  head[4] = flags;
-  head.writeUInt32BE(streamId, 5);
-  return Buffer.concat([head, body]);
+  const header = Buffer.alloc(9);
+  header.writeUIntBE(body.length, 0, 3);
+  header[3] = type;
+  header[4] = flags;
+  header.writeUInt32BE(streamId, 5);
+  return Buffer.concat([header, body]);
 }
 
 /** Encodes a 32-bit number as a payload. */
@@ -53,12 +53,12 @@ export class HeaderBlocks {
   /** Encodes a header block. `fields` alternates names and values. */
   block(...fields: string[]): Buffer {
     const target = Buffer.alloc(fields.join("").length * 4 + 64);
-    const at = this.encoder.begin(target, 0);
-    return target.subarray(0, this.encoder.template(createHeaderTemplate(fields), target, at));
+    const offset = this.encoder.writeSizeUpdates(target, 0);
+    return target.subarray(0, this.encoder.template(createHeaderTemplate(fields), target, offset));
   }
 
   /** Returns the header block of a gRPC request. */
-  request(path: string, ...more: string[]): Buffer {
+  request(path: string, ...extraFields: string[]): Buffer {
     return this.block(
       ":method",
       "POST",
@@ -72,7 +72,7 @@ export class HeaderBlocks {
       "application/grpc",
       "te",
       "trailers",
-      ...more,
+      ...extraFields,
     );
   }
 }
@@ -84,7 +84,7 @@ export class RawPeer extends HeaderBlocks {
   /** Frames that have been received but not yet consumed. */
   readonly frames: RawFrame[] = [];
   isClosed = false;
-  #held: Buffer = Buffer.alloc(0);
+  #buffered: Buffer = Buffer.alloc(0);
   #wake: (() => void) | undefined;
 
   constructor(socket: Socket) {
@@ -98,21 +98,21 @@ export class RawPeer extends HeaderBlocks {
     });
   }
 
-  /** Connects. With `greet`, sends the preface and empty SETTINGS, and acknowledges the server's SETTINGS. */
-  static async connect(port: number, greet = true): Promise<RawPeer> {
+  /** Connects. With `handshake`, sends the preface and empty SETTINGS, and acknowledges the server's SETTINGS. */
+  static async connect(port: number, handshake = true): Promise<RawPeer> {
     const socket = connect({ port, host: "127.0.0.1", noDelay: true });
     const peer = new RawPeer(socket);
     await new Promise<void>((resolve, reject) => {
       socket.once("connect", resolve);
       socket.once("error", reject);
     });
-    if (greet) {
+    if (handshake) {
       peer.send(CLIENT_PREFACE, frame(FrameType.settings, 0, 0));
-      await peer.next((found) => found.type === FrameType.settings && found.flags === 0);
+      await peer.next((received) => received.type === FrameType.settings && received.flags === 0);
       peer.send(frame(FrameType.settings, 1, 0));
-      await peer.next((found) => found.type === FrameType.settings && found.flags === 1);
+      await peer.next((received) => received.type === FrameType.settings && received.flags === 1);
       // Keep any GOAWAY that has already arrived, because some tests wait for it.
-      peer.frames.splice(0, peer.frames.length, ...peer.frames.filter((found) => found.type === FrameType.goaway));
+      peer.frames.splice(0, peer.frames.length, ...peer.frames.filter((received) => received.type === FrameType.goaway));
     }
     return peer;
   }
@@ -122,14 +122,14 @@ export class RawPeer extends HeaderBlocks {
   }
 
   /**
-   * Returns the next frame that matches `test`, discarding earlier ones. Returns undefined if the
+   * Returns the next frame that matches `predicate`, discarding earlier ones. Returns undefined if the
    * connection closes first.
    */
-  async next(test: (found: RawFrame) => boolean = () => true): Promise<RawFrame | undefined> {
+  async next(predicate: (received: RawFrame) => boolean = () => true): Promise<RawFrame | undefined> {
     for (;;) {
       while (this.frames.length > 0) {
-        const found = this.frames.shift()!;
-        if (test(found)) return found;
+        const received = this.frames.shift()!;
+        if (predicate(received)) return received;
       }
       if (this.isClosed) return undefined;
       await new Promise<void>((resolve) => (this.#wake = resolve));
@@ -138,23 +138,23 @@ export class RawPeer extends HeaderBlocks {
 
   /** Returns the error code of the next GOAWAY, or "closed" if the connection closes without one. */
   async goawayCode(): Promise<number | "closed"> {
-    const found = await this.next((candidate) => candidate.type === FrameType.goaway);
-    return found === undefined ? "closed" : found.payload.readUInt32BE(4);
+    const received = await this.next((candidate) => candidate.type === FrameType.goaway);
+    return received === undefined ? "closed" : received.payload.readUInt32BE(4);
   }
 
   /** Returns the stream's reset code, or undefined if the connection closes. */
   async resetCode(streamId: number): Promise<number | undefined> {
-    const found = await this.next((candidate) => candidate.type === FrameType.rstStream && candidate.streamId === streamId);
-    return found?.payload.readUInt32BE(0);
+    const received = await this.next((candidate) => candidate.type === FrameType.rstStream && candidate.streamId === streamId);
+    return received?.payload.readUInt32BE(0);
   }
 
   /** Returns the next header block on the stream. */
   async headers(streamId: number): Promise<HeaderBlock | undefined> {
     for (;;) {
-      const found = await this.next((candidate) => candidate.type === FrameType.headers);
-      if (found === undefined) return undefined;
-      const block = this.decoder.decode(found.payload, 0, found.payload.length);
-      if (found.streamId === streamId) return block;
+      const received = await this.next((candidate) => candidate.type === FrameType.headers);
+      if (received === undefined) return undefined;
+      const block = this.decoder.decode(received.payload, 0, received.payload.length);
+      if (received.streamId === streamId) return block;
     }
   }
 
@@ -164,8 +164,8 @@ export class RawPeer extends HeaderBlocks {
    */
   async sync(): Promise<boolean> {
     this.send(frame(FrameType.ping, 0, 0, [9, 9, 9, 9, 9, 9, 9, 9]));
-    const found = await this.next((candidate) => candidate.type === FrameType.ping && candidate.payload[0] === 9);
-    return found !== undefined;
+    const received = await this.next((candidate) => candidate.type === FrameType.ping && candidate.payload[0] === 9);
+    return received !== undefined;
   }
 
   /** Resolves when the connection is closed. */
@@ -178,19 +178,19 @@ export class RawPeer extends HeaderBlocks {
   }
 
   #onData(chunk: Buffer): void {
-    let held = this.#held.length === 0 ? chunk : Buffer.concat([this.#held, chunk]);
-    while (held.length >= 9) {
-      const length = held.readUIntBE(0, 3);
-      if (held.length < 9 + length) break;
+    let buffered = this.#buffered.length === 0 ? chunk : Buffer.concat([this.#buffered, chunk]);
+    while (buffered.length >= 9) {
+      const length = buffered.readUIntBE(0, 3);
+      if (buffered.length < 9 + length) break;
       this.frames.push({
-        type: held[3]!,
-        flags: held[4]!,
-        streamId: held.readUInt32BE(5) & 0x7fff_ffff,
-        payload: Buffer.from(held.subarray(9, 9 + length)),
+        type: buffered[3]!,
+        flags: buffered[4]!,
+        streamId: buffered.readUInt32BE(5) & 0x7fff_ffff,
+        payload: Buffer.from(buffered.subarray(9, 9 + length)),
       });
-      held = held.subarray(9 + length);
+      buffered = buffered.subarray(9 + length);
     }
-    this.#held = held;
+    this.#buffered = buffered;
     this.#wake?.();
   }
 }

@@ -36,7 +36,7 @@ export async function startRawServer(
 }
 
 /** Returns a port with no listener. */
-export async function deadPort(): Promise<number> {
+export async function unusedPort(): Promise<number> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;

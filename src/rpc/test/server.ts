@@ -20,7 +20,7 @@ export const Chat: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Chat", "b
 export const Ignore: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Ignore", "bidi");
 
 /** What the handlers have observed. */
-export interface Seen {
+export interface HandlerObservations {
   cancelled: number;
   failures: unknown[];
 }
@@ -29,8 +29,8 @@ export interface Seen {
 export async function startServer(
   context: TestContext,
   options: ListeningServerOptions = {},
-): Promise<{ server: RpcServer; port: number; seen: Seen }> {
-  const seen: Seen = { cancelled: 0, failures: [] };
+): Promise<{ server: RpcServer; port: number; seen: HandlerObservations }> {
+  const seen: HandlerObservations = { cancelled: 0, failures: [] };
   const onHandlerFailure = (error: unknown, path: string): void => {
     // An internal error only closes its connection, which a test of hostile input would accept.
     if (path === "") throw error;

@@ -4,15 +4,15 @@ import { Duplex } from "node:stream";
 /** A connection whose peer accepts one write at a time, on the test's command. */
 export class SlowSocket extends Duplex {
   /** The bytes that the peer has read. */
-  taken: Buffer = Buffer.alloc(0);
-  #take: (() => void) | undefined;
+  received: Buffer = Buffer.alloc(0);
+  #completeWrite: (() => void) | undefined;
 
   /** Accepts the pending write. Returns false if there is none. */
-  takeWrite(): boolean {
-    const take = this.#take;
-    this.#take = undefined;
-    take?.();
-    return take !== undefined;
+  acceptWrite(): boolean {
+    const completeWrite = this.#completeWrite;
+    this.#completeWrite = undefined;
+    completeWrite?.();
+    return completeWrite !== undefined;
   }
 
   setNoDelay(): this {
@@ -22,8 +22,8 @@ export class SlowSocket extends Duplex {
   override _read(): void {}
 
   override _write(chunk: Buffer, _encoding: string, done: () => void): void {
-    this.#take = () => {
-      this.taken = Buffer.concat([this.taken, chunk]);
+    this.#completeWrite = () => {
+      this.received = Buffer.concat([this.received, chunk]);
       done();
     };
   }

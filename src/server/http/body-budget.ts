@@ -6,15 +6,15 @@
 import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** Size of a body's prefix, which is budgeted separately. */
-const BEGINNING_BYTES = 16_384;
+const HTTP_BODY_PREFIX_BYTES = 16_384;
 
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {
   /** Maximum size of one body. */
   readonly bodyBytesMax: number;
   /** The budgets for all prefixes, and for the remainders of all bodies. */
-  readonly #beginnings: ByteBudget;
-  readonly #rest: ByteBudget;
+  readonly #prefixBytes: ByteBudget;
+  readonly #remainderBytes: ByteBudget;
 
   /**
    * `bytesMax` applies separately to all prefixes and to all remainders. It is raised to at least
@@ -22,8 +22,8 @@ export class BodyBudget {
    */
   constructor(bodyBytesMax: number, bytesMax: number) {
     this.bodyBytesMax = bodyBytesMax;
-    this.#beginnings = new ByteBudget(Math.max(bytesMax, bodyBytesMax));
-    this.#rest = new ByteBudget(this.#beginnings.bytesMax);
+    this.#prefixBytes = new ByteBudget(Math.max(bytesMax, bodyBytesMax));
+    this.#remainderBytes = new ByteBudget(this.#prefixBytes.bytesMax);
   }
 
   /**
@@ -31,17 +31,17 @@ export class BodyBudget {
    * nothing, if the budget is exhausted.
    */
   grow(before: number, after: number): boolean {
-    const prefixBytes = beginningOf(after) - beginningOf(before);
-    if (prefixBytes > this.#beginnings.freeBytes) return false;
-    return this.#rest.reserve(restOf(after) - restOf(before)) && this.#beginnings.reserve(prefixBytes);
+    const prefixBytes = prefixOf(after) - prefixOf(before);
+    if (prefixBytes > this.#prefixBytes.freeBytes) return false;
+    return this.#remainderBytes.reserve(remainderOf(after) - remainderOf(before)) && this.#prefixBytes.reserve(prefixBytes);
   }
 
   /** Releases the reservation for a body of this size. */
-  giveBack(bytes: number): void {
-    this.#beginnings.release(beginningOf(bytes));
-    this.#rest.release(restOf(bytes));
+  release(bytes: number): void {
+    this.#prefixBytes.release(prefixOf(bytes));
+    this.#remainderBytes.release(remainderOf(bytes));
   }
 }
 
-const beginningOf = (bytes: number): number => Math.min(bytes, BEGINNING_BYTES);
-const restOf = (bytes: number): number => bytes - beginningOf(bytes);
+const prefixOf = (bytes: number): number => Math.min(bytes, HTTP_BODY_PREFIX_BYTES);
+const remainderOf = (bytes: number): number => bytes - prefixOf(bytes);

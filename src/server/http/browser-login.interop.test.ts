@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import type { Readable, Writable } from "node:stream";
 import { test, type TestContext } from "node:test";
-import { startWithUsers, tokenOf } from "../test/http-users.ts";
+import { startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { isInstalled } from "../test/wire.ts";
 
 /**
@@ -22,22 +22,22 @@ function openBrowser(context: TestContext): (url: string, body: string) => Promi
   const child = spawn("chromium", [...flags, `--user-data-dir=${profile}`], {
     stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"],
   });
-  const ended = once(child, "exit");
-  const waiting = new Map<number, (result: any) => void>();
-  let [unread, lastId] = ["", 0];
-  (child.stdio[4] as Readable).setEncoding("utf8").on("data", (part: string) => {
-    const messages = (unread + part).split("\0");
-    unread = messages.pop()!;
-    for (const { id, result } of messages.map((message) => JSON.parse(message))) waiting.get(id)?.(result);
+  const exited = once(child, "exit");
+  const pending = new Map<number, (result: any) => void>();
+  let [buffered, lastId] = ["", 0];
+  (child.stdio[4] as Readable).setEncoding("utf8").on("data", (chunk: string) => {
+    const messages = (buffered + chunk).split("\0");
+    buffered = messages.pop()!;
+    for (const { id, result } of messages.map((message) => JSON.parse(message))) pending.get(id)?.(result);
   });
   const send = (method: string, params: object = {}, sessionId?: string): Promise<any> =>
     new Promise((resolve) => {
-      waiting.set(++lastId, resolve);
+      pending.set(++lastId, resolve);
       (child.stdio[3] as Writable).write(`${JSON.stringify({ id: lastId, method, params, sessionId })}\0`);
     });
   context.after(async () => {
     child.kill();
-    await ended;
+    await exited;
     rmSync(profile, { recursive: true, force: true, maxRetries: 10 });
   });
   return async (url, body) => {
@@ -59,37 +59,37 @@ test(
     const { address, engine } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
     // Another port on the same host is the same site, so the browser sends the cookie from its
     // pages.
-    const neighbour = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
-    context.after(() => neighbour.close().closeAllConnections());
-    await once(neighbour, "listening");
+    const sameSiteServer = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
+    context.after(() => sameSiteServer.close().closeAllConnections());
+    await once(sameSiteServer, "listening");
     const run = openBrowser(context);
-    const own = `http://${address}/version`;
+    const ownPageUrl = `http://${address}/version`;
     const putOverSocket = `const put = (key, protocols) => new Promise((resolve) => {
     const socket = new WebSocket("ws://${address}/v3/kv/put", protocols);
     socket.onopen = () => socket.send(JSON.stringify({ key: btoa(key) }));
     socket.onmessage = ({ data }) => resolve(JSON.parse(data).message ?? "ok");
   });`;
-    const loggedIn = `${putOverSocket}
+    const loginScript = `${putOverSocket}
     const before = (await fetch("/kv/a/1")).status;
     await fetch("/login", { method: "POST", body: JSON.stringify({ name: "ann", password: "ann" }) });
     const events = new EventSource("/kv/a/?prefix&watch");
     await new Promise((resolve) => (events.onopen = resolve));
     const event = new Promise((resolve) => events.addEventListener("put", ({ data }) => resolve(JSON.parse(data).key)));
     return [before, document.cookie, await put("a/1"), await event, (await fetch("/kv/a/1")).status];`;
-    assert.deepEqual(await run(own, loggedIn), [401, "", "ok", "a/1", 200]);
+    assert.deepEqual(await run(ownPageUrl, loginScript), [401, "", "ok", "a/1", 200]);
 
-    const foreign = `${putOverSocket}
+    const crossOriginScript = `${putOverSocket}
     const simple = { method: "POST", mode: "no-cors", credentials: "include" };
     await fetch("http://${address}/v3/kv/put", { ...simple, body: JSON.stringify({ key: btoa("a/forged") }) });
     await fetch("http://${address}/logout", simple);
-    return [await put("a/forged"), await put("a/2", ["Bearer", "${await tokenOf(address, "ann")}"])];`;
-    const { port } = neighbour.address() as AddressInfo;
-    assert.deepEqual(await run(`http://127.0.0.1:${port}/`, foreign), ["etcdserver: user name is empty", "ok"]);
+    return [await put("a/forged"), await put("a/2", ["Bearer", "${await fetchAuthToken(address, "ann")}"])];`;
+    const { port } = sameSiteServer.address() as AddressInfo;
+    assert.deepEqual(await run(`http://127.0.0.1:${port}/`, crossOriginScript), ["etcdserver: user name is empty", "ok"]);
     assert.equal(await engine.get("a/forged"), undefined);
 
-    const loggedOut = `const before = (await fetch("/kv/a/1")).status;
+    const logoutScript = `const before = (await fetch("/kv/a/1")).status;
     await fetch("/logout", { method: "POST" });
     return [before, (await fetch("/kv/a/1")).status];`;
-    assert.deepEqual(await run(own, loggedOut), [200, 401]);
+    assert.deepEqual(await run(ownPageUrl, logoutScript), [200, 401]);
   },
 );

@@ -8,7 +8,7 @@
  */
 import type { CallContext, CallPeer } from "../../rpc/index.ts";
 import type { HttpCall } from "./http-call.ts";
-import { isFromOwnPage } from "./origin-guard.ts";
+import { isSameOrigin } from "./origin-guard.ts";
 
 type Head = Pick<HttpCall, "host" | "isSecure" | "header" | "peer">;
 
@@ -26,9 +26,9 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
    */
   header(name: string): string | undefined {
     const head = this.#head;
-    const given = head.header(`grpc-metadata-${name}`);
-    if (name !== "authorization") return given;
-    return head.header(name) ?? given ?? protocolTokenOf(head) ?? cookieTokenOf(head) ?? foreignCertificateOf(head);
+    const metadata = head.header(`grpc-metadata-${name}`);
+    if (name !== "authorization") return metadata;
+    return head.header(name) ?? metadata ?? getSubprotocolToken(head) ?? getCookieToken(head) ?? getCrossOriginToken(head);
   }
 
   get peer(): CallPeer {
@@ -40,12 +40,12 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
  * Returns an invalid token if a cross-origin page caused the browser to present its certificate.
  * Tokens take precedence over certificates, so the request is rejected.
  */
-function foreignCertificateOf(head: Head): string | undefined {
-  return head.peer.certificate === undefined || isFromOwnPage(head) ? undefined : "";
+function getCrossOriginToken(head: Head): string | undefined {
+  return head.peer.certificate === undefined || isSameOrigin(head) ? undefined : "";
 }
 
 /** Reads the token from `new WebSocket(url, ["Bearer", token])`. Browsers allow no other header. */
-function protocolTokenOf(head: Head): string | undefined {
+function getSubprotocolToken(head: Head): string | undefined {
   return /(?:^|,)\s*Bearer\s*,\s*([^\s,]+)/.exec(head.header("sec-websocket-protocol") ?? "")?.[1];
 }
 
@@ -53,24 +53,24 @@ function protocolTokenOf(head: Head): string | undefined {
  * Returns the cookie's name. Browsers accept a "__Host-" cookie only from that exact host over TLS,
  * so a sibling in the same domain cannot plant one.
  */
-function cookieNameOf({ isSecure }: Pick<Head, "isSecure">): string {
+function getCookieName({ isSecure }: Pick<Head, "isSecure">): string {
   return isSecure ? "__Host-d-engine-token" : "d-engine-token";
 }
 
 /** Returns the Set-Cookie header that stores a token for the browser session, or removes it. */
-export function cookieOf(head: Head, token: string | undefined): string {
+export function formatTokenCookie(head: Head, token: string | undefined): string {
   // Behind a TLS-terminating proxy, only the origin reveals that the browser uses TLS.
   const isSecure = head.isSecure || head.header("origin")?.startsWith("https:") === true;
   const attributes = ["Path=/", "HttpOnly", "SameSite=Strict", ...(isSecure ? ["Secure"] : [])];
-  return [`${cookieNameOf(head)}=${token ?? ""}`, ...attributes, ...(token === undefined ? ["Max-Age=0"] : [])].join("; ");
+  return [`${getCookieName(head)}=${token ?? ""}`, ...attributes, ...(token === undefined ? ["Max-Age=0"] : [])].join("; ");
 }
 
-function cookieTokenOf(head: Head): string | undefined {
+function getCookieToken(head: Head): string | undefined {
   const cookies = head.header("cookie");
-  if (cookies === undefined || !isFromOwnPage(head)) return undefined;
-  const beginning = `${cookieNameOf(head)}=`;
+  if (cookies === undefined || !isSameOrigin(head)) return undefined;
+  const prefix = `${getCookieName(head)}=`;
   return cookies
     .split(/;\s*/)
-    .find((cookie) => cookie.startsWith(beginning))
-    ?.slice(beginning.length);
+    .find((cookie) => cookie.startsWith(prefix))
+    ?.slice(prefix.length);
 }

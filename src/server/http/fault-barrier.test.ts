@@ -6,19 +6,19 @@ import { test } from "node:test";
 import { InvariantError } from "../../core/assert.ts";
 import { until } from "../../host/test/until.ts";
 import { BodyBudget } from "./body-budget.ts";
-import { collectHttp1 } from "./http-call.ts";
-import { UnsentAnswers } from "./unsent-answers.ts";
+import { readHttp1Request } from "./http-call.ts";
+import { ResponseBacklogBudget } from "./unsent-answers.ts";
 
 test("a second response to an HTTP/1.1 request is reported and closes only that connection", async (context) => {
   const faults: unknown[] = [];
   const memory = {
     bodies: new BodyBudget(100, 100),
-    answers: new UnsentAnswers(100),
-    onFault: (error: unknown) => faults.push(error),
+    responses: new ResponseBacklogBudget(100),
+    onInternalError: (error: unknown) => faults.push(error),
   };
   const server = createServer((request, response) =>
-    collectHttp1(request, response, memory, (call) => {
-      if (call.path === "/twice") call.begin(200, {});
+    readHttp1Request(request, response, memory, (call) => {
+      if (call.path === "/twice") call.writeHead(200, {});
       call.respond(200, {}, "ok");
     }),
   );

@@ -2,7 +2,7 @@
 import { MalformedMessage } from "../../api/codec/malformed-message.ts";
 import { decodeProto } from "../../api/codec/message-codec.ts";
 import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
+import type { ServiceResponse, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
 import {
   MessageQueue,
@@ -25,7 +25,7 @@ const HALF_CLOSED = {
 };
 
 /** Length in characters from which a string counts as large. */
-const LONG_TEXT = 65_536;
+const GATEWAY_LARGE_LINE_LENGTH = 65_536;
 
 /** The HTTP status for each gRPC status. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {
@@ -48,15 +48,20 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
 };
 
 /** Methods that may block on other clients indefinitely. */
-const ENDLESS: ReadonlySet<string> = new Set(["/v3/watch", "/v3/lock/lock", "/v3/election/campaign", "/v3/election/observe"]);
+const BLOCKING_PATHS: ReadonlySet<string> = new Set([
+  "/v3/watch",
+  "/v3/lock/lock",
+  "/v3/election/campaign",
+  "/v3/election/observe",
+]);
 
 /** Returns the HTTP status of an error. */
-export function httpStatusOf(code: number): number {
+export function toHttpStatus(code: number): number {
   return HTTP_STATUS[code] ?? 500;
 }
 
 /** Returns Infinity if the client sets no timeout. Throws RpcError for an invalid one. */
-function timeoutOf(call: HttpCall): number {
+function parseCallTimeout(call: HttpCall): number {
   const text = call.header("grpc-timeout");
   if (text === undefined) return Number.POSITIVE_INFINITY;
   const timeoutMs = parseTimeout(text);
@@ -68,32 +73,32 @@ function timeoutOf(call: HttpCall): number {
 export class GatewayCall implements AsyncIterable<unknown> {
   readonly isTranslated = true;
   /** Called with the size of queued requests when the handler consumes them. */
-  onTaken: ((bytes: number) => void) | undefined;
+  onConsumed: ((bytes: number) => void) | undefined;
   /** Requests that the handler has not consumed yet. */
   readonly inbox: MessageQueue<unknown> = new MessageQueue(
-    (_windowBytes, bytes) => this.onTaken?.(bytes),
+    (_windowBytes, bytes) => this.onConsumed?.(bytes),
     () => {},
   );
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
   readonly #credentials: HttpCredentials;
   readonly #controller = new AbortController();
-  readonly #onFault: FaultListener;
-  readonly #cancelled: ((reason: RpcError) => void)[] = [];
+  readonly #onInternalError: InternalErrorListener;
+  readonly #cancelCallbacks: ((reason: RpcError) => void)[] = [];
   readonly #timer: NodeJS.Timeout | undefined;
-  #hasBegun = false;
+  #headersSent = false;
   #isEnded = false;
 
   /** Throws RpcError for an invalid Grpc-Timeout. */
-  constructor(method: ServedMethod, call: HttpCall, onFault: FaultListener) {
-    this.#onFault = onFault;
+  constructor(method: ServedMethod, call: HttpCall, onInternalError: InternalErrorListener) {
+    this.#onInternalError = onInternalError;
     this.#method = method;
     this.#call = call;
     this.#credentials = new HttpCredentials(call);
-    const timeoutMs = timeoutOf(call);
-    if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#giveUp(DEADLINE), timeoutMs).unref();
-    if (method.paths.some((path) => ENDLESS.has(path))) call.onHalfClosed(() => this.#giveUp(HALF_CLOSED));
-    call.onGone(() => {
+    const timeoutMs = parseCallTimeout(call);
+    if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#abort(DEADLINE), timeoutMs).unref();
+    if (method.paths.some((path) => BLOCKING_PATHS.has(path))) call.onHalfClosed(() => this.#abort(HALF_CLOSED));
+    call.onDisconnect(() => {
       if (this.#isEnded) return;
       this.#finish();
       this.#cancel(new RpcError(GrpcStatus.CANCELLED, "client disconnected"));
@@ -105,7 +110,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
   }
 
   /** Aborts the call while the client can still read the response. */
-  #giveUp({ code, message }: { readonly code: number; readonly message: string }): void {
+  #abort({ code, message }: { readonly code: number; readonly message: string }): void {
     if (this.#isEnded) return;
     const reason = new RpcError(code, message);
     if (this.#method.kind !== "unary") this.fail(reason);
@@ -114,7 +119,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
 
   #cancel(reason: RpcError): void {
     this.#controller.abort(reason);
-    for (const callback of this.#cancelled) {
+    for (const callback of this.#cancelCallbacks) {
       try {
         callback(reason);
       } catch {
@@ -140,11 +145,11 @@ export class GatewayCall implements AsyncIterable<unknown> {
   }
 
   /** Waits for a unary response. Rejects if the call is canceled first. */
-  async response<T>(given: T | Promise<T>): Promise<T> {
+  async response<T>(result: T | Promise<T>): Promise<T> {
     try {
       return await new Promise<T>((resolve, reject) => {
         this.onCancel(reject);
-        Promise.resolve(given).then((response) => {
+        Promise.resolve(result).then((response) => {
           if (this.isCancelled && response instanceof LongMessage) discard(response);
           resolve(response);
         }, reject);
@@ -164,17 +169,17 @@ export class GatewayCall implements AsyncIterable<unknown> {
 
   onCancel(callback: (reason: RpcError) => void): void {
     if (this.isCancelled) callback(this.#controller.signal.reason as RpcError);
-    else this.#cancelled.push(callback);
+    else this.#cancelCallbacks.push(callback);
   }
 
-  sendHead(): void {
-    if (!this.#isEnded) this.#begin();
+  sendHeaders(): void {
+    if (!this.#isEnded) this.#ensureHeaders();
   }
 
   /** Fails the call if the response cannot be serialized as JSON, for example because it is too large. */
-  send(answer: ServiceAnswer<MessageName>): boolean {
+  send(response: ServiceResponse<MessageName>): boolean {
     try {
-      return this.#line({ result: jsonOf(this.#method.response, answer) });
+      return this.#writeLine({ result: responseToJson(this.#method.response, response) });
     } catch (error) {
       this.fail(error);
       return false;
@@ -187,25 +192,25 @@ export class GatewayCall implements AsyncIterable<unknown> {
 
   async sendLong(message: LongMessage): Promise<void> {
     if (this.#isEnded) return;
-    this.#begin();
+    this.#ensureHeaders();
     this.#call.write('{"result":');
-    await writeLong(this.#call, this.#method.response, message, this.#controller.signal);
+    await writeLongJson(this.#call, this.#method.response, message, this.#controller.signal);
     this.#call.write("}\n");
   }
 
-  #line(json: object): boolean {
+  #writeLine(json: object): boolean {
     if (this.#isEnded) return true;
-    this.#begin();
+    this.#ensureHeaders();
     const text = JSON.stringify(json);
-    if (text.length < LONG_TEXT) return this.#call.write(`${text}\n`);
+    if (text.length < GATEWAY_LARGE_LINE_LENGTH) return this.#call.write(`${text}\n`);
     // Write the newline separately, because concatenating would copy the large string.
     this.#call.write(text);
     return this.#call.write("\n");
   }
 
-  #begin(): void {
-    if (!this.#hasBegun) this.#call.begin(200, JSON_TYPE);
-    this.#hasBegun = true;
+  #ensureHeaders(): void {
+    if (!this.#headersSent) this.#call.writeHead(200, JSON_TYPE);
+    this.#headersSent = true;
   }
 
   writable(): Promise<void> {
@@ -218,24 +223,24 @@ export class GatewayCall implements AsyncIterable<unknown> {
 
   end(): void {
     if (this.#isEnded) return;
-    this.#begin();
+    this.#ensureHeaders();
     this.#finish();
     this.#call.end();
   }
 
   fail(error: unknown): void {
     if (this.#isEnded) return;
-    if (isFault(error)) this.#onFault(error, this.#method.method.path);
+    if (isInternalError(error)) this.#onInternalError(error, this.#method.method.path);
     const failure = asRpcError(error);
-    if (!this.#hasBegun) {
+    if (!this.#headersSent) {
       this.#finish();
       // As in etcd, a stream's error is nested even if it is the only line, unless the request is
       // malformed.
       const body = error instanceof MalformedMessage ? errorJson(failure) : `{"error":${errorJson(failure)}}`;
-      this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, body);
+      this.#call.respond(toHttpStatus(failure.code), JSON_TYPE, body);
       return;
     }
-    this.#line({ error: JSON.parse(errorJson(failure)) });
+    this.#writeLine({ error: JSON.parse(errorJson(failure)) });
     this.end();
   }
 
@@ -249,12 +254,12 @@ export class GatewayCall implements AsyncIterable<unknown> {
 }
 
 /** Releases the resources that a message holds until its pieces are read. */
-function discard({ pieces }: LongMessage): void {
-  const reading = pieces[Symbol.asyncIterator]();
+function discard({ chunks }: LongMessage): void {
+  const iterator = chunks[Symbol.asyncIterator]();
   // Start the generator first, because an unstarted one does not run its `finally`.
-  reading
+  iterator
     .next()
-    .then(() => reading.return?.())
+    .then(() => iterator.return?.())
     .catch(() => {});
 }
 
@@ -263,34 +268,34 @@ function discard({ pieces }: LongMessage): void {
  * piece may continue in the next. Rejects if a piece fails, or if `signal` is aborted because the
  * client is no longer waiting.
  */
-export async function writeLong(call: HttpCall, name: MessageName, message: LongMessage, signal: AbortSignal): Promise<void> {
+export async function writeLongJson(call: HttpCall, name: MessageName, message: LongMessage, signal: AbortSignal): Promise<void> {
   /** The name of the list that may continue in the next piece. */
-  let open = "";
+  let openList = "";
   let isFirst = true;
-  const textOf = (piece: Uint8Array): string => {
+  const serializeChunk = (chunk: Uint8Array): string => {
     let text = "";
-    for (const [key, value] of Object.entries(jsonOf(name, piece))) {
+    for (const [key, value] of Object.entries(responseToJson(name, chunk))) {
       const isList = Array.isArray(value);
       const json = isList ? JSON.stringify(value).slice(1, -1) : JSON.stringify(value);
-      if (isList && key === open) {
+      if (isList && key === openList) {
         text += `,${json}`;
         continue;
       }
-      text += `${open === "" ? "" : "]"}${isFirst ? "" : ","}${JSON.stringify(key)}:${isList ? "[" : ""}${json}`;
-      open = isList ? key : "";
+      text += `${openList === "" ? "" : "]"}${isFirst ? "" : ","}${JSON.stringify(key)}:${isList ? "[" : ""}${json}`;
+      openList = isList ? key : "";
       isFirst = false;
     }
     return text;
   };
-  const pieces = message.pieces[Symbol.asyncIterator]();
+  const chunks = message.chunks[Symbol.asyncIterator]();
   /**
    * Writes the next piece and returns whether there was one. A separate function, so that the piece
    * is not retained while the client reads.
    */
   const writeNext = async (): Promise<boolean> => {
-    const piece = await pieces.next();
-    if (piece.done !== true) call.write(textOf(piece.value));
-    return piece.done !== true;
+    const chunk = await chunks.next();
+    if (chunk.done !== true) call.write(serializeChunk(chunk.value));
+    return chunk.done !== true;
   };
   call.write("{");
   try {
@@ -299,29 +304,29 @@ export async function writeLong(call: HttpCall, name: MessageName, message: Long
       signal.throwIfAborted();
     } while (await writeNext());
   } finally {
-    await pieces.return?.();
+    await chunks.return?.();
   }
-  call.write(`${open === "" ? "" : "]"}}`);
+  call.write(`${openList === "" ? "" : "]"}}`);
 }
 
 /** Returns a response as JSON. */
-function jsonOf(name: MessageName, answer: ServiceAnswer<MessageName>): object {
-  return messageToJson(name, decodedAnswer(name, answer)) as object;
+function responseToJson(name: MessageName, response: ServiceResponse<MessageName>): object {
+  return messageToJson(name, decodeServiceResponse(name, response)) as object;
 }
 
 /** Returns a response as a message object, decoding it if the handler encoded it. */
-export function decodedAnswer(name: MessageName, answer: ServiceAnswer<MessageName>): object {
-  return answer instanceof Uint8Array ? decodeProto(name, answer) : answer;
+export function decodeServiceResponse(name: MessageName, response: ServiceResponse<MessageName>): object {
+  return response instanceof Uint8Array ? decodeProto(name, response) : response;
 }
 
 /**
  * Receives internal errors, which no client can have caused, with the call's path. The client
  * learns only that the call failed.
  */
-export type FaultListener = (error: unknown, path: string) => void;
+export type InternalErrorListener = (error: unknown, path: string) => void;
 
 /** Returns whether a handler's error is an internal server error. */
-export function isFault(error: unknown): boolean {
+export function isInternalError(error: unknown): boolean {
   return !RpcError.is(error) && !(error instanceof MalformedMessage);
 }
 

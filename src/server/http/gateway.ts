@@ -7,94 +7,95 @@ import { messageFromJson, messageToJsonBytes, parseJson } from "../../api/codec/
 import { encodeProto } from "../../api/codec/message-codec.ts";
 import { MalformedMessage } from "../../api/codec/malformed-message.ts";
 import { requestFieldsMax } from "../../api/codec/request-limits.ts";
-import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
+import type { ServiceResponse, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
-import { Later, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
+import { DeferredResponse, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
 import {
   asRpcError,
   errorJson,
   GatewayCall,
-  httpStatusOf,
-  isFault,
-  decodedAnswer,
-  writeLong,
-  type FaultListener,
+  toHttpStatus,
+  isInternalError,
+  decodeServiceResponse,
+  writeLongJson,
+  type InternalErrorListener,
 } from "./gateway-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
 
 /** Maximum number of requests in one body or WebSocket message. */
-const REQUESTS_MAX = 1_000;
+const GATEWAY_REQUESTS_PER_BODY_MAX = 1_000;
 /**
  * Backpressure threshold: a WebSocket is paused while its queued requests exceed this size, for
  * example while its token is being verified. Each request costs some overhead on top of its text.
  */
-const WAITING_BYTES_HIGH = 32_768;
-const REQUEST_BYTES = 256;
+const WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH = 32_768;
+const WEB_SOCKET_REQUEST_OVERHEAD_BYTES = 256;
 
 /** Dispatches requests to methods by path. */
 export class Gateway {
   readonly #methods = new Map<string, ServedMethod>();
   readonly #requestBytesMax: number;
-  readonly #onFault: FaultListener;
+  readonly #onInternalError: InternalErrorListener;
 
   /** `requestBytesMax` limits the size that a request would have over gRPC. */
-  constructor(methods: readonly ServedMethod[], requestBytesMax: number, onFault: FaultListener) {
+  constructor(methods: readonly ServedMethod[], requestBytesMax: number, onInternalError: InternalErrorListener) {
     this.#requestBytesMax = requestBytesMax;
-    this.#onFault = onFault;
+    this.#onInternalError = onInternalError;
     for (const method of methods) for (const path of method.paths) this.#methods.set(path, method);
   }
 
   /** Returns whether a method is served at the path. */
   has(path: string): boolean {
-    return this.#methods.has(canonical(path));
+    return this.#methods.has(canonicalizePath(path));
   }
 
   /** Returns whether there is a method at the path that checks credentials. */
   isProtected(path: string): boolean {
-    return this.#methods.get(canonical(path))?.isProtected === true;
+    return this.#methods.get(canonicalizePath(path))?.isProtected === true;
   }
 
   /** Answers a call. There must be a method at its path. An unauthenticated call has a `ticket`. */
   async handle(call: HttpCall, ticket?: Ticket): Promise<void> {
-    const method = this.#methods.get(canonical(call.path))!;
+    const method = this.#methods.get(canonicalizePath(call.path))!;
     if (call.method !== "POST") {
       call.respond(405, { ...JSON_TYPE, allow: "POST" }, errorJson(new RpcError(GrpcStatus.UNIMPLEMENTED, "Method Not Allowed")));
       return;
     }
-    await this.#answer(method, call, ticket);
+    await this.#dispatch(method, call, ticket);
   }
 
   /**
    * Handles a call over a WebSocket. A method with a request stream consumes every message, and
    * other methods only the first.
    */
-  converse(call: WebSocketCall, ticket?: Ticket): void {
-    const method = this.#methods.get(canonical(call.path))!;
+  handleWebSocket(call: WebSocketCall, ticket?: Ticket): void {
+    const method = this.#methods.get(canonicalizePath(call.path))!;
     if (method.kind !== "bidi") {
       call.onMessage = (text): void => {
         call.onMessage = undefined;
         call.body = Buffer.from(text);
         if (ticket !== undefined && call.body.length > ticket.bytesMax) return rejectGatewayCall(call, ticket.deny());
         ticket?.charge(call.body.length);
-        this.#answer(method, call, ticket).catch(() => call.end());
+        this.#dispatch(method, call, ticket).catch(() => call.end());
       };
       return;
     }
-    this.#stream(method, call, (stream) => {
-      let waitingBytes = 0;
+    this.#handleStream(method, call, (stream) => {
+      let queuedBytes = 0;
       let received = 0;
-      const count = (bytes: number): void => call.setReading((waitingBytes += bytes) <= WAITING_BYTES_HIGH);
-      stream.onTaken = (bytes): void => count(-bytes);
+      const addQueuedBytes = (bytes: number): void =>
+        call.setReading((queuedBytes += bytes) <= WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH);
+      stream.onConsumed = (bytes): void => addQueuedBytes(-bytes);
       call.onMessage = (text): void => {
         try {
-          for (const object of objectsIn(text)) {
-            const bytes = REQUEST_BYTES + object.length;
+          for (const object of splitJsonObjects(text)) {
+            const bytes = WEB_SOCKET_REQUEST_OVERHEAD_BYTES + object.length;
             if (ticket !== undefined && (++received > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.bytesMax))
               throw ticket.deny();
             ticket?.charge(bytes);
-            if (!stream.inbox.add(this.#requestOf(method, object), 0, bytes)) count(bytes);
+            if (!stream.inbox.add(this.#parseRequest(method, object), 0, bytes)) addQueuedBytes(bytes);
           }
         } catch (error) {
           call.onMessage = undefined;
@@ -105,12 +106,12 @@ export class Gateway {
     }).catch(() => call.end());
   }
 
-  async #answer(method: ServedMethod, call: HttpCall, ticket: Ticket | undefined): Promise<void> {
-    if (method.kind === "unary") return this.#unary(method, call);
-    await this.#stream(method, call, (stream) => {
-      const objects = objectsIn(textOf(call.body));
+  async #dispatch(method: ServedMethod, call: HttpCall, ticket: Ticket | undefined): Promise<void> {
+    if (method.kind === "unary") return this.#handleUnary(method, call);
+    await this.#handleStream(method, call, (stream) => {
+      const objects = splitJsonObjects(decodeBody(call.body));
       if (ticket !== undefined && objects.length > UNAUTHENTICATED_MESSAGES_MAX) throw ticket.deny();
-      const requests = objects.map((object) => this.#requestOf(method, object));
+      const requests = objects.map((object) => this.#parseRequest(method, object));
       if (method.kind !== "bidi") return method.handler(requests[0] ?? messageFromJson(method.request, {}), stream);
       for (const request of requests) stream.inbox.add(request, 0, 0);
       stream.inbox.end(undefined);
@@ -118,27 +119,27 @@ export class Gateway {
     });
   }
 
-  async #unary(method: ServedMethod, call: HttpCall): Promise<void> {
+  async #handleUnary(method: ServedMethod, call: HttpCall): Promise<void> {
     try {
-      const context = new GatewayCall(method, call, this.#onFault);
-      const request = this.#requestOf(method, textOf(call.body) || "{}");
-      const given: unknown = method.handler(request, context);
-      const response = (await context.response(given instanceof Later ? given.promise() : given)) as
-        | ServiceAnswer<MessageName>
+      const context = new GatewayCall(method, call, this.#onInternalError);
+      const request = this.#parseRequest(method, decodeBody(call.body) || "{}");
+      const result: unknown = method.handler(request, context);
+      const response = (await context.response(result instanceof DeferredResponse ? result.promise() : result)) as
+        | ServiceResponse<MessageName>
         | LongMessage;
       if (response instanceof LongMessage) await respondLong(method, call, { response, signal: context.signal });
-      else call.respond(200, JSON_TYPE, messageToJsonBytes(method.response, decodedAnswer(method.response, response)));
+      else call.respond(200, JSON_TYPE, messageToJsonBytes(method.response, decodeServiceResponse(method.response, response)));
     } catch (error) {
-      if (isFault(error)) this.#onFault(error, method.method.path);
+      if (isInternalError(error)) this.#onInternalError(error, method.method.path);
       rejectGatewayCall(call, error);
     }
   }
 
   /** Runs a streaming handler. One that does not return a promise must end the stream itself. */
-  async #stream(method: ServedMethod, call: HttpCall, handle: (stream: GatewayCall) => unknown): Promise<void> {
+  async #handleStream(method: ServedMethod, call: HttpCall, handle: (stream: GatewayCall) => unknown): Promise<void> {
     let stream: GatewayCall;
     try {
-      stream = new GatewayCall(method, call, this.#onFault);
+      stream = new GatewayCall(method, call, this.#onInternalError);
     } catch (error) {
       return rejectGatewayCall(call, error);
     }
@@ -156,7 +157,7 @@ export class Gateway {
    * Parses a request and checks the size that it would have over gRPC. The JSON is larger: base64,
    * for example, adds a third.
    */
-  #requestOf(method: ServedMethod, text: string): unknown {
+  #parseRequest(method: ServedMethod, text: string): unknown {
     const request = messageFromJson(method.request, parseJson(text, requestFieldsMax(method.request)));
     if (text.length <= this.#requestBytesMax) return request;
     const { length } = encodeProto(method.request, request);
@@ -169,11 +170,11 @@ export class Gateway {
 /** Responds with only an error. */
 export function rejectGatewayCall(call: HttpCall, error: unknown): void {
   const failure = asRpcError(error);
-  call.respond(httpStatusOf(failure.code), JSON_TYPE, errorJson(failure));
+  call.respond(toHttpStatus(failure.code), JSON_TYPE, errorJson(failure));
 }
 
 /** Maps a path from an older release to the method's current path. */
-function canonical(path: string): string {
+function canonicalizePath(path: string): string {
   return path.startsWith("/v3beta/") ? `/v3/${path.slice("/v3beta/".length)}` : path;
 }
 
@@ -186,34 +187,35 @@ async function respondLong(
   call: HttpCall,
   { response, signal }: { readonly response: LongMessage; readonly signal: AbortSignal },
 ): Promise<void> {
-  call.begin(200, JSON_TYPE);
-  await writeLong(call, method.response, response, signal).catch(() => {});
+  call.writeHead(200, JSON_TYPE);
+  await writeLongJson(call, method.response, response, signal).catch(() => {});
   call.end();
 }
 
 /** Splits a body of concatenated JSON objects. Throws MalformedMessage. */
-function objectsIn(text: string): string[] {
+function splitJsonObjects(text: string): string[] {
   const objects: string[] = [];
   let depth = 0;
-  let isText = false;
+  let isInString = false;
   let from = 0;
   for (let i = 0; i < text.length; i++) {
     const c = text[i];
-    if (isText) {
+    if (isInString) {
       if (c === "\\") i++;
-      else if (c === '"') isText = false;
+      else if (c === '"') isInString = false;
     } else if (c === "{") {
       if (depth++ === 0) from = i;
-      if (objects.length === REQUESTS_MAX) throw new MalformedMessage(`body must not contain more than ${REQUESTS_MAX} requests`);
+      if (objects.length === GATEWAY_REQUESTS_PER_BODY_MAX)
+        throw new MalformedMessage(`body must not contain more than ${GATEWAY_REQUESTS_PER_BODY_MAX} requests`);
     } else if (depth === 0) {
       if (c !== " " && c !== "\n" && c !== "\r" && c !== "\t") throw new MalformedMessage("body is not valid JSON");
-    } else if (c === '"') isText = true;
+    } else if (c === '"') isInString = true;
     else if (c === "}" && --depth === 0) objects.push(text.slice(from, i + 1));
   }
-  if (depth !== 0 || isText) throw new MalformedMessage("body is not valid JSON");
+  if (depth !== 0 || isInString) throw new MalformedMessage("body is not valid JSON");
   return objects;
 }
 
-function textOf(body: Uint8Array): string {
+function decodeBody(body: Uint8Array): string {
   return Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8").trim();
 }

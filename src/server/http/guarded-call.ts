@@ -5,7 +5,7 @@ import { HttpCredentials } from "./credentials.ts";
 import type { HttpCall } from "./http-call.ts";
 
 /** An admitted request. `context` is canceled if the client disconnects or loses permission. */
-export interface Admitted {
+export interface AdmittedRequest {
   readonly call: HttpCall;
   readonly context: CallContext;
   readonly caller: Caller;
@@ -21,7 +21,7 @@ export class GuardedCall extends HttpCredentials implements CallContext {
   constructor(call: HttpCall) {
     super(call);
     this.requestBytes = call.body.length;
-    call.onGone(() => {
+    call.onDisconnect(() => {
       const reason = new RpcError(GrpcStatus.CANCELLED, "client disconnected");
       this.#reason = reason;
       for (const callback of this.#callbacks.splice(0)) callback(reason);
@@ -38,5 +38,5 @@ export class GuardedCall extends HttpCredentials implements CallContext {
   }
 
   /** Routes send their own headers. */
-  sendHead(): void {}
+  sendHeaders(): void {}
 }

@@ -4,15 +4,15 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import { callPeerOf, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type Ticket } from "../../rpc/index.ts";
+import { getCallPeer, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type Ticket } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
-import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
+import { ResponseBacklog, type ResponseBacklogBudget } from "./unsent-answers.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 
 export const JSON_TYPE = { "content-type": "application/json" } as const;
 
-const TEXT = { "content-type": "text/plain; charset=utf-8" };
+const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8" };
 
 /** A request and its response, as seen by routes. */
 export interface HttpCall {
@@ -29,12 +29,12 @@ export interface HttpCall {
   /** Sends the complete response. */
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void;
   /** Sends the response headers. The body follows with write(). */
-  begin(status: number, headers: Readonly<Record<string, string>>): void;
+  writeHead(status: number, headers: Readonly<Record<string, string>>): void;
   /**
    * Sends a chunk, which must not be modified afterward. Returns false to signal backpressure, in
-   * which case the caller should await drained().
+   * which case the caller should await drainWaiters().
    */
-  write(part: string | Uint8Array): boolean;
+  write(chunk: string | Uint8Array): boolean;
   /**
    * Resolves when the buffer has drained and this response is the connection's current one, or when
    * the client disconnects.
@@ -44,7 +44,7 @@ export interface HttpCall {
   /** Drops a response that cannot be completed, so that the client does not mistake it for a complete one. */
   abort(): void;
   /** Calls back once if the client disconnects before the response ends. */
-  onGone(callback: () => void): void;
+  onDisconnect(callback: () => void): void;
   /**
    * Calls back once if the client half-closes before the response ends. Only a write would reveal
    * whether it is still reading or gone, so a call that could block indefinitely must end at that
@@ -62,13 +62,13 @@ interface RequestTarget {
  * Splits a request target into path and query. Avoids URL, which would resolve a ".." that is part
  * of a key.
  */
-export function targetOf(text: string): RequestTarget {
+export function parseRequestTarget(text: string): RequestTarget {
   // Other targets, such as "*" or "http://...", get an empty path, which matches no route.
   if (!text.startsWith("/")) return { path: "", query: new URLSearchParams() };
   const [target = ""] = text.split("#", 1);
-  const mark = target.indexOf("?");
-  if (mark < 0) return { path: target, query: new URLSearchParams() };
-  return { path: target.slice(0, mark), query: new URLSearchParams(target.slice(mark)) };
+  const queryStart = target.indexOf("?");
+  if (queryStart < 0) return { path: target, query: new URLSearchParams() };
+  return { path: target.slice(0, queryStart), query: new URLSearchParams(target.slice(queryStart)) };
 }
 
 /**
@@ -77,31 +77,31 @@ export function targetOf(text: string): RequestTarget {
  * headers, because only one of them would be checked. An unauthenticated request is charged to its
  * ticket instead of `bodies`, and `onCall` gets `isDenied` if it must not be served.
  */
-export function collectHttp1(
+export function readHttp1Request(
   request: IncomingMessage,
   response: ServerResponse,
   memory: {
     readonly bodies: BodyBudget;
-    readonly answers: UnsentAnswers;
+    readonly responses: ResponseBacklogBudget;
     readonly ticket?: Ticket | undefined;
     readonly isRejected?: boolean;
     /** Receives an internal error, which also closes the connection. */
-    readonly onFault?: (error: unknown, path: string) => void;
+    readonly onInternalError?: (error: unknown, path: string) => void;
   },
   onCall: (call: HttpCall, isDenied: boolean) => void,
 ): void {
-  const { bodies: budget, ticket, onFault } = memory;
+  const { bodies: budget, ticket, onInternalError } = memory;
   const { socket } = request;
-  const unsent = new UnsentAnswer(memory.answers, () => socket.destroy());
-  const parts: Buffer[] = [];
+  const unsent = new ResponseBacklog(memory.responses, () => socket.destroy());
+  const chunks: Buffer[] = [];
   let bytes = 0;
-  const giveBack = (): void => {
-    if (ticket === undefined) budget.giveBack(bytes);
+  const release = (): void => {
+    if (ticket === undefined) budget.release(bytes);
     bytes = 0;
-    unsent.taken();
+    unsent.release();
   };
   const discardBody = (): void => {
-    parts.length = 0;
+    chunks.length = 0;
     request.removeAllListeners("data").removeAllListeners("end");
     request.resume();
   };
@@ -109,31 +109,31 @@ export function collectHttp1(
     discardBody();
     onCall(new Http1Call(request, response, { body: Buffer.alloc(0), unsent }), true);
   };
-  const refuse = (status: number, reason: string): void => {
+  const reject = (status: number, reason: string): void => {
     discardBody();
-    response.writeHead(status, { ...TEXT, connection: "close" }).end(`${reason}\n`);
+    response.writeHead(status, { ...TEXT_HEADERS, connection: "close" }).end(`${reason}\n`);
   };
   request.on("error", () => {});
   response.on("error", () => {});
   // The body stays in memory until the response is sent or the client disconnects.
-  response.once("close", withFaultBarrier(socket, onFault, giveBack));
-  if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "multiple Host headers");
+  response.once("close", withFaultBarrier(socket, onInternalError, release));
+  if ((request.headersDistinct["host"]?.length ?? 0) > 1) return reject(400, "multiple Host headers");
   if (memory.isRejected === true) return deny();
-  const onData = (part: Buffer): void => {
-    const total = bytes + part.length;
+  const onData = (chunk: Buffer): void => {
+    const total = bytes + chunk.length;
     if (ticket !== undefined && total > ticket.bytesMax) return deny();
-    if (total > budget.bodyBytesMax) return refuse(413, `request body exceeds ${budget.bodyBytesMax} bytes`);
-    if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + part.length);
-    else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests in flight");
-    bytes += part.length;
-    parts.push(part);
+    if (total > budget.bodyBytesMax) return reject(413, `request body exceeds ${budget.bodyBytesMax} bytes`);
+    if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + chunk.length);
+    else if (!budget.grow(bytes, total)) return reject(503, "too many large requests in flight");
+    bytes += chunk.length;
+    chunks.push(chunk);
   };
   const onEnd = (): void => {
     // If the client has already disconnected, no event will report it.
-    if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(parts), unsent }), false);
+    if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(chunks), unsent }), false);
   };
-  request.on("data", withFaultBarrier(socket, onFault, onData));
-  request.on("end", withFaultBarrier(socket, onFault, onEnd));
+  request.on("data", withFaultBarrier(socket, onInternalError, onData));
+  request.on("end", withFaultBarrier(socket, onInternalError, onEnd));
 }
 
 /** The request line and headers of a node:http request. */
@@ -148,10 +148,10 @@ export class Http1Head {
 
   constructor(request: IncomingMessage) {
     this.method = request.method ?? "";
-    ({ path: this.path, query: this.query } = targetOf(request.url ?? "/"));
+    ({ path: this.path, query: this.query } = parseRequestTarget(request.url ?? "/"));
     this.host = request.headers.host ?? "";
     this.isSecure = request.socket instanceof TLSSocket;
-    this.peer = callPeerOf(request.socket);
+    this.peer = getCallPeer(request.socket);
     this.#request = request;
   }
 
@@ -164,12 +164,12 @@ export class Http1Head {
 class Http1Call extends Http1Head implements HttpCall {
   readonly body: Uint8Array;
   readonly #response: ServerResponse;
-  readonly #unsent: UnsentAnswer;
+  readonly #unsent: ResponseBacklog;
 
   constructor(
     request: IncomingMessage,
     response: ServerResponse,
-    { body, unsent }: { readonly body: Buffer; readonly unsent: UnsentAnswer },
+    { body, unsent }: { readonly body: Buffer; readonly unsent: ResponseBacklog },
   ) {
     super(request);
     this.body = body;
@@ -181,46 +181,46 @@ class Http1Call extends Http1Head implements HttpCall {
     // Once the response has closed, these bytes would never be released.
     if (this.#response.destroyed) return;
     assert(!this.#response.headersSent, "a request gets one response");
-    const bytes = ownBytesOf(body);
+    const bytes = toOwnedBytes(body);
     this.#unsent.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });
     this.#response.end(this.method === "HEAD" ? undefined : bytes);
   }
 
-  begin(status: number, headers: Readonly<Record<string, string>>): void {
+  writeHead(status: number, headers: Readonly<Record<string, string>>): void {
     assert(!this.#response.headersSent, "a request gets one response");
     this.#response.writeHead(status, headers);
     this.#response.flushHeaders();
   }
 
-  write(part: string | Uint8Array): boolean {
+  write(chunk: string | Uint8Array): boolean {
     // After the response has closed, node:http would never report these bytes as sent.
     if (this.#response.destroyed) return true;
     // Write bytes, because a string can take two bytes of memory per character.
-    const bytes = typeof part === "string" ? Buffer.from(part) : part;
+    const bytes = typeof chunk === "string" ? Buffer.from(chunk) : chunk;
     this.#unsent.add(bytes.length);
-    return this.#response.write(bytes, () => this.#unsent.taken(bytes.length)) && !this.#isBehind;
+    return this.#response.write(bytes, () => this.#unsent.release(bytes.length)) && !this.#isQueued;
   }
 
   /**
    * Whether an earlier pipelined response must be sent first. Until then, all writes are buffered
    * in memory.
    */
-  get #isBehind(): boolean {
+  get #isQueued(): boolean {
     return this.#response.socket === null;
   }
 
   drained(): Promise<void> {
     const response = this.#response;
-    const isBehind = this.#isBehind;
-    if ((!response.writableNeedDrain && !isBehind) || response.destroyed) return Promise.resolve();
-    const turn = isBehind ? "socket" : "drain";
+    const isQueued = this.#isQueued;
+    if ((!response.writableNeedDrain && !isQueued) || response.destroyed) return Promise.resolve();
+    const event = isQueued ? "socket" : "drain";
     return new Promise((resolve) => {
       const done = (): void => {
-        response.off(turn, done).off("close", done);
+        response.off(event, done).off("close", done);
         resolve();
       };
-      response.on(turn, done).on("close", done);
+      response.on(event, done).on("close", done);
     });
   }
 
@@ -232,7 +232,7 @@ class Http1Call extends Http1Head implements HttpCall {
     this.#response.req.socket.destroy();
   }
 
-  onGone(callback: () => void): void {
+  onDisconnect(callback: () => void): void {
     this.#response.once("close", () => {
       if (!this.#response.writableFinished) callback();
     });
@@ -259,32 +259,32 @@ export class Http2Call implements HttpCall {
   readonly peer: CallPeer;
   readonly body: Uint8Array;
   readonly #exchange: HttpExchange;
-  readonly #gone: (() => void)[] = [];
-  #drained: (() => void)[] = [];
+  readonly #disconnectCallbacks: (() => void)[] = [];
+  #drainWaiters: (() => void)[] = [];
   #isFull = false;
-  #isGone = false;
+  #isDisconnected = false;
 
   constructor(exchange: HttpExchange) {
     this.method = exchange.method;
-    ({ path: this.path, query: this.query } = targetOf(exchange.path));
+    ({ path: this.path, query: this.query } = parseRequestTarget(exchange.path));
     this.host = exchange.authority;
     this.isSecure = exchange.isSecure;
     this.peer = exchange.peer;
     this.body = exchange.body;
     this.#exchange = exchange;
     exchange.onCancel = (): void => {
-      this.#isGone = true;
-      for (const callback of this.#gone) callback();
-      this.#release();
+      this.#isDisconnected = true;
+      for (const callback of this.#disconnectCallbacks) callback();
+      this.#notifyDrained();
     };
-    exchange.onDrain = (): void => this.#release();
+    exchange.onDrain = (): void => this.#notifyDrained();
   }
 
-  #release(): void {
+  #notifyDrained(): void {
     this.#isFull = false;
-    const waiting = this.#drained;
-    this.#drained = [];
-    for (const resolve of waiting) resolve();
+    const waiters = this.#drainWaiters;
+    this.#drainWaiters = [];
+    for (const resolve of waiters) resolve();
   }
 
   header(name: string): string | undefined {
@@ -292,7 +292,7 @@ export class Http2Call implements HttpCall {
   }
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
-    const bytes = ownBytesOf(body);
+    const bytes = toOwnedBytes(body);
     this.#exchange.respond(
       status,
       { ...headers, "content-length": String(bytes.length) },
@@ -300,34 +300,34 @@ export class Http2Call implements HttpCall {
     );
   }
 
-  begin(status: number, headers: Readonly<Record<string, string>>): void {
+  writeHead(status: number, headers: Readonly<Record<string, string>>): void {
     this.#exchange.respond(status, headers);
   }
 
-  write(part: string | Uint8Array): boolean {
-    if (this.#isGone) return true;
-    const hasRoom = this.#exchange.write(typeof part === "string" ? Buffer.from(part) : part);
-    this.#isFull = !hasRoom;
-    return hasRoom;
+  write(chunk: string | Uint8Array): boolean {
+    if (this.#isDisconnected) return true;
+    const hasCapacity = this.#exchange.write(typeof chunk === "string" ? Buffer.from(chunk) : chunk);
+    this.#isFull = !hasCapacity;
+    return hasCapacity;
   }
 
   drained(): Promise<void> {
-    if (!this.#isFull || this.#isGone) return Promise.resolve();
+    if (!this.#isFull || this.#isDisconnected) return Promise.resolve();
     return new Promise((resolve) => {
-      this.#drained.push(resolve);
+      this.#drainWaiters.push(resolve);
     });
   }
 
   end(): void {
-    if (!this.#isGone) this.#exchange.end();
+    if (!this.#isDisconnected) this.#exchange.end();
   }
 
   abort(): void {
     this.#exchange.abort();
   }
 
-  onGone(callback: () => void): void {
-    this.#gone.push(callback);
+  onDisconnect(callback: () => void): void {
+    this.#disconnectCallbacks.push(callback);
   }
 
   /** Every HTTP/2 request half-closes, and a closed connection is reported as a disconnect. */
@@ -335,6 +335,6 @@ export class Http2Call implements HttpCall {
 }
 
 /** Copies a view, which would otherwise retain its whole backing buffer until the client has read it. */
-function ownBytesOf(body: string | Uint8Array): Uint8Array {
+function toOwnedBytes(body: string | Uint8Array): Uint8Array {
   return typeof body === "string" || body.length < body.buffer.byteLength ? Buffer.from(body) : body;
 }

@@ -6,13 +6,13 @@ import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 
 type Code = EngineError["code"];
 
-const STATUSES: Readonly<Partial<Record<Code, number>>> = {
+const HTTP_STATUS_BY_CODE: Readonly<Partial<Record<Code, number>>> = {
   INVALID_ARGUMENT: 400,
   FUTURE_REVISION: 400,
   UNAUTHENTICATED: 401,
   PERMISSION_DENIED: 403,
   NOT_FOUND: 404,
-  REFUSED: 409,
+  REJECTED: 409,
   COMPACTED: 410,
   OVERLOADED: 429,
   UNSUPPORTED: 501,
@@ -23,18 +23,18 @@ const STATUSES: Readonly<Partial<Record<Code, number>>> = {
 };
 
 /** Engine error codes for the etcd errors that the guard and authentication return. */
-const CODES: Readonly<Record<number, Code>> = {
+const CODE_BY_GRPC_STATUS: Readonly<Record<number, Code>> = {
   [GrpcStatus.INVALID_ARGUMENT]: "INVALID_ARGUMENT",
   [GrpcStatus.UNAUTHENTICATED]: "UNAUTHENTICATED",
   [GrpcStatus.PERMISSION_DENIED]: "PERMISSION_DENIED",
-  [GrpcStatus.FAILED_PRECONDITION]: "REFUSED",
+  [GrpcStatus.FAILED_PRECONDITION]: "REJECTED",
   [GrpcStatus.RESOURCE_EXHAUSTED]: "OVERLOADED",
 };
 /** etcd reports these two as invalid arguments. */
-const WITHOUT_USER: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
+const UNAUTHENTICATED_MESSAGES: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
 
 /** etcd's message for a call without a token does not say what is missing. */
-const NO_TOKEN = "auth is enabled: get a token from /v3/auth/authenticate and send it in the Authorization header";
+const NO_TOKEN_MESSAGE = "auth is enabled: get a token from /v3/auth/authenticate and send it in the Authorization header";
 
 /** An error as reported to route clients. Internal server errors have no code. */
 export interface ErrorBody {
@@ -44,18 +44,20 @@ export interface ErrorBody {
 }
 
 /** Returns the JSON of an error. */
-export function errorBodyOf(error: unknown): ErrorBody {
+export function toErrorBody(error: unknown): ErrorBody {
   if (EngineError.is(error)) return { error: error.message, code: error.code, mayHaveApplied: error.mayHaveApplied };
   if (!RpcError.is(error)) return { error: "internal error" };
-  const code = WITHOUT_USER.has(error.message) ? "UNAUTHENTICATED" : (CODES[error.code] ?? "UNAVAILABLE");
-  const text = error.message === etcdError("noUser").message ? NO_TOKEN : error.message.replace(/^etcdserver: /, "");
+  const code = UNAUTHENTICATED_MESSAGES.has(error.message)
+    ? "UNAUTHENTICATED"
+    : (CODE_BY_GRPC_STATUS[error.code] ?? "UNAVAILABLE");
+  const text = error.message === etcdError("noUser").message ? NO_TOKEN_MESSAGE : error.message.replace(/^etcdserver: /, "");
   return { error: text, code, mayHaveApplied: false };
 }
 
 /** Responds with an error. A response that has already started is truncated. */
 export function respondError(call: HttpCall, error: unknown): void {
-  const body = errorBodyOf(error);
-  const status = (body.code && STATUSES[body.code]) ?? 500;
+  const body = toErrorBody(error);
+  const status = (body.code && HTTP_STATUS_BY_CODE[body.code]) ?? 500;
   const headers = status === 401 ? { ...JSON_TYPE, "www-authenticate": "Bearer" } : JSON_TYPE;
   try {
     call.respond(status, headers, `${JSON.stringify(body)}\n`);

@@ -15,12 +15,12 @@ import { startServed } from "../test/wire.ts";
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64");
 
-interface Posted {
+interface JsonResponse {
   readonly status: number;
   readonly json: any;
 }
 
-async function post(address: string, path: string, body: unknown): Promise<Posted> {
+async function post(address: string, path: string, body: unknown): Promise<JsonResponse> {
   const response = await fetch(`http://${address}${path}`, {
     method: "POST",
     body: typeof body === "string" ? body : JSON.stringify(body),
@@ -29,7 +29,7 @@ async function post(address: string, path: string, body: unknown): Promise<Poste
 }
 
 /** Sends a request with headers that fetch() would override. */
-function get(address: string, path: string, headers: Readonly<Record<string, string>>): Promise<number> {
+function getStatus(address: string, path: string, headers: Readonly<Record<string, string>>): Promise<number> {
   const [host, port] = address.split(":");
   return new Promise((resolve, reject) => {
     const request = httpRequest({ host, port, path, headers }, (response) => {
@@ -41,7 +41,7 @@ function get(address: string, path: string, headers: Readonly<Record<string, str
 }
 
 /** Reads `count` lines of a streamed body. */
-async function lines(response: Response, count: number): Promise<string[]> {
+async function readLines(response: Response, count: number): Promise<string[]> {
   const reader = response.body!.getReader();
   let text = "";
   while (text.split("\n").length <= count) {
@@ -86,8 +86,8 @@ void test("gateway errors have a code, a message and an HTTP status", async (con
   for (const body of ["{", "[]", '{"key":1}', '{"key":"?"}', '{"limit":"x"}', '{"limit":1e99}', '{"sort_order":"NO"}']) {
     assert.equal((await post(address, "/v3/kv/range", body)).json.code, 3, body);
   }
-  const wrong = await fetch(`http://${address}/v3/kv/range`);
-  assert.deepEqual([wrong.status, wrong.headers.get("allow")], [405, "POST"]);
+  const wrongMethod = await fetch(`http://${address}/v3/kv/range`);
+  assert.deepEqual([wrongMethod.status, wrongMethod.headers.get("allow")], [405, "POST"]);
   const missing = await fetch(`http://${address}/v3/nothing`, { method: "POST" });
   assert.deepEqual([missing.status, await missing.text()], [404, "Not Found\n"]);
   const large = await fetch(`http://${address}/v3/kv/put`, { method: "POST", body: new Uint8Array(5_000_000) }).catch(
@@ -98,40 +98,40 @@ void test("gateway errors have a code, a message and an HTTP status", async (con
 
 void test("the gateway's size limit applies to a request's gRPC encoding", async (context) => {
   const { address, engine } = await startServed(context, { requestBytesMax: 1_000_000 });
-  const put = (bytes: number): Promise<Posted> =>
+  const put = (bytes: number): Promise<JsonResponse> =>
     post(address, "/v3/kv/put", { key: base64("k"), value: Buffer.alloc(bytes).toString("base64") });
   assert.equal((await put(990_000)).status, 200);
   assert.equal((await engine.get("k"))?.value.length, 990_000);
-  const refused = await put(1_000_001);
-  assert.deepEqual([refused.status, refused.json.code], [429, 8]);
-  assert.match(String(refused.json.message), /received message larger than max \(1000\d+ vs\. 1000000\)/);
+  const rejected = await put(1_000_001);
+  assert.deepEqual([rejected.status, rejected.json.code], [429, 8]);
+  assert.match(String(rejected.json.message), /received message larger than max \(1000\d+ vs\. 1000000\)/);
 });
 
 void test("the gateway ends a call when its Grpc-Timeout expires", async (context) => {
   const { address } = await startServed(context);
-  const ask = (path: string, timeout: string, body: object): Promise<Response> =>
+  const postWithTimeout = (path: string, timeout: string, body: object): Promise<Response> =>
     fetch(`http://${address}${path}`, { method: "POST", headers: { "grpc-timeout": timeout }, body: JSON.stringify(body) });
   const name = base64("lock");
-  assert.equal((await ask("/v3/lock/lock", "20S", { name })).status, 200);
-  const late = await ask("/v3/lock/lock", "50m", { name });
-  assert.deepEqual([late.status, ((await late.json()) as { code: number }).code], [504, 4]);
-  const watch = await ask("/v3/watch", "50m", { create_request: { key: name } });
+  assert.equal((await postWithTimeout("/v3/lock/lock", "20S", { name })).status, 200);
+  const timedOut = await postWithTimeout("/v3/lock/lock", "50m", { name });
+  assert.deepEqual([timedOut.status, ((await timedOut.json()) as { code: number }).code], [504, 4]);
+  const watch = await postWithTimeout("/v3/watch", "50m", { create_request: { key: name } });
   assert.match(await watch.text(), /"created":true[^]*"code":4/);
-  assert.equal((await ask("/v3/kv/range", "soon", { key: name })).status, 400);
+  assert.equal((await postWithTimeout("/v3/kv/range", "soon", { key: name })).status, 400);
 });
 
 void test("the gateway streams responses as lines, for a watch and for a finite stream of renewals", async (context) => {
   const { address, engine } = await startServed(context);
-  const watching = await fetch(`http://${address}/v3/watch`, {
+  const watchResponse = await fetch(`http://${address}/v3/watch`, {
     method: "POST",
     body: JSON.stringify({ create_request: { key: base64("k"), range_end: base64("l"), start_revision: "2" } }),
   });
   await engine.put("k1", "one");
   await engine.put("k2", "two");
-  const told = (await lines(watching, 3)).map((line) => JSON.parse(line).result);
-  assert.equal(told[0].created, true);
+  const results = (await readLines(watchResponse, 3)).map((line) => JSON.parse(line).result);
+  assert.equal(results[0].created, true);
   assert.deepEqual(
-    told.slice(1).map(({ events }) => events[0].kv.value),
+    results.slice(1).map(({ events }) => events[0].kv.value),
     [base64("one"), base64("two")],
   );
   const { json } = await post(address, "/v3/lease/grant", { TTL: 60 });
@@ -141,16 +141,16 @@ void test("the gateway streams responses as lines, for a watch and for a finite 
 
 void test("keys can be put, read, listed, watched and deleted over plain HTTP", async (context) => {
   const { address } = await startServed(context);
-  const at = `http://${address}/kv`;
-  const put = await fetch(`${at}/config/timeout`, { method: "PUT", body: "30" });
+  const url = `http://${address}/kv`;
+  const put = await fetch(`${url}/config/timeout`, { method: "PUT", body: "30" });
   assert.deepEqual(await put.json(), { revision: 2 });
-  const got = await fetch(`${at}/config/timeout`);
+  const response = await fetch(`${url}/config/timeout`);
   assert.deepEqual(
-    [await got.text(), got.headers.get("content-type"), got.headers.get("etag")],
+    [await response.text(), response.headers.get("content-type"), response.headers.get("etag")],
     ["30", "text/plain; charset=utf-8", '"2"'],
   );
-  await fetch(`${at}/config/%ff%00`, { method: "PUT", body: Uint8Array.of(0xff) });
-  const listed = await (await fetch(`${at}/config/?prefix`)).json();
+  await fetch(`${url}/config/%ff%00`, { method: "PUT", body: Uint8Array.of(0xff) });
+  const listed = await (await fetch(`${url}/config/?prefix`)).json();
   assert.deepEqual(listed, {
     revision: 3,
     count: 2,
@@ -166,55 +166,55 @@ void test("keys can be put, read, listed, watched and deleted over plain HTTP", 
       },
     ],
   });
-  assert.equal((await fetch(`${at}/config/timeout?revision=1`)).status, 404);
-  assert.equal((await fetch(`${at}/config/timeout?revision=99`)).status, 400);
-  assert.equal((await fetch(`${at}/config/timeout?consistency=eventual`)).status, 200);
-  assert.equal((await fetch(`${at}/config/timeout?consistency=sometimes`)).status, 400);
-  assert.equal((await fetch(`${at}/`)).status, 400);
-  assert.equal((await fetch(`${at}/config/timeout`, { method: "PATCH" })).status, 405);
-  assert.deepEqual(await (await fetch(`${at}/config/?prefix`, { method: "DELETE" })).json(), { deleted: 2, revision: 4 });
-  assert.equal((await fetch(`${at}/config/timeout`)).status, 404);
+  assert.equal((await fetch(`${url}/config/timeout?revision=1`)).status, 404);
+  assert.equal((await fetch(`${url}/config/timeout?revision=99`)).status, 400);
+  assert.equal((await fetch(`${url}/config/timeout?consistency=eventual`)).status, 200);
+  assert.equal((await fetch(`${url}/config/timeout?consistency=sometimes`)).status, 400);
+  assert.equal((await fetch(`${url}/`)).status, 400);
+  assert.equal((await fetch(`${url}/config/timeout`, { method: "PATCH" })).status, 405);
+  assert.deepEqual(await (await fetch(`${url}/config/?prefix`, { method: "DELETE" })).json(), { deleted: 2, revision: 4 });
+  assert.equal((await fetch(`${url}/config/timeout`)).status, 404);
 });
 
 void test("a server-sent events watch resumes where it was cut off", async (context) => {
   const { address, engine } = await startServed(context);
   for (const value of ["1", "2", "3", "4"]) await engine.put("k", value);
-  const at = `http://${address}/kv/k`;
-  const first = await lines(await fetch(`${at}?watch&revision=2`), 2 + 2 * 4);
+  const url = `http://${address}/kv/k`;
+  const first = await readLines(await fetch(`${url}?watch&revision=2`), 2 + 2 * 4);
   assert.equal(first[0], ": watching");
   assert.deepEqual(
     first.filter((line) => line.startsWith("id: ")),
     ["id: 2", "id: 3"],
   );
-  const resumed = await fetch(at, { headers: { accept: "text/event-stream", "last-event-id": "3" } });
+  const resumed = await fetch(url, { headers: { accept: "text/event-stream", "last-event-id": "3" } });
   assert.equal(resumed.headers.get("content-type"), "text/event-stream");
-  const data = (await lines(resumed, 2 + 2 * 4)).filter((line) => line.startsWith("data: "));
+  const data = (await readLines(resumed, 2 + 2 * 4)).filter((line) => line.startsWith("data: "));
   assert.deepEqual(
     data.map((line) => JSON.parse(line.slice(6)).value),
     ["3", "4"],
   );
   await engine.maintenance.compact(5);
-  const gone = await fetch(`${at}?watch&revision=2`);
+  const gone = await fetch(`${url}?watch&revision=2`);
   assert.equal(gone.status, 410, "after any other status, a browser would reconnect forever");
   assert.match(await gone.text(), /COMPACTED/);
 });
 
 void test("probes report liveness, readiness and health, check by check", async (context) => {
   const { address } = await startServed(context);
-  const ask = async (path: string, at = address): Promise<readonly [number, string]> => {
-    const response = await fetch(`http://${at}${path}`);
+  const probe = async (path: string, host = address): Promise<readonly [number, string]> => {
+    const response = await fetch(`http://${host}${path}`);
     return [response.status, await response.text()];
   };
-  assert.deepEqual(await ask("/health"), [200, '{"health":"true","reason":""}']);
-  assert.deepEqual(await ask("/livez"), [200, "ok\n"]);
-  assert.deepEqual(await ask("/readyz/linearizable_read"), [200, "ok\n"]);
-  assert.deepEqual(await ask("/readyz?verbose&exclude=non_learner"), [
+  assert.deepEqual(await probe("/health"), [200, '{"health":"true","reason":""}']);
+  assert.deepEqual(await probe("/livez"), [200, "ok\n"]);
+  assert.deepEqual(await probe("/readyz/linearizable_read"), [200, "ok\n"]);
+  assert.deepEqual(await probe("/readyz?verbose&exclude=non_learner"), [
     200,
     "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n",
   ]);
-  assert.equal((await ask("/readyz/nothing"))[0], 404);
-  assert.match((await ask("/version"))[1], /^\{"etcdserver":"3\.\d+\.\d+"/);
-  assert.match((await ask("/metrics"))[1], /^etcd_server_has_leader 1$/m);
+  assert.equal((await probe("/readyz/nothing"))[0], 404);
+  assert.match((await probe("/version"))[1], /^\{"etcdserver":"3\.\d+\.\d+"/);
+  assert.match((await probe("/metrics"))[1], /^etcd_server_has_leader 1$/m);
   assert.equal((await fetch(`http://${address}/health`, { method: "POST" })).status, 405);
 });
 
@@ -258,7 +258,8 @@ void test("foreign web pages cannot use the server: other hosts, origins and sit
     [200, { "sec-fetch-site": "none" }],
     [200, { "sec-fetch-site": "same-origin" }],
   ];
-  for (const [status, headers] of cases) assert.equal(await get(address, "/livez", headers), status, JSON.stringify(headers));
+  for (const [status, headers] of cases)
+    assert.equal(await getStatus(address, "/livez", headers), status, JSON.stringify(headers));
 });
 
 void test("an asterisk allows any host and origin, and the rest of HTTP is served without the gateway", async (context) => {
@@ -270,9 +271,9 @@ void test("an asterisk allows any host and origin, and the rest of HTTP is serve
   });
   context.after(() => server.close({ timeoutMs: 0 }));
   const address = server.addresses[0]!;
-  assert.equal(await get(address, "/livez", { host: "any.example" }), 200);
+  assert.equal(await getStatus(address, "/livez", { host: "any.example" }), 200);
   assert.equal(
-    await get(address, "/livez", { host: "any.example", origin: "https://other.example", "sec-fetch-site": "cross-site" }),
+    await getStatus(address, "/livez", { host: "any.example", origin: "https://other.example", "sec-fetch-site": "cross-site" }),
     200,
   );
   assert.equal((await fetch(`http://${address}/v3/kv/range`, { method: "POST", body: "{}" })).status, 404);
@@ -282,34 +283,38 @@ void test("plain HTTP/2 on the same port gets the same responses as HTTP/1.1", a
   const { address } = await startServed(context);
   const session = connectHttp2(`http://${address}`);
   context.after(() => session.destroy());
-  const ask = (headers: Readonly<Record<string, string>>, body = ""): Promise<readonly [unknown, string]> =>
+  const send = (headers: Readonly<Record<string, string>>, body = ""): Promise<readonly [unknown, string]> =>
     new Promise((resolve, reject) => {
       const stream = session.request(headers, { endStream: body === "" });
       let status: unknown;
       let text = "";
-      stream.on("response", (head) => (status = head[":status"]));
+      stream.on("response", (responseHeaders) => (status = responseHeaders[":status"]));
       stream.on("data", (chunk: Buffer) => (text += chunk.toString()));
       stream.on("end", () => resolve([status, text]));
       stream.on("error", reject);
       if (body !== "") stream.end(body);
     });
-  assert.deepEqual(await ask({ ":path": "/livez" }), [200, "ok\n"]);
-  const put = await ask({ ":path": "/kv/a", ":method": "PUT" }, "x");
+  assert.deepEqual(await send({ ":path": "/livez" }), [200, "ok\n"]);
+  const put = await send({ ":path": "/kv/a", ":method": "PUT" }, "x");
   assert.deepEqual(put, [200, '{"revision":2}\n']);
-  assert.deepEqual(await ask({ ":path": "/kv/a" }), [200, "x"]);
-  assert.equal((await ask({ ":path": "/kv/a", ":authority": "evil.example" }))[0], 421);
+  assert.deepEqual(await send({ ":path": "/kv/a" }), [200, "x"]);
+  assert.equal((await send({ ":path": "/kv/a", ":authority": "evil.example" }))[0], 421);
 });
 
 void test("a connection that does not finish its request is closed", { timeout: 20_000 }, async (context) => {
-  const http1 = createHttp1Server((_request, response) => response.end("ok"), { headMs: 50, requestMs: 100, checkMs: 10 });
+  const http1 = createHttp1Server((_request, response) => response.end("ok"), {
+    headersMs: 50,
+    requestMs: 100,
+    checkIntervalMs: 10,
+  });
   context.after(() => http1.close());
   const listener = createNetServer((socket) => http1.emit("connection", socket));
   await new Promise<void>((resolve) => listener.listen(0, "127.0.0.1", resolve));
   context.after(() => listener.close());
   const { port } = listener.address() as AddressInfo;
-  for (const begun of ["GET / HTTP/1.1\r\nhost: x\r\n", "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\n\r\nab"]) {
+  for (const partialRequest of ["GET / HTTP/1.1\r\nhost: x\r\n", "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\n\r\nab"]) {
     const socket = connect(port, "127.0.0.1");
-    socket.write(begun);
+    socket.write(partialRequest);
     socket.resume();
     await new Promise((resolve) => socket.once("close", resolve));
   }

@@ -8,7 +8,7 @@ import { setTimeout } from "node:timers/promises";
 import type { WebSocket } from "ws";
 import type { ServedMethod } from "../../api/index.ts";
 import {
-  callPeerOf,
+  getCallPeer,
   RpcError,
   TICKET_REQUEST_BYTES,
   type AdmissionControl,
@@ -16,59 +16,59 @@ import {
   type Ticket,
 } from "../../rpc/index.ts";
 import { EngineError } from "../../errors.ts";
-import type { FaultListener } from "./gateway-call.ts";
+import type { InternalErrorListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
 import { Gateway, rejectGatewayCall } from "./gateway.ts";
-import { refuse, stopParsing } from "./http1-server.ts";
-import { collectHttp1, Http1Head, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
+import { rejectWithStatus, stopParsing } from "./http1-server.ts";
+import { readHttp1Request, Http1Head, Http2Call, parseRequestTarget, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
-import { refusalOf, type GuardOptions } from "./origin-guard.ts";
+import { checkRequestOrigin, type OriginGuardOptions } from "./origin-guard.ts";
 import { Pipeline } from "./pipeline.ts";
 import type { Routes } from "./routes.ts";
-import type { Strangers } from "../strangers.ts";
-import { UnsentAnswers } from "./unsent-answers.ts";
+import type { UnauthenticatedConnections } from "../strangers.ts";
+import { ResponseBacklogBudget } from "./unsent-answers.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
-import { declineUpgrade, isWebSocket, WebSockets } from "./web-socket.ts";
+import { declineUpgrade, isWebSocket, WebSocketAcceptor } from "./web-socket.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 
-const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 
 /** The memory of a header name or value, besides its characters. */
-const HEADER_BYTES = 32;
+const HTTP_HEADER_OVERHEAD_BYTES = 32;
 
 /** A connection is closed if it pipelines more unauthenticated requests than this. */
-const PIPELINED_TICKETS_MAX = 8;
+const HTTP_PIPELINED_TICKETS_MAX = 8;
 
 /** How many times larger a request may be as JSON than over gRPC. */
-export const JSON_FACTOR = 2;
+export const JSON_EXPANSION_FACTOR = 2;
 /**
  * Fraction of the unread-response budget available to JSON responses, which also leave behind
  * strings that V8 has not collected yet. The largest single response still fits: it takes half of
  * the budget, plus a third as JSON.
  */
-const JSON_SHARE = 3 / 4;
+const JSON_RESPONSE_BUDGET_FRACTION = 3 / 4;
 
 /** The plain HTTP handling of one server thread. */
-export class HttpFront {
+export class HttpDispatcher {
   readonly #routes: Routes;
-  readonly #strangers: Strangers;
-  readonly #onFault: FaultListener;
+  readonly #unauthenticated: UnauthenticatedConnections;
+  readonly #onInternalError: InternalErrorListener;
   readonly #gateway: Gateway | undefined;
-  readonly #guard: GuardOptions;
+  readonly #guard: OriginGuardOptions;
   readonly #bodies: BodyBudget;
-  readonly #answers: UnsentAnswers;
+  readonly #responses: ResponseBacklogBudget;
   readonly #admission: AdmissionControl;
   /** Pipelined requests are counted before their credentials are checked, so they have their own budget. */
   readonly #pipelined: BodyBudget;
-  readonly #unauthenticatedAnswers: UnsentAnswers;
-  readonly #webSockets: WebSockets = new WebSockets();
-  readonly #underWay = new Set<ServerResponse | WebSocket>();
+  readonly #unauthenticatedResponses: ResponseBacklogBudget;
+  readonly #webSockets: WebSocketAcceptor = new WebSocketAcceptor();
+  readonly #inFlight = new Set<ServerResponse | WebSocket>();
   readonly #queuedTickets = new WeakMap<Socket, number>();
   readonly #pipelines = new WeakMap<Socket, Pipeline>();
 
   constructor(parts: {
     readonly routes: Routes;
-    readonly strangers: Strangers;
+    readonly unauthenticated: UnauthenticatedConnections;
     readonly admission: AdmissionControl;
     /** The memory for unread responses to unauthenticated clients. */
     readonly unauthenticatedBytesMax: number;
@@ -77,53 +77,63 @@ export class HttpFront {
     readonly clientUrls: () => readonly string[];
     readonly bodiesBytesMax: number;
     /** Memory budget for responses that HTTP/1.1 and WebSocket clients have not read. */
-    readonly answersBytesMax: number;
+    readonly responsesBytesMax: number;
     /** Runs garbage collection on this thread if it is due. */
-    readonly collect: (() => void) | undefined;
-    readonly onFault: FaultListener;
+    readonly collectGarbage: (() => void) | undefined;
+    readonly onInternalError: InternalErrorListener;
   }) {
-    const { methods, options, clientUrls, bodiesBytesMax, answersBytesMax, onFault } = parts;
+    const { methods, options, clientUrls, bodiesBytesMax, responsesBytesMax, onInternalError } = parts;
     this.#routes = parts.routes;
-    this.#strangers = parts.strangers;
-    this.#onFault = onFault;
-    this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onFault);
+    this.#unauthenticated = parts.unauthenticated;
+    this.#onInternalError = onInternalError;
+    this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onInternalError);
     this.#guard = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
-    this.#bodies = new BodyBudget(JSON_FACTOR * options.requestBytesMax, bodiesBytesMax);
-    this.#answers = new UnsentAnswers(Math.ceil(answersBytesMax * JSON_SHARE), parts.collect);
+    this.#bodies = new BodyBudget(JSON_EXPANSION_FACTOR * options.requestBytesMax, bodiesBytesMax);
+    this.#responses = new ResponseBacklogBudget(
+      Math.ceil(responsesBytesMax * JSON_RESPONSE_BUDGET_FRACTION),
+      parts.collectGarbage,
+    );
     this.#admission = parts.admission;
     this.#pipelined = new BodyBudget(0, bodiesBytesMax);
-    this.#unauthenticatedAnswers = new UnsentAnswers(parts.unauthenticatedBytesMax);
+    this.#unauthenticatedResponses = new ResponseBacklogBudget(parts.unauthenticatedBytesMax);
   }
 
   /** Returns whether the request target leads to a method or route that checks credentials. */
   isProtected(target: string): boolean {
-    const { path } = targetOf(target);
+    const { path } = parseRequestTarget(target);
     return this.#gateway?.isProtected(path) === true || this.#routes.isProtected(path);
   }
 
   onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
     if (socket.destroyed) return stopParsing(socket);
-    if (this.#strangers.isAskedToLeave(callPeerOf(socket))) response.setHeader("connection", "close");
+    if (this.#unauthenticated.shouldClose(getCallPeer(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
-    if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined, this.#onFault)));
+    if (pipeline === undefined)
+      this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined, this.#onInternalError)));
     const run = (): void => {
       this.#admit(request, response, (ticket, isRejected) => {
-        const memory = { bodies: this.#bodies, answers: this.#answersOf(ticket), ticket, isRejected, onFault: this.#onFault };
-        collectHttp1(request, response, memory, (call, isDenied) => {
-          this.#underWay.add(response);
-          response.once("close", () => this.#underWay.delete(response));
+        const memory = {
+          bodies: this.#bodies,
+          responses: this.#getResponseBudget(ticket),
+          ticket,
+          isRejected,
+          onInternalError: this.#onInternalError,
+        };
+        readHttp1Request(request, response, memory, (call, isDenied) => {
+          this.#inFlight.add(response);
+          response.once("close", () => this.#inFlight.delete(response));
           this.#handle(call, ticket, isDenied);
         });
       });
     };
-    pipeline.add(response, withFaultBarrier(socket, this.#onFault, run));
+    pipeline.add(response, withFaultBarrier(socket, this.#onInternalError, run));
   }
 
-  /** Calls `serve` after admission, with a ticket if the request is unauthenticated. The ticket lasts until `ending` closes. */
+  /** Calls `serve` after admission, with a ticket if the request is unauthenticated. The ticket lasts until `owner` closes. */
   #admit(
     request: IncomingMessage,
-    ending: ServerResponse | Duplex,
+    owner: ServerResponse | Duplex,
     serve: (ticket: Ticket | undefined, isRejected: boolean) => void,
   ): void {
     if (!this.#admission.isActive) return serve(undefined, false);
@@ -141,26 +151,29 @@ export class HttpFront {
     const ticket = this.#admission.admit(headers, () => socket.destroy());
     if (ticket === undefined) return serve(undefined, false);
     request.on("error", () => {});
-    const count = (change: number): number => {
-      const queued = (this.#queuedTickets.get(socket) ?? 0) + change;
+    const addQueued = (delta: number): number => {
+      const queued = (this.#queuedTickets.get(socket) ?? 0) + delta;
       this.#queuedTickets.set(socket, queued);
       return queued;
     };
-    if (count(1) > PIPELINED_TICKETS_MAX) socket.destroy();
-    void ticket.started.then(() => count(-1));
-    ending.on("error", () => {}).once("close", () => ticket.release());
+    if (addQueued(1) > HTTP_PIPELINED_TICKETS_MAX) socket.destroy();
+    void ticket.started.then(() => addQueued(-1));
+    owner.on("error", () => {}).once("close", () => ticket.release());
     ticket.charge(
-      request.rawHeaders.reduce((bytes, text) => bytes + HEADER_BYTES + text.length, TICKET_REQUEST_BYTES + headers.path.length),
+      request.rawHeaders.reduce(
+        (bytes, text) => bytes + HTTP_HEADER_OVERHEAD_BYTES + text.length,
+        TICKET_REQUEST_BYTES + headers.path.length,
+      ),
     );
     void ticket.verdict.then(
-      withFaultBarrier(socket, this.#onFault, (verdict) => {
+      withFaultBarrier(socket, this.#onInternalError, (verdict) => {
         if (!socket.destroyed) serve(verdict === "authenticated" ? undefined : ticket, verdict === "rejected");
       }),
     );
   }
 
-  #answersOf(ticket: Ticket | undefined): UnsentAnswers {
-    return ticket === undefined ? this.#answers : this.#unauthenticatedAnswers;
+  #getResponseBudget(ticket: Ticket | undefined): ResponseBacklogBudget {
+    return ticket === undefined ? this.#responses : this.#unauthenticatedResponses;
   }
 
   /** Handles an Upgrade request. The node:http `server` has already released the connection. */
@@ -168,35 +181,36 @@ export class HttpFront {
     if (!isWebSocket(request)) return declineUpgrade(server, request, socket, head);
     const host = request.headers.host ?? "";
     const header = (name: string): string | undefined => request.headers[name] as string | undefined;
-    const { path } = targetOf(request.url ?? "/");
+    const { path } = parseRequestTarget(request.url ?? "/");
     const gateway = this.#gateway;
     const isSecure = socket instanceof TLSSocket;
-    const status = refusalOf({ host, isSecure, header }, this.#guard)?.status ?? (gateway?.has(path) === true ? undefined : 404);
-    if (status !== undefined) return refuse(status, socket);
+    const status =
+      checkRequestOrigin({ host, isSecure, header }, this.#guard)?.status ?? (gateway?.has(path) === true ? undefined : 404);
+    if (status !== undefined) return rejectWithStatus(status, socket);
     this.#admit(request, socket, (ticket, isRejected) => {
-      this.#webSockets.open(request, socket, { head, answers: this.#answersOf(ticket), ticket }, (webSocket, call) => {
-        this.#underWay.add(webSocket);
-        webSocket.once("close", () => this.#underWay.delete(webSocket));
+      this.#webSockets.open(request, socket, { head, responses: this.#getResponseBudget(ticket), ticket }, (webSocket, call) => {
+        this.#inFlight.add(webSocket);
+        webSocket.once("close", () => this.#inFlight.delete(webSocket));
         if (isRejected) rejectGatewayCall(call, ticket!.deny());
-        else gateway?.converse(call, ticket);
+        else gateway?.handleWebSocket(call, ticket);
       });
     });
   }
 
   /** Whether any HTTP/1.1 calls are in flight. */
-  get isAsked(): boolean {
-    return this.#underWay.size > 0;
+  get hasCallsInFlight(): boolean {
+    return this.#inFlight.size > 0;
   }
 
   /** Waits, up to the timeout, for the calls currently in flight to complete. */
-  async settle(timeoutMs: number): Promise<void> {
-    const waiting = [...this.#underWay];
-    for (const response of waiting)
+  async drain(timeoutMs: number): Promise<void> {
+    const inFlight = [...this.#inFlight];
+    for (const response of inFlight)
       if (response instanceof ServerResponse && !response.headersSent) response.setHeader("connection", "close");
-    const closed = Promise.all(waiting.map((response) => once(response, "close")));
-    const over = new AbortController();
-    await Promise.race([closed, setTimeout(timeoutMs, undefined, { signal: over.signal }).catch(() => {})]);
-    over.abort();
+    const closed = Promise.all(inFlight.map((response) => once(response, "close")));
+    const timeout = new AbortController();
+    await Promise.race([closed, setTimeout(timeoutMs, undefined, { signal: timeout.signal }).catch(() => {})]);
+    timeout.abort();
   }
 
   onHttp2(exchange: HttpExchange): void {
@@ -204,14 +218,14 @@ export class HttpFront {
   }
 
   #handle(call: HttpCall, ticket: Ticket | undefined, isDenied: boolean): void {
-    const refusal = refusalOf(call, this.#guard);
-    if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
+    const rejection = checkRequestOrigin(call, this.#guard);
+    if (rejection !== undefined) return call.respond(rejection.status, TEXT_HEADERS, `${rejection.reason}\n`);
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
     if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
-    (gateway?.handle(call, ticket) ?? this.#routes.answer(call))
+    (gateway?.handle(call, ticket) ?? this.#routes.handle(call))
       .catch((error: unknown) => {
         // The path may contain a key, which must not be logged.
-        if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
+        if (!EngineError.is(error) && !RpcError.is(error)) this.#onInternalError(error, call.path.split("/", 2).join("/"));
         respondError(call, error);
       })
       // The route may have failed after it began its response.

@@ -7,30 +7,30 @@ import { once } from "node:events";
 import { createServer, request as httpRequest, type IncomingMessage } from "node:http";
 import { connect, type AddressInfo } from "node:net";
 import { test } from "node:test";
-import { wireError } from "../../api/etcd-errors.ts";
+import { toWireError } from "../../api/etcd-errors.ts";
 import { EngineError } from "../../errors.ts";
 import { BodyBudget } from "./body-budget.ts";
-import { UnsentAnswers } from "./unsent-answers.ts";
-import { collectHttp1 } from "./http-call.ts";
+import { ResponseBacklogBudget } from "./unsent-answers.ts";
+import { readHttp1Request } from "./http-call.ts";
 import { bytes, startServed } from "../test/wire.ts";
 
-interface Asked {
+interface RawResponse {
   readonly status: number;
   readonly body: string;
 }
 
 /** Sends a request without the path normalization that fetch() applies. */
-function ask(
+function sendRequest(
   address: string,
   path: string,
   options: { readonly method?: string; readonly body?: string; readonly headers?: Readonly<Record<string, string>> } = {},
-): Promise<Asked> {
+): Promise<RawResponse> {
   const [host, port] = address.split(":");
   const { method = "GET", body = "", headers = {} } = options;
   return new Promise((resolve, reject) => {
     const request = httpRequest({ host, port, path, method, headers }, (response: IncomingMessage) => {
       let text = "";
-      response.on("data", (part: Buffer) => (text += String(part)));
+      response.on("data", (chunk: Buffer) => (text += String(chunk)));
       response.on("end", () => resolve({ status: response.statusCode ?? 0, body: text }));
     });
     request.on("error", reject).end(body);
@@ -38,28 +38,28 @@ function ask(
 }
 
 /** Returns everything that the server sends until the connection closes. */
-async function talk(address: string, text: string): Promise<string> {
+async function sendRaw(address: string, text: string): Promise<string> {
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
-  let said = "";
-  socket.on("data", (part: Buffer) => (said += part.toString("latin1")));
+  let received = "";
+  socket.on("data", (chunk: Buffer) => (received += chunk.toString("latin1")));
   socket.on("error", () => {});
   socket.write(text, "latin1");
   await once(socket, "close");
-  return said;
+  return received;
 }
 
-const HEAD = "HTTP/1.1\r\nHost: localhost\r\n";
+const VERSION_AND_HOST = "HTTP/1.1\r\nHost: localhost\r\n";
 
 /** Sends text, half-closes the connection, and returns everything that the server sends. */
-async function halfClosed(address: string, text: string): Promise<string> {
+async function sendAndHalfClose(address: string, text: string): Promise<string> {
   const [host, port] = address.split(":");
   const socket = connect({ port: Number(port), host: host!, allowHalfOpen: true });
-  let said = "";
-  socket.on("data", (part: Buffer) => (said += part.toString("latin1")));
+  let received = "";
+  socket.on("data", (chunk: Buffer) => (received += chunk.toString("latin1")));
   socket.end(text, "latin1");
   await once(socket, "close");
-  return said;
+  return received;
 }
 
 void test("paths are not normalized: a key can contain dots, both kinds of slash, and any byte", async (context) => {
@@ -76,33 +76,36 @@ void test("paths are not normalized: a key can contain dots, both kinds of slash
   ] as const;
   for (const [path, key] of keys) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal((await ask(address, `/kv/${path}`, { method: "PUT", body: key })).status, 200, path);
+    assert.equal((await sendRequest(address, `/kv/${path}`, { method: "PUT", body: key })).status, 200, path);
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.deepEqual(await ask(address, `/kv/${path}`), { status: 200, body: key });
+    assert.deepEqual(await sendRequest(address, `/kv/${path}`), { status: 200, body: key });
   }
   const { kvs } = await engine.range({ all: true });
   assert.deepEqual(new Set(kvs.map((kv) => kv.key)), new Set(keys.map(([, key]) => key)));
   for (const path of ["//elsewhere/kv/a", "/livez/../metrics", "/kv/../metrics/", "*"])
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal((await ask(address, path)).status, 404, path);
+    assert.equal((await sendRequest(address, path)).status, 404, path);
 });
 
 void test("an invalid request gets an error, but never in place of another request's response", async (context) => {
   const { address } = await startServed(context);
-  assert.match(await talk(address, "NONSENSE\r\n\r\n"), /^HTTP\/1\.1 400 Bad Request\r\n/);
+  assert.match(await sendRaw(address, "NONSENSE\r\n\r\n"), /^HTTP\/1\.1 400 Bad Request\r\n/);
   assert.match(
-    await talk(address, `GET /version HTTP/1.1\r\nHost: localhost\r\nX: ${"y".repeat(20_000)}\r\n\r\n`),
+    await sendRaw(address, `GET /version HTTP/1.1\r\nHost: localhost\r\nX: ${"y".repeat(20_000)}\r\n\r\n`),
     /^HTTP\/1\.1 431 /,
   );
-  const both =
+  const ambiguousLength =
     "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
-  assert.match(await talk(address, `${both}GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n`), /^HTTP\/1\.1 400 [^{]*$/);
-  const second = await talk(address, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\nNONSENSE\r\n\r\n");
-  assert.doesNotMatch(second, / 400 /);
-  const hosts = "GET /version HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\n\r\n";
-  assert.match(await talk(address, hosts), /^HTTP\/1\.1 400 [^]*there must be only one Host header/);
   assert.match(
-    await talk(address, "GET /readyz HTTP/1.0\r\n\r\n"),
+    await sendRaw(address, `${ambiguousLength}GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n`),
+    /^HTTP\/1\.1 400 [^{]*$/,
+  );
+  const second = await sendRaw(address, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\nNONSENSE\r\n\r\n");
+  assert.doesNotMatch(second, / 400 /);
+  const duplicateHosts = "GET /version HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\n\r\n";
+  assert.match(await sendRaw(address, duplicateHosts), /^HTTP\/1\.1 400 [^]*there must be only one Host header/);
+  assert.match(
+    await sendRaw(address, "GET /readyz HTTP/1.0\r\n\r\n"),
     /^HTTP\/1\.1 200 /,
     "HAProxy sends its health checks this way",
   );
@@ -112,7 +115,7 @@ void test("a closing server still responds to in-flight HTTP/1.1 calls", { timeo
   const { address, client, server } = await startServed(context);
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 });
   await client.call("v3lockpb.Lock", "Lock", { name: bytes("l"), lease: ID });
-  const waiting = ask(address, "/v3/lock/lock", {
+  const waiting = sendRequest(address, "/v3/lock/lock", {
     method: "POST",
     body: JSON.stringify({ name: Buffer.from("l").toString("base64") }),
   });
@@ -126,10 +129,10 @@ void test("a client that half-closes after a request still gets the response", {
   const { address, engine } = await startServed(context);
   await engine.put("a", "1");
   const put = JSON.stringify({ key: "YQ==", value: "Mg==" });
-  assert.match(await halfClosed(address, `GET /kv/a ${HEAD}\r\n`), /^HTTP\/1\.1 200 [^]*\r\n\r\n1$/);
-  assert.match(await halfClosed(address, `GET /metrics ${HEAD}\r\n`), /^HTTP\/1\.1 200 /);
+  assert.match(await sendAndHalfClose(address, `GET /kv/a ${VERSION_AND_HOST}\r\n`), /^HTTP\/1\.1 200 [^]*\r\n\r\n1$/);
+  assert.match(await sendAndHalfClose(address, `GET /metrics ${VERSION_AND_HOST}\r\n`), /^HTTP\/1\.1 200 /);
   assert.match(
-    await halfClosed(address, `POST /v3/kv/put ${HEAD}Content-Length: ${put.length}\r\n\r\n${put}`),
+    await sendAndHalfClose(address, `POST /v3/kv/put ${VERSION_AND_HOST}Content-Length: ${put.length}\r\n\r\n${put}`),
     /^HTTP\/1\.1 200 /,
   );
   assert.equal((await engine.get("a"))?.text(), "2");
@@ -144,13 +147,16 @@ void test(
     await client.call("v3lockpb.Lock", "Lock", { name: bytes("l"), lease: ID });
     const lock = JSON.stringify({ name: Buffer.from("l").toString("base64") });
     assert.match(
-      await halfClosed(address, `POST /v3/lock/lock ${HEAD}Content-Length: ${lock.length}\r\n\r\n${lock}`),
+      await sendAndHalfClose(address, `POST /v3/lock/lock ${VERSION_AND_HOST}Content-Length: ${lock.length}\r\n\r\n${lock}`),
       /^HTTP\/1\.1 499 /,
     );
     while ((await client.call("etcdserverpb.KV", "Range", { key: bytes("l/"), range_end: bytes("l0") })).count > 1);
-    assert.match(await halfClosed(address, `GET /kv/?prefix&watch ${HEAD}\r\n`), /^HTTP\/1\.1 200 /);
+    assert.match(await sendAndHalfClose(address, `GET /kv/?prefix&watch ${VERSION_AND_HOST}\r\n`), /^HTTP\/1\.1 200 /);
     const watch = JSON.stringify({ create_request: { key: "YQ==" } });
-    const watched = await halfClosed(address, `POST /v3/watch ${HEAD}Content-Length: ${watch.length}\r\n\r\n${watch}`);
+    const watched = await sendAndHalfClose(
+      address,
+      `POST /v3/watch ${VERSION_AND_HOST}Content-Length: ${watch.length}\r\n\r\n${watch}`,
+    );
     assert.match(watched, /closed its sending side/);
   },
 );
@@ -158,33 +164,35 @@ void test(
 void test("pipelined requests wait for each other", { timeout: 60_000 }, async (context) => {
   const { address, engine } = await startServed(context);
   const count = 3_000;
-  const text = Array.from({ length: count }, (_, i) => `PUT /kv/a ${HEAD}Content-Length: 4\r\n\r\n${1_000 + i}`).join("");
-  const said = await halfClosed(address, text);
-  const revisions = [...said.matchAll(/"revision":(\d+)/g)].map(([, revision]) => Number(revision));
+  const text = Array.from({ length: count }, (_, i) => `PUT /kv/a ${VERSION_AND_HOST}Content-Length: 4\r\n\r\n${1_000 + i}`).join(
+    "",
+  );
+  const received = await sendAndHalfClose(address, text);
+  const revisions = [...received.matchAll(/"revision":(\d+)/g)].map(([, revision]) => Number(revision));
   assert.equal(revisions.length, count);
   assert.equal((await engine.get("a"))?.version, count);
 
   // If the first call never ends, only some of the later ones start.
-  const watches = async (): Promise<number> =>
-    Number(/^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await ask(address, "/metrics")).body)![1]);
+  const watcherCount = async (): Promise<number> =>
+    Number(/^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await sendRequest(address, "/metrics")).body)![1]);
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
   for (let i = 0; i < 200; i++) {
     const create = JSON.stringify({ create_request: { key: Buffer.from(`k${i}`).toString("base64") } });
-    socket.write(`POST /v3/watch ${HEAD}Content-Length: ${create.length}\r\n\r\n${create}`);
+    socket.write(`POST /v3/watch ${VERSION_AND_HOST}Content-Length: ${create.length}\r\n\r\n${create}`);
   }
-  while ((await watches()) < 64);
-  for (let i = 0; i < 5; i++) assert.equal(await watches(), 64);
+  while ((await watcherCount()) < 64);
+  for (let i = 0; i < 5; i++) assert.equal(await watcherCount(), 64);
   socket.destroy();
   // The server has stopped reading this connection, so only writing a response reveals that the
   // client is gone.
-  while ((await watches()) > 0) await engine.put("k0", "");
+  while ((await watcherCount()) > 0) await engine.put("k0", "");
 });
 
 void test("responses queued behind another end with their connection", async (context) => {
   const { address, engine } = await startServed(context);
-  const watches = async (): Promise<string | undefined> =>
-    /^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await ask(address, "/metrics")).body)?.[1];
+  const watcherCount = async (): Promise<string | undefined> =>
+    /^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await sendRequest(address, "/metrics")).body)?.[1];
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
   // Use distinct keys, because watches on one key share a single node watch.
@@ -192,18 +200,18 @@ void test("responses queued behind another end with their connection", async (co
     const create = JSON.stringify({ create_request: { key: Buffer.from(key).toString("base64") } });
     socket.write(`POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${create.length}\r\n\r\n${create}`);
   }
-  while ((await watches()) !== "3");
+  while ((await watcherCount()) !== "3");
   socket.destroy();
-  while ((await watches()) !== "0");
+  while ((await watcherCount()) !== "0");
   await engine.put("a", "1");
 });
 
 void test("invalid numbers and methods are rejected", async (context) => {
   const { address } = await startServed(context);
-  assert.equal((await ask(address, "/kv/?prefix&limit=many")).status, 400);
-  assert.equal((await ask(address, "/kv/?prefix&limit=0")).status, 400);
-  assert.equal((await ask(address, "/metrics", { method: "DELETE" })).status, 405);
-  const noHosts = [
+  assert.equal((await sendRequest(address, "/kv/?prefix&limit=many")).status, 400);
+  assert.equal((await sendRequest(address, "/kv/?prefix&limit=0")).status, 400);
+  assert.equal((await sendRequest(address, "/metrics", { method: "DELETE" })).status, 405);
+  const invalidHosts = [
     "[::1]evil",
     "[127.0.0.1].evil.example",
     "evil.example#.localhost",
@@ -211,37 +219,37 @@ void test("invalid numbers and methods are rejected", async (context) => {
     "localhost:evil",
     "[localhost]",
   ];
-  for (const host of noHosts)
+  for (const host of invalidHosts)
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal((await ask(address, "/version", { headers: { host } })).status, 400, host);
-  const sent = { origin: `http://${address}`, "sec-fetch-site": "cross-site" };
-  assert.equal((await ask(address, "/version", { headers: sent })).status, 403);
+    assert.equal((await sendRequest(address, "/version", { headers: { host } })).status, 400, host);
+  const crossSiteHeaders = { origin: `http://${address}`, "sec-fetch-site": "cross-site" };
+  assert.equal((await sendRequest(address, "/version", { headers: crossSiteHeaders })).status, 403);
 });
 
 void test("the gateway rejects invalid enum names, truncated base64, and text between a stream's requests", async (context) => {
   const { address } = await startServed(context);
   const post = async (path: string, body: string): Promise<string> => {
-    const { status, body: text } = await ask(address, path, { method: "POST", body });
+    const { status, body: text } = await sendRequest(address, path, { method: "POST", body });
     return `${status} ${(JSON.parse(text) as { readonly message?: string }).message ?? ""}`;
   };
   const key = Buffer.from("k").toString("base64");
   for (const name of ["constructor", "toString", "__proto__"])
     // oxlint-disable-next-line no-await-in-loop -- one after another
     assert.match(await post("/v3/kv/range", JSON.stringify({ key, sort_order: name })), /^400 sort_order/);
-  for (const half of ["a", "YQ=", "YWJjZ"])
+  for (const truncated of ["a", "YQ=", "YWJjZ"])
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal(await post("/v3/kv/range", JSON.stringify({ key: half })), "400 key: it must be base64");
+    assert.equal(await post("/v3/kv/range", JSON.stringify({ key: truncated })), "400 key: it must be base64");
   for (const body of ["}{", 'x{"ID":"1"}', '{"ID":"1"},{"ID":"2"}', '{"ID":"1"}y'])
     // oxlint-disable-next-line no-await-in-loop -- one after another
     assert.equal(await post("/v3/lease/keepalive", body), "400 the body is not JSON", body);
 });
 
 void test("an oversized response has a different status from too many requests", () => {
-  const error = new EngineError("OVERLOADED", "the answer is too large", { limit: "answerBytes", max: 1, retryAfterMs: 0 });
-  assert.equal((wireError(error) as Error).message, "etcdserver: the answer is too large");
+  const error = new EngineError("OVERLOADED", "the answer is too large", { limit: "responseBytes", max: 1, retryAfterMs: 0 });
+  assert.equal((toWireError(error) as Error).message, "etcdserver: the answer is too large");
   const range = new EngineError("OVERLOADED", "any", { limit: "rangeBytes", max: 67_108_864, retryAfterMs: 0 });
   assert.equal(
-    (wireError(range) as Error).message,
+    (toWireError(range) as Error).message,
     "etcdserver: the answer exceeds 67108864 bytes: set a limit, or use RangeStream",
     "docs/compatibility.md quotes this message",
   );
@@ -253,7 +261,7 @@ void test(
   async (context) => {
     const budget = new BodyBudget(200_000, 300_000);
     const server = createServer((request, response) =>
-      collectHttp1(request, response, { bodies: budget, answers: new UnsentAnswers(1_000_000) }, (call) =>
+      readHttp1Request(request, response, { bodies: budget, responses: new ResponseBacklogBudget(1_000_000) }, (call) =>
         call.respond(200, {}, String(call.body.length)),
       ),
     );
@@ -264,7 +272,7 @@ void test(
       server.close();
     });
     const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
-    const put = (body: string): Promise<Asked> => ask(address, "/", { method: "PUT", body });
+    const put = (body: string): Promise<RawResponse> => sendRequest(address, "/", { method: "PUT", body });
     assert.deepEqual(await put("x".repeat(200_000)), { status: 200, body: "200000" });
     assert.equal((await put("x".repeat(200_001))).status, 413);
     // The client never sends the last byte, so the server must buffer the rest.
@@ -273,11 +281,11 @@ void test(
     context.after(() => slow.destroy());
     slow.on("error", () => {});
     slow.write(`PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n${"x".repeat(199_999)}`);
-    const refused = await until(() => put("x".repeat(190_000)), 503);
-    assert.match(refused.body, /too many large requests/);
+    const rejected = await retryUntilStatus(() => put("x".repeat(190_000)), 503);
+    assert.match(rejected.body, /too many large requests/);
     assert.deepEqual(await put("x".repeat(10_000)), { status: 200, body: "10000" });
     slow.destroy();
-    assert.equal((await until(() => put("x".repeat(190_000)), 200)).body, "190000");
+    assert.equal((await retryUntilStatus(() => put("x".repeat(190_000)), 200)).body, "190000");
   },
 );
 
@@ -285,10 +293,10 @@ void test(
  * Retries until the response has the given status, because the server notices bytes and disconnects
  * with a slight delay.
  */
-async function until(asking: () => Promise<Asked>, status: number): Promise<Asked> {
+async function retryUntilStatus(send: () => Promise<RawResponse>, status: number): Promise<RawResponse> {
   for (;;) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    const asked = await asking();
-    if (asked.status === status) return asked;
+    const response = await send();
+    if (response.status === status) return response;
   }
 }

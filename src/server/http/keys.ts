@@ -4,18 +4,18 @@
  * are sent as base64, in fields named accordingly.
  */
 import { isUtf8 } from "node:buffer";
-import { shownBytes, shownKeyValue } from "../../client/decoded-kv.ts";
-import type { Admitted } from "./guarded-call.ts";
-import { errorBodyOf } from "./http-errors.ts";
+import { formatBytesField, formatKeyValueFields } from "../../client/decoded-kv.ts";
+import type { AdmittedRequest } from "./guarded-call.ts";
+import { toErrorBody } from "./http-errors.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { Consistency, KeyValue, ReadOptions, Target } from "../../client/kv.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { prefixRange, unpack, type Backend, type FewAtATime, type Need } from "../../api/index.ts";
+import { prefixRange, unpackRange, type Backend, type ConcurrencyLimiter, type RequiredPermission } from "../../api/index.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 
-const LIST_LIMIT = 1_000;
-const PROGRESS_MS = 15_000;
+const HTTP_LIST_KEYS_MAX = 1_000;
+const HTTP_WATCH_PROGRESS_MS = 15_000;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 
@@ -33,27 +33,27 @@ export function isList(call: HttpCall): boolean {
  * Returns a function that computes a request's required permissions, or throws INVALID_ARGUMENT if
  * it has no key.
  */
-export function needsOfKeys(kind: "read" | "write"): (call: HttpCall) => readonly Need[] {
+export function requiredKeyPermissions(kind: "read" | "write"): (call: HttpCall) => readonly RequiredPermission[] {
   return (call) => {
-    const key = keyOf(call);
+    const key = parseKey(call);
     return [{ kind, where: isList(call) && call.method !== "PUT" ? prefixRange(key, { limit: 0, revision: 0 }).interval : key }];
   };
 }
 
-function keyOf(call: HttpCall): Uint8Array {
+function parseKey(call: HttpCall): Uint8Array {
   const key = decodeKey(call.path.slice(PREFIX.length));
   if (key.length === 0 && !isList(call)) throw invalidArgument("path", "must be /kv/KEY, or /kv/?prefix for all keys");
   return key;
 }
 
-function targetOf(call: HttpCall): Target {
-  return isList(call) ? rangeOf(keyOf(call)) : keyOf(call);
+function parseTarget(call: HttpCall): Target {
+  return isList(call) ? toRange(parseKey(call)) : parseKey(call);
 }
 
 /** Handles a DELETE. */
 export async function deleteKeys(client: Client, call: HttpCall): Promise<void> {
-  const { deleted, revision } = await client.delete(targetOf(call));
-  call.respond(200, JSON_TYPE, json({ deleted, revision }));
+  const { deleted, revision } = await client.delete(parseTarget(call));
+  call.respond(200, JSON_TYPE, jsonLine({ deleted, revision }));
 }
 
 /** Percent-decodes a path to bytes. %XX can be any byte. */
@@ -69,11 +69,11 @@ function decodeKey(path: string): Uint8Array {
   return Uint8Array.from(bytes);
 }
 
-function rangeOf(prefix: Uint8Array): { readonly all: true } | { readonly prefix: Uint8Array } {
+function toRange(prefix: Uint8Array): { readonly all: true } | { readonly prefix: Uint8Array } {
   return prefix.length === 0 ? { all: true } : { prefix };
 }
 
-function readOptionsOf(call: HttpCall): ReadOptions {
+function parseReadOptions(call: HttpCall): ReadOptions {
   const { query } = call;
   const consistency = query.get("consistency");
   const revision = query.get("revision");
@@ -85,9 +85,9 @@ function readOptionsOf(call: HttpCall): ReadOptions {
 
 /** Handles a GET of one key. */
 export async function getKey(client: Client, call: HttpCall): Promise<void> {
-  const kv = await client.get(keyOf(call), readOptionsOf(call));
-  if (kv === undefined) return call.respond(404, JSON_TYPE, json({ error: "key not found" }));
-  if (call.query.has("json")) return call.respond(200, JSON_TYPE, json(kvJson(kv)));
+  const kv = await client.get(parseKey(call), parseReadOptions(call));
+  if (kv === undefined) return call.respond(404, JSON_TYPE, jsonLine({ error: "key not found" }));
+  if (call.query.has("json")) return call.respond(200, JSON_TYPE, jsonLine(kvJson(kv)));
   const { value } = kv;
   call.respond(
     200,
@@ -106,50 +106,55 @@ export async function getKey(client: Client, call: HttpCall): Promise<void> {
   );
 }
 
-/** Handles a GET of a prefix. `listed` limits how many pages are read concurrently. */
-export async function listKeys(backend: Backend, { call, context, caller }: Admitted, listed: FewAtATime): Promise<void> {
-  const prefix = keyOf(call);
-  const asked = Number(call.query.get("limit") ?? LIST_LIMIT);
-  if (!Number.isInteger(asked) || asked < 1) throw invalidArgument("limit", `must be an integer from 1 to ${LIST_LIMIT}`);
-  const limit = Math.min(asked, LIST_LIMIT);
+/** Handles a GET of a prefix. `pageLimiter` limits how many pages are read concurrently. */
+export async function listKeys(
+  backend: Backend,
+  { call, context, caller }: AdmittedRequest,
+  pageLimiter: ConcurrencyLimiter,
+): Promise<void> {
+  const prefix = parseKey(call);
+  const requestedLimit = Number(call.query.get("limit") ?? HTTP_LIST_KEYS_MAX);
+  if (!Number.isInteger(requestedLimit) || requestedLimit < 1)
+    throw invalidArgument("limit", `must be an integer from 1 to ${HTTP_LIST_KEYS_MAX}`);
+  const limit = Math.min(requestedLimit, HTTP_LIST_KEYS_MAX);
   const { count, revision } = await backend
-    .clientOf(caller)
-    .range(rangeOf(prefix), { ...readOptionsOf(call), limit: 1, keysOnly: true });
-  let text = `${json({ revision, count, more: count > limit })
+    .clientFor(caller)
+    .range(toRange(prefix), { ...parseReadOptions(call), limit: 1, keysOnly: true });
+  let text = `${jsonLine({ revision, count, more: count > limit })
     .trimEnd()
     .slice(0, -1)},"kvs":[`;
   let cancellation: Error | undefined;
   context.onCancel((reason) => (cancellation = reason));
-  const encode = (page: Parameters<typeof unpack>[0], isLast: boolean): Buffer => {
+  const encode = (page: Parameters<typeof unpackRange>[0], isLast: boolean): Buffer => {
     // Permission may have been revoked while the page was read.
     if (cancellation !== undefined) throw cancellation;
-    text += unpack(page)
-      .map((kv) => JSON.stringify(shownKeyValue(kv)))
+    text += unpackRange(page)
+      .map((kv) => JSON.stringify(formatKeyValueFields(kv)))
       .join(",");
-    const piece = Buffer.from(`${text}${isLast ? "]}\n" : ""}`);
+    const chunk = Buffer.from(`${text}${isLast ? "]}\n" : ""}`);
     text = ",";
-    return piece;
+    return chunk;
   };
   // An eventual read suffices, because the node has just served this revision.
-  const pages = await listed.run(async () => {
-    const found = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
-    if (found.isWhole) call.respond(200, JSON_TYPE, encode(found.first, true));
-    return found;
+  const pages = await pageLimiter.run(async () => {
+    const result = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
+    if (result.isSinglePage) call.respond(200, JSON_TYPE, encode(result.first, true));
+    return result;
   });
-  if (pages.isWhole) return;
+  if (pages.isSinglePage) return;
   try {
-    call.begin(200, JSON_TYPE);
-    const pieces = pages.read(encode)[Symbol.asyncIterator]();
+    call.writeHead(200, JSON_TYPE);
+    const chunks = pages.read(encode)[Symbol.asyncIterator]();
     // Values may be large, so read and send one page at a time, at the client's pace. Nothing else
     // is retained while the client reads.
     const writeNext = async (): Promise<boolean> => {
       if (cancellation !== undefined) return false;
-      const piece = await pieces.next();
-      if (piece.done !== true) call.write(piece.value);
-      return piece.done !== true;
+      const chunk = await chunks.next();
+      if (chunk.done !== true) call.write(chunk.value);
+      return chunk.done !== true;
     };
     do await call.drained();
-    while (call.method !== "HEAD" && (await listed.run(writeNext)));
+    while (call.method !== "HEAD" && (await pageLimiter.run(writeNext)));
     call.end();
   } finally {
     pages.close();
@@ -159,16 +164,16 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
 /** Handles a PUT. */
 export async function putKey(client: Client, call: HttpCall): Promise<void> {
   const ttlMs = call.query.get("ttlMs");
-  const { revision } = await client.put(keyOf(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
-  call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, json({ revision }));
+  const { revision } = await client.put(parseKey(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
+  call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, jsonLine({ revision }));
 }
 
 /** Responds with an event stream. If read permission is lost, the last event reports it. */
-export async function watchKeys(backend: Backend, { call, context, caller }: Admitted): Promise<void> {
+export async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRequest): Promise<void> {
   // A reconnecting browser sends the last revision that it saw.
-  const seen = call.header("last-event-id") ?? "";
+  const lastEventId = call.header("last-event-id") ?? "";
   const from = call.query.get("revision");
-  const fromRevision = /^\d+$/.test(seen) ? Number(seen) + 1 : from === null ? undefined : Number(from);
+  const fromRevision = /^\d+$/.test(lastEventId) ? Number(lastEventId) + 1 : from === null ? undefined : Number(from);
   let cancellation: Error | undefined;
   let stop = (): void => {};
   context.onCancel((reason) => {
@@ -181,25 +186,25 @@ export async function watchKeys(backend: Backend, { call, context, caller }: Adm
   await call.drained();
   if (cancellation !== undefined) throw cancellation;
   // Use the caller's own client, so that the watch counts against its limits.
-  const watched = backend.clientOf(caller).watch(targetOf(call), {
+  const watch = backend.clientFor(caller).watch(parseTarget(call), {
     prevKv: call.query.has("prevKv"),
-    progressMs: PROGRESS_MS,
+    progressMs: HTTP_WATCH_PROGRESS_MS,
     fromRevision,
   });
-  stop = (): void => void watched.close();
-  const { revision } = await watched.ready().catch((error: unknown) => Promise.reject(cancellation ?? (error as Error)));
+  stop = (): void => void watch.close();
+  const { revision } = await watch.ready().catch((error: unknown) => Promise.reject(cancellation ?? (error as Error)));
   call.onHalfClosed(stop);
-  call.begin(200, { "content-type": "text/event-stream", "cache-control": "no-store", "x-revision": String(revision) });
+  call.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store", "x-revision": String(revision) });
   try {
     call.write(": watching\n\n");
-    for await (const batch of watched) {
+    for await (const batch of watch) {
       if (cancellation !== undefined) break;
-      if (!call.write(eventsOf(batch))) await call.drained();
+      if (!call.write(formatEvents(batch))) await call.drained();
     }
   } catch (error) {
     cancellation ??= error as Error;
   }
-  if (cancellation !== undefined) call.write(`event: error\ndata: ${json(errorBodyOf(cancellation))}\n\n`);
+  if (cancellation !== undefined) call.write(`event: error\ndata: ${jsonLine(toErrorBody(cancellation))}\n\n`);
   call.end();
 }
 
@@ -220,29 +225,34 @@ async function checkHistory(client: Client, fromRevision: number): Promise<void>
  * Formats the events of one revision. The last event carries the revision as its ID, so a resuming
  * client misses nothing, and sees duplicates only if it was disconnected mid-revision.
  */
-function eventsOf(batch: WatchBatch): string {
+function formatEvents(batch: WatchBatch): string {
   if (batch.kind !== "events")
-    return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${json({ revision: batch.revision })}\n\n`;
+    return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${jsonLine({ revision: batch.revision })}\n\n`;
   const last = batch.more === true ? -1 : batch.events.length - 1;
   return batch.events
     .map((event, i) => {
       const data =
         event.kind === "put"
-          ? { ...kvJson(event.kv), created: event.created, ...before(event.prevKv) }
-          : { ...shownBytes("key", event.keyBytes), modRevision: batch.revision, cause: event.cause, ...before(event.prevKv) };
-      return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${json(data)}\n\n`;
+          ? { ...kvJson(event.kv), created: event.created, ...prevKvJson(event.prevKv) }
+          : {
+              ...formatBytesField("key", event.keyBytes),
+              modRevision: batch.revision,
+              cause: event.cause,
+              ...prevKvJson(event.prevKv),
+            };
+      return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${jsonLine(data)}\n\n`;
     })
     .join("");
 }
 
-function before(kv: KeyValue | undefined): object {
+function prevKvJson(kv: KeyValue | undefined): object {
   return kv === undefined ? {} : { prevKv: kvJson(kv) };
 }
 
 function kvJson(kv: KeyValue): object {
-  return shownKeyValue({ ...kv, key: kv.keyBytes, value: kv.value });
+  return formatKeyValueFields({ ...kv, key: kv.keyBytes, value: kv.value });
 }
 
-function json(value: object): string {
+function jsonLine(value: object): string {
   return `${JSON.stringify(value)}\n`;
 }

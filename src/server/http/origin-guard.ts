@@ -16,7 +16,7 @@ const ANY = "*";
 const PRIVATE_NAME = /^[^.]+$|\.(?:localhost|local|internal|test|svc|home\.arpa)$/;
 
 /** Names allowed in addition to IP addresses and private names. */
-export interface GuardOptions {
+export interface OriginGuardOptions {
   readonly allowedHosts: readonly string[];
   readonly allowedOrigins: readonly string[];
   /** Returns this server's URLs, whose hosts are allowed. */
@@ -24,23 +24,23 @@ export interface GuardOptions {
 }
 
 /** Returns why a request is rejected, or undefined if it is accepted. */
-export function refusalOf(
+export function checkRequestOrigin(
   call: Pick<HttpCall, "host" | "isSecure" | "header">,
-  options: GuardOptions,
+  options: OriginGuardOptions,
 ): { readonly status: number; readonly reason: string } | undefined {
-  const host = hostName(call.host);
+  const host = parseHostName(call.host);
   // HTTP/1.0 needs no Host header, and HAProxy's health checks send none. Browsers always do.
   if (host === undefined && call.host !== "") return { status: 400, reason: "invalid Host header: expected host or host:port" };
   // With TLS, the browser has verified the name against the certificate, so a DNS rebinding page
   // cannot connect.
-  if (!call.isSecure && host !== undefined && !isOwnHost(host, options))
+  if (!call.isSecure && host !== undefined && !isAllowedHost(host, options))
     return {
       status: 421,
       reason:
         "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)",
     };
   const origin = call.header("origin");
-  if (origin !== undefined && !isOwnOrigin(origin, call.host, options)) {
+  if (origin !== undefined && !isAllowedOrigin(origin, call.host, options)) {
     return { status: 403, reason: "Origin header must match this server or be listed in allowedOrigins (--allowed-origins)" };
   }
   const site = call.header("sec-fetch-site");
@@ -55,7 +55,7 @@ export function refusalOf(
  * Returns whether a request comes from a same-origin page, the address bar, or a non-browser
  * client. Another port on the same host is a different origin.
  */
-export function isFromOwnPage(call: Pick<HttpCall, "host" | "isSecure" | "header">): boolean {
+export function isSameOrigin(call: Pick<HttpCall, "host" | "isSecure" | "header">): boolean {
   const site = call.header("sec-fetch-site");
   if (site !== undefined && site !== "same-origin" && site !== "none") return false;
   const origin = call.header("origin");
@@ -72,19 +72,19 @@ const HOST = /^(?:\[([0-9a-f:.]+)(?:%[\w.~-]+)?\]|([a-z0-9._-]+))(?::\d{0,5})?$/
  * Returns the host of a Host header, without port or brackets. Returns undefined for a malformed
  * value, so that its suffix cannot make it pass as an allowed host.
  */
-function hostName(text: string): string | undefined {
+function parseHostName(text: string): string | undefined {
   const [, address, name] = HOST.exec(text.toLowerCase()) ?? [];
   if (address !== undefined) return isIP(address) === 6 ? address : undefined;
   return name?.replace(/\.$/, "");
 }
 
-function isOwnHost(name: string, options: GuardOptions): boolean {
+function isAllowedHost(name: string, options: OriginGuardOptions): boolean {
   if (PRIVATE_NAME.test(name) || isIP(name) !== 0) return true;
-  if (options.allowedHosts.some((allowed) => allowed === ANY || hostName(allowed) === name)) return true;
-  return options.advertised().some((url) => URL.canParse(url) && hostName(new URL(url).host) === name);
+  if (options.allowedHosts.some((allowed) => allowed === ANY || parseHostName(allowed) === name)) return true;
+  return options.advertised().some((url) => URL.canParse(url) && parseHostName(new URL(url).host) === name);
 }
 
-function isOwnOrigin(origin: string, host: string, options: GuardOptions): boolean {
+function isAllowedOrigin(origin: string, host: string, options: OriginGuardOptions): boolean {
   if (options.allowedOrigins.includes(ANY) || options.allowedOrigins.includes(origin)) return true;
   if (!URL.canParse(origin)) return false;
   return new URL(origin).host === host.toLowerCase();

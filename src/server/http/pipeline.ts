@@ -10,14 +10,14 @@ import type { BodyBudget } from "./body-budget.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 
 /** Maximum number of concurrent requests per connection. */
-const RUNNING_MAX = 64;
+const HTTP_PIPELINE_RUNNING_MAX = 64;
 /** Estimated memory cost of a queued request. */
-const WAITING_BYTES = 4_096;
+const HTTP_PIPELINE_QUEUED_REQUEST_BYTES = 4_096;
 /**
  * A disconnect goes unnoticed while requests are queued, so the connection is closed if no response
  * completes within this time.
  */
-const WAITING_MS_MAX = 60_000;
+const HTTP_PIPELINE_STALL_MS_MAX = 60_000;
 
 /** The request pipeline of one connection. */
 export class Pipeline {
@@ -26,24 +26,24 @@ export class Pipeline {
   readonly #onResponseEnd: () => void;
   /** Responses that have not been fully sent. */
   readonly #running = new Set<ServerResponse>();
-  #waiting: { readonly response: ServerResponse; readonly run: () => void }[] = [];
+  #queued: { readonly response: ServerResponse; readonly run: () => void }[] = [];
   #timer: NodeJS.Timeout | undefined;
 
   /** Queued requests are charged to `bodies`. */
   constructor(socket: Socket, bodies: BodyBudget, onFault: (error: unknown, path: string) => void) {
     this.#socket = socket;
     this.#bodies = bodies;
-    this.#onResponseEnd = withFaultBarrier(socket, onFault, () => this.#continue());
+    this.#onResponseEnd = withFaultBarrier(socket, onFault, () => this.#runNext());
     // Each running call may listen for the connection to close.
-    socket.setMaxListeners(socket.getMaxListeners() + RUNNING_MAX);
+    socket.setMaxListeners(socket.getMaxListeners() + HTTP_PIPELINE_RUNNING_MAX);
     // Reading a running request's body makes node:http resume the connection.
     socket.on("resume", () => {
-      if (this.#waiting.length > 0) socket.pause();
+      if (this.#queued.length > 0) socket.pause();
     });
     const onClose = (): void => {
       clearTimeout(this.#timer);
-      setImmediate(() => this.#tellOthers());
-      for (const _ of this.#waiting.splice(0)) bodies.giveBack(WAITING_BYTES);
+      setImmediate(() => this.#closePending());
+      for (const _ of this.#queued.splice(0)) bodies.release(HTTP_PIPELINE_QUEUED_REQUEST_BYTES);
     };
     socket.once("close", withFaultBarrier(socket, onFault, onClose));
   }
@@ -54,20 +54,20 @@ export class Pipeline {
    */
   add(response: ServerResponse, run: () => void): void {
     if (this.#socket.destroyed) return;
-    if (this.#running.size < RUNNING_MAX) {
+    if (this.#running.size < HTTP_PIPELINE_RUNNING_MAX) {
       this.#run(response, run);
-    } else if (this.#bodies.grow(0, WAITING_BYTES)) {
-      this.#waiting.push({ response, run });
-      if (this.#waiting.length > 1) return;
+    } else if (this.#bodies.grow(0, HTTP_PIPELINE_QUEUED_REQUEST_BYTES)) {
+      this.#queued.push({ response, run });
+      if (this.#queued.length > 1) return;
       this.#socket.pause();
-      this.#timer = setTimeout(() => this.#socket.destroy(), WAITING_MS_MAX).unref();
+      this.#timer = setTimeout(() => this.#socket.destroy(), HTTP_PIPELINE_STALL_MS_MAX).unref();
     } else {
       this.#socket.destroy();
     }
   }
 
   #run(response: ServerResponse, run: () => void): void {
-    assert(this.#running.size < RUNNING_MAX, "a connection runs a bounded number of requests");
+    assert(this.#running.size < HTTP_PIPELINE_RUNNING_MAX, "a connection runs a bounded number of requests");
     this.#running.add(response);
     response.once("close", () => {
       this.#running.delete(response);
@@ -76,13 +76,13 @@ export class Pipeline {
     run();
   }
 
-  #continue(): void {
-    if (this.#waiting.length === 0 || this.#socket.destroyed) return;
+  #runNext(): void {
+    if (this.#queued.length === 0 || this.#socket.destroyed) return;
     this.#timer?.refresh();
-    const { response, run } = this.#waiting.shift()!;
-    this.#bodies.giveBack(WAITING_BYTES);
+    const { response, run } = this.#queued.shift()!;
+    this.#bodies.release(HTTP_PIPELINE_QUEUED_REQUEST_BYTES);
     this.#run(response, run);
-    if (this.#waiting.length > 0) return;
+    if (this.#queued.length > 0) return;
     clearTimeout(this.#timer);
     this.#socket.resume();
   }
@@ -91,7 +91,7 @@ export class Pipeline {
    * When a connection closes, node:http notifies only the first pending response. Notify the others
    * here, or their memory would leak.
    */
-  #tellOthers(): void {
+  #closePending(): void {
     for (const response of this.#running) response.destroy().emit("close");
   }
 }

@@ -7,7 +7,7 @@ import type { Backend } from "../../api/backend.ts";
 import { ETCD_VERSION } from "../../api/versions.ts";
 import { EngineError } from "../../errors.ts";
 
-const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const PROBE_KEY = Uint8Array.from(Buffer.from("health"));
 
 /** Returns why a check fails, or undefined if it passes. */
@@ -22,23 +22,23 @@ const CHECKS: Readonly<Record<string, Check>> = {
   non_learner: (backend) => backend.node.reasons.find((reason) => reason.startsWith("starting")),
 };
 
-const LIVE = ["serializable_read"];
-const READY = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
+const LIVENESS_CHECKS = ["serializable_read"];
+const READINESS_CHECKS = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 
 /** Serves /version. */
-export function answerVersion(call: HttpCall): void {
+export function serveVersion(call: HttpCall): void {
   call.respond(200, JSON_TYPE, JSON.stringify({ etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION, storage: ETCD_VERSION }));
 }
 
 /** Serves /health. */
-export async function answerHealth(backend: Backend, call: HttpCall): Promise<void> {
+export async function serveHealth(backend: Backend, call: HttpCall): Promise<void> {
   const { query } = call;
   const excluded = query.getAll("exclude");
-  const reason = await unhealthy(backend, query.get("serializable") === "true", excluded);
+  const reason = await getUnhealthyReason(backend, query.get("serializable") === "true", excluded);
   call.respond(reason === "" ? 200 : 503, JSON_TYPE, JSON.stringify({ health: reason === "" ? "true" : "false", reason }));
 }
 
-async function unhealthy(backend: Backend, isLocal: boolean, excluded: readonly string[]): Promise<string> {
+async function getUnhealthyReason(backend: Backend, isLocal: boolean, excluded: readonly string[]): Promise<string> {
   const node = backend.node;
   if (node.fullMembers.length > 0 && !excluded.includes("NOSPACE")) return "ALARM NOSPACE";
   if (node.corrupt && !excluded.includes("CORRUPT")) return "ALARM CORRUPT";
@@ -55,7 +55,7 @@ function linearizableRead(backend: Backend): Promise<string | undefined> {
     try {
       if (backend.peek(PROBE_KEY, "linearizable", backend.revision()) !== "retry") return resolve(undefined);
       backend.read(PROBE_KEY, "linearizable", {
-        take: () => resolve(undefined),
+        onResult: () => resolve(undefined),
         reject: (error) => resolve(error.message),
       });
     } catch (error) {
@@ -65,18 +65,18 @@ function linearizableRead(backend: Backend): Promise<string | undefined> {
 }
 
 /** Serves /livez, /readyz and the individual checks below them. */
-export async function answerChecks(backend: Backend, call: HttpCall): Promise<void> {
+export async function serveChecks(backend: Backend, call: HttpCall): Promise<void> {
   const [, root, name] = call.path.split("/");
-  const all = root === "livez" ? LIVE : READY;
-  if (name !== undefined && name !== "" && !all.includes(name)) return call.respond(404, TEXT, "Not Found\n");
+  const available = root === "livez" ? LIVENESS_CHECKS : READINESS_CHECKS;
+  if (name !== undefined && name !== "" && !available.includes(name)) return call.respond(404, TEXT_HEADERS, "Not Found\n");
   const excluded = call.query.getAll("exclude");
-  const chosen = (name === undefined || name === "" ? all : [name]).filter((check) => !excluded.includes(check));
-  const results = await Promise.all(chosen.map(async (check) => [check, await CHECKS[check]!(backend)] as const));
-  const isGood = results.every(([, failure]) => failure === undefined);
+  const selected = (name === undefined || name === "" ? available : [name]).filter((check) => !excluded.includes(check));
+  const results = await Promise.all(selected.map(async (check) => [check, await CHECKS[check]!(backend)] as const));
+  const isHealthy = results.every(([, failure]) => failure === undefined);
   const lines = results
     .map(([check, failure]) => (failure === undefined ? `[+]${check} ok\n` : `[-]${check} failed: ${failure}\n`))
     .join("");
-  const verdict = isGood ? "ok\n" : `${root} check failed\n`;
-  const isVerbose = !isGood || call.query.has("verbose");
-  call.respond(isGood ? 200 : 503, TEXT, isVerbose ? `${lines}${verdict}` : verdict);
+  const summary = isHealthy ? "ok\n" : `${root} check failed\n`;
+  const isVerbose = !isHealthy || call.query.has("verbose");
+  call.respond(isHealthy ? 200 : 503, TEXT_HEADERS, isVerbose ? `${lines}${summary}` : summary);
 }

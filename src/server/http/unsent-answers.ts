@@ -6,37 +6,37 @@
 import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** The backlog of one connection or response. */
-export class UnsentAnswer {
+export class ResponseBacklog {
   bytes = 0;
-  readonly #all: UnsentAnswers;
+  readonly #budget: ResponseBacklogBudget;
   /** Closes the connection. */
-  readonly cut: () => void;
+  readonly close: () => void;
 
-  constructor(all: UnsentAnswers, cut: () => void) {
-    this.#all = all;
-    this.cut = cut;
+  constructor(budget: ResponseBacklogBudget, close: () => void) {
+    this.#budget = budget;
+    this.close = close;
   }
 
   /** Must be called before bytes are written. */
   add(bytes: number): void {
-    this.#all.change(this, bytes);
+    this.#budget.adjust(this, bytes);
   }
 
   /** Must be called when bytes have been sent or discarded. */
-  taken(bytes: number = this.bytes): void {
+  release(bytes: number = this.bytes): void {
     try {
-      this.#all.change(this, -Math.min(bytes, this.bytes));
+      this.#budget.adjust(this, -Math.min(bytes, this.bytes));
     } catch {
       // The callers are socket callbacks, in which a failed assertion would crash the process.
-      this.cut();
+      this.close();
     }
   }
 }
 
 /** The unread responses of one server thread. */
-export class UnsentAnswers {
+export class ResponseBacklogBudget {
   readonly budget: ByteBudget;
-  readonly #holders = new Set<UnsentAnswer>();
+  readonly #backlogs = new Set<ResponseBacklog>();
   readonly #onAdded: (() => void) | undefined;
 
   /** `onAdded` is called before each write to a client. */
@@ -45,20 +45,20 @@ export class UnsentAnswers {
     this.#onAdded = onAdded;
   }
 
-  change(answer: UnsentAnswer, bytes: number): void {
+  adjust(backlog: ResponseBacklog, bytes: number): void {
     if (bytes > 0) this.#onAdded?.();
-    answer.bytes += bytes;
+    backlog.bytes += bytes;
     if (bytes > 0) this.budget.forceReserve(bytes);
     else this.budget.release(-bytes);
-    if (answer.bytes === 0) this.#holders.delete(answer);
-    else this.#holders.add(answer);
-    while (this.budget.freeBytes < 0 && this.#holders.size > 0) this.#cutLargest();
+    if (backlog.bytes === 0) this.#backlogs.delete(backlog);
+    else this.#backlogs.add(backlog);
+    while (this.budget.freeBytes < 0 && this.#backlogs.size > 0) this.#closeLargest();
   }
 
-  #cutLargest(): void {
-    let largest: UnsentAnswer | undefined;
-    for (const answer of this.#holders) if (largest === undefined || answer.bytes > largest.bytes) largest = answer;
-    largest!.taken();
-    largest!.cut();
+  #closeLargest(): void {
+    let largest: ResponseBacklog | undefined;
+    for (const backlog of this.#backlogs) if (largest === undefined || backlog.bytes > largest.bytes) largest = backlog;
+    largest!.release();
+    largest!.close();
   }
 }

@@ -1,5 +1,5 @@
 /**
- * WebSockets on the gateway's paths, as in etcd. Each client message is a JSON request, and each
+ * WebSocketAcceptor on the gateway's paths, as in etcd. Each client message is a JSON request, and each
  * server message is one line of the response. This lets an HTTP-only client multiplex watches on
  * one connection, request their progress and cancel them.
  */
@@ -9,14 +9,14 @@ import type { WebSocket, WebSocketServer } from "ws";
 import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
 import { Http1Head, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
-import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
+import { ResponseBacklog, type ResponseBacklogBudget } from "./unsent-answers.ts";
 
 /** High-water mark of buffered bytes, at which write() signals backpressure. */
-const WAITING_BYTES_HIGH = 65_536;
+const WEB_SOCKET_SEND_BYTES_HIGH = 65_536;
 /** Maximum request size. Each connection buffers its incomplete request in memory. */
-const MESSAGE_BYTES_MAX = 32_768;
+const WEB_SOCKET_MESSAGE_BYTES_MAX = 32_768;
 /** Ping interval. A client that vanishes without closing is detected after about twice this time. */
-const PING_MS = 30_000;
+const WEB_SOCKET_PING_INTERVAL_MS = 30_000;
 /** The WebSocket close code for normal closure. */
 const CLOSE_NORMAL = 1_000;
 /** Headers stripped when an upgrade is declined and the request is served over HTTP/1.1. */
@@ -25,26 +25,30 @@ const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "
 const NEWLINE = 10;
 
 /** Encodes a string. Bytes pass through, because copies of large responses would fill memory. */
-function bytesOf(part: string | Uint8Array): Uint8Array {
-  return typeof part === "string" ? Buffer.from(part) : part;
+function toBytes(chunk: string | Uint8Array): Uint8Array {
+  return typeof chunk === "string" ? Buffer.from(chunk) : chunk;
 }
 
 /** Accepts upgrade requests from a node:http server. */
-export class WebSockets {
+export class WebSocketAcceptor {
   #server: WebSocketServer | undefined;
 
   /** Opens the WebSocket, or responds with an error. */
   open(
     request: IncomingMessage,
     socket: Duplex,
-    { head, answers, ticket }: { readonly head: Buffer; readonly answers: UnsentAnswers; readonly ticket: Ticket | undefined },
+    {
+      head,
+      responses,
+      ticket,
+    }: { readonly head: Buffer; readonly responses: ResponseBacklogBudget; readonly ticket: Ticket | undefined },
     onOpen: (webSocket: WebSocket, call: WebSocketCall) => void,
   ): void {
     this.#server ??= createWebSocketServer();
     this.#server.handleUpgrade(request, socket, head, (webSocket) => {
-      watchOver(webSocket);
+      startKeepalive(webSocket);
       if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
-      onOpen(webSocket, new WebSocketCall(webSocket, request, answers));
+      onOpen(webSocket, new WebSocketCall(webSocket, request, responses));
     });
   }
 }
@@ -54,7 +58,7 @@ function createWebSocketServer(): WebSocketServer {
   return new ws.WebSocketServer({
     noServer: true,
     clientTracking: false,
-    maxPayload: MESSAGE_BYTES_MAX,
+    maxPayload: WEB_SOCKET_MESSAGE_BYTES_MAX,
     // Browsers can send a token only under this subprotocol, and expect its name echoed in the
     // response.
     handleProtocols: (protocols) => (protocols.has("Bearer") ? "Bearer" : false),
@@ -83,24 +87,24 @@ export function declineUpgrade(server: Server, request: IncomingMessage, socket:
 /** Charges an unauthenticated client for every byte and ping, because `ws` buffers fragments and pongs on its own. */
 function limitFrames(webSocket: WebSocket, socket: Duplex, ticket: Ticket): void {
   let bytes = 0;
-  const charge = (more: number): void => {
-    ticket.charge(more);
-    if ((bytes += more) > 2 * MESSAGE_BYTES_MAX) socket.destroy();
+  const charge = (count: number): void => {
+    ticket.charge(count);
+    if ((bytes += count) > 2 * WEB_SOCKET_MESSAGE_BYTES_MAX) socket.destroy();
   };
   socket.on("data", (chunk: Buffer) => charge(chunk.length));
   webSocket.on("ping", () => charge(TICKET_ITEM_BYTES));
 }
 
 /** Terminates a connection whose client does not respond to a ping. */
-function watchOver(webSocket: WebSocket): void {
-  let isHeard = true;
+function startKeepalive(webSocket: WebSocket): void {
+  let isAlive = true;
   const timer = setInterval(() => {
-    if (!isHeard) return webSocket.terminate();
-    isHeard = false;
+    if (!isAlive) return webSocket.terminate();
+    isAlive = false;
     webSocket.ping();
-  }, PING_MS);
+  }, WEB_SOCKET_PING_INTERVAL_MS);
   timer.unref();
-  webSocket.on("pong", () => (isHeard = true));
+  webSocket.on("pong", () => (isAlive = true));
   webSocket.on("close", () => clearInterval(timer));
   // The WebSocket closes automatically after an error.
   webSocket.on("error", () => {});
@@ -114,29 +118,29 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   /** Called with each message from the client. */
   onMessage: ((text: string) => void) | undefined;
   readonly #webSocket: WebSocket;
-  readonly #unsent: UnsentAnswer;
+  readonly #unsent: ResponseBacklog;
   /** Whether a message is unfinished, so that the next write continues it. */
-  #isAmid = false;
-  #drained: (() => void)[] = [];
+  #isMidMessage = false;
+  #drainWaiters: (() => void)[] = [];
 
-  constructor(webSocket: WebSocket, request: IncomingMessage, answers: UnsentAnswers) {
+  constructor(webSocket: WebSocket, request: IncomingMessage, responses: ResponseBacklogBudget) {
     super(request);
     this.#webSocket = webSocket;
     // A client that keeps sending requests without reading the responses is disconnected.
-    this.#unsent = new UnsentAnswer(answers, () => webSocket.terminate());
+    this.#unsent = new ResponseBacklog(responses, () => webSocket.terminate());
     webSocket.on("message", (data) => this.onMessage?.(String(data)));
     webSocket.on("close", () => {
-      this.#unsent.taken();
-      this.#release();
+      this.#unsent.release();
+      this.#notifyDrained();
     });
   }
 
   respond(_status: number, _headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
-    this.#send(bytesOf(body), true);
+    this.#send(toBytes(body), true);
     this.end();
   }
 
-  begin(): void {}
+  writeHead(): void {}
 
   /** Pauses or resumes reading. Messages that were already read are still delivered. */
   setReading(isReading: boolean): void {
@@ -146,11 +150,11 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   }
 
   /** Sends a line as one message, which may take several writes. */
-  write(part: string | Uint8Array): boolean {
-    const bytes = bytesOf(part);
+  write(chunk: string | Uint8Array): boolean {
+    const bytes = toBytes(chunk);
     const isEnd = bytes.at(-1) === NEWLINE;
     this.#send(isEnd ? bytes.subarray(0, -1) : bytes, isEnd);
-    return this.#webSocket.bufferedAmount < WAITING_BYTES_HIGH;
+    return this.#webSocket.bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH;
   }
 
   #send(bytes: Uint8Array, fin: boolean): void {
@@ -158,27 +162,27 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     if (readyState !== OPEN) return;
     const { length } = bytes;
     this.#unsent.add(length);
-    this.#isAmid = !fin;
+    this.#isMidMessage = !fin;
     this.#webSocket.send(bytes, { fin, binary: false }, () => {
-      this.#unsent.taken(length);
-      if (this.#webSocket.bufferedAmount < WAITING_BYTES_HIGH) this.#release();
+      this.#unsent.release(length);
+      if (this.#webSocket.bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH) this.#notifyDrained();
     });
   }
 
-  #release(): void {
-    const waiting = this.#drained;
-    this.#drained = [];
-    for (const resolve of waiting) resolve();
+  #notifyDrained(): void {
+    const waiters = this.#drainWaiters;
+    this.#drainWaiters = [];
+    for (const resolve of waiters) resolve();
   }
 
   drained(): Promise<void> {
     const { bufferedAmount, readyState, OPEN } = this.#webSocket;
-    if (bufferedAmount < WAITING_BYTES_HIGH || readyState !== OPEN) return Promise.resolve();
-    return new Promise((resolve) => this.#drained.push(resolve));
+    if (bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH || readyState !== OPEN) return Promise.resolve();
+    return new Promise((resolve) => this.#drainWaiters.push(resolve));
   }
 
   end(): void {
-    if (this.#isAmid) this.#send(new Uint8Array(0), true);
+    if (this.#isMidMessage) this.#send(new Uint8Array(0), true);
     this.#webSocket.close(CLOSE_NORMAL);
   }
 
@@ -186,7 +190,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     this.#webSocket.terminate();
   }
 
-  onGone(callback: () => void): void {
+  onDisconnect(callback: () => void): void {
     this.#webSocket.once("close", callback);
   }
 

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import type { Engine } from "../../client/engine.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
-import { openLocalEngine } from "../../client/opening/local-engine.ts";
+import { openEmbeddedEngine } from "../../client/opening/local-engine.ts";
 import { resolveOptions } from "../../client/options/engine-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { Environment } from "../../node/context/environment.ts";
@@ -23,7 +23,7 @@ import { attack } from "./hostile-clients.ts";
 
 const BURSTS = 60;
 
-async function survive(seed: number): Promise<void> {
+async function runRound(seed: number): Promise<void> {
   const random = new SimRandom(seed);
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-attacked-"));
   const fileSystem = new FailingFileSystem();
@@ -44,24 +44,24 @@ async function survive(seed: number): Promise<void> {
         fileSystem,
       }),
   };
-  const engine = await openLocalEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
+  const engine = await openEmbeddedEngine(await openInlineNode(environment, options), createNodeClock(), resolved.settings);
   await engine.waitReady();
-  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
-  const attacked = attack(server.addresses[0]!, random, BURSTS);
+  const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
+  const attackDone = attack(server.addresses[0]!, random, BURSTS);
   await new Promise((resolve) => setTimeout(resolve, random.below(300)));
-  const ending = random.pick(["engine first", "server first", "failed disk", "in order"]);
-  if (ending === "failed disk") fileSystem.fail(random.pick(["write", "dataSync"]), "EIO");
-  if (ending === "engine first") await engine.close();
-  if (ending === "server first") await server.close({ timeoutMs: random.pick([0, 50]) });
-  await attacked;
-  if (ending === "in order") await forgotten(engine);
+  const shutdownMode = random.pick(["engine first", "server first", "failed disk", "in order"]);
+  if (shutdownMode === "failed disk") fileSystem.fail(random.pick(["write", "dataSync"]), "EIO");
+  if (shutdownMode === "engine first") await engine.close();
+  if (shutdownMode === "server first") await server.close({ timeoutMs: random.pick([0, 50]) });
+  await attackDone;
+  if (shutdownMode === "in order") await waitForWatchCleanup(engine);
   await server.close({ timeoutMs: 0 });
   await engine.close();
   rmSync(directory, { recursive: true, force: true });
 }
 
 /** Waits until the disconnected clients have left nothing behind. */
-async function forgotten(engine: Engine): Promise<void> {
+async function waitForWatchCleanup(engine: Engine): Promise<void> {
   const inspect = async (): Promise<number> => {
     try {
       return (await internalsOf(engine)!.context.calls.inspect(5_000).reply).inspection.watches;
@@ -80,5 +80,5 @@ async function forgotten(engine: Engine): Promise<void> {
 const [first = 1, count = 1] = process.argv.slice(2).map(Number);
 for (let seed = first; seed < first + count; seed++) {
   process.stdout.write(`${seed}\n`);
-  await survive(seed);
+  await runRound(seed);
 }

@@ -15,26 +15,26 @@ export interface Row {
   readonly service: ServiceName;
   readonly method: string;
   readonly option: string;
-  readonly ask: (client: WireClient) => Promise<unknown>;
+  readonly run: (client: WireClient) => Promise<unknown>;
   /** Why the response differs from etcd 3.4's. */
   readonly differs?: string;
   /** Why etcd 3.4 is not queried: doing so would change the results of later rows. */
-  readonly notAsked?: string;
+  readonly skipEtcdReason?: string;
 }
 
 const rows: Row[] = [];
-type More = Pick<Row, "differs" | "notAsked">;
+type RowOptions = Pick<Row, "differs" | "skipEtcdReason">;
 
-/** Adds a row for a unary call. `seen` selects the part of the response to compare. */
+/** Adds a row for a unary call. `select` selects the part of the response to compare. */
 function unary(
   service: ServiceName,
   method: string,
   option: string,
   request: object,
-  more: More & { readonly seen?: (outcome: unknown) => unknown } = {},
+  options: RowOptions & { readonly select?: (outcome: unknown) => unknown } = {},
 ): void {
-  const { seen = (outcome: unknown) => outcome, ...rest } = more;
-  rows.push({ service, method, option, ask: async (client) => seen(await client.outcome(service, method, request)), ...rest });
+  const { select = (outcome: unknown) => outcome, ...rest } = options;
+  rows.push({ service, method, option, run: async (client) => select(await client.outcome(service, method, request)), ...rest });
 }
 
 /** Adds a row for a server-streaming call. */
@@ -43,72 +43,72 @@ function streamed(
   method: string,
   option: string,
   request: object,
-  more: More & { readonly count?: number } = {},
+  options: RowOptions & { readonly count?: number } = {},
 ): void {
-  const { count = Number.POSITIVE_INFINITY, ...rest } = more;
-  rows.push({ service, method, option, ask: (client) => answersOf(client, { service, method, request, count }), ...rest });
+  const { count = Number.POSITIVE_INFINITY, ...rest } = options;
+  rows.push({ service, method, option, run: (client) => collectResponses(client, { service, method, request, count }), ...rest });
 }
 
-async function answersOf(
+async function collectResponses(
   client: WireClient,
   call: { readonly service: ServiceName; readonly method: string; readonly request: object; readonly count: number },
 ): Promise<unknown> {
   const { service, method, request, count } = call;
-  const response = methodRows().find(([of, name]) => of === service && name === method)![2][2];
-  const found: unknown[] = [];
+  const response = methodRows().find(([rowService, name]) => rowService === service && name === method)![2][2];
+  const responses: unknown[] = [];
   try {
-    for await (const one of client.serverStream(service, method as never, request as never)) {
-      found.push(comparable(messageToJson(response as "etcdserverpb.RangeResponse", one as object)));
-      if (found.length >= count) break;
+    for await (const message of client.serverStream(service, method as never, request as never)) {
+      responses.push(comparable(messageToJson(response as "etcdserverpb.RangeResponse", message as object)));
+      if (responses.length >= count) break;
     }
   } catch (error) {
     if (!RpcError.is(error)) throw error;
-    found.push(`${error.code} ${error.message}`);
+    responses.push(`${error.code} ${error.message}`);
   }
-  return found;
+  return responses;
 }
 
 type WatchRequest = MessageInit<"etcdserverpb.WatchRequest">;
 
 /**
  * Adds a row for watches: sends the requests, makes the writes, and compares the first `count`
- * responses. `answersBefore` gives the number of responses to await before each subsequent request.
+ * responses. `responsesBefore` gives the number of responses to await before each subsequent request.
  * Default: one per watch.
  */
 function watched(
   option: string,
   requests: readonly WatchRequest[],
   count: number,
-  more: More & { readonly writes?: readonly string[]; readonly answersBefore?: readonly number[] } = {},
+  options: RowOptions & { readonly writes?: readonly string[]; readonly responsesBefore?: readonly number[] } = {},
 ): void {
-  const { writes = [], answersBefore = [], ...rest } = more;
-  const ask = async (client: WireClient): Promise<unknown> => {
+  const { writes = [], responsesBefore = [], ...rest } = options;
+  const run = async (client: WireClient): Promise<unknown> => {
     const call = client.stream("etcdserverpb.Watch", "Watch");
-    const told: unknown[] = [];
+    const responses: unknown[] = [];
     listenTo(call, {
-      onMessage: (response) => told.push(comparable(messageToJson("etcdserverpb.WatchResponse", response))),
-      onEnd: (error) => error !== undefined && RpcError.is(error) && told.push(`${error.code} ${error.message}`),
+      onMessage: (response) => responses.push(comparable(messageToJson("etcdserverpb.WatchResponse", response))),
+      onEnd: (error) => error !== undefined && RpcError.is(error) && responses.push(`${error.code} ${error.message}`),
     });
     for (const [i, request] of requests.entries()) {
       call.send(request);
       // oxlint-disable-next-line no-await-in-loop -- one after another
-      if (request.create_request !== undefined) await until(() => told.length >= (answersBefore[i] ?? i + 1));
+      if (request.create_request !== undefined) await until(() => responses.length >= (responsesBefore[i] ?? i + 1));
     }
     for (const key of writes) {
-      const deleted = key.startsWith("-");
-      const request = { key: bytes(deleted ? key.slice(1) : key) };
+      const isDelete = key.startsWith("-");
+      const request = { key: bytes(isDelete ? key.slice(1) : key) };
       // oxlint-disable-next-line no-await-in-loop -- one after another
       await client.outcome(
         "etcdserverpb.KV",
-        deleted ? "DeleteRange" : "Put",
-        deleted ? request : { ...request, value: bytes("w") },
+        isDelete ? "DeleteRange" : "Put",
+        isDelete ? request : { ...request, value: bytes("w") },
       );
     }
-    await until(() => told.length >= count);
+    await until(() => responses.length >= count);
     call.cancel();
-    return told.slice(0, count);
+    return responses.slice(0, count);
   };
-  rows.push({ service: "etcdserverpb.Watch", method: "Watch", option, ask, ...rest });
+  rows.push({ service: "etcdserverpb.Watch", method: "Watch", option, run, ...rest });
 }
 
 const KV = "etcdserverpb.KV";
@@ -134,7 +134,7 @@ unary(
   "LeaseGrant",
   "without an ID, so that the server chooses one",
   { TTL: 600 },
-  { seen: (o) => ({ ...(o as object), ID: BigInt((o as { ID: string }).ID) > 0n }) },
+  { select: (o) => ({ ...(o as object), ID: BigInt((o as { ID: string }).ID) > 0n }) },
 );
 unary(KV, "Put", "lease", { key: b, value: bytes("x"), lease: LEASE });
 unary(KV, "Put", "a lease that does not exist", { key: b, value: bytes("x"), lease: NO_LEASE });
@@ -151,7 +151,7 @@ unary(
   "Put",
   "a key of more than 32 KiB",
   { key: new Uint8Array(40_000).fill(0x70), value: bytes("1") },
-  { differs: "refused with `request is too large`", notAsked: "it would accept the key" },
+  { differs: "refused with `request is too large`", skipEtcdReason: "it would accept the key" },
 );
 for (const key of ["p/3", "p/1", "p/2"])
   unary(KV, "Put", `for the ranges, ${key}`, { key: bytes(key), value: bytes(`v${key.charCodeAt(2) % 3}`) });
@@ -164,8 +164,8 @@ unary(KV, "Range", "key and range_end of one zero byte, which means all keys", {
 unary(KV, "Range", "a range_end before the key", { key: b, range_end: a });
 unary(KV, "Range", "limit, more", { key: p, range_end: q, limit: 2 });
 for (const [target, name] of ["KEY", "VERSION", "CREATE", "MOD", "VALUE"].entries()) {
-  for (const [order, way] of ["NONE", "ASCEND", "DESCEND"].entries()) {
-    unary(KV, "Range", `sort_target ${name}, sort_order ${way}`, {
+  for (const [order, orderName] of ["NONE", "ASCEND", "DESCEND"].entries()) {
+    unary(KV, "Range", `sort_target ${name}, sort_order ${orderName}`, {
       key: p,
       range_end: q,
       sort_target: target,
@@ -202,14 +202,14 @@ streamed(
   { differs: "UNIMPLEMENTED, with the text of 3.7" },
 );
 
-const compare = (one: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> => ({
-  compare: [{ ...one, result: 0 }],
-  success: [{ request_txn: txnOfResults(one) }],
-  failure: [{ request_txn: txnOfResults(one) }],
+const compare = (comparison: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> => ({
+  compare: [{ ...comparison, result: 0 }],
+  success: [{ request_txn: txnOfResults(comparison) }],
+  failure: [{ request_txn: txnOfResults(comparison) }],
 });
 /** Returns a transaction whose response shows the result of each of the four comparisons. */
-function txnOfResults(one: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> {
-  return { success: [0, 1, 2, 3].map((result) => ({ request_txn: { compare: [{ ...one, result }] } })) };
+function txnOfResults(comparison: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> {
+  return { success: [0, 1, 2, 3].map((result) => ({ request_txn: { compare: [{ ...comparison, result }] } })) };
 }
 unary(KV, "Txn", "compare VERSION", compare({ target: 0, key: a, version: 3 }));
 unary(KV, "Txn", "compare CREATE", compare({ target: 1, key: a, create_revision: 2 }));
@@ -254,33 +254,33 @@ unary(
       { request_delete_range: { key: c, range_end: ZERO } },
     ],
   },
-  { notAsked: "it does not notice the deletion", differs: "refused with `duplicate key given in txn request`" },
+  { skipEtcdReason: "it does not notice the deletion", differs: "refused with `duplicate key given in txn request`" },
 );
 unary(KV, "Txn", "more than 128 operations", { success: Array.from({ length: 129 }, () => ({ request_range: { key: a } })) });
 unary(KV, "Txn", "an empty operation", { success: [{}] });
 unary(KV, "Txn", "a lease that does not exist", { success: [{ request_put: { key: c, lease: NO_LEASE } }] });
 unary(KV, "Txn", "a future revision", { success: [{ request_range: { key: c, revision: 1_000 } }] });
 
-unary("etcdserverpb.Lease", "LeaseTimeToLive", "", { ID: LEASE }, { seen: (o) => ({ ...(o as object), TTL: "left" }) });
+unary("etcdserverpb.Lease", "LeaseTimeToLive", "", { ID: LEASE }, { select: (o) => ({ ...(o as object), TTL: "left" }) });
 unary(
   "etcdserverpb.Lease",
   "LeaseTimeToLive",
   "keys",
   { ID: LEASE, keys: true },
-  { seen: (o) => ({ ...(o as object), TTL: "left" }) },
+  { select: (o) => ({ ...(o as object), TTL: "left" }) },
 );
 unary("etcdserverpb.Lease", "LeaseTimeToLive", "a lease that does not exist", { ID: NO_LEASE, keys: true });
-unary("etcdserverpb.Lease", "LeaseLeases", "", {}, { seen: (o) => (o as { leases: unknown[] }).leases.length });
+unary("etcdserverpb.Lease", "LeaseLeases", "", {}, { select: (o) => (o as { leases: unknown[] }).leases.length });
 const keepAlive = (option: string, ID: string): void => {
-  const ask = async (client: WireClient): Promise<unknown> => {
+  const run = async (client: WireClient): Promise<unknown> => {
     const call = client.stream("etcdserverpb.Lease", "LeaseKeepAlive");
     call.send({ ID });
     call.end();
-    const answers: unknown[] = [];
-    for await (const answer of call) answers.push(comparable(messageToJson("etcdserverpb.LeaseKeepAliveResponse", answer)));
-    return answers;
+    const responses: unknown[] = [];
+    for await (const response of call) responses.push(comparable(messageToJson("etcdserverpb.LeaseKeepAliveResponse", response)));
+    return responses;
   };
-  rows.push({ service: "etcdserverpb.Lease", method: "LeaseKeepAlive", option, ask });
+  rows.push({ service: "etcdserverpb.Lease", method: "LeaseKeepAlive", option, run });
 };
 keepAlive("", LEASE);
 keepAlive("a lease that does not exist", NO_LEASE);
@@ -321,13 +321,13 @@ unary(KV, "Compact", "a future revision", { revision: 10_000 });
 unary(KV, "Compact", "physical", { revision: 8, physical: true });
 unary(KV, "Range", "a compacted revision", { key: a, revision: 5 });
 watched("a compacted start_revision", [{ create_request: { key: a, start_revision: 3 } }], 2);
-const gone: WatchRequest = { create_request: { key: a, start_revision: 3, watch_id: "0000000000000009" } };
+const compactedWatch: WatchRequest = { create_request: { key: a, start_revision: 3, watch_id: "0000000000000009" } };
 watched(
   "watch_id of a watch that was cancelled as compacted",
-  [gone, gone, { cancel_request: { watch_id: "0000000000000009" } }, gone],
+  [compactedWatch, compactedWatch, { cancel_request: { watch_id: "0000000000000009" } }, compactedWatch],
   6,
   {
-    answersBefore: [2, 3, 0, 5],
+    responsesBefore: [2, 3, 0, 5],
   },
 );
 watched("a future start_revision", [{ create_request: { key: a, start_revision: 1_000 } }], 1);
@@ -368,37 +368,37 @@ streamed("v3electionpb.Election", "Observe", "", { name: bytes("E") }, { count: 
 unary("v3electionpb.Election", "Resign", "from a caller that is not the leader", { leader: { ...leader, rev: 1 } });
 unary("v3electionpb.Election", "Resign", "without the field leader", {});
 
-unary("etcdserverpb.Cluster", "MemberList", "", {}, { seen: shapeOfMembers });
-unary("etcdserverpb.Cluster", "MemberList", "linearizable", { linearizable: true }, { seen: shapeOfMembers });
-unary("etcdserverpb.Cluster", "MemberAdd", "an invalid URL", { peerURLs: ["nonsense"] }, { seen: onlyCode });
-unary("etcdserverpb.Cluster", "MemberRemove", "a member that does not exist", { ID: NO_LEASE }, { seen: onlyCode });
+unary("etcdserverpb.Cluster", "MemberList", "", {}, { select: shapeOfMembers });
+unary("etcdserverpb.Cluster", "MemberList", "linearizable", { linearizable: true }, { select: shapeOfMembers });
+unary("etcdserverpb.Cluster", "MemberAdd", "an invalid URL", { peerURLs: ["nonsense"] }, { select: onlyCode });
+unary("etcdserverpb.Cluster", "MemberRemove", "a member that does not exist", { ID: NO_LEASE }, { select: onlyCode });
 unary(
   "etcdserverpb.Cluster",
   "MemberUpdate",
   "a member that does not exist",
   { ID: NO_LEASE, peerURLs: ["http://127.0.0.1:1"] },
-  { seen: onlyCode },
+  { select: onlyCode },
 );
-unary("etcdserverpb.Cluster", "MemberPromote", "a member that does not exist", { ID: NO_LEASE }, { seen: onlyCode });
+unary("etcdserverpb.Cluster", "MemberPromote", "a member that does not exist", { ID: NO_LEASE }, { select: onlyCode });
 unary(
   "etcdserverpb.Maintenance",
   "Status",
   "the fields of the response",
   {},
-  { seen: fields, differs: "it also has the fields of 3.6" },
+  { select: fields, differs: "it also has the fields of 3.6" },
 );
-unary("etcdserverpb.Maintenance", "Alarm", "GET", {}, { seen: withoutHeader });
-unary("etcdserverpb.Maintenance", "Alarm", "DEACTIVATE without an alarm", { action: 2, alarm: 1 }, { seen: withoutHeader });
+unary("etcdserverpb.Maintenance", "Alarm", "GET", {}, { select: withoutHeader });
+unary("etcdserverpb.Maintenance", "Alarm", "DEACTIVATE without an alarm", { action: 2, alarm: 1 }, { select: withoutHeader });
 unary(
   "etcdserverpb.Maintenance",
   "Alarm",
   "ACTIVATE",
   { action: 1, alarm: 1 },
-  { seen: onlyCode, notAsked: "it would refuse all later writes", differs: "" },
+  { select: onlyCode, skipEtcdReason: "it would refuse all later writes", differs: "" },
 );
 unary("etcdserverpb.Maintenance", "Defragment", "", {});
-unary("etcdserverpb.Maintenance", "Hash", "", {}, { seen: fields });
-unary("etcdserverpb.Maintenance", "HashKV", "", {}, { seen: fields, differs: "it also has `hash_revision`, as in 3.6" });
+unary("etcdserverpb.Maintenance", "Hash", "", {}, { select: fields });
+unary("etcdserverpb.Maintenance", "HashKV", "", {}, { select: fields, differs: "it also has `hash_revision`, as in 3.6" });
 unary("etcdserverpb.Maintenance", "HashKV", "a future revision", { revision: 10_000 });
 unary("etcdserverpb.Maintenance", "HashKV", "a compacted revision", { revision: 3 });
 rows.push({
@@ -406,8 +406,8 @@ rows.push({
   method: "Snapshot",
   option: "",
   // Snapshot contents differ between servers.
-  ask: async (client) => {
-    const parts = (await answersOf(client, {
+  run: async (client) => {
+    const parts = (await collectResponses(client, {
       service: "etcdserverpb.Maintenance",
       method: "Snapshot",
       request: {},

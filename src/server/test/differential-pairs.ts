@@ -5,75 +5,79 @@
 import type { Pair } from "./differential-run.ts";
 import { startEtcd, Servers } from "./servers.ts";
 import { Side, type SideOptions } from "./differential-side.ts";
-import { ETCDS, startServed, WireClient, type Ending, type Etcd } from "./wire.ts";
+import { ETCDS, startServed, WireClient, type CleanupScope, type Etcd } from "./wire.ts";
 
 /** Tracks what was started for a pair and stops it in reverse order. */
-class Endings implements Ending {
-  readonly #ends: (() => unknown)[] = [];
+class CleanupStack implements CleanupScope {
+  readonly #callbacks: (() => unknown)[] = [];
 
-  after(end: () => unknown): void {
-    this.#ends.push(end);
+  after(callback: () => unknown): void {
+    this.#callbacks.push(callback);
   }
 
   async run(): Promise<void> {
     // oxlint-disable-next-line no-await-in-loop -- in the opposite order of their beginnings
-    for (const end of this.#ends.toReversed()) await end();
+    for (const callback of this.#callbacks.toReversed()) await callback();
   }
 }
 
-function pairOf(endings: Endings, sides: Omit<Pair, "close">): Pair {
+function createPair(cleanups: CleanupStack, sides: Omit<Pair, "close">): Pair {
   const { theirs, ours } = sides;
   return {
     ...sides,
     close: async () => {
       theirs.close();
       ours.close();
-      await endings.run();
+      await cleanups.run();
     },
   };
 }
 
 /**
- * Opens a fresh etcd and an in-process, in-memory instance of this server. `clientOf` creates the
+ * Opens a fresh etcd and an in-process, in-memory instance of this server. `createClient` creates the
  * client for this server.
  */
 export async function openPair(
   { version, program }: Etcd = ETCDS[0]!,
-  clientOf: (endings: Ending, address: string) => WireClient = (endings, address) => new WireClient(endings, address),
+  createClient: (cleanups: CleanupScope, address: string) => WireClient = (cleanups, address) =>
+    new WireClient(cleanups, address),
 ): Promise<Pair> {
-  const endings = new Endings();
-  const [theirs, { address }] = await Promise.all([startEtcd(endings, program), startServed(endings)]);
-  return pairOf(endings, {
+  const cleanups = new CleanupStack();
+  const [theirs, { address }] = await Promise.all([startEtcd(cleanups, program), startServed(cleanups)]);
+  return createPair(cleanups, {
     version,
     members: 1,
     canStop: false,
-    theirs: new Side(() => new WireClient(endings, theirs), { isStrict: false }),
-    ours: new Side(() => clientOf(endings, address), { isStrict: true }),
+    theirs: new Side(() => new WireClient(cleanups, theirs), { isStrict: false }),
+    ours: new Side(() => createClient(cleanups, address), { isStrict: true }),
   });
 }
 
 /**
- * Opens fresh on-disk processes. `controlOf` returns the controls for stopping and starting this
+ * Opens fresh on-disk processes. `getControls` returns the controls for stopping and starting this
  * server's processes.
  */
 export async function openProcesses(
   members: number,
-  controlOf: (servers: Servers) => Pick<Servers, "start" | "stop"> = (servers) => servers,
+  getControls: (servers: Servers) => Pick<Servers, "start" | "stop"> = (servers) => servers,
 ): Promise<Pair> {
-  const endings = new Endings();
+  const cleanups = new CleanupStack();
   try {
-    const [theirs, ours] = await Promise.all([Servers.start(endings, "etcd", members), Servers.start(endings, "ours", members)]);
+    const [theirs, ours] = await Promise.all([
+      Servers.start(cleanups, "etcd", members),
+      Servers.start(cleanups, "ours", members),
+    ]);
     const side = (servers: Servers, options: Pick<SideOptions, "isStrict" | "servers">): Side =>
-      new Side((member) => new WireClient(endings, servers.addresses[member]!), { members, ...options });
-    return pairOf(endings, {
+      new Side((member) => new WireClient(cleanups, servers.addresses[member]!), { members, ...options });
+    return createPair(cleanups, {
       version: "3.4",
       members,
       canStop: true,
       theirs: side(theirs, { isStrict: false, servers: theirs }),
-      ours: side(ours, { isStrict: true, servers: controlOf(ours) }),
+      ours: side(ours, { isStrict: true, servers: getControls(ours) }),
     });
   } catch (error) {
-    await endings.run();
+    await cleanups.run();
     throw error;
   }
 }

@@ -13,7 +13,7 @@ type Txn = MessageInit<"etcdserverpb.TxnRequest">;
 type Op = MessageInit<"etcdserverpb.RequestOp">;
 
 /** The state before a step is taken. The step's revisions are already resolved to numbers. */
-export interface Situation {
+export interface StepContext {
   /** Returns whether a watch on the stream starts after the latest revision. */
   readonly hasFutureWatch: (stream: number) => boolean;
   /** Returns whether a watch on the stream was canceled by compaction. */
@@ -32,46 +32,49 @@ export interface Situation {
  * elsewhere.
  */
 export interface Rule {
-  readonly what: string;
-  readonly why: string;
+  readonly description: string;
+  readonly reason: string;
   /** The etcd version that the rule applies to. Undefined means all. */
-  readonly only?: Etcd["version"];
+  readonly etcdVersion?: Etcd["version"];
   /** Returns whether the step must be skipped. */
-  readonly leavesOut?: (step: Step, situation: Situation) => boolean;
+  readonly skips?: (step: Step, context: StepContext) => boolean;
   /** Returns whether the two outcomes may differ in this way. */
   readonly allows?: (step: Step, theirs: unknown, ours: unknown) => boolean;
 }
 
 export const RULES: readonly Rule[] = [
   {
-    what: "a put and an open-ended delete that covers its key, in the same branch",
-    why: "etcd misses the overlap, although it rejects the same delete with any other range_end. The result would depend on the order.",
-    leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasOpenDeletion(step.request) && hasPut(step.request),
+    description: "a put and an open-ended delete that covers its key, in the same branch",
+    reason:
+      "etcd misses the overlap, although it rejects the same delete with any other range_end. The result would depend on the order.",
+    skips: (step) => step.kind === "call" && step.method === "Txn" && hasOpenDeletion(step.request) && hasPut(step.request),
   },
   {
-    what: "a put in a nested transaction, and a deletion of the same key in a later one of the same branch",
-    why: "etcd checks only earlier deletes. It would reject the two in reverse order.",
-    leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasLaterDeletion(step.request),
+    description: "a put in a nested transaction, and a deletion of the same key in a later one of the same branch",
+    reason: "etcd checks only earlier deletes. It would reject the two in reverse order.",
+    skips: (step) => step.kind === "call" && step.method === "Txn" && hasLaterDeletion(step.request),
   },
   {
-    what: "a range at a negative revision in a transaction",
-    why: "this server reads the latest revision, as for a plain Range. etcd reports that the revision is compacted.",
-    leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasNegativeRevision(step.request),
+    description: "a range at a negative revision in a transaction",
+    reason: "this server reads the latest revision, as for a plain Range. etcd reports that the revision is compacted.",
+    skips: (step) => step.kind === "call" && step.method === "Txn" && hasNegativeRevision(step.request),
   },
   {
-    what: "a transaction that writes and reads a future or a compacted revision, while servers are stopped",
-    why: "the member that receives it rejects it. On the other members, and after a kill, etcd 3.4 skips the reads and writes.",
-    leavesOut: (step, { canStop, oldest, newest }) =>
+    description: "a transaction that writes and reads a future or a compacted revision, while servers are stopped",
+    reason:
+      "the member that receives it rejects it. On the other members, and after a kill, etcd 3.4 skips the reads and writes.",
+    skips: (step, { canStop, oldest, newest }) =>
       canStop && step.kind === "call" && step.method === "Txn" && hasRevisionOutside(step.request, oldest, newest),
   },
   {
-    what: "Unlock of a key that is not a lock key",
-    why: "etcd deletes any key passed to Unlock. This server leaves it unchanged (server/serve.auth-calls.integration.test.ts).",
-    leavesOut: (_step, { unlocksOtherKey }) => unlocksOtherKey,
+    description: "Unlock of a key that is not a lock key",
+    reason:
+      "etcd deletes any key passed to Unlock. This server leaves it unchanged (server/serve.auth-calls.integration.test.ts).",
+    skips: (_step, { unlocksOtherKey }) => unlocksOtherKey,
   },
   {
-    what: "Compact of a revision below 2",
-    why: "it discards nothing, but etcd accepts it once",
+    description: "Compact of a revision below 2",
+    reason: "it discards nothing, but etcd accepts it once",
     allows: (step, _theirs, ours) =>
       step.kind === "call" &&
       step.method === "Compact" &&
@@ -79,56 +82,57 @@ export const RULES: readonly Rule[] = [
       typeof ours === "object",
   },
   {
-    what: "the revision in the header of a Campaign",
-    why: "etcd reports the revision of its first transaction, and this server the latest revision at which the caller is leader",
+    description: "the revision in the header of a Campaign",
+    reason:
+      "etcd reports the revision of its first transaction, and this server the latest revision at which the caller is leader",
     allows: (step, theirs, ours) =>
       step.kind === "recipe" && step.method === "Campaign" && isDeepStrictEqual(withoutHeader(theirs), withoutHeader(ours)),
   },
   {
-    what: "the order of kvs whose sorted fields are equal",
-    why: "etcd leaves it undefined, and its sort is unstable above twelve elements. This server breaks ties by key.",
+    description: "the order of kvs whose sorted fields are equal",
+    reason: "etcd leaves it undefined, and its sort is unstable above twelve elements. This server breaks ties by key.",
     allows: (step, theirs, ours) =>
       step.kind === "call" &&
       (step.method === "Range" || step.method === "Txn") &&
-      (isDeepStrictEqual(inOrderOfKeys(theirs), inOrderOfKeys(ours)) || isSortedAlike(step, theirs, ours)),
+      (isDeepStrictEqual(sortedByKey(theirs), sortedByKey(ours)) || isSortedAlike(step, theirs, ours)),
   },
   {
-    what: "a watch from a negative revision",
-    why: "etcd 3.4 starts at the current revision. Later versions and this server reject it as compacted.",
-    leavesOut: (step) => step.kind === "watch" && step.creates.some(({ start_revision }) => (start_revision as number) < 0),
+    description: "a watch from a negative revision",
+    reason: "etcd 3.4 starts at the current revision. Later versions and this server reject it as compacted.",
+    skips: (step) => step.kind === "watch" && step.creates.some(({ start_revision }) => (start_revision as number) < 0),
   },
   {
-    what: "previous values in watch events at the compact revision",
-    why: "this server sends them. etcd omits them, along with deletes at that revision (see differential-side.ts).",
+    description: "previous values in watch events at the compact revision",
+    reason: "this server sends them. etcd omits them, along with deletes at that revision (see differential-side.ts).",
   },
   {
-    what: "a lock request whose lease ends while it waits",
-    why: "etcd 3.4 grants it. Later versions and this server reject it (server/serve.differential-streams.interop.test.ts).",
+    description: "a lock request whose lease ends while it waits",
+    reason: "etcd 3.4 grants it. Later versions and this server reject it (server/serve.differential-streams.interop.test.ts).",
   },
   {
-    what: "progress on a stream with a watch that starts at a future revision",
-    why: "etcd 3.4 sends it. Later versions and this server do not.",
-    leavesOut: (step, { hasFutureWatch }) => step.kind === "progress" && hasFutureWatch(step.stream),
+    description: "progress on a stream with a watch that starts at a future revision",
+    reason: "etcd 3.4 sends it. Later versions and this server do not.",
+    skips: (step, { hasFutureWatch }) => step.kind === "progress" && hasFutureWatch(step.stream),
   },
   {
-    what: "progress on a stream with a watch that was canceled by compaction",
-    why: "etcd 3.7 treats that watch as unsynced, and sends no more progress on the stream",
-    only: "3.7",
-    leavesOut: (step, { hasCompactedWatch }) => step.kind === "progress" && hasCompactedWatch(step.stream),
+    description: "progress on a stream with a watch that was canceled by compaction",
+    reason: "etcd 3.7 treats that watch as unsynced, and sends no more progress on the stream",
+    etcdVersion: "3.7",
+    skips: (step, { hasCompactedWatch }) => step.kind === "progress" && hasCompactedWatch(step.stream),
   },
   {
-    what: "the lease field with keys_only",
-    why: "etcd 3.7 omits it. This server sends it, as earlier versions do.",
-    only: "3.7",
+    description: "the lease field with keys_only",
+    reason: "etcd 3.7 omits it. This server sends it, as earlier versions do.",
+    etcdVersion: "3.7",
     allows: (step, theirs, ours) =>
       step.kind === "call" &&
       (step.method === "Range" || step.method === "Txn") &&
-      isDeepStrictEqual(inOrderOfKeys(withoutLeasesOfKeys(theirs)), inOrderOfKeys(withoutLeasesOfKeys(ours))),
+      isDeepStrictEqual(sortedByKey(withoutLeasesOfKeys(theirs)), sortedByKey(withoutLeasesOfKeys(ours))),
   },
   {
-    what: "which error is returned when several apply",
-    why: "etcd 3.7 checks leases, keys and revisions in a different order. This server follows earlier versions.",
-    only: "3.7",
+    description: "which error is returned when several apply",
+    reason: "etcd 3.7 checks leases, keys and revisions in a different order. This server follows earlier versions.",
+    etcdVersion: "3.7",
     allows: (_step, theirs, ours) => NOT_FOUND.includes(String(theirs)) && NOT_FOUND.includes(String(ours)),
   },
 ];
@@ -157,13 +161,13 @@ function withoutLeasesOfKeys(outcome: unknown): unknown {
 }
 
 /** Sorts the kvs in the responses by key. */
-function inOrderOfKeys(outcome: unknown): unknown {
+function sortedByKey(outcome: unknown): unknown {
   return JSON.parse(JSON.stringify(outcome), (name: string, value: unknown) =>
-    name === "kvs" ? (value as Kv[]).toSorted((one, other) => (one.key < other.key ? -1 : 1)) : value,
+    name === "kvs" ? (value as Kv[]).toSorted((a, b) => (a.key < b.key ? -1 : 1)) : value,
   );
 }
 
-const SORTED_BY = ["key", "version", "create_revision", "mod_revision", "value"] as const;
+const SORT_FIELDS = ["key", "version", "create_revision", "mod_revision", "value"] as const;
 
 /**
  * Compares only the sort field, because with a limit etcd does not specify which of several equal
@@ -171,14 +175,14 @@ const SORTED_BY = ["key", "version", "create_revision", "mod_revision", "value"]
  */
 function isSortedAlike(step: Step & { readonly kind: "call" }, theirs: unknown, ours: unknown): boolean {
   const { limit, sort_target: target, keys_only: isKeysOnly } = step.request as MessageInit<"etcdserverpb.RangeRequest">;
-  const field = SORTED_BY[target ?? 0];
+  const field = SORT_FIELDS[target ?? 0];
   if (step.method !== "Range" || !limit || field === undefined || field === "key" || (field === "value" && isKeysOnly))
     return false;
-  const only = (outcome: unknown): unknown =>
+  const sortFields = (outcome: unknown): unknown =>
     JSON.parse(JSON.stringify(outcome), (name: string, value: unknown) =>
       name === "kvs" ? (value as Readonly<Record<string, unknown>>[]).map((kv) => kv[field]) : value,
     );
-  return isDeepStrictEqual(only(theirs), only(ours));
+  return isDeepStrictEqual(sortFields(theirs), sortFields(ours));
 }
 
 function withoutHeader(outcome: unknown): unknown {
@@ -208,11 +212,13 @@ function hasRevisionOutside(txn: Txn, oldest: number, newest: number): boolean {
 function hasLaterDeletion(txn: Txn): boolean {
   return [txn.success ?? [], txn.failure ?? []].some((branch) => {
     const nested = branch.flatMap(({ request_txn }) => request_txn ?? []);
-    return nested.some((one, i) => hasLaterDeletion(one) || nested.slice(i + 1).some((later) => putsWhatIsDeleted(one, later)));
+    return nested.some(
+      (earlier, i) => hasLaterDeletion(earlier) || nested.slice(i + 1).some((later) => putsDeletedKey(earlier, later)),
+    );
   });
 }
 
-function putsWhatIsDeleted(txn: Txn, later: Txn): boolean {
+function putsDeletedKey(txn: Txn, later: Txn): boolean {
   const deletions = allOps(later).flatMap(({ request_delete_range: deletion }) => deletion ?? []);
   return allOps(txn).some(
     ({ request_put: put }) => put !== undefined && deletions.some((deletion) => covers(deletion, put.key!)),

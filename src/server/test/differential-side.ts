@@ -14,7 +14,7 @@ import { until } from "../../host/test/until.ts";
 
 /** Allows for an election and the calls that fail during it. */
 const READY_MS_MAX = 40_000;
-const NOBODYS_LEASE = "00000000000000bb";
+const UNKNOWN_LEASE = "00000000000000bb";
 
 export interface SideOptions {
   /** Whether all events of a revision must arrive in one response. */
@@ -31,7 +31,7 @@ interface Connection {
     MessageInit<"etcdserverpb.LeaseKeepAliveRequest">,
     ProtoMessage<"etcdserverpb.LeaseKeepAliveResponse">
   >;
-  readonly renewed: unknown[];
+  readonly renewals: unknown[];
 }
 
 /** One server, or the members of one cluster. */
@@ -56,20 +56,20 @@ export class Side {
   /** Opens the streams, each with a watch on the sentinel key. */
   async start(): Promise<void> {
     this.#connections.forEach((_, member) => this.#open(member));
-    await this.#ready();
+    await this.#waitReady();
     for (const stream of this.#streams) stream.open(this.#connections[stream.member]!.client, 0);
-    await until(() => this.#streams.every(({ answers }) => answers.length === 1));
+    await until(() => this.#streams.every(({ createdIds }) => createdIds.length === 1));
   }
 
   #open(member: number): void {
     const client = this.#connect(member);
-    const renewed: unknown[] = [];
+    const renewals: unknown[] = [];
     const keepAlive = client.stream("etcdserverpb.Lease", "LeaseKeepAlive");
     listenTo(keepAlive, {
-      onMessage: (response) => renewed.push(comparable(messageToJson("etcdserverpb.LeaseKeepAliveResponse", response))),
-      onEnd: (error) => renewed.push(`ended: ${String(error)}`),
+      onMessage: (response) => renewals.push(comparable(messageToJson("etcdserverpb.LeaseKeepAliveResponse", response))),
+      onEnd: (error) => renewals.push(`ended: ${String(error)}`),
     });
-    this.#connections[member] = { client, keepAlive, renewed };
+    this.#connections[member] = { client, keepAlive, renewals };
   }
 
   close(): void {
@@ -80,8 +80,8 @@ export class Side {
   /** Returns the connection to the given member, or to the next running one. */
   #connection(member: number = 0): Connection {
     for (let i = 0; i < this.#connections.length; i++) {
-      const found = this.#connections[(member + i) % this.#connections.length];
-      if (found !== undefined) return found;
+      const connection = this.#connections[(member + i) % this.#connections.length];
+      if (connection !== undefined) return connection;
     }
     throw new Error("no member is running");
   }
@@ -91,33 +91,33 @@ export class Side {
   async isOtherKey(unlock: Step & { readonly kind: "call" | "recipe" }): Promise<boolean> {
     const { key } = unlock.request as { readonly key: Uint8Array };
     const [kv] = (await this.#connection(unlock.member).client.call("etcdserverpb.KV", "Range", { key })).kvs;
-    const named = Buffer.from(key).toString().split("/").at(-1);
-    return kv !== undefined && BigInt.asIntN(64, BigInt(`0x${kv.lease}`)).toString(16) !== named;
+    const leaseInName = Buffer.from(key).toString().split("/").at(-1);
+    return kv !== undefined && BigInt.asIntN(64, BigInt(`0x${kv.lease}`)).toString(16) !== leaseInName;
   }
 
-  async take(step: Step): Promise<unknown> {
+  async runStep(step: Step): Promise<unknown> {
     switch (step.kind) {
       case "call":
       case "recipe":
-        if (isLocal(step)) await this.#level();
+        if (isLocal(step)) await this.#syncMembers();
         return this.#connection(step.member).client.outcome(step.service, step.method, step.request);
       case "keepAlive": {
-        await this.#level();
-        const { keepAlive, renewed } = this.#connection(step.member);
-        const before = renewed.length;
+        await this.#syncMembers();
+        const { keepAlive, renewals } = this.#connection(step.member);
+        const before = renewals.length;
         keepAlive.send({ ID: step.ID });
-        await until(() => renewed.length > before);
-        return renewed.at(-1);
+        await until(() => renewals.length > before);
+        return renewals.at(-1);
       }
       case "watch":
         return this.#watch(this.#streams[step.stream]!, step.creates as readonly CreateRequest[], step.settled);
       case "cancel": {
         const stream = this.#streams[step.stream]!;
         const before = stream.cancels;
-        const isAnswered = stream.live.has(step.watchId);
+        const expectsResponse = stream.live.has(step.watchId);
         stream.cancel(step.watchId);
         // Canceling an unknown watch gets no response, so there is nothing to wait for.
-        if (isAnswered) await until(() => stream.cancels > before);
+        if (expectsResponse) await until(() => stream.cancels > before);
         return undefined;
       }
       case "progress": {
@@ -140,23 +140,24 @@ export class Side {
   }
 
   async #watch(stream: Stream, creates: readonly CreateRequest[], settled: boolean): Promise<unknown> {
-    const before = stream.answers.length;
+    const before = stream.createdIds.length;
     for (const create of creates) {
       if ((create.start_revision ?? 0) > 0) this.#isCatchingUp = true;
       stream.create(create, settled);
     }
-    await until(() => stream.answers.length === before + creates.length);
-    const ids = stream.answers.slice(before);
+    await until(() => stream.createdIds.length === before + creates.length);
+    const ids = stream.createdIds.slice(before);
     ids.forEach((id, i) => {
       // The watch may already be canceled.
-      const isOver = (stream.told.get(id)?.at(-1) as { what?: { canceled?: boolean } } | undefined)?.what?.canceled === true;
-      if (!isOver) stream.onCreated(id, creates[i]!);
+      const isCanceled =
+        (stream.received.get(id)?.at(-1) as { response?: { canceled?: boolean } } | undefined)?.response?.canceled === true;
+      if (!isCanceled) stream.onCreated(id, creates[i]!);
     });
     return ids;
   }
 
   /** Returns whether the step is inapplicable right now because a member is stopped or already running. */
-  isVain(step: Step): boolean {
+  isInapplicable(step: Step): boolean {
     switch (step.kind) {
       case "watch":
       case "cancel":
@@ -182,24 +183,24 @@ export class Side {
     this.#connections[member] = undefined;
     // A single server is restarted immediately.
     if (this.#connections.length === 1) await this.#start(member);
-    else await this.#ready();
+    else await this.#waitReady();
   }
 
   async #start(member: number): Promise<void> {
     await this.#options.servers!.start(member);
     this.#open(member);
-    await this.#ready();
-    const back = this.#streams.filter((stream) => stream.member === member);
-    const awaited = back.map((stream) => stream.answers.length + stream.live.size + 1);
+    await this.#waitReady();
+    const reopened = this.#streams.filter((stream) => stream.member === member);
+    const expectedCounts = reopened.map((stream) => stream.createdIds.length + stream.live.size + 1);
     this.#isCatchingUp = true;
-    for (const stream of back) stream.open(this.#connections[member]!.client, this.#sentinelRevision);
-    await until(() => back.every(({ answers }, i) => answers.length === awaited[i]));
+    for (const stream of reopened) stream.open(this.#connections[member]!.client, this.#sentinelRevision);
+    await until(() => reopened.every(({ createdIds }, i) => createdIds.length === expectedCounts[i]));
   }
 
   async #moveLeader(member: number): Promise<void> {
     const { members } = await this.#connection().client.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
     const target = members.find(({ name }) => name === `n${member + 1}`)!.ID;
-    const endMs = performance.now() + READY_MS_MAX;
+    const deadlineMs = performance.now() + READY_MS_MAX;
     for (;;) {
       const outcomes: string[] = [];
       // Non-leaders reject the call.
@@ -210,29 +211,29 @@ export class Side {
         outcomes.push(typeof outcome === "string" ? outcome : "");
         if (typeof outcome !== "object") continue;
         // oxlint-disable-next-line no-await-in-loop -- the last thing
-        await this.#ready();
+        await this.#waitReady();
         return;
       }
-      if (performance.now() > endMs) throw new Error(`failed to transfer leadership: ${outcomes.join("; ")}`);
+      if (performance.now() > deadlineMs) throw new Error(`failed to transfer leadership: ${outcomes.join("; ")}`);
     }
   }
 
   /** Waits until every running member can serve reads and lease lookups. Does not change the data. */
-  async #ready(): Promise<void> {
-    const endMs = performance.now() + READY_MS_MAX;
+  async #waitReady(): Promise<void> {
+    const deadlineMs = performance.now() + READY_MS_MAX;
     for (const connection of this.#connections) {
       if (connection === undefined) continue;
       for (;;) {
         // oxlint-disable-next-line no-await-in-loop -- looked at again and again
-        const found = await readiness(connection.client);
-        if (found === "") break;
-        if (performance.now() > endMs) throw new Error(`timed out waiting for a member to become ready: ${found}`);
+        const problem = await checkReadiness(connection.client);
+        if (problem === "") break;
+        if (performance.now() > deadlineMs) throw new Error(`timed out waiting for a member to become ready: ${problem}`);
       }
     }
   }
 
   /** Waits until all members have applied everything acknowledged, so that they all read the same data. */
-  async #level(): Promise<void> {
+  async #syncMembers(): Promise<void> {
     if (this.#connections.length === 1) return;
     const request = { key: SENTINEL, count_only: true };
     await Promise.all(this.#connections.map((connection) => connection?.client.call("etcdserverpb.KV", "Range", request)));
@@ -250,7 +251,7 @@ export class Side {
    * Resolves when every stream has received the sentinel event at this revision, and watches that
    * started in the past have caught up.
    */
-  async toldUpTo(revision: number): Promise<void> {
+  async waitForRevision(revision: number): Promise<void> {
     const open = this.#streams.filter(({ isOpen }) => isOpen);
     await until(() => open.every(({ sentinel }) => sentinel >= revision));
     if (!this.#isCatchingUp) return;
@@ -263,14 +264,14 @@ export class Side {
 
   async #barrier(client: WireClient, revision: number): Promise<void> {
     const barrier = client.stream("etcdserverpb.Watch", "Watch");
-    let isTold = false;
+    let hasEvent = false;
     listenTo(barrier, {
       onMessage: ({ events }) => {
-        if (events.length > 0) isTold = true;
+        if (events.length > 0) hasEvent = true;
       },
     });
     barrier.send({ create_request: { key: SENTINEL, start_revision: revision } });
-    await until(() => isTold);
+    await until(() => hasEvent);
     barrier.cancel();
   }
 
@@ -280,20 +281,20 @@ export class Side {
    * server sends them with the first retained revision, but etcd only if it sends them before
    * compacting.
    */
-  told(compacted: ReadonlySet<number>): ReadonlyMap<string, readonly unknown[]> {
-    const all = new Map<string, readonly unknown[]>();
+  received(compacted: ReadonlySet<number>): ReadonlyMap<string, readonly unknown[]> {
+    const byWatch = new Map<string, readonly unknown[]>();
     this.#streams.forEach((stream, i) => {
-      for (const [id, told] of stream.told) {
-        const kept = told.flatMap((one): unknown[] => {
-          if (one.kind === "control" || !compacted.has(one.revision)) return [one];
-          const puts = one.events.filter((event) => (event as { type?: string }).type !== "DELETE");
+      for (const [id, items] of stream.received) {
+        const comparableItems = items.flatMap((item): unknown[] => {
+          if (item.kind === "control" || !compacted.has(item.revision)) return [item];
+          const puts = item.events.filter((event) => (event as { type?: string }).type !== "DELETE");
           const events = puts.map((event) => ({ ...(event as object), prev_kv: undefined }));
-          return events.length === 0 ? [] : [{ ...one, events }];
+          return events.length === 0 ? [] : [{ ...item, events }];
         });
-        all.set(`stream ${i}, watch ${id}`, kept);
+        byWatch.set(`stream ${i}, watch ${id}`, comparableItems);
       }
     });
-    return all;
+    return byWatch;
   }
 
   /** Returns violations that are not allowed on any server. */
@@ -310,10 +311,10 @@ export class Side {
 
   /** Returns the hashes of all running members at this revision. */
   async hashes(revision: number): Promise<readonly string[]> {
-    await this.#level();
-    const there = this.#connections.filter((connection) => connection !== undefined);
-    const all = there.map(({ client }) => client.call("etcdserverpb.Maintenance", "HashKV", { revision }));
-    return (await Promise.all(all)).map(({ hash, compact_revision }) => `${hash} from ${compact_revision} on`);
+    await this.#syncMembers();
+    const running = this.#connections.filter((connection) => connection !== undefined);
+    const calls = running.map(({ client }) => client.call("etcdserverpb.Maintenance", "HashKV", { revision }));
+    return (await Promise.all(calls)).map(({ hash, compact_revision }) => `${hash} from ${compact_revision} on`);
   }
 }
 
@@ -323,10 +324,10 @@ function isLocal(step: Step & { readonly kind: "call" | "recipe" }): boolean {
 }
 
 /** Returns why a member is not ready, or "" if it is. */
-async function readiness(client: WireClient): Promise<string> {
+async function checkReadiness(client: WireClient): Promise<string> {
   try {
     await client.call("etcdserverpb.KV", "Range", { key: SENTINEL, count_only: true }, { timeoutMs: 5_000 });
-    const lease = await client.outcome("etcdserverpb.Lease", "LeaseTimeToLive", { ID: NOBODYS_LEASE });
+    const lease = await client.outcome("etcdserverpb.Lease", "LeaseTimeToLive", { ID: UNKNOWN_LEASE });
     return typeof lease === "object" || String(lease).startsWith("5 ") ? "" : String(lease);
   } catch (error) {
     if (!RpcError.is(error)) throw error;

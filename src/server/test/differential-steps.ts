@@ -8,7 +8,7 @@ import type { StopSignal } from "./servers.ts";
 import { bytes } from "./wire.ts";
 
 /** A revision this far before the latest. Negative means the future. */
-export class Back {
+export class RelativeRevision {
   readonly revisions: number;
 
   constructor(revisions: number) {
@@ -19,21 +19,21 @@ export class Back {
 /** A message that may have a Back in place of a revision. */
 export type Template<T> = T extends Uint8Array
   ? T
-  : T extends readonly (infer One)[]
-    ? readonly Template<One>[]
+  : T extends readonly (infer Element)[]
+    ? readonly Template<Element>[]
     : T extends number
-      ? number | Back
+      ? number | RelativeRevision
       : T extends object
         ? { readonly [Field in keyof T]: Template<T[Field]> }
         : T;
 
-type Form<Name extends MessageName> = Template<MessageInit<Name>>;
+type MessageTemplate<Name extends MessageName> = Template<MessageInit<Name>>;
 
 /**
  * A fault or leadership change. A single server is restarted immediately after it is stopped. In a
  * cluster, only one member is stopped at a time.
  */
-export type Disturbance =
+export type FaultStep =
   | { readonly kind: "stop"; readonly member: number; readonly signal: StopSignal }
   | { readonly kind: "start" | "moveLeader"; readonly member: number };
 
@@ -54,7 +54,7 @@ export type Step =
       readonly member?: number;
     }
   | { readonly kind: "keepAlive"; readonly ID: string; readonly member?: number }
-  | Disturbance
+  | FaultStep
   /**
    * Creates several watches at once. `settled` is whether both servers must respond with the same
    * revision.
@@ -63,13 +63,13 @@ export type Step =
       readonly kind: "watch";
       readonly stream: number;
       readonly settled: boolean;
-      readonly creates: readonly Form<"etcdserverpb.WatchCreateRequest">[];
+      readonly creates: readonly MessageTemplate<"etcdserverpb.WatchCreateRequest">[];
     }
   | { readonly kind: "cancel"; readonly stream: number; readonly watchId: string }
   | { readonly kind: "progress"; readonly stream: number };
 
 /** A small seeded random number generator. */
-export class Dice {
+export class StepRandom {
   #state: number;
 
   constructor(seed: number) {
@@ -86,7 +86,7 @@ export class Dice {
     return this.#state % limit;
   }
 
-  of<T>(choices: readonly T[]): T {
+  pick<T>(choices: readonly T[]): T {
     return choices[this.below(choices.length)]!;
   }
 
@@ -94,8 +94,8 @@ export class Dice {
     return this.below(100) < percent;
   }
 
-  list<T>(most: number, make: () => T): T[] {
-    return Array.from({ length: this.below(most + 1) }, make);
+  list<T>(lengthMax: number, create: () => T): T[] {
+    return Array.from({ length: this.below(lengthMax + 1) }, create);
   }
 }
 
@@ -109,129 +109,130 @@ const KEYS: readonly Uint8Array[] = [
   Uint8Array.of(0xff),
   Uint8Array.of(0xff, 0xff),
 ];
-const ENDS: readonly Uint8Array[] = [...KEYS, ZERO, ZERO, ZERO, bytes("d0"), bytes("z"), bytes("F")];
+const RANGE_ENDS: readonly Uint8Array[] = [...KEYS, ZERO, ZERO, ZERO, bytes("d0"), bytes("z"), bytes("F")];
 const VALUES: readonly Uint8Array[] = [EMPTY, bytes("x"), bytes("y"), bytes("yy"), Uint8Array.of(0xff, 0, 0x80), ZERO];
 const LEASES = ["0000000000000001", "7fffffffffffffff", "fffffffffffffffb"] as const;
 const NO_LEASE = "0000000000000000";
-const NOBODYS_LEASE = "00000000000000aa";
+const UNKNOWN_LEASE = "00000000000000aa";
 const WATCH_IDS: readonly string[] = [NO_LEASE, NO_LEASE, NO_LEASE, "0000000000000001", "0000000000000005", "fffffffffffffffe"];
 export const STREAMS = 2;
 
-class Maker {
-  readonly #dice: Dice;
+class StepGenerator {
+  readonly #random: StepRandom;
 
   constructor(seed: number) {
-    this.#dice = new Dice(seed);
+    this.#random = new StepRandom(seed);
   }
 
   #key(): Uint8Array {
     // The empty key is rejected, so use it only occasionally.
-    return this.#dice.chance(2) ? EMPTY : this.#dice.of(KEYS);
+    return this.#random.chance(2) ? EMPTY : this.#random.pick(KEYS);
   }
 
-  #end(): Uint8Array {
-    return this.#dice.chance(45) ? EMPTY : this.#dice.of(ENDS);
+  #rangeEnd(): Uint8Array {
+    return this.#random.chance(45) ? EMPTY : this.#random.pick(RANGE_ENDS);
   }
 
   #lease(): string {
-    return this.#dice.chance(4) ? NOBODYS_LEASE : this.#dice.of(LEASES);
+    return this.#random.chance(4) ? UNKNOWN_LEASE : this.#random.pick(LEASES);
   }
 
-  #near(): Back {
-    return new Back(this.#dice.below(12) - 2);
+  #nearbyRevision(): RelativeRevision {
+    return new RelativeRevision(this.#random.below(12) - 2);
   }
 
-  #put(): Form<"etcdserverpb.PutRequest"> {
-    const ignoreValue = this.#dice.chance(10);
-    const ignoreLease = this.#dice.chance(10);
+  #put(): MessageTemplate<"etcdserverpb.PutRequest"> {
+    const ignoreValue = this.#random.chance(10);
+    const ignoreLease = this.#random.chance(10);
     return {
       key: this.#key(),
-      value: ignoreValue && this.#dice.chance(85) ? EMPTY : this.#dice.of(VALUES),
-      lease: this.#dice.chance(25) && !(ignoreLease && this.#dice.chance(85)) ? this.#lease() : NO_LEASE,
-      prev_kv: this.#dice.chance(40),
+      value: ignoreValue && this.#random.chance(85) ? EMPTY : this.#random.pick(VALUES),
+      lease: this.#random.chance(25) && !(ignoreLease && this.#random.chance(85)) ? this.#lease() : NO_LEASE,
+      prev_kv: this.#random.chance(40),
       ignore_value: ignoreValue,
       ignore_lease: ignoreLease,
     };
   }
 
-  #range(): Form<"etcdserverpb.RangeRequest"> {
-    const isFiltered = this.#dice.chance(25);
-    const bound = (): number | Back => (isFiltered && this.#dice.chance(40) ? (this.#dice.chance(5) ? -1 : this.#near()) : 0);
+  #range(): MessageTemplate<"etcdserverpb.RangeRequest"> {
+    const isFiltered = this.#random.chance(25);
+    const revisionFilter = (): number | RelativeRevision =>
+      isFiltered && this.#random.chance(40) ? (this.#random.chance(5) ? -1 : this.#nearbyRevision()) : 0;
     return {
       key: this.#key(),
-      range_end: this.#end(),
-      limit: this.#dice.chance(45) ? this.#dice.below(6) - 1 : 0,
-      revision: this.#dice.chance(65) ? 0 : this.#dice.chance(8) ? -1 : this.#near(),
-      sort_order: this.#dice.chance(40) ? 0 : this.#dice.below(3),
-      sort_target: this.#dice.chance(40) ? 0 : this.#dice.below(5),
-      serializable: this.#dice.chance(30),
-      keys_only: this.#dice.chance(20),
-      count_only: this.#dice.chance(12),
-      min_mod_revision: bound(),
-      max_mod_revision: bound(),
-      min_create_revision: bound(),
-      max_create_revision: bound(),
+      range_end: this.#rangeEnd(),
+      limit: this.#random.chance(45) ? this.#random.below(6) - 1 : 0,
+      revision: this.#random.chance(65) ? 0 : this.#random.chance(8) ? -1 : this.#nearbyRevision(),
+      sort_order: this.#random.chance(40) ? 0 : this.#random.below(3),
+      sort_target: this.#random.chance(40) ? 0 : this.#random.below(5),
+      serializable: this.#random.chance(30),
+      keys_only: this.#random.chance(20),
+      count_only: this.#random.chance(12),
+      min_mod_revision: revisionFilter(),
+      max_mod_revision: revisionFilter(),
+      min_create_revision: revisionFilter(),
+      max_create_revision: revisionFilter(),
     };
   }
 
-  #deletion(): Form<"etcdserverpb.DeleteRangeRequest"> {
+  #deletion(): MessageTemplate<"etcdserverpb.DeleteRangeRequest"> {
     // Rarely delete all keys, because the rest of the sequence would find no data.
-    const end = this.#dice.chance(65) ? EMPTY : this.#end();
+    const end = this.#random.chance(65) ? EMPTY : this.#rangeEnd();
     return {
       key: this.#key(),
-      range_end: end === ZERO && this.#dice.chance(70) ? bytes("d0") : end,
-      prev_kv: this.#dice.chance(50),
+      range_end: end === ZERO && this.#random.chance(70) ? bytes("d0") : end,
+      prev_kv: this.#random.chance(50),
     };
   }
 
-  #txn(depth: number): Form<"etcdserverpb.TxnRequest"> {
+  #txn(depth: number): MessageTemplate<"etcdserverpb.TxnRequest"> {
     return {
-      compare: this.#dice.list(2, () => this.#compare()),
-      success: this.#dice.list(4, () => this.#op(depth)),
-      failure: this.#dice.list(3, () => this.#op(depth)),
+      compare: this.#random.list(2, () => this.#compare()),
+      success: this.#random.list(4, () => this.#op(depth)),
+      failure: this.#random.list(3, () => this.#op(depth)),
     };
   }
 
-  #compare(): Form<"etcdserverpb.Compare"> {
-    const target = this.#dice.below(5);
-    const unions: readonly Form<"etcdserverpb.Compare">[] = [
-      { version: this.#dice.below(4) },
-      { create_revision: this.#dice.chance(30) ? 0 : this.#near() },
-      { mod_revision: this.#dice.chance(30) ? 0 : this.#near() },
-      { value: this.#dice.of(VALUES) },
-      { lease: this.#dice.chance(30) ? NO_LEASE : this.#lease() },
+  #compare(): MessageTemplate<"etcdserverpb.Compare"> {
+    const target = this.#random.below(5);
+    const unions: readonly MessageTemplate<"etcdserverpb.Compare">[] = [
+      { version: this.#random.below(4) },
+      { create_revision: this.#random.chance(30) ? 0 : this.#nearbyRevision() },
+      { mod_revision: this.#random.chance(30) ? 0 : this.#nearbyRevision() },
+      { value: this.#random.pick(VALUES) },
+      { lease: this.#random.chance(30) ? NO_LEASE : this.#lease() },
     ];
     return {
       // Occasionally use unknown enum values.
-      result: this.#dice.chance(2) ? 7 : this.#dice.below(4),
-      target: this.#dice.chance(1) ? 9 : target,
+      result: this.#random.chance(2) ? 7 : this.#random.below(4),
+      target: this.#random.chance(1) ? 9 : target,
       key: this.#key(),
-      range_end: this.#dice.chance(75) ? EMPTY : this.#end(),
-      ...(this.#dice.chance(90) ? unions[target] : this.#dice.chance(50) ? this.#dice.of(unions) : {}),
+      range_end: this.#random.chance(75) ? EMPTY : this.#rangeEnd(),
+      ...(this.#random.chance(90) ? unions[target] : this.#random.chance(50) ? this.#random.pick(unions) : {}),
     };
   }
 
-  #op(depth: number): Form<"etcdserverpb.RequestOp"> {
-    const roll = this.#dice.below(100);
+  #op(depth: number): MessageTemplate<"etcdserverpb.RequestOp"> {
+    const roll = this.#random.below(100);
     if (roll < 40) return { request_put: this.#put() };
     if (roll < 65) return { request_range: this.#range() };
     if (roll < 80) return { request_delete_range: this.#deletion() };
     if (roll < 97 && depth < 3) return { request_txn: this.#txn(depth + 1) };
-    return this.#dice.chance(10) ? {} : { request_range: this.#range() };
+    return this.#random.chance(10) ? {} : { request_range: this.#range() };
   }
 
   /** Returns a transaction with about the maximum number of operations, or one too many. */
-  #largeTxn(): Form<"etcdserverpb.TxnRequest"> {
-    const gets = (count: number): Form<"etcdserverpb.RequestOp">[] =>
+  #largeTxn(): MessageTemplate<"etcdserverpb.TxnRequest"> {
+    const gets = (count: number): MessageTemplate<"etcdserverpb.RequestOp">[] =>
       Array.from({ length: count }, () => ({ request_range: { key: KEYS[0]! } }));
-    switch (this.#dice.below(4)) {
+    switch (this.#random.below(4)) {
       case 0:
-        return { success: gets(127 + this.#dice.below(3)) };
+        return { success: gets(127 + this.#random.below(3)) };
       case 1:
-        return { failure: gets(127 + this.#dice.below(3)), success: gets(1) };
+        return { failure: gets(127 + this.#random.below(3)), success: gets(1) };
       case 2:
         return {
-          compare: Array.from({ length: 127 + this.#dice.below(3) }, () => ({
+          compare: Array.from({ length: 127 + this.#random.below(3) }, () => ({
             key: KEYS[0]!,
             result: 2,
             target: 0,
@@ -239,58 +240,58 @@ class Maker {
           })),
         };
       default:
-        return { success: [...gets(63), { request_txn: { success: gets(63 + this.#dice.below(3)) } }] };
+        return { success: [...gets(63), { request_txn: { success: gets(63 + this.#random.below(3)) } }] };
     }
   }
 
-  #watchCreate(settled: boolean): Form<"etcdserverpb.WatchCreateRequest"> {
-    const key = this.#dice.chance(5) ? EMPTY : this.#dice.chance(30) ? ZERO : this.#dice.of(KEYS);
+  #watchCreate(settled: boolean): MessageTemplate<"etcdserverpb.WatchCreateRequest"> {
+    const key = this.#random.chance(5) ? EMPTY : this.#random.chance(30) ? ZERO : this.#random.pick(KEYS);
     return {
       key,
-      range_end: this.#dice.chance(35) ? EMPTY : this.#dice.chance(40) ? ZERO : this.#dice.of(ENDS),
-      start_revision: settled && this.#dice.chance(35) ? 0 : this.#dice.chance(10) ? 1 : this.#near(),
-      prev_kv: this.#dice.chance(50),
-      progress_notify: this.#dice.chance(20),
-      filters: this.#dice.chance(25) ? this.#dice.list(2, () => this.#dice.below(2)) : [],
-      watch_id: this.#dice.of(WATCH_IDS),
-      fragment: this.#dice.chance(30),
+      range_end: this.#random.chance(35) ? EMPTY : this.#random.chance(40) ? ZERO : this.#random.pick(RANGE_ENDS),
+      start_revision: settled && this.#random.chance(35) ? 0 : this.#random.chance(10) ? 1 : this.#nearbyRevision(),
+      prev_kv: this.#random.chance(50),
+      progress_notify: this.#random.chance(20),
+      filters: this.#random.chance(25) ? this.#random.list(2, () => this.#random.below(2)) : [],
+      watch_id: this.#random.pick(WATCH_IDS),
+      fragment: this.#random.chance(30),
     };
   }
 
   #recipe(): Step {
     // Each lease has its own name, so no call waits for another holder.
-    const index = this.#dice.below(LEASES.length);
-    const lease = this.#dice.chance(5) ? NOBODYS_LEASE : LEASES[index]!;
+    const index = this.#random.below(LEASES.length);
+    const lease = this.#random.chance(5) ? UNKNOWN_LEASE : LEASES[index]!;
     const suffix = BigInt.asIntN(64, BigInt(`0x${LEASES[index]!}`)).toString(16);
-    if (this.#dice.chance(40)) {
+    if (this.#random.chance(40)) {
       const service = "v3lockpb.Lock";
       const name = `L${index}`;
-      if (this.#dice.chance(50)) return { kind: "recipe", service, method: "Lock", request: { name: bytes(name), lease } };
+      if (this.#random.chance(50)) return { kind: "recipe", service, method: "Lock", request: { name: bytes(name), lease } };
       return { kind: "recipe", service, method: "Unlock", request: { key: bytes(`${name}/${suffix}`) } };
     }
     const service = "v3electionpb.Election";
     const name = bytes(`E${index}`);
-    const leader = { name, key: bytes(`E${index}/${suffix}`), rev: this.#near(), lease };
-    switch (this.#dice.below(5)) {
+    const leader = { name, key: bytes(`E${index}/${suffix}`), rev: this.#nearbyRevision(), lease };
+    switch (this.#random.below(5)) {
       case 0:
       case 1:
-        return { kind: "recipe", service, method: "Campaign", request: { name, lease, value: this.#dice.of(VALUES) } };
+        return { kind: "recipe", service, method: "Campaign", request: { name, lease, value: this.#random.pick(VALUES) } };
       case 2:
         return { kind: "recipe", service, method: "Leader", request: { name } };
       case 3: {
-        const request = { ...(this.#dice.chance(90) ? { leader } : {}), value: this.#dice.of(VALUES) };
+        const request = { ...(this.#random.chance(90) ? { leader } : {}), value: this.#random.pick(VALUES) };
         return { kind: "recipe", service, method: "Proclaim", request };
       }
       default:
-        return { kind: "recipe", service, method: "Resign", request: this.#dice.chance(90) ? { leader } : {} };
+        return { kind: "recipe", service, method: "Resign", request: this.#random.chance(90) ? { leader } : {} };
     }
   }
 
   step(): Step {
     const kv = (method: string, request: object): Step => ({ kind: "call", service: "etcdserverpb.KV", method, request });
     const lease = (method: string, request: object): Step => ({ kind: "call", service: "etcdserverpb.Lease", method, request });
-    const roll = this.#dice.below(1_000);
-    const stream = this.#dice.below(STREAMS);
+    const roll = this.#random.below(1_000);
+    const stream = this.#random.below(STREAMS);
     if (roll < 260) return kv("Put", this.#put());
     if (roll < 480) return kv("Range", this.#range());
     if (roll < 560) return kv("DeleteRange", this.#deletion());
@@ -298,23 +299,26 @@ class Maker {
     if (roll < 725) return kv("Txn", this.#largeTxn());
     if (roll < 740)
       return kv("Compact", {
-        revision: this.#dice.chance(10) ? this.#dice.below(3) : this.#near(),
-        physical: this.#dice.chance(30),
+        revision: this.#random.chance(10) ? this.#random.below(3) : this.#nearbyRevision(),
+        physical: this.#random.chance(30),
       });
     if (roll < 790) {
       // A lease would expire at a different moment on each server, so TTLs are either long or
       // rejected.
-      return lease("LeaseGrant", { ID: this.#dice.of(LEASES), TTL: this.#dice.of([600, 601, 9_000_000_000, 9_000_000_001]) });
+      return lease("LeaseGrant", {
+        ID: this.#random.pick(LEASES),
+        TTL: this.#random.pick([600, 601, 9_000_000_000, 9_000_000_001]),
+      });
     }
     if (roll < 805) return lease("LeaseRevoke", { ID: this.#lease() });
     if (roll < 830)
-      return lease("LeaseTimeToLive", { ID: this.#dice.chance(5) ? NO_LEASE : this.#lease(), keys: this.#dice.chance(60) });
+      return lease("LeaseTimeToLive", { ID: this.#random.chance(5) ? NO_LEASE : this.#lease(), keys: this.#random.chance(60) });
     if (roll < 840) return lease("LeaseLeases", {});
     if (roll < 865) return { kind: "keepAlive", ID: this.#lease() };
     if (roll < 905) return this.#recipe();
     if (roll < 965) {
-      const settled = this.#dice.chance(60);
-      const creates = Array.from({ length: this.#dice.chance(70) ? 1 : 1 + this.#dice.below(4) }, () =>
+      const settled = this.#random.chance(60);
+      const creates = Array.from({ length: this.#random.chance(70) ? 1 : 1 + this.#random.below(4) }, () =>
         this.#watchCreate(settled),
       );
       return { kind: "watch", stream, settled, creates };
@@ -323,56 +327,57 @@ class Maker {
       return {
         kind: "cancel",
         stream,
-        watchId: this.#dice.chance(70) ? `000000000000000${this.#dice.below(8)}` : this.#dice.of(WATCH_IDS),
+        watchId: this.#random.chance(70) ? `000000000000000${this.#random.below(8)}` : this.#random.pick(WATCH_IDS),
       };
     return { kind: "progress", stream };
   }
 }
 
 /** Returns the sequence for a seed. */
-export function makeSteps(seed: number, count: number): Step[] {
-  const maker = new Maker(seed);
-  return Array.from({ length: count }, () => maker.step());
+export function generateSteps(seed: number, count: number): Step[] {
+  const generator = new StepGenerator(seed);
+  return Array.from({ length: count }, () => generator.step());
 }
 
 /**
  * Returns the same sequence for a cluster. Members are queried at random, and occasionally stopped,
  * started or made leader. With a single member, that one is stopped.
  */
-export function makeDisturbedSteps(seed: number, count: number, members: number): Step[] {
-  const dice = new Dice(seed ^ 0x5eed);
-  return makeSteps(seed, count).flatMap((step): Step[] => {
-    const spread =
+export function generateStepsWithFaults(seed: number, count: number, members: number): Step[] {
+  const random = new StepRandom(seed ^ 0x5eed);
+  return generateSteps(seed, count).flatMap((step): Step[] => {
+    const routed =
       step.kind === "call" || step.kind === "recipe" || step.kind === "keepAlive"
-        ? { ...step, member: dice.below(members) }
+        ? { ...step, member: random.below(members) }
         : step;
-    return dice.chance(DISTURBED_PERCENT) ? [makeDisturbance(dice, members), spread] : [spread];
+    return random.chance(FAULT_PERCENT) ? [generateFault(random, members), routed] : [routed];
   });
 }
 
-const DISTURBED_PERCENT = 5;
+const FAULT_PERCENT = 5;
 
-function makeDisturbance(dice: Dice, members: number): Disturbance {
-  const member = dice.below(members);
-  const roll = members === 1 ? 0 : dice.below(100);
-  if (roll < 40) return { kind: "stop", member, signal: dice.of(["SIGTERM", "SIGKILL"]) };
+function generateFault(random: StepRandom, members: number): FaultStep {
+  const member = random.below(members);
+  const roll = members === 1 ? 0 : random.below(100);
+  if (roll < 40) return { kind: "stop", member, signal: random.pick(["SIGTERM", "SIGKILL"]) };
   return roll < 75 ? { kind: "start", member } : { kind: "moveLeader", member };
 }
 
 /** Resolves a step's relative revisions to numbers. */
 export function resolve(template: unknown, revision: number): unknown {
-  if (template instanceof Back) return revision - template.revisions;
+  if (template instanceof RelativeRevision) return revision - template.revisions;
   if (template instanceof Uint8Array || typeof template !== "object" || template === null) return template;
-  if (Array.isArray(template)) return template.map((one) => resolve(one, revision));
+  if (Array.isArray(template)) return template.map((element) => resolve(element, revision));
   return Object.fromEntries(Object.entries(template).map(([name, value]) => [name, resolve(value, revision)]));
 }
 
 /** Formats a step as one line. */
-export function show(step: unknown): string {
+export function formatStep(step: unknown): string {
   return JSON.stringify(step, (_, value: unknown) => {
-    if (value instanceof Back)
+    if (value instanceof RelativeRevision)
       return value.revisions === 0 ? "now" : value.revisions > 0 ? `now-${value.revisions}` : `now+${-value.revisions}`;
-    if (Array.isArray(value) && value.length > 60) return `${value.length} times ${show(value[0])}, then ${show(value.at(-1))}`;
+    if (Array.isArray(value) && value.length > 60)
+      return `${value.length} times ${formatStep(value[0])}, then ${formatStep(value.at(-1))}`;
     if (!(value instanceof Uint8Array)) return value === NO_LEASE || value === false || value === 0 ? undefined : value;
     return value.length === 0 ? undefined : Buffer.from(value).toString("latin1");
   });

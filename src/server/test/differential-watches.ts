@@ -19,23 +19,23 @@ const SENTINEL_ID = "0000000000007777";
 /** The ID in responses that belong to no watch. */
 const NO_WATCH = "ffffffffffffffff";
 
-interface Group {
+interface EventGroup {
   readonly kind: "events";
   readonly revision: number;
   readonly events: unknown[];
 }
 
 /** The events of one revision, or a response without events. */
-export type Told = Group | { readonly kind: "control"; readonly what: unknown };
+export type WatchDelivery = EventGroup | { readonly kind: "control"; readonly response: unknown };
 
 /** A watch stream, reopened when its member restarts. */
 export class Stream {
   /** The member that the stream is connected to. */
   readonly member: number;
   /** What each watch has received, by ID and in arrival order. */
-  readonly told: Map<string, Told[]> = new Map();
+  readonly received: Map<string, WatchDelivery[]> = new Map();
   /** IDs of the created watches, in response order. */
-  readonly answers: string[] = [];
+  readonly createdIds: string[] = [];
   /** The live watches and the requests that created them. */
   readonly live: Map<string, CreateRequest> = new Map();
   cancels = 0;
@@ -47,9 +47,9 @@ export class Stream {
   readonly faults: string[] = [];
   readonly #isStrict: boolean;
   /** For each pending request, whether both servers must respond with the same revision. */
-  #asked: boolean[] = [];
+  #pendingCreates: boolean[] = [];
   #call: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, WatchResponse> | undefined;
-  #open: WatchResponse | undefined;
+  #lastFragment: WatchResponse | undefined;
 
   constructor(member: number, isStrict: boolean) {
     this.member = member;
@@ -68,8 +68,8 @@ export class Stream {
     const call = client.stream("etcdserverpb.Watch", "Watch");
     this.#call = call;
     this.compactions = 0;
-    this.#asked = [];
-    this.#open = undefined;
+    this.#pendingCreates = [];
+    this.#lastFragment = undefined;
     listenTo(call, {
       onMessage: (response) => {
         if (this.#call === call) this.#onResponse(response);
@@ -82,11 +82,11 @@ export class Stream {
     this.create({ key: SENTINEL, watch_id: SENTINEL_ID, filters: [1], start_revision: revision === 0 ? 0 : revision + 1 }, true);
     // Create the watch with the first ID first. A client cannot request that ID, but the server
     // assigns it to the first watch.
-    const again = [...this.live].toSorted(([one], [other]) => (one < other ? -1 : 1));
+    const resumed = [...this.live].toSorted(([a], [b]) => (a < b ? -1 : 1));
     this.live.clear();
-    for (const [id, request] of again) {
+    for (const [id, request] of resumed) {
       if (id === SENTINEL_ID) continue;
-      this.create({ ...request, watch_id: id, start_revision: this.#resumesAt(id, request, revision) }, true);
+      this.create({ ...request, watch_id: id, start_revision: this.#resumeRevision(id, request, revision) }, true);
       this.live.set(id, request);
     }
   }
@@ -95,10 +95,10 @@ export class Stream {
    * Returns the revision at which a watch resumes. Some watches know their progress, like clients
    * that receive progress notifications, and others know only their last event.
    */
-  #resumesAt(id: string, { start_revision: start = 0 }: CreateRequest, revision: number): number {
-    const last = this.told.get(id)?.findLast((one) => one.kind === "events")?.revision;
-    const knows = last === undefined || Number.parseInt(id.at(-1)!, 16) % 2 === 0;
-    return Math.max(start as number, (knows ? revision : last) + 1);
+  #resumeRevision(id: string, { start_revision: start = 0 }: CreateRequest, revision: number): number {
+    const last = this.received.get(id)?.findLast((record) => record.kind === "events")?.revision;
+    const knowsProgress = last === undefined || Number.parseInt(id.at(-1)!, 16) % 2 === 0;
+    return Math.max(start as number, (knowsProgress ? revision : last) + 1);
   }
 
   /** Closes the stream when its member stops or the comparison ends. */
@@ -108,9 +108,9 @@ export class Stream {
     call?.cancel();
   }
 
-  /** `isCertain` is whether both servers respond with the same revision. */
-  create(request: CreateRequest, isCertain: boolean): void {
-    this.#asked.push(isCertain);
+  /** `isSettled` is whether both servers respond with the same revision. */
+  create(request: CreateRequest, isSettled: boolean): void {
+    this.#pendingCreates.push(isSettled);
     this.#call!.send({ create_request: request });
   }
 
@@ -128,44 +128,46 @@ export class Stream {
 
   #onResponse(response: WatchResponse): void {
     const id = response.watch_id;
-    const told = this.told.get(id) ?? [];
-    this.told.set(id, told);
+    const received = this.received.get(id) ?? [];
+    this.received.set(id, received);
     const revision = response.header?.revision ?? -1;
     const { created, canceled, compact_revision, cancel_reason } = response;
     if (created) {
-      const isCertain = this.#asked.shift() ?? true;
-      this.answers.push(id);
-      told.push({
+      const isSettled = this.#pendingCreates.shift() ?? true;
+      this.createdIds.push(id);
+      received.push({
         kind: "control",
-        what: { created, canceled, compact_revision, cancel_reason, ...(isCertain ? { revision } : {}) },
+        response: { created, canceled, compact_revision, cancel_reason, ...(isSettled ? { revision } : {}) },
       });
     } else if (canceled) {
-      told.push({ kind: "control", what: { canceled, compact_revision, cancel_reason, revision } });
+      received.push({ kind: "control", response: { canceled, compact_revision, cancel_reason, revision } });
       this.live.delete(id);
       this.cancels++;
       if (compact_revision > 0) this.compactions++;
     } else if (id === NO_WATCH) {
-      told.push({ kind: "control", what: { progress: revision } });
+      received.push({ kind: "control", response: { progress: revision } });
       this.progresses++;
     }
     for (const event of response.events) {
-      const at = event.kv!.mod_revision;
-      if (revision < at) this.faults.push(`response at revision ${revision} contains an event at revision ${at}`);
-      const last = told.at(-1);
-      let group: Group;
-      if (last?.kind === "events" && last.revision === at) {
+      const eventRevision = event.kv!.mod_revision;
+      if (revision < eventRevision)
+        this.faults.push(`response at revision ${revision} contains an event at revision ${eventRevision}`);
+      const last = received.at(-1);
+      let group: EventGroup;
+      if (last?.kind === "events" && last.revision === eventRevision) {
         group = last;
-        if (this.#isStrict && event === response.events[0] && this.#open?.watch_id !== id)
-          this.faults.push(`revision ${at} in two responses to ${id}`);
+        if (this.#isStrict && event === response.events[0] && this.#lastFragment?.watch_id !== id)
+          this.faults.push(`revision ${eventRevision} in two responses to ${id}`);
       } else {
-        if (last?.kind === "events" && last.revision > at) this.faults.push(`revision ${at} arrived after ${last.revision}`);
-        group = { kind: "events", revision: at, events: [] };
-        told.push(group);
+        if (last?.kind === "events" && last.revision > eventRevision)
+          this.faults.push(`revision ${eventRevision} arrived after ${last.revision}`);
+        group = { kind: "events", revision: eventRevision, events: [] };
+        received.push(group);
       }
       group.events.push(comparable(messageToJson("mvccpb.Event", event)));
-      if (id === SENTINEL_ID) this.sentinel = at;
+      if (id === SENTINEL_ID) this.sentinel = eventRevision;
     }
-    this.#open = response.fragment ? response : undefined;
+    this.#lastFragment = response.fragment ? response : undefined;
   }
 
   /** Must be called once the watch with this ID has been created. */

@@ -14,7 +14,7 @@ export interface MetricsRow {
 }
 
 /** The metrics that etcd's own alert rules and dashboards use (contrib/mixin in its repository). */
-export const ASKED_FOR: readonly string[] = [
+export const MIXIN_METRICS: readonly string[] = [
   "etcd_disk_backend_commit_duration_seconds",
   "etcd_disk_wal_fsync_duration_seconds",
   "etcd_mvcc_db_total_size_in_bytes",
@@ -41,7 +41,7 @@ export const ASKED_FOR: readonly string[] = [
 export const METRICS_ROWS: readonly MetricsRow[] = [
   {
     names: [
-      ...ASKED_FOR,
+      ...MIXIN_METRICS,
       "etcd_cluster_version",
       "etcd_debugging_mvcc_compact_revision",
       "etcd_debugging_mvcc_current_revision",
@@ -263,6 +263,6 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
 ];
 
 /** Returns the metric names, without the suffixes that the text format adds. */
-export function namesIn(text: string): string[] {
+export function parseMetricNames(text: string): string[] {
   return [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name!);
 }

@@ -28,16 +28,16 @@ export function etcdctl(address: string, args: readonly string[], options: RunOp
       env: { ...process.env, ETCDCTL_API: "3" },
     });
     // Collect the two streams separately, because their interleaving is nondeterministic.
-    const printed = ["", ""];
+    const outputs = ["", ""];
     [child.stdout, child.stderr].forEach((stream, i) =>
       stream.on("data", (chunk: Buffer) => {
-        printed[i] += chunk.toString("latin1");
-        if (options.stopWhen !== undefined && printed[i]!.includes(options.stopWhen)) child.kill("SIGKILL");
+        outputs[i] += chunk.toString("latin1");
+        if (options.stopWhen !== undefined && outputs[i]!.includes(options.stopWhen)) child.kill("SIGKILL");
       }),
     );
     child.once("error", reject);
     child.once("close", (code) => {
-      const out = printed.join("");
+      const out = outputs.join("");
       if (GO_STACK.test(out)) reject(new Error(`etcdctl crashed; the test must not use these arguments\n${out}`));
       else resolve({ code, out });
     });
@@ -51,7 +51,7 @@ export function etcdctl(address: string, args: readonly string[], options: RunOp
 
 /** Strips what varies between runs and servers. */
 export function comparable({ code, out }: Outcome): Outcome {
-  const plain = out
+  const normalized = out
     .replaceAll(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replaceAll(/"(cluster_id|member_id|raft_term)":\d+,?/g, "")
     .replaceAll(/"(ClusterID|MemberID|RaftTerm)" : \d+\n/g, "")
@@ -59,13 +59,13 @@ export function comparable({ code, out }: Outcome): Outcome {
     .replaceAll(/remaining\(\d+s\)/g, "remaining(TIME)")
     .replaceAll(/^lease [0-9a-f]{14,16} granted/gm, "lease ID granted")
     .replaceAll(/^\{"level".*\n/gm, "");
-  return { code, out: plain };
+  return { code, out: normalized };
 }
 
 /** Does the same for tables and for server-assigned lease and member IDs. */
-export function withoutNames({ code, out }: Outcome): Outcome {
+export function withoutAssignedIds({ code, out }: Outcome): Outcome {
   // The output is read as Latin-1, so the micro sign is two characters.
-  const plain = out
+  const normalized = out
     .replaceAll(/^http:\/\//gm, "")
     .replaceAll(/"took":"[^"]+"/g, '"took":"TIME"')
     .replaceAll(/"Took" : \S+/g, '"Took" : TIME')
@@ -74,5 +74,5 @@ export function withoutNames({ code, out }: Outcome): Outcome {
     .replaceAll(/\b[0-9a-f]{13,16}\b/g, "ID")
     .replaceAll(/-{3,}/g, "---")
     .replaceAll(/ {2,}/g, " ");
-  return comparable({ code, out: plain });
+  return comparable({ code, out: normalized });
 }

@@ -14,13 +14,13 @@ const FILL_BYTES = 80_000_000;
 const STARVED_MS = 1_500;
 
 const engine = await Engine.open({ dataDir: process.argv[2]!, unsafeNoFsync: true });
-const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
-const hoarded: number[] = [];
+const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
+const heldDescriptors: number[] = [];
 let acknowledgedAt = 0;
 
-function hoard(): void {
+function exhaustDescriptors(): void {
   try {
-    for (;;) hoarded.push(openSync("/dev/null", "r"));
+    for (;;) heldDescriptors.push(openSync("/dev/null", "r"));
   } catch {
     // No more files can be opened.
   }
@@ -31,14 +31,14 @@ function hoard(): void {
  * the node never had to wait.
  */
 async function starve(): Promise<string> {
-  hoard();
+  exhaustDescriptors();
   const timer = setInterval(() => {
     if (performance.now() - acknowledgedAt < STARVED_MS) return;
-    for (const descriptor of hoarded.splice(0)) closeSync(descriptor);
+    for (const descriptor of heldDescriptors.splice(0)) closeSync(descriptor);
   }, 50);
   const outcome = await fill();
   clearInterval(timer);
-  return hoarded.length === 0 ? outcome : `${outcome} and needed no file`;
+  return heldDescriptors.length === 0 ? outcome : `${outcome} and needed no file`;
 }
 
 /** Overwrites one key, so that little but the log grows. */
@@ -50,7 +50,7 @@ async function fill(): Promise<string> {
     await engine.put("k", VALUE, { timeoutMs: 60_000 }).catch((error: unknown) => failures.add(String(error)));
     acknowledgedAt = performance.now();
     // The node may have closed a file since last time, and would reuse that descriptor.
-    if (hoarded.length > 0) hoard();
+    if (heldDescriptors.length > 0) exhaustDescriptors();
   }
   return `${engine.state.kind} ${[...failures].join("; ")}`;
 }

@@ -21,15 +21,15 @@ const NESTING_MAX = 4;
  */
 export function randomMessage(random: SimRandom, name: string, depth = 0): Record<string, unknown> {
   const message: Record<string, unknown> = {};
-  const taken = new Set<string>();
+  const usedOneofs = new Set<string>();
   for (const [field, row] of fieldsOf(name)) {
     const type = fieldTypeOf(row);
     const [, , oneof] = row;
     if (random.chance(0.3) || (type.kind === "message" && depth === NESTING_MAX)) continue;
-    if (oneof !== undefined && taken.has(oneof)) continue;
-    if (oneof !== undefined) taken.add(oneof);
-    const one = (): unknown => randomValue(random, type, depth);
-    message[field] = type.label === "repeated" ? Array.from({ length: random.below(4) }, one) : one();
+    if (oneof !== undefined && usedOneofs.has(oneof)) continue;
+    if (oneof !== undefined) usedOneofs.add(oneof);
+    const createValue = (): unknown => randomValue(random, type, depth);
+    message[field] = type.label === "repeated" ? Array.from({ length: random.below(4) }, createValue) : createValue();
   }
   return message;
 }
@@ -58,8 +58,8 @@ function randomValue(random: SimRandom, type: FieldType, depth: number): unknown
  */
 export async function attack(address: string, random: SimRandom, bursts: number): Promise<void> {
   const clients = Array.from({ length: 4 }, (_, i) => {
-    const own = random.split(`client ${i}`);
-    return i === 0 ? callOverHttp(address, own, bursts) : callOverGrpc(address, own, bursts);
+    const clientRandom = random.split(`client ${i}`);
+    return i === 0 ? callOverHttp(address, clientRandom, bursts) : callOverGrpc(address, clientRandom, bursts);
   });
   await Promise.all(clients);
 }
@@ -99,20 +99,20 @@ interface Clients {
 
 /** On the wire, every call is a stream. */
 function rawMethod(path: string): Method<Uint8Array, Uint8Array, "bidi"> {
-  const same = (bytes: Uint8Array): Uint8Array => bytes;
+  const identity = (bytes: Uint8Array): Uint8Array => bytes;
   return {
     path,
     kind: "bidi",
-    encodeRequest: same,
-    decodeRequest: same,
-    encodeResponse: same,
+    encodeRequest: identity,
+    decodeRequest: identity,
+    encodeResponse: identity,
     decodeResponse: (bytes) => bytes.slice(),
   };
 }
 
 type RawCall = Pick<ClientCall<Uint8Array, Uint8Array>, "send" | "end" | "cancel" | typeof Symbol.asyncIterator>;
 
-function streamOfLeader(client: GrpcJsClient, path: string, timeoutMs: number): RawCall {
+function openRequireLeaderStream(client: GrpcJsClient, path: string, timeoutMs: number): RawCall {
   const metadata = new Metadata();
   metadata.set("hasleader", "true");
   const toBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes);
@@ -131,15 +131,15 @@ async function callOnce(clients: Clients, path: string, [kind, request]: MethodR
   const message = (): Uint8Array => encodeProto(request as MessageName, randomMessage(random, request) as never);
   const timeoutMs = random.pick([1, 20, 200, 1_000]);
   const call = random.chance(0.2)
-    ? streamOfLeader(clients.grpcJs, path, timeoutMs)
+    ? openRequireLeaderStream(clients.grpcJs, path, timeoutMs)
     : clients.rpc.stream(rawMethod(path), { timeoutMs });
   const count = kind === "bidi" ? random.pick([0, 1, 5, 100]) : 1;
   for (let i = 0; i < count; i++) call.send(message());
   if (kind !== "bidi" || random.chance(0.5)) call.end();
   if (random.chance(0.2)) setTimeout(() => call.cancel(), random.below(20));
   try {
-    let left = random.pick([0, 1, 1_000]);
-    for await (const _ of call) if (left-- === 0) break;
+    let remaining = random.pick([0, 1, 1_000]);
+    for await (const _ of call) if (remaining-- === 0) break;
   } catch {
     // Errors are allowed.
   }
@@ -155,7 +155,7 @@ async function callOverHttp(address: string, random: SimRandom, bursts: number):
     socket.resume();
     sockets.push(new Promise((resolve) => socket.once("close", () => resolve())));
     const parts = random.chance(0.3)
-      ? webSocketTalk(random)
+      ? randomWebSocketSession(random)
       : Array.from({ length: 1 + random.below(6) }, () => randomHttpRequest(random));
     const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)));
     socket.write(random.chance(0.2) ? bytes.subarray(0, random.below(bytes.length)) : bytes);
@@ -183,7 +183,7 @@ function randomHttpRequest(random: SimRandom): string {
 const STREAMS = GATEWAY_CALLS.filter(({ kind }) => kind !== "unary");
 
 /** Returns a WebSocket handshake for a streaming path, followed by its messages. */
-function webSocketTalk(random: SimRandom): (string | Buffer)[] {
+function randomWebSocketSession(random: SimRandom): (string | Buffer)[] {
   const { request, path } = random.pick(STREAMS);
   const key = "sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\nsec-websocket-version: 13";
   const head = `GET ${path} HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n${key}\r\n\r\n`;

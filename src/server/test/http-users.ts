@@ -1,8 +1,8 @@
 /** A server with users, for HTTP and audit log tests. */
 import type { EngineOptions } from "../../index.ts";
-import { makeCertificate, makeKey, type CertificateRequest, type KeyPair } from "../../cli/certificates/x509.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../cli/certificates/x509.ts";
 import type { ServeOptions } from "../serve.ts";
-import { startServed, type Ending } from "./wire.ts";
+import { startServed, type CleanupScope } from "./wire.ts";
 
 const AUTH = "etcdserverpb.Auth";
 
@@ -11,7 +11,7 @@ const AUTH = "etcdserverpb.Auth";
  * no role. Each password equals the user name.
  */
 export async function startWithUsers(
-  context: Ending,
+  context: CleanupScope,
   options: ServeOptions = {},
   engineOptions: Partial<EngineOptions> = {},
 ): ReturnType<typeof startServed> {
@@ -26,17 +26,17 @@ export async function startWithUsers(
 }
 
 /** Authenticates through the JSON gateway. */
-export async function tokenOf(address: string, name: string, password: string = name): Promise<string> {
-  const answer = await fetch(`http://${address}/v3/auth/authenticate`, {
+export async function fetchAuthToken(address: string, name: string, password: string = name): Promise<string> {
+  const response = await fetch(`http://${address}/v3/auth/authenticate`, {
     method: "POST",
     body: JSON.stringify({ name, password }),
   });
-  return ((await answer.json()) as { readonly token: string }).token;
+  return ((await response.json()) as { readonly token: string }).token;
 }
 
 /** Creates a certificate for 127.0.0.1, self-signed unless `issuer` is given. */
 export function certificateFor(name: string, kind: CertificateRequest["kind"], issuer?: KeyPair): KeyPair {
-  const key = makeKey();
+  const key = generatePrivateKey();
   const hosts = kind === "server" ? ["127.0.0.1"] : [];
-  return { key, cert: makeCertificate({ name, kind, hosts, lifeMs: 365 * 86_400_000 }, key, issuer) };
+  return { key, cert: createCertificate({ name, kind, hosts, validityMs: 365 * 86_400_000 }, key, issuer) };
 }

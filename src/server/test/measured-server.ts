@@ -3,7 +3,7 @@
  * with the CPU time and the allocations since the message before. It needs --expose-gc, and a young
  * generation so large that nothing is collected in between.
  */
-import { startWithUsers, tokenOf } from "./http-users.ts";
+import { startWithUsers, fetchAuthToken } from "./http-users.ts";
 
 export interface Cost {
   readonly cpuMs: number;
@@ -17,13 +17,13 @@ const read = (): Cost => {
   const [{ user, system }, { heapUsed, arrayBuffers }] = [process.cpuUsage(), process.memoryUsage()];
   return { cpuMs: (user + system) / 1_000, allocatedBytes: heapUsed + arrayBuffers };
 };
-let before = read();
+let previous = read();
 process.on("message", () => {
   const { cpuMs, allocatedBytes } = read();
-  const cost = { cpuMs: cpuMs - before.cpuMs, allocatedBytes: allocatedBytes - before.allocatedBytes };
+  const cost = { cpuMs: cpuMs - previous.cpuMs, allocatedBytes: allocatedBytes - previous.allocatedBytes };
   collect({ type: "minor" });
-  before = read();
+  previous = read();
   process.send!(cost);
 });
 process.on("disconnect", () => process.exit());
-process.send!({ address, token: await tokenOf(address, "root") });
+process.send!({ address, token: await fetchAuthToken(address, "root") });

@@ -5,12 +5,12 @@ import path from "node:path";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import { Engine } from "../../index.ts";
 import { serve, type Server } from "../serve.ts";
-import { WireClient, type Ending } from "./wire.ts";
+import { WireClient, type CleanupScope } from "./wire.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
 /** Three members, each with a server. All close when the test ends. */
-export class Served {
+export class ServedCluster {
   readonly engines: Map<string, Engine> = new Map();
   readonly servers: Map<string, Server> = new Map();
   readonly #directory: string;
@@ -21,16 +21,16 @@ export class Served {
     this.#bootstrap = bootstrap;
   }
 
-  static async start(context: Ending): Promise<Served> {
+  static async start(context: CleanupScope): Promise<ServedCluster> {
     const directory = await mkdtemp(path.join(tmpdir(), "d-engine-members-"));
-    const served = new Served(directory, await freeAddresses(NAMES));
+    const cluster = new ServedCluster(directory, await freeAddresses(NAMES));
     context.after(async () => {
-      await Promise.all(NAMES.map((name) => served.stop(name)));
+      await Promise.all(NAMES.map((name) => cluster.stop(name)));
       await rm(directory, { recursive: true, force: true });
     });
-    await Promise.all(NAMES.map((name) => served.open(name)));
-    await Promise.all([...served.engines.values()].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
-    return served;
+    await Promise.all(NAMES.map((name) => cluster.open(name)));
+    await Promise.all([...cluster.engines.values()].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
+    return cluster;
   }
 
   async open(name: string): Promise<void> {
@@ -64,14 +64,14 @@ export class Served {
   }
 
   /** Waits until the engine knows every member's addresses. */
-  async known(engine: Engine, urls: Readonly<Record<string, readonly string[]>> = this.urls()): Promise<void> {
+  async waitForUrls(engine: Engine, urls: Readonly<Record<string, readonly string[]>> = this.urls()): Promise<void> {
     for await (const { members } of engine.watchMembers()) {
-      const told = Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]).toSorted());
-      if (JSON.stringify(told) === JSON.stringify(urls)) return;
+      const reported = Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]).toSorted());
+      if (JSON.stringify(reported) === JSON.stringify(urls)) return;
     }
   }
 
-  client(context: Ending, name: string): WireClient {
+  client(context: CleanupScope, name: string): WireClient {
     return new WireClient(context, this.servers.get(name)!.addresses[0]!);
   }
 

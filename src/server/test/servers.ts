@@ -6,9 +6,9 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { Program } from "../../cli/test/processes.ts";
+import { CliProcess } from "../../cli/test/processes.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
-import type { Ending } from "./wire.ts";
+import type { CleanupScope } from "./wire.ts";
 
 /** The signal used to stop a server. */
 export type StopSignal = "SIGTERM" | "SIGKILL";
@@ -30,10 +30,10 @@ export class Servers {
   readonly addresses: readonly string[];
   /** Each member's data directory. */
   readonly directories: readonly string[];
-  readonly #launch: (member: number) => Program;
-  readonly #running: (Program | undefined)[] = [];
+  readonly #launch: (member: number) => CliProcess;
+  readonly #running: (CliProcess | undefined)[] = [];
 
-  private constructor(addresses: readonly string[], directories: readonly string[], launch: (member: number) => Program) {
+  private constructor(addresses: readonly string[], directories: readonly string[], launch: (member: number) => CliProcess) {
     this.addresses = addresses;
     this.directories = directories;
     this.#launch = launch;
@@ -43,7 +43,7 @@ export class Servers {
    * Starts a cluster of `count` members and waits until all are ready. `program` is "ours", the
    * main.js of a build of this package, or an etcd binary.
    */
-  static async start(context: Ending, program: string, count: number, options: ServersOptions = {}): Promise<Servers> {
+  static async start(context: CleanupScope, program: string, count: number, options: ServersOptions = {}): Promise<Servers> {
     const { flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500"], tls, prepare } = options;
     const parent = mkdtempSync(options.directoryPrefix ?? path.join(tmpdir(), "servers-"));
     const addresses = (await freePorts(count * 2)).map((port) => `127.0.0.1:${port}`);
@@ -53,7 +53,7 @@ export class Servers {
     const directories = addresses.map((_, i) => path.join(parent, `n${i + 1}`));
     const servers = new Servers(addresses, directories, (i) => {
       const [name, client, peer] = [`n${i + 1}`, clients[i]!, peers[i]!];
-      const own = [
+      const args = [
         "--name",
         name,
         "--data-dir",
@@ -63,9 +63,11 @@ export class Servers {
         "--advertise-client-urls",
         client,
       ];
-      own.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster, ...flags(name));
-      if (program.endsWith(".js")) return new Program(context, ["serve", ...own], { command: [process.execPath, program] });
-      return program === "ours" ? new Program(context, ["serve", ...own]) : new Program(context, own, { command: [program] });
+      args.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster, ...flags(name));
+      if (program.endsWith(".js")) return new CliProcess(context, ["serve", ...args], { command: [process.execPath, program] });
+      return program === "ours"
+        ? new CliProcess(context, ["serve", ...args])
+        : new CliProcess(context, args, { command: [program] });
     });
     context.after(async () => {
       await Promise.all(directories.map((_, i) => servers.stop(i, "SIGKILL")));
@@ -80,14 +82,14 @@ export class Servers {
   async start(member: number): Promise<void> {
     if (this.#running[member] !== undefined) return;
     this.#running[member] = this.#launch(member);
-    await this.#running[member].said(/ready to serve client requests/);
+    await this.#running[member].waitForOutput(/ready to serve client requests/);
   }
 
   async stop(member: number, signal: StopSignal): Promise<void> {
     const running = this.#running[member];
     this.#running[member] = undefined;
     running?.child.kill(signal);
-    await running?.ended;
+    await running?.exited;
   }
 
   isRunning(member: number): boolean {
@@ -95,7 +97,7 @@ export class Servers {
   }
 
   /** Returns the running processes. */
-  programs(): readonly Program[] {
+  programs(): readonly CliProcess[] {
     return this.#running.filter((running) => running !== undefined);
   }
 }
@@ -104,6 +106,6 @@ export class Servers {
  * Starts a real single-member etcd with default timeouts, and resolves with its address. It stops
  * when the test ends.
  */
-export async function startEtcd(context: Ending, program = "etcd"): Promise<string> {
+export async function startEtcd(context: CleanupScope, program = "etcd"): Promise<string> {
   return (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!;
 }

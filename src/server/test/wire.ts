@@ -22,8 +22,8 @@ type ResponseOf<R> = R extends readonly [unknown, unknown, infer Name extends Me
   : never;
 
 /** Registers cleanup callbacks. Usually a test context. */
-export interface Ending {
-  after(end: () => unknown): void;
+export interface CleanupScope {
+  after(callback: () => unknown): void;
 }
 
 /** A client for one server. */
@@ -32,7 +32,7 @@ export class WireClient {
   /** A second client for what ours cannot do. It connects on first use. */
   readonly #grpcJs: GrpcJsClient;
 
-  constructor(context: Ending, address: string, tls?: ConnectionOptions) {
+  constructor(context: CleanupScope, address: string, tls?: ConnectionOptions) {
     this.rpc = new RpcClient({ endpoints: [address], tls, messageBytesMax: 64 << 20 });
     this.#grpcJs = new GrpcJsClient(address, credentials.createInsecure());
     context.after(() => {
@@ -47,8 +47,8 @@ export class WireClient {
     request: RequestOf<Row<S, M>>,
     options: RpcCallOptions = {},
   ): Promise<ResponseOf<Row<S, M>>> {
-    const known = methodOf(service, method) as Method<unknown, unknown, "unary">;
-    return this.rpc.unary(known, request, { timeoutMs: 20_000, ...options }) as Promise<ResponseOf<Row<S, M>>>;
+    const descriptor = methodOf(service, method) as Method<unknown, unknown, "unary">;
+    return this.rpc.unary(descriptor, request, { timeoutMs: 20_000, ...options }) as Promise<ResponseOf<Row<S, M>>>;
   }
 
   stream<S extends ServiceName, M extends keyof (typeof SERVICES)[S] & string>(
@@ -64,7 +64,7 @@ export class WireClient {
    * request. The call sends the "hasleader" header, which makes servers reject it while there is no
    * leader.
    */
-  async opened<S extends ServiceName, M extends keyof (typeof SERVICES)[S] & string>(
+  async openStream<S extends ServiceName, M extends keyof (typeof SERVICES)[S] & string>(
     service: S,
     method: M,
     request?: RequestOf<Row<S, M>>,
@@ -97,8 +97,8 @@ export class WireClient {
   async outcome(service: ServiceName, method: string, request: object): Promise<unknown> {
     const [, , response] = rowOf(service, method);
     try {
-      const answer = (await this.call(service, method as never, request as never)) as object;
-      return comparable(messageToJson(response as MessageName, answer));
+      const message = (await this.call(service, method as never, request as never)) as object;
+      return comparable(messageToJson(response as MessageName, message));
     } catch (error) {
       if (!RpcError.is(error)) throw error;
       return `${error.code} ${error.message}`;
@@ -137,19 +137,19 @@ export function bytes(text: string): Uint8Array {
 }
 
 /** Decodes UTF-8. */
-export function text(from: Uint8Array): string {
-  return Buffer.from(from).toString("utf8");
+export function text(encoded: Uint8Array): string {
+  return Buffer.from(encoded).toString("utf8");
 }
 
 /** Opens a single-member in-memory engine with a server on a free port. Both close when the test ends. */
 export async function startServed(
-  context: Ending,
+  context: CleanupScope,
   options: ServeOptions = {},
   engineOptions: Partial<EngineOptions> = {},
 ): Promise<{ readonly engine: Engine; readonly server: Server; readonly address: string; readonly client: WireClient }> {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1", ...engineOptions });
   context.after(() => engine.close());
-  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, ...options });
+  const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, ...options });
   context.after(() => server.close({ timeoutMs: 0 }));
   await engine.waitReady();
   const address = server.addresses[0]!;

@@ -4,11 +4,11 @@ import { test, type TestContext } from "node:test";
 import { Engine } from "../../index.ts";
 import { RpcClient } from "../../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
-import { CallCounts, createCallCounts } from "../call-counts.ts";
-import { FrontEnd } from "./front-end.ts";
-import { FrontThreads, type FrontThreadsOptions } from "./front-threads.ts";
+import { CallCounters, createCallCounters } from "../call-counts.ts";
+import { ServerStack } from "./front-end.ts";
+import { ServerWorkerPool, type ServerWorkerPoolOptions } from "./front-threads.ts";
 import { canSharePort, findSharedPort } from "../listeners.ts";
-import type { ListenPlace } from "../listen-addresses.ts";
+import type { ListenAddress } from "../listen-addresses.ts";
 import { resolveServeOptions, type ServeOptions } from "../serve-options.ts";
 import { serve } from "../serve.ts";
 import { bytes, WireClient } from "../test/wire.ts";
@@ -28,30 +28,30 @@ async function openThreads(
   context: TestContext,
   engine: Engine,
   options: ServeOptions = {},
-  more: Partial<FrontThreadsOptions> = {},
-): Promise<{ readonly address: string; readonly threads: FrontThreads; readonly first: FrontEnd }> {
+  overrides: Partial<ServerWorkerPoolOptions> = {},
+): Promise<{ readonly address: string; readonly threads: ServerWorkerPool; readonly first: ServerStack }> {
   const resolved = resolveServeOptions({ listen: "127.0.0.1:0", ...options });
-  const place = await findSharedPort(resolved.listen[0] as ListenPlace & { readonly kind: "tcp" });
-  const frontEnds = 3;
-  const clientUrls = [`http://127.0.0.1:${place.port}`];
-  const first = new FrontEnd(engine, resolved, { frontEnd: 0, frontEnds, counts: undefined }, () => clientUrls);
-  const { counts } = first;
-  const threads = new FrontThreads({
+  const endpoint = await findSharedPort(resolved.listen[0] as ListenAddress & { readonly kind: "tcp" });
+  const serverThreads = 3;
+  const clientUrls = [`http://127.0.0.1:${endpoint.port}`];
+  const first = new ServerStack(engine, resolved, { threadIndex: 0, serverThreads, counters: undefined }, () => clientUrls);
+  const { counters } = first;
+  const threads = new ServerWorkerPool({
     engine,
     options: resolved,
-    places: [place],
+    addresses: [endpoint],
     clientUrls,
-    frontEnds,
-    counts,
+    serverThreads,
+    counters,
     log: () => {},
-    ...more,
+    ...overrides,
   });
   context.after(async () => {
     await threads.close(0);
     await first.close(0);
   });
   await threads.open();
-  return { address: `127.0.0.1:${place.port}`, threads, first };
+  return { address: `127.0.0.1:${endpoint.port}`, threads, first };
 }
 
 async function exercise(clients: readonly WireClient[]): Promise<void> {
@@ -72,8 +72,8 @@ async function exercise(clients: readonly WireClient[]): Promise<void> {
     }
   }
   for (const watch of watches) {
-    let seen = 0;
-    while (seen < clients.length) seen += (await watch.next()).value!.events.length;
+    let eventCount = 0;
+    while (eventCount < clients.length) eventCount += (await watch.next()).value!.events.length;
   }
   const { ID } = await first.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 });
   for (const client of clients) assert.ok((await client.call("etcdserverpb.Lease", "LeaseTimeToLive", { ID })).TTL > 50);
@@ -91,29 +91,29 @@ void test("server threads serve all methods, and their calls are counted togethe
   assert.equal((await engine.get("k3"))?.text(), "v");
   const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
   assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-  const here = Buffer.from(await first.metrics.render()).toString();
-  const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
-  for (const text of [here, there]) {
+  const mainMetrics = Buffer.from(await first.metrics.render()).toString();
+  const workerMetrics = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
+  for (const text of [mainMetrics, workerMetrics]) {
     assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);
     assert.match(text, /grpc_server_started_total\{[^}]*grpc_service="etcdserverpb.Watch",grpc_method="Watch"\} 12\n/);
   }
   assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
-  const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
+  const startTime = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
   assert.ok(
-    Math.abs(Number(started(here)) - Number(started(there))) <= 1,
+    Math.abs(Number(startTime(mainMetrics)) - Number(startTime(workerMetrics))) <= 1,
     "a server thread must report the start time of the process",
   );
 });
 
 void test("a server with several threads closes all of them, but not the engine", { skip }, async (context) => {
   const engine = await openEngine(context);
-  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 3 });
+  const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 3 });
   context.after(() => server.close({ timeoutMs: 0 }));
-  assert.equal(server.frontEnds, 3);
+  assert.equal(server.serverThreads, 3);
   const clients = Array.from({ length: 12 }, () => new WireClient(context, server.addresses[0]!));
   await exercise(clients);
-  await assert.rejects(serve(engine, { listen: server.addresses[0]!, frontEnds: 2 }), { code: "IN_USE" });
-  await assert.rejects(serve(engine, { listen: server.addresses[0]!, frontEnds: 1 }), { code: "IN_USE" });
+  await assert.rejects(serve(engine, { listen: server.addresses[0]!, serverThreads: 2 }), { code: "IN_USE" });
+  await assert.rejects(serve(engine, { listen: server.addresses[0]!, serverThreads: 1 }), { code: "IN_USE" });
   const ended = clients.map((client) => {
     const watch = client.stream("etcdserverpb.Watch", "Watch");
     watch.send({ create_request: { key: bytes("a") } });
@@ -127,7 +127,7 @@ void test("a server with several threads closes all of them, but not the engine"
   await assert.rejects(fetch(`http://${server.addresses[0]}/livez`));
   assert.equal((await engine.get("k3"))?.text(), "v");
   // The first server's threads have exited, which frees their slots.
-  const next = await serve(engine, { listen: server.addresses[0]!, frontEnds: 2 });
+  const next = await serve(engine, { listen: server.addresses[0]!, serverThreads: 2 });
   await next.close({ timeoutMs: 0 });
 });
 
@@ -145,19 +145,19 @@ void test("server threads present the certificate, including after renewal", { s
     }
   };
   assert.equal(await check(), 1);
-  threads.renew({ cert: "no certificate" });
+  threads.setCertificates({ cert: "no certificate" });
   assert.equal(await check(), 1);
-  threads.renew(tls);
+  threads.setCertificates(tls);
   assert.equal(await check(), 1);
 });
 
 void test("a server thread that exits is restarted, and its calls and watches are released", { skip }, async (context) => {
   const engine = await openEngine(context);
-  let lost = 0;
+  let exits = 0;
   let lines = 0;
-  let onLost = (): void => {};
-  const ending = new Promise<void>((resolve) => {
-    onLost = resolve;
+  let onExit = (): void => {};
+  const exited = new Promise<void>((resolve) => {
+    onExit = resolve;
   });
   // This program exits its thread when the certificate is renewed.
   const entry = new URL(
@@ -165,7 +165,7 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       import { parentPort } from "node:worker_threads";
       parentPort.postMessage({ kind: "log", line: ["warn", "a line of a thread", {}] });
       parentPort.on("message", ({ kind }) => kind === "renew" && process.exit(1));
-      await import(${JSON.stringify(compiledUrl("src/server/threads/front-worker.ts").href)});
+      await import(${JSON.stringify(compiledUrl("src/server/threads/server-worker.ts").href)});
     `)}`,
   );
   const { address, threads } = await openThreads(
@@ -177,51 +177,51 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       log: (_level, message) => {
         if (message === "a line of a thread") lines++;
         if (!message.startsWith("a front end has ended")) return;
-        lost++;
-        onLost();
+        exits++;
+        onExit();
       },
     },
   );
   const client = new WireClient(context, address);
   await client.call("etcdserverpb.KV", "Put", { key: bytes("a"), value: bytes("1") });
-  threads.renew({});
-  await ending;
+  threads.setCertificates({});
+  await exited;
   await engine.put("a", "2");
   // Retry until one of the threads is listening again.
   for (;;) {
-    const again = new WireClient(context, address);
-    const answer = await again.call("etcdserverpb.KV", "Range", { key: bytes("a") }).catch(() => undefined);
-    if (answer === undefined) continue;
-    assert.equal(answer.count, 1);
+    const retryClient = new WireClient(context, address);
+    const response = await retryClient.call("etcdserverpb.KV", "Range", { key: bytes("a") }).catch(() => undefined);
+    if (response === undefined) continue;
+    assert.equal(response.count, 1);
     break;
   }
-  assert.equal(lost, 2);
+  assert.equal(exits, 2);
   assert.ok(lines >= 2);
 });
 
-void test("if multiple server threads are unavailable, one is used and `frontEnds` reports it", async (context) => {
+void test("if multiple server threads are unavailable, one is used and `serverThreads` reports it", async (context) => {
   const inline = await Engine.open({ dataDir: "memory:", name: "n1", thread: "inline" });
   context.after(() => inline.close());
-  const server = await serve(inline, { listen: "127.0.0.1:0", frontEnds: 4 });
-  assert.equal(server.frontEnds, 1);
+  const server = await serve(inline, { listen: "127.0.0.1:0", serverThreads: 4 });
+  assert.equal(server.serverThreads, 1);
   await server.close({ timeoutMs: 0 });
-  for (const frontEnds of [0, 33, 1.5])
-    await assert.rejects(serve(inline, { listen: "127.0.0.1:0", frontEnds }), { code: "INVALID_ARGUMENT" });
+  for (const serverThreads of [0, 33, 1.5])
+    await assert.rejects(serve(inline, { listen: "127.0.0.1:0", serverThreads }), { code: "INVALID_ARGUMENT" });
 });
 
 void test("each server thread counts in its own memory region, and all return the sum", () => {
-  const buffer = createCallCounts(2, 3);
-  const all = [0, 1, 2].map((frontEnd) => new CallCounts(buffer, { frontEnd, frontEnds: 3 }));
+  const buffer = createCallCounters(2, 3);
+  const all = [0, 1, 2].map((threadIndex) => new CallCounters(buffer, { threadIndex, serverThreads: 3 }));
   for (const [i, counts] of all.entries()) {
-    for (let n = 0; n <= i; n++) counts.started(1);
-    counts.handled(1, 16);
-    counts.handled(0, 0);
-    counts.received(10 ** i);
-    counts.sent(2 * 10 ** i);
+    for (let n = 0; n <= i; n++) counts.recordStarted(1);
+    counts.recordHandled(1, 16);
+    counts.recordHandled(0, 0);
+    counts.recordReceived(10 ** i);
+    counts.recordSent(2 * 10 ** i);
   }
   for (const counts of all) {
-    assert.deepEqual([counts.startedOf(0), counts.startedOf(1)], [0, 6]);
-    assert.deepEqual([counts.handledOf(1, 16), counts.handledOf(0, 0), counts.handledOf(1, 15)], [3, 3, 0]);
+    assert.deepEqual([counts.getStarted(0), counts.getStarted(1)], [0, 6]);
+    assert.deepEqual([counts.getHandled(1, 16), counts.getHandled(0, 0), counts.getHandled(1, 15)], [3, 3, 0]);
     assert.deepEqual([counts.receivedBytes, counts.sentBytes], [111, 222]);
   }
 });

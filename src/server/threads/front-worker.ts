@@ -7,22 +7,22 @@ import { attachEngine } from "../../client/opening/attached-engine.ts";
 import type { Engine } from "../../client/engine.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import { FrontEnd, type FrontLog } from "./front-end.ts";
-import type { FrontOrder, FrontReport, FrontWorkerStart } from "./front-threads.ts";
+import { ServerStack, type ServerThreadLog } from "./front-end.ts";
+import type { ServerWorkerCommand, ServerWorkerReport, ServerWorkerData } from "./front-threads.ts";
 import type { ListenerTls } from "../serve-options.ts";
 
 const port = parentPort;
 if (port !== null) {
-  const report = (said: FrontReport): void => port.postMessage(said);
-  run(workerData as FrontWorkerStart, (...line) => report({ kind: "log", line })).then(
-    ({ engine, front }) => {
-      port.on("message", (order: FrontOrder) => {
-        if (order.kind === "renew") return renew(front, order.tls);
-        const end = (): void => port.close();
-        front
-          .close(order.graceMs)
+  const report = (message: ServerWorkerReport): void => port.postMessage(message);
+  run(workerData as ServerWorkerData, (...line) => report({ kind: "log", line })).then(
+    ({ engine, stack }) => {
+      port.on("message", (command: ServerWorkerCommand) => {
+        if (command.kind === "renew") return setCertificates(stack, command.tls);
+        const closePort = (): void => port.close();
+        stack
+          .close(command.graceMs)
           .then(() => engine.close())
-          .then(end, end);
+          .then(closePort, closePort);
       });
       report({ kind: "listening" });
     },
@@ -33,24 +33,27 @@ if (port !== null) {
   );
 }
 
-async function run(start: FrontWorkerStart, log: FrontLog): Promise<{ readonly engine: Engine; readonly front: FrontEnd }> {
-  checkThreadVersion(start.version);
-  const { options, places, clientUrls } = start;
-  const engine = await attachEngine(start.handle);
-  const front = new FrontEnd(engine, options, start, () => clientUrls, log);
+async function run(
+  data: ServerWorkerData,
+  log: ServerThreadLog,
+): Promise<{ readonly engine: Engine; readonly stack: ServerStack }> {
+  checkThreadVersion(data.version);
+  const { options, addresses, clientUrls } = data;
+  const engine = await attachEngine(data.handle);
+  const stack = new ServerStack(engine, options, data, () => clientUrls, log);
   try {
-    await Promise.all(places.map((place) => front.open(place, true)));
+    await Promise.all(addresses.map((address) => stack.open(address, true)));
   } catch (error) {
-    await front.close(0);
+    await stack.close(0);
     await engine.close();
     throw error;
   }
-  return { engine, front };
+  return { engine, stack };
 }
 
-function renew(front: FrontEnd, tls: ListenerTls): void {
+function setCertificates(stack: ServerStack, tls: ListenerTls): void {
   try {
-    front.renew(tls);
+    stack.setCertificates(tls);
   } catch {
     // The first server thread has tried the same certificates. If they failed there, no other
     // thread uses them either.

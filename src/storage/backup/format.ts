@@ -53,9 +53,9 @@ export function backupHeaderChecksum(start: Uint8Array, description: Uint8Array)
  * Returns the CRC of a slice. For the end marker, `bytes` are its last eight bytes. The CRC covers
  * the slice number, so that missing or reordered slices are detected.
  */
-export function backupSliceChecksum(number: number, bytes: Uint8Array): number {
+export function backupSliceChecksum(sliceNumber: number, bytes: Uint8Array): number {
   const salt = new Uint8Array(4);
-  new DataView(salt.buffer).setUint32(0, number, true);
+  new DataView(salt.buffer).setUint32(0, sliceNumber, true);
   return crc32(bytes, crc32(salt));
 }
 

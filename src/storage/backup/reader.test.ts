@@ -25,26 +25,26 @@ function write(slices: readonly Uint8Array[]): Uint8Array {
   return bytes;
 }
 
-async function* pieces(bytes: Uint8Array, lengths: readonly number[]): AsyncGenerator<Uint8Array> {
-  for (let at = 0, i = 0; at < bytes.byteLength; i++) {
+async function* chunks(bytes: Uint8Array, lengths: readonly number[]): AsyncGenerator<Uint8Array> {
+  for (let offset = 0, i = 0; offset < bytes.byteLength; i++) {
     const length = lengths.length === 0 ? bytes.byteLength : lengths[i % lengths.length]!;
-    yield bytes.subarray(at, at + length);
-    at += length;
+    yield bytes.subarray(offset, offset + length);
+    offset += length;
     if (length === 0) await Promise.resolve();
   }
 }
 
 async function read(bytes: Uint8Array, lengths: readonly number[] = []): Promise<readonly Uint8Array[]> {
   const slices: Uint8Array[] = [];
-  const found = await readBackup(pieces(bytes, lengths), {
-    begin: (begun) => assert.deepEqual(begun, description),
+  const summary = await readBackup(chunks(bytes, lengths), {
+    begin: (received) => assert.deepEqual(received, description),
     slice: (slice, offset) => {
       assert.deepEqual(Uint8Array.from(slice), Uint8Array.from(bytes.subarray(offset, offset + slice.byteLength)));
       slices.push(Uint8Array.from(slice));
     },
   });
-  assert.deepEqual([found.description, found.bytes], [description, bytes.byteLength]);
-  assert.equal(found.digest, Buffer.from(bytes.subarray(-32)).toString("hex"));
+  assert.deepEqual([summary.description, summary.bytes], [description, bytes.byteLength]);
+  assert.equal(summary.digest, Buffer.from(bytes.subarray(-32)).toString("hex"));
   return slices;
 }
 
@@ -53,9 +53,9 @@ const anySlices = fc.array(fc.uint8Array({ minLength: 1, maxLength: 700 }), { ma
 test("slices round-trip through chunks of any length", async () => {
   await fc.assert(
     fc.asyncProperty(anySlices, fc.array(fc.integer({ min: 0, max: 900 }), { maxLength: 5 }), async (slices, lengths) => {
-      const read_ = await read(write(slices), lengths.some((length) => length > 0) ? lengths : []);
+      const actual = await read(write(slices), lengths.some((length) => length > 0) ? lengths : []);
       assert.deepEqual(
-        read_,
+        actual,
         slices.map((slice) => Uint8Array.from(slice)),
       );
     }),
@@ -73,12 +73,12 @@ test("a modified backup is rejected as CORRUPT, with an offset", async () => {
   });
   await fc.assert(
     fc.asyncProperty(anySlices, change, async (slices, { at, by, cut, insert }) => {
-      const whole = write(slices);
-      const place = at % whole.byteLength;
-      const changed = Buffer.concat([whole.subarray(0, place), insert, whole.subarray(place + (cut % 3))]);
-      if (changed.byteLength > 0) changed[place % changed.byteLength]! ^= by;
-      if (changed.equals(whole)) return;
-      await assert.rejects(readBackup(pieces(changed, [97]), { begin: () => {}, slice: () => {} }), (error) => {
+      const original = write(slices);
+      const position = at % original.byteLength;
+      const changed = Buffer.concat([original.subarray(0, position), insert, original.subarray(position + (cut % 3))]);
+      if (changed.byteLength > 0) changed[position % changed.byteLength]! ^= by;
+      if (changed.equals(original)) return;
+      await assert.rejects(readBackup(chunks(changed, [97]), { begin: () => {}, slice: () => {} }), (error) => {
         assert.ok(EngineError.is(error, "CORRUPT"), String(error));
         assert.ok(error.details.offset >= 0 && error.details.offset <= changed.byteLength);
         return true;
@@ -88,25 +88,25 @@ test("a modified backup is rejected as CORRUPT, with an offset", async () => {
 });
 
 test("if the caller throws, reading stops and the source is closed", async () => {
-  let isOver = false;
-  const whole = write([Uint8Array.of(1), Uint8Array.of(2)]);
+  let isClosed = false;
+  const original = write([Uint8Array.of(1), Uint8Array.of(2)]);
   const from = (async function* () {
     try {
-      for (const byte of whole) yield Uint8Array.of(byte);
+      for (const byte of original) yield Uint8Array.of(byte);
     } finally {
-      isOver = true;
+      isClosed = true;
     }
   })();
-  const wrong = new Error("no");
+  const failure = new Error("no");
   await assert.rejects(
     readBackup(from, {
       begin: () => {},
       slice: () => {
-        throw wrong;
+        throw failure;
       },
     }),
-    wrong,
+    failure,
   );
   await from.return();
-  assert.ok(isOver);
+  assert.ok(isClosed);
 });

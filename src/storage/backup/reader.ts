@@ -25,10 +25,10 @@ import {
   readBackupDescription,
   type BackupDescription,
 } from "./format.ts";
-import { newerFeatureLevel } from "../storage-failure.ts";
+import { newerFeatureLevelError } from "../storage-failure.ts";
 
 /** Receives the parts of a backup as it is read. */
-export interface BackupParts {
+export interface BackupVisitor {
   begin(description: BackupDescription): void;
   /**
    * `offset` is the position of the slice's bytes in the backup. The next slice is not read until
@@ -38,7 +38,7 @@ export interface BackupParts {
 }
 
 /** Describes a backup that was fully read and verified. */
-export interface ReadBackup {
+export interface VerifiedBackup {
   readonly description: BackupDescription;
   readonly bytes: number;
   /** The trailing SHA-256 digest, in hex. It covers everything before it. */
@@ -46,7 +46,7 @@ export interface ReadBackup {
 }
 
 /** Creates the error for corruption at a byte offset of the backup. */
-export function corruptBackup(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
+export function corruptBackupError(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
   return new EngineError("CORRUPT", `backup is corrupt at byte ${offset}: expected ${expected}, found ${found}`, {
     path: "backup",
     offset,
@@ -57,25 +57,27 @@ export function corruptBackup(offset: number, expected: string, found: string): 
 
 /**
  * Reads and verifies a whole backup. Rejects with CORRUPT, or with INCOMPATIBLE if another program
- * or a later version wrote it. Errors from `from` and `parts` propagate, as does a rejection of
+ * or a later version wrote it. Errors from `from` and `visitor` propagate, as does a rejection of
  * `stop` while waiting for input.
  */
 export async function readBackup(
   from: AsyncIterable<Uint8Array>,
-  parts: BackupParts,
+  visitor: BackupVisitor,
   stop?: Promise<never>,
-): Promise<ReadBackup> {
+): Promise<VerifiedBackup> {
   const source = new ByteSource(from, stop);
   try {
     const description = await readHeader(source);
-    parts.begin(description);
-    await readSlices(source, parts);
-    const padding = await source.take(backupPaddingBytes(source.offset));
-    if (padding.some((byte) => byte !== 0)) throw corruptBackup(source.offset - padding.byteLength, "zeros", "nonzero padding");
+    visitor.begin(description);
+    await readSlices(source, visitor);
+    const padding = await source.read(backupPaddingBytes(source.offset));
+    if (padding.some((byte) => byte !== 0))
+      throw corruptBackupError(source.offset - padding.byteLength, "zeros", "nonzero padding");
     const digest = source.digest();
-    const stored = await source.takeAll(BACKUP_DIGEST_BYTES, "the digest");
-    if (!digest.equals(stored)) throw corruptBackup(source.offset - BACKUP_DIGEST_BYTES, "a matching SHA-256 digest", "another");
-    if ((await source.take(1)).byteLength > 0) throw corruptBackup(source.offset - 1, "end of file", "trailing bytes");
+    const stored = await source.readExactly(BACKUP_DIGEST_BYTES, "the digest");
+    if (!digest.equals(stored))
+      throw corruptBackupError(source.offset - BACKUP_DIGEST_BYTES, "a matching SHA-256 digest", "another");
+    if ((await source.read(1)).byteLength > 0) throw corruptBackupError(source.offset - 1, "end of file", "trailing bytes");
     return { description, bytes: source.offset, digest: digest.toString("hex") };
   } finally {
     source.close();
@@ -83,10 +85,10 @@ export async function readBackup(
 }
 
 async function readHeader(source: ByteSource): Promise<BackupDescription> {
-  const header = await source.takeAll(BACKUP_HEADER_BYTES, "a header");
+  const header = await source.readExactly(BACKUP_HEADER_BYTES, "a header");
   const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
   if (view.getUint32(0, true) !== BACKUP_MAGIC) {
-    const next = await source.take(4);
+    const next = await source.read(4);
     // An etcd database file has this magic number at byte 16.
     if (next.byteLength === 4 && new DataView(next.buffer, next.byteOffset).getUint32(0, true) === 0xed0cdaed) {
       throw new EngineError("INCOMPATIBLE", "file is an etcd snapshot, not a d-engine backup", {
@@ -95,12 +97,14 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
         supported: "a d-engine backup",
       });
     }
-    throw corruptBackup(0, "the backup magic number", "nonzero padding");
+    throw corruptBackupError(0, "the backup magic number", "nonzero padding");
   }
   const bytes = view.getUint32(8, true);
-  if (bytes > BACKUP_DESCRIPTION_BYTES_MAX) throw corruptBackup(8, `at most ${BACKUP_DESCRIPTION_BYTES_MAX} bytes`, `${bytes}`);
-  const json = await source.takeAll(bytes, "a description");
-  if (view.getUint32(12, true) !== backupHeaderChecksum(header, json)) throw corruptBackup(0, "a header", "a checksum mismatch");
+  if (bytes > BACKUP_DESCRIPTION_BYTES_MAX)
+    throw corruptBackupError(8, `at most ${BACKUP_DESCRIPTION_BYTES_MAX} bytes`, `${bytes}`);
+  const json = await source.readExactly(bytes, "a description");
+  if (view.getUint32(12, true) !== backupHeaderChecksum(header, json))
+    throw corruptBackupError(0, "a header", "a checksum mismatch");
   const version = view.getUint32(4, true);
   if (version !== BACKUP_VERSION) {
     throw new EngineError(
@@ -114,32 +118,34 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
     );
   }
   const description = readBackupDescription(decodeJson(json));
-  if (description === undefined) throw corruptBackup(BACKUP_HEADER_BYTES, "a description", "malformed data");
+  if (description === undefined) throw corruptBackupError(BACKUP_HEADER_BYTES, "a description", "malformed data");
   const { featureLevel, writtenBy } = description;
-  if (featureLevel > FEATURE_LEVEL) throw newerFeatureLevel("the backup", { found: featureLevel, writtenBy });
+  if (featureLevel > FEATURE_LEVEL) throw newerFeatureLevelError("the backup", { found: featureLevel, writtenBy });
   return description;
 }
 
-async function readSlices(source: ByteSource, parts: BackupParts): Promise<void> {
+async function readSlices(source: ByteSource, visitor: BackupVisitor): Promise<void> {
   let streamBytes = 0;
-  for (let number = 0; ; number++) {
-    const at = source.offset;
-    const header = await source.takeAll(BACKUP_SLICE_HEADER_BYTES, `slice ${number}`);
+  for (let sliceNumber = 0; ; sliceNumber++) {
+    const offset = source.offset;
+    const header = await source.readExactly(BACKUP_SLICE_HEADER_BYTES, `slice ${sliceNumber}`);
     const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
     const bytes = view.getUint32(0, true);
     const crc = view.getUint32(4, true);
     if (bytes > BACKUP_SLICE_BYTES_MAX)
-      throw corruptBackup(at, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `${bytes} bytes`);
+      throw corruptBackupError(offset, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `${bytes} bytes`);
     const isEnd = bytes === 0;
-    const slice = await source.takeAll(isEnd ? BACKUP_END_BYTES - BACKUP_SLICE_HEADER_BYTES : bytes, `slice ${number}`);
-    if (crc !== backupSliceChecksum(number, slice)) throw corruptBackup(at, `slice ${number}`, "a checksum mismatch");
+    const slice = await source.readExactly(isEnd ? BACKUP_END_BYTES - BACKUP_SLICE_HEADER_BYTES : bytes, `slice ${sliceNumber}`);
+    if (crc !== backupSliceChecksum(sliceNumber, slice))
+      throw corruptBackupError(offset, `slice ${sliceNumber}`, "a checksum mismatch");
     if (isEnd) {
-      const said = new DataView(slice.buffer, slice.byteOffset, slice.byteLength).getFloat64(0, true);
-      if (said !== streamBytes) throw corruptBackup(at, `an end marker for ${streamBytes} bytes`, `one for ${said} bytes`);
+      const declaredBytes = new DataView(slice.buffer, slice.byteOffset, slice.byteLength).getFloat64(0, true);
+      if (declaredBytes !== streamBytes)
+        throw corruptBackupError(offset, `an end marker for ${streamBytes} bytes`, `one for ${declaredBytes} bytes`);
       return;
     }
     streamBytes += bytes;
-    await parts.slice(slice, at + BACKUP_SLICE_HEADER_BYTES);
+    await visitor.slice(slice, offset + BACKUP_SLICE_HEADER_BYTES);
   }
 }
 
@@ -147,15 +153,15 @@ async function readSlices(source: ByteSource, parts: BackupParts): Promise<void>
 class ByteSource {
   /** The offset of the next byte in the backup. */
   offset = 0;
-  readonly #pieces: AsyncIterator<Uint8Array>;
+  readonly #chunks: AsyncIterator<Uint8Array>;
   readonly #digest = createHash("sha256");
   #isDigested = false;
-  #piece: Uint8Array = new Uint8Array(0);
-  #isOver = false;
+  #chunk: Uint8Array = new Uint8Array(0);
+  #isDone = false;
   readonly #stop: Promise<never> | undefined;
 
   constructor(from: AsyncIterable<Uint8Array>, stop: Promise<never> | undefined) {
-    this.#pieces = iteratorOf(from);
+    this.#chunks = toIterator(from);
     this.#stop = stop;
   }
 
@@ -163,32 +169,32 @@ class ByteSource {
    * Returns the next `bytes` bytes, or fewer at the end of the input. They are valid until the next
    * call.
    */
-  async take(bytes: number): Promise<Uint8Array> {
-    while (this.#piece.byteLength === 0 && bytes > 0 && (await this.#next()));
-    let taken = this.#piece.subarray(0, bytes);
-    this.#piece = this.#piece.subarray(taken.byteLength);
-    if (taken.byteLength < bytes) {
-      const gathered = new Uint8Array(bytes);
-      gathered.set(taken);
-      let filled = taken.byteLength;
-      while (filled < bytes && (this.#piece.byteLength > 0 || (await this.#next()))) {
-        const part = this.#piece.subarray(0, bytes - filled);
-        gathered.set(part, filled);
+  async read(bytes: number): Promise<Uint8Array> {
+    while (this.#chunk.byteLength === 0 && bytes > 0 && (await this.#next()));
+    let result = this.#chunk.subarray(0, bytes);
+    this.#chunk = this.#chunk.subarray(result.byteLength);
+    if (result.byteLength < bytes) {
+      const buffer = new Uint8Array(bytes);
+      buffer.set(result);
+      let filled = result.byteLength;
+      while (filled < bytes && (this.#chunk.byteLength > 0 || (await this.#next()))) {
+        const part = this.#chunk.subarray(0, bytes - filled);
+        buffer.set(part, filled);
         filled += part.byteLength;
-        this.#piece = this.#piece.subarray(part.byteLength);
+        this.#chunk = this.#chunk.subarray(part.byteLength);
       }
-      taken = gathered.subarray(0, filled);
+      result = buffer.subarray(0, filled);
     }
-    this.offset += taken.byteLength;
-    if (!this.#isDigested) this.#digest.update(taken);
-    return taken;
+    this.offset += result.byteLength;
+    if (!this.#isDigested) this.#digest.update(result);
+    return result;
   }
 
   /** Returns exactly `bytes` bytes. Throws CORRUPT if the input is truncated. */
-  async takeAll(bytes: number, what: string): Promise<Uint8Array> {
-    const taken = await this.take(bytes);
-    if (taken.byteLength < bytes) throw corruptBackup(this.offset, what, "end of file");
-    return taken;
+  async readExactly(bytes: number, expected: string): Promise<Uint8Array> {
+    const result = await this.read(bytes);
+    if (result.byteLength < bytes) throw corruptBackupError(this.offset, expected, "end of file");
+    return result;
   }
 
   /** Returns the digest of everything consumed so far. May be called only once. */
@@ -202,31 +208,31 @@ class ByteSource {
    * caller too.
    */
   close(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isDone) return;
+    this.#isDone = true;
     Promise.resolve()
-      .then(() => this.#pieces.return?.())
+      .then(() => this.#chunks.return?.())
       .catch(() => {}); // The caller gets the error that ended the read instead.
   }
 
   /** Fetches the next chunk. Returns false at the end. */
   async #next(): Promise<boolean> {
-    if (this.#isOver) return false;
+    if (this.#isDone) return false;
     const { done, value } = await (this.#stop === undefined
-      ? this.#pieces.next()
-      : Promise.race([this.#pieces.next(), this.#stop]));
+      ? this.#chunks.next()
+      : Promise.race([this.#chunks.next(), this.#stop]));
     if (done === true) {
-      this.#isOver = true;
+      this.#isDone = true;
       return false;
     }
     if (!types.isUint8Array(value)) throw invalidArgument("from", "each chunk must be a Uint8Array");
-    this.#piece = value;
+    this.#chunk = value;
     return true;
   }
 }
 
-function iteratorOf(from: AsyncIterable<Uint8Array>): AsyncIterator<Uint8Array> {
-  const pieces = typeof from === "object" && from !== null ? from[Symbol.asyncIterator]?.() : undefined;
-  if (pieces === undefined) throw invalidArgument("from", "must be an async iterable of bytes, such as createReadStream(file)");
-  return pieces;
+function toIterator(from: AsyncIterable<Uint8Array>): AsyncIterator<Uint8Array> {
+  const chunks = typeof from === "object" && from !== null ? from[Symbol.asyncIterator]?.() : undefined;
+  if (chunks === undefined) throw invalidArgument("from", "must be an async iterable of bytes, such as createReadStream(file)");
+  return chunks;
 }

@@ -44,7 +44,7 @@ export class BackupWriter {
     view.setUint32(8, json.byteLength, true);
     view.setUint32(12, backupHeaderChecksum(header, json), true);
     header.set(json, BACKUP_HEADER_BYTES);
-    return this.#pack(header);
+    return this.#record(header);
   }
 
   /** Returns the slice with its header. A slice holds 1 byte to 256 KiB. */
@@ -59,7 +59,7 @@ export class BackupWriter {
     view.setUint32(4, backupSliceChecksum(this.#slices++, bytes), true);
     slice.set(bytes, BACKUP_SLICE_HEADER_BYTES);
     this.#streamBytes += bytes.byteLength;
-    return this.#pack(slice);
+    return this.#record(slice);
   }
 
   /** Returns the end marker, the padding and the digest. */
@@ -69,13 +69,13 @@ export class BackupWriter {
     const view = new DataView(end.buffer);
     view.setFloat64(8, this.#streamBytes, true);
     view.setUint32(4, backupSliceChecksum(this.#slices, end.subarray(8, BACKUP_END_BYTES)), true);
-    this.#pack(end.subarray(0, padded));
+    this.#record(end.subarray(0, padded));
     end.set(this.#digest.digest(), padded);
     this.#bytes += BACKUP_DIGEST_BYTES;
     return end;
   }
 
-  #pack(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
+  #record(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
     this.#digest.update(bytes);
     this.#bytes += bytes.byteLength;
     return bytes;

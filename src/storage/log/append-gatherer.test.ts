@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { AppendGatherer, type Gathered } from "./append-gatherer.ts";
+import { AppendBatcher, type AppendBatch } from "./append-gatherer.ts";
 import type { LogWrite } from "../storage.ts";
 
 const waiter = { resolve: (): void => {}, reject: (): void => {} };
 
-function writeOf(index: number, bytes: number): LogWrite {
+function createWrite(index: number, bytes: number): LogWrite {
   return {
     vote: undefined,
     entries: [{ index, term: 1, clockMs: 0, kind: "command", featureLevel: 1, record: new Uint8Array(bytes) }],
@@ -13,9 +13,9 @@ function writeOf(index: number, bytes: number): LogWrite {
 }
 
 test("large writes after small ones keep reusing the same few buffers", () => {
-  const gatherer = new AppendGatherer();
+  const gatherer = new AppendBatcher();
   const buffers = new Set<ArrayBufferLike>();
-  const underWay: Gathered[] = [];
+  const inFlight: AppendBatch[] = [];
   let index = 0;
   for (const [writes, bytes] of [
     [50, 100],
@@ -23,11 +23,11 @@ test("large writes after small ones keep reusing the same few buffers", () => {
     [100, 1_400_000],
   ] as const) {
     for (let i = 0; i < writes; i++) {
-      gatherer.add(writeOf(++index, bytes + i), waiter);
-      const gathered = gatherer.take()!;
+      gatherer.add(createWrite(++index, bytes + i), waiter);
+      const gathered = gatherer.nextBatch()!;
       buffers.add(gathered.buffer.buffer);
-      underWay.push(gathered);
-      if (underWay.length === 2) gatherer.giveBack(underWay.shift()!);
+      inFlight.push(gathered);
+      if (inFlight.length === 2) gatherer.recycle(inFlight.shift()!);
     }
   }
   assert.ok(buffers.size <= 10, `${buffers.size} buffers`);

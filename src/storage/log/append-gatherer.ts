@@ -17,19 +17,19 @@ export interface AppendWaiter {
   readonly reject: (error: Error) => void;
 }
 
-interface Memory {
+interface BatchBuffer {
   readonly buffer: Uint8Array;
   readonly view: DataView;
 }
 
 /** A batch of writes sent to the disk together. */
-export interface Gathered extends Memory {
-  readonly used: number;
+export interface AppendBatch extends BatchBuffer {
+  readonly usedBytes: number;
   readonly waiters: AppendWaiter[];
 }
 
 /** A vote or entry record that has not been sent yet. */
-interface Waiting {
+interface QueuedRecord {
   readonly vote: LogWrite["vote"];
   readonly record: Uint8Array | undefined;
   readonly bytes: number;
@@ -38,23 +38,23 @@ interface Waiting {
 }
 
 /** Maximum batch size. A larger record is sent alone. */
-const GATHERED_BYTES = 1024 * 1024;
-const BUFFER_BYTES_MIN = 64 * 1024;
+const APPEND_BATCH_BYTES_MAX = 1024 * 1024;
+const APPEND_BUFFER_BYTES_MIN = 64 * 1024;
 /** The pool keeps one buffer per append that can be in flight. */
-export const POOLED_MAX: number = APPENDS_IN_FLIGHT_DEFAULT;
-export const POOLED_BYTES_MAX: number = 4 * GATHERED_BYTES;
+export const APPEND_BUFFERS_POOLED_MAX: number = APPENDS_IN_FLIGHT_DEFAULT;
+export const APPEND_POOLED_BUFFER_BYTES_MAX: number = 4 * APPEND_BATCH_BYTES_MAX;
 
 /** Returns a write's size in the log, before rounding up to a sector. */
-export function recordBytes(write: LogWrite): number {
+export function logWriteBytes(write: LogWrite): number {
   let bytes = write.vote === undefined ? 0 : voteRecordBytes(write.vote);
   for (const entry of write.entries) bytes += LOG_RECORD_HEADER_BYTES + entry.record.byteLength;
   return bytes;
 }
 
-export class AppendGatherer {
-  #queue: Waiting[] = [];
+export class AppendBatcher {
+  #queue: QueuedRecord[] = [];
   /** Reusable buffers, sorted by size. */
-  readonly #pool: Memory[] = [];
+  readonly #pool: BatchBuffer[] = [];
   /** Total size of the unsent writes. */
   bytes = 0;
 
@@ -64,12 +64,12 @@ export class AppendGatherer {
     for (const { record } of entries) {
       this.#push({ vote: undefined, record, bytes: LOG_RECORD_HEADER_BYTES + record.byteLength, waiters: undefined });
     }
-    this.joinLast(waiter);
+    this.attachToLast(waiter);
   }
 
-  #push(waiting: Waiting): void {
-    this.#queue.push(waiting);
-    this.bytes += waiting.bytes;
+  #push(queued: QueuedRecord): void {
+    this.#queue.push(queued);
+    this.bytes += queued.bytes;
   }
 
   get isEmpty(): boolean {
@@ -77,7 +77,7 @@ export class AppendGatherer {
   }
 
   /** Attaches a waiter to the last queued write. Returns false if there is none. */
-  joinLast(waiter: AppendWaiter): boolean {
+  attachToLast(waiter: AppendWaiter): boolean {
     const last = this.#queue.at(-1);
     if (last === undefined) return false;
     if (last.waiters === undefined) last.waiters = [waiter];
@@ -86,34 +86,34 @@ export class AppendGatherer {
   }
 
   /** Packs the next batch. A write with several entries may be split across batches, in order. */
-  take(): Gathered | undefined {
+  nextBatch(): AppendBatch | undefined {
     let count = 0;
     let bytes = 0;
-    for (const waiting of this.#queue) {
-      if (count > 0 && bytes + waiting.bytes > GATHERED_BYTES) break;
-      bytes += waiting.bytes;
+    for (const queued of this.#queue) {
+      if (count > 0 && bytes + queued.bytes > APPEND_BATCH_BYTES_MAX) break;
+      bytes += queued.bytes;
       count++;
     }
     if (count === 0) return undefined;
     this.bytes -= bytes;
-    const { buffer, view } = this.#bufferOf(GROUP_HEADER_BYTES + bytes);
+    const { buffer, view } = this.#acquireBuffer(GROUP_HEADER_BYTES + bytes);
     const waiters: AppendWaiter[] = [];
-    let at = GROUP_HEADER_BYTES;
+    let offset = GROUP_HEADER_BYTES;
     for (let i = 0; i < count; i++) {
-      const waiting = this.#queue[i]!;
-      const { vote, record } = waiting;
-      if (vote !== undefined) writeVoteRecord(view, at, vote);
+      const queued = this.#queue[i]!;
+      const { vote, record } = queued;
+      if (vote !== undefined) writeVoteRecord(view, offset, vote);
       if (record !== undefined) {
-        view.setUint32(at, record.byteLength, true);
-        view.setUint32(at + 4, RECORD_ENTRY, true);
-        buffer.set(record, at + LOG_RECORD_HEADER_BYTES);
+        view.setUint32(offset, record.byteLength, true);
+        view.setUint32(offset + 4, RECORD_ENTRY, true);
+        buffer.set(record, offset + LOG_RECORD_HEADER_BYTES);
       }
-      at += waiting.bytes;
-      if (waiting.waiters !== undefined) waiters.push(...waiting.waiters);
+      offset += queued.bytes;
+      if (queued.waiters !== undefined) waiters.push(...queued.waiters);
     }
     if (count === this.#queue.length) this.#queue = [];
     else this.#queue.splice(0, count);
-    return { buffer, view, used: at, waiters };
+    return { buffer, view, usedBytes: offset, waiters };
   }
 
   /**
@@ -121,18 +121,18 @@ export class AppendGatherer {
    * dropped buffer stays in memory until both threads have run GC, which can take long because V8
    * does not account for shared memory.
    */
-  giveBack({ buffer, view }: Memory): void {
-    if (buffer.byteLength > POOLED_BYTES_MAX) return;
+  recycle({ buffer, view }: BatchBuffer): void {
+    if (buffer.byteLength > APPEND_POOLED_BUFFER_BYTES_MAX) return;
     this.#pool.push({ buffer, view });
     this.#pool.sort((a, b) => a.buffer.byteLength - b.buffer.byteLength);
-    if (this.#pool.length > POOLED_MAX) this.#pool.shift();
+    if (this.#pool.length > APPEND_BUFFERS_POOLED_MAX) this.#pool.shift();
   }
 
-  #bufferOf(bytes: number): Memory {
-    const at = this.#pool.findIndex((pooled) => pooled.buffer.byteLength >= bytes);
-    if (at >= 0) return this.#pool.splice(at, 1)[0]!;
+  #acquireBuffer(bytes: number): BatchBuffer {
+    const index = this.#pool.findIndex((pooled) => pooled.buffer.byteLength >= bytes);
+    if (index >= 0) return this.#pool.splice(index, 1)[0]!;
     // Round up to a power of two, so that a slightly larger write can reuse the buffer.
-    const size = bytes <= BUFFER_BYTES_MIN ? BUFFER_BYTES_MIN : 2 ** Math.ceil(Math.log2(bytes));
+    const size = bytes <= APPEND_BUFFER_BYTES_MIN ? APPEND_BUFFER_BYTES_MIN : 2 ** Math.ceil(Math.log2(bytes));
     const buffer = new Uint8Array(new SharedArrayBuffer(size));
     return { buffer, view: new DataView(buffer.buffer) };
   }

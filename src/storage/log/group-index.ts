@@ -11,10 +11,10 @@ export interface GroupLocation {
 }
 
 /**
- * A location is packed into one number: the segment number times `SECTORS`, plus the sector within
+ * A location is packed into one number: the segment number times `SECTORS_PER_SEGMENT`, plus the sector within
  * the file. This is a safe integer for segment numbers below 2^28 and files smaller than 8 GiB.
  */
-const SECTORS = 2 ** 24;
+const SECTORS_PER_SEGMENT = 2 ** 24;
 
 export class GroupIndex {
   #firstIndexes = new Float64Array(1024);
@@ -34,7 +34,7 @@ export class GroupIndex {
     this.truncate(firstIndex);
     if (this.#count === this.#firstIndexes.length) this.#grow();
     this.#firstIndexes[this.#count] = firstIndex;
-    this.#locations[this.#count] = location.segment * SECTORS + location.offset / SECTOR_BYTES;
+    this.#locations[this.#count] = location.segment * SECTORS_PER_SEGMENT + location.offset / SECTOR_BYTES;
     this.#count++;
   }
 
@@ -45,9 +45,9 @@ export class GroupIndex {
 
   /** Updates the locations after the groups from `from` onward were copied to `to`. */
   move(from: GroupLocation, to: GroupLocation): void {
-    const start = from.segment * SECTORS + from.offset / SECTOR_BYTES;
-    const moved = to.segment * SECTORS + to.offset / SECTOR_BYTES - start;
-    for (let item = this.#count - 1; item >= 0 && this.#locations[item]! >= start; item--) this.#locations[item]! += moved;
+    const start = from.segment * SECTORS_PER_SEGMENT + from.offset / SECTOR_BYTES;
+    const delta = to.segment * SECTORS_PER_SEGMENT + to.offset / SECTOR_BYTES - start;
+    for (let item = this.#count - 1; item >= 0 && this.#locations[item]! >= start; item--) this.#locations[item]! += delta;
   }
 
   clear(): void {
@@ -56,12 +56,12 @@ export class GroupIndex {
 
   /** Removes the items of all segments before `segment`. */
   dropSegmentsBefore(segment: number): void {
-    let drop = 0;
-    while (drop < this.#count && this.#locations[drop]! < segment * SECTORS) drop++;
-    if (drop === 0) return;
-    this.#firstIndexes.copyWithin(0, drop, this.#count);
-    this.#locations.copyWithin(0, drop, this.#count);
-    this.#count -= drop;
+    let dropCount = 0;
+    while (dropCount < this.#count && this.#locations[dropCount]! < segment * SECTORS_PER_SEGMENT) dropCount++;
+    if (dropCount === 0) return;
+    this.#firstIndexes.copyWithin(0, dropCount, this.#count);
+    this.#locations.copyWithin(0, dropCount, this.#count);
+    this.#count -= dropCount;
   }
 
   /** Returns the item whose group contains the entry at `index`, or -1 if there is none. */
@@ -82,7 +82,7 @@ export class GroupIndex {
 
   locationOf(item: number): GroupLocation {
     const location = this.#locations[item]!;
-    return { segment: Math.floor(location / SECTORS), offset: (location % SECTORS) * SECTOR_BYTES };
+    return { segment: Math.floor(location / SECTORS_PER_SEGMENT), offset: (location % SECTORS_PER_SEGMENT) * SECTOR_BYTES };
   }
 
   #grow(): void {

@@ -14,7 +14,7 @@ import {
   verifyGroup,
 } from "./log-format.ts";
 import { describeBytes, type Segment } from "./segment.ts";
-import { corrupt } from "../storage-failure.ts";
+import { corruptFileError } from "../storage-failure.ts";
 
 export class GroupReader {
   readonly #fileSystem: FileSystem;
@@ -37,21 +37,21 @@ export class GroupReader {
    */
   read(segment: Segment, offset: number): Uint8Array {
     // The cached group is still valid, because no offset in a segment is written twice.
-    const isSame = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
-    if (isSame && this.#group !== undefined) return this.#group;
+    const isCached = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
+    if (isCached && this.#group !== undefined) return this.#group;
     this.#group = undefined;
     const file = segment.file ?? this.#fileSystem.open(segment.path, "read");
     try {
       file.read(this.#header, offset);
       const header = readGroupHeader(this.#header);
-      const bad = (): Error =>
-        corrupt({ path: segment.path, offset, expected: "a valid group", found: describeBytes(this.#header) });
+      const corruptError = (): Error =>
+        corruptFileError({ path: segment.path, offset, expected: "a valid group", found: describeBytes(this.#header) });
       const length = storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
-      if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw bad();
-      const stored = this.#stored.take(length);
+      if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw corruptError();
+      const stored = this.#stored.acquire(length);
       file.read(stored, offset);
       const group = decodeGroup(header, stored, this.#decoded);
-      if (!verifyGroup({ segment: segment.number, nonce: segment.nonce, offset }, group)) throw bad();
+      if (!verifyGroup({ segment: segment.number, nonce: segment.nonce, offset }, group)) throw corruptError();
       this.#group = group;
       this.#segment = segment.number;
       this.#nonce = segment.nonce;

@@ -5,13 +5,13 @@ import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
 import type { Storage } from "../storage.ts";
-import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "../test/fixture.ts";
+import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "../test/fixture.ts";
 
 /** Writes to a new log as the only member of a cluster does. */
 class Writer {
   readonly acknowledged: Entry[] = [];
   /** Number of entries appended inline, on the caller's thread. */
-  atOnce = 0;
+  inlineAppends = 0;
   /** How far each clock reading advances the clock, and therefore the duration of each write. */
   stepMs = 0;
   nowMs = 0;
@@ -19,11 +19,11 @@ class Writer {
   #crash!: Promise<never>;
 
   async open(fileSystem: SimFileSystem, segmentBytes: number): Promise<this> {
-    const tailHost = { fileSystem, now: () => (this.nowMs += this.stepMs) };
-    const { storage, port } = await openSim(fileSystem, { seed: 1, segmentBytes, tailHost });
+    const inlineHost = { fileSystem, now: () => (this.nowMs += this.stepMs) };
+    const { storage, port } = await openSim(fileSystem, { seed: 1, segmentBytes, inlineHost });
     this.storage = storage;
     this.#crash = port.whenCrashed.then(() => Promise.reject(new SimulatedCrash()));
-    await this.unlessCrashed(storage.found(meta()));
+    await this.unlessCrashed(storage.bootstrap(meta()));
     return this;
   }
 
@@ -33,15 +33,15 @@ class Writer {
 
   /** Returns how many of the entries were appended inline. */
   async write(count: number, payloadBytes = 300): Promise<number> {
-    const before = this.atOnce;
-    for (let left = count; left > 0; left--) {
+    const before = this.inlineAppends;
+    for (let remaining = count; remaining > 0; remaining--) {
       const entries = [entry(this.storage.lastIndex + 1, 1, payloadBytes)];
-      if (this.storage.appendAtOnce!(entries)) this.atOnce++;
+      if (this.storage.appendInline!(entries)) this.inlineAppends++;
       else await this.unlessCrashed(this.storage.append({ vote: undefined, entries }));
       this.acknowledged.push(...entries);
       await idle();
     }
-    return this.atOnce - before;
+    return this.inlineAppends - before;
   }
 }
 
@@ -51,67 +51,67 @@ async function checkAfterCrash(fileSystem: SimFileSystem, { acknowledged }: Writ
   fileSystem.crash();
   const { storage } = await openSim(fileSystem, { segmentBytes });
   if (acknowledged.length === 0) return;
-  const found = await readAll(storage);
+  const recovered = await readAll(storage);
   assert.deepEqual(
-    plain(found.filter(({ index }) => index <= acknowledged.length)),
-    plain(acknowledged.slice(storage.firstIndex - 1)),
+    formatEntries(recovered.filter(({ index }) => index <= acknowledged.length)),
+    formatEntries(acknowledged.slice(storage.firstIndex - 1)),
   );
   assert.ok(storage.lastIndex <= acknowledged.length + 1);
 }
 
-const LARGE = 4 << 20;
+const LARGE_SEGMENT_BYTES = 4 << 20;
 
 test("the disk thread knows about every inline append, across reports and segments", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const writer = await new Writer().open(fileSystem, 400 << 10);
   const { storage } = writer;
   assert.ok((await writer.write(2_000)) > 1_950);
-  const counted = [storage.logBytes, storage.times!.sync.count];
-  assert.deepEqual(plain(await readAll(storage)), plain(writer.acknowledged));
-  assert.deepEqual(counted, [storage.logBytes, 2_000], "the gauges must be correct before the last report");
+  const gauges = [storage.logBytes, storage.times!.sync.count];
+  assert.deepEqual(formatEntries(await readAll(storage)), formatEntries(writer.acknowledged));
+  assert.deepEqual(gauges, [storage.logBytes, 2_000], "the gauges must be correct before the last report");
   await checkAfterCrash(fileSystem, writer, 400 << 10);
 });
 
 test("a crash at any file operation loses no acknowledged inline append", async () => {
-  const live = async (fileSystem: SimFileSystem, writer: Writer): Promise<void> => {
+  const runWorkload = async (fileSystem: SimFileSystem, writer: Writer): Promise<void> => {
     await writer.open(fileSystem, 8_192);
     await writer.write(30);
-    await writer.unlessCrashed(nameImage(writer.storage, { index: 25 }));
+    await writer.unlessCrashed(commitTestSnapshot(writer.storage, { index: 25 }));
     await writer.write(5, 900);
     await writer.unlessCrashed(writer.storage.discard(25));
     await writer.write(5);
     await writer.unlessCrashed(writer.storage.append({ vote: { term: 2, votedFor: undefined }, entries: [] }));
     await writer.write(10);
   };
-  const [whole, unharmed] = [newSim(), new Writer()];
-  await live(whole, unharmed);
-  assert.ok(unharmed.atOnce > 20);
-  for (let at = 0; at < whole.operations; at++) {
-    const [fileSystem, writer] = [newSim(at), new Writer()];
-    fileSystem.crashAfterOperations(at);
-    await live(fileSystem, writer).catch((error: unknown) => assert.ok(error instanceof SimulatedCrash, String(error)));
+  const [baselineDisk, baseline] = [createSimFileSystem(), new Writer()];
+  await runWorkload(baselineDisk, baseline);
+  assert.ok(baseline.inlineAppends > 20);
+  for (let crashAt = 0; crashAt < baselineDisk.operations; crashAt++) {
+    const [fileSystem, writer] = [createSimFileSystem(crashAt), new Writer()];
+    fileSystem.crashAfterOperations(crashAt);
+    await runWorkload(fileSystem, writer).catch((error: unknown) => assert.ok(error instanceof SimulatedCrash, String(error)));
     await checkAfterCrash(fileSystem, writer, 8_192);
   }
 });
 
 test("space requested before another request is not used", async () => {
-  const fileSystem = newSim();
-  const writer = await new Writer().open(fileSystem, LARGE);
+  const fileSystem = createSimFileSystem();
+  const writer = await new Writer().open(fileSystem, LARGE_SEGMENT_BYTES);
   const { storage } = writer;
   await writer.write(20);
   await readAll(storage);
   const [first, second] = [entry(21, 1), entry(22, 1)];
-  assert.equal(storage.appendAtOnce!([first]), false);
+  assert.equal(storage.appendInline!([first]), false);
   // The reply about the space falls between the two appends, and names the second one's position.
-  await Promise.all([first, second].map((one) => storage.append({ vote: undefined, entries: [one] })));
+  await Promise.all([first, second].map((item) => storage.append({ vote: undefined, entries: [item] })));
   writer.acknowledged.push(first, second);
   assert.equal(await writer.write(3), 2);
-  await checkAfterCrash(fileSystem, writer, LARGE);
+  await checkAfterCrash(fileSystem, writer, LARGE_SEGMENT_BYTES);
 });
 
 for (const operation of ["write", "dataSync"] as const) {
   test(`a ${operation} that fails in the node's thread fails the storage`, async () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const writer = await new Writer().open(fileSystem, 8_192 * 4);
     assert.ok((await writer.write(20)) > 0);
     fileSystem.fail({ operation, errno: "EIO", pathPart: ".log" });
@@ -121,7 +121,7 @@ for (const operation of ["write", "dataSync"] as const) {
   });
 
   test(`after a ${operation} runs out of space in the node's thread, the log continues in the spare`, async () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const writer = await new Writer().open(fileSystem, 8_192 * 4);
     assert.ok((await writer.write(20)) > 0);
     fileSystem.fail({ operation, errno: "ENOSPC", pathPart: ".log" });
@@ -132,15 +132,15 @@ for (const operation of ["write", "dataSync"] as const) {
 }
 
 test("the node acknowledges no inline append to a file that has been removed", async () => {
-  const fileSystem = newSim();
-  const writer = await new Writer().open(fileSystem, LARGE);
+  const fileSystem = createSimFileSystem();
+  const writer = await new Writer().open(fileSystem, LARGE_SEGMENT_BYTES);
   assert.ok((await writer.write(20)) > 0);
   fileSystem.remove(fileSystem.paths().find((path) => path.endsWith(".log"))!);
   await assert.rejects(writer.write(1), (error) => EngineError.is(error, "DISK_FAILED"));
 });
 
 test("the disk thread handles large writes, and all writes on a disk that is slow or stalled in the last minute", async () => {
-  const writer = await new Writer().open(newSim(), LARGE);
+  const writer = await new Writer().open(createSimFileSystem(), LARGE_SEGMENT_BYTES);
   assert.equal(await writer.write(10), 0, "the disk is not yet known to be fast");
   await writer.write(10);
   assert.equal(await writer.write(3, 40_000), 0);

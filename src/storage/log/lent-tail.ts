@@ -28,10 +28,10 @@ import {
   storedBytes,
   writeRecordHeader,
 } from "./log-format.ts";
-import { checkThere } from "./segment.ts";
+import { checkFileExists } from "./segment.ts";
 
 /** The space granted for inline appends: from `offset` to `end` in the active segment. */
-export interface LogTail {
+export interface InlineGrant {
   readonly path: string;
   readonly segment: number;
   readonly nonce: number;
@@ -42,7 +42,7 @@ export interface LogTail {
 }
 
 /** Reports to the disk thread how the space was used since the last report. */
-export interface TailReport {
+export interface InlineReport {
   /** Size of the groups that were written and synced, in whole sectors. */
   readonly bytes: number;
   /** The call that failed while writing the next group. */
@@ -50,39 +50,39 @@ export interface TailReport {
 }
 
 /** What the node's thread needs for inline appends. */
-export interface TailHost {
+export interface InlineAppendHost {
   readonly fileSystem: FileSystem;
   /** Returns monotonic milliseconds. */
   now(): number;
   /** Returns whether the next write must go through the disk thread. Used only by the simulator. */
-  refuses?(): boolean;
+  forcesDiskThread?(): boolean;
 }
 
-/** Sends a report, and calls `onAnswer` with the space that the disk thread now grants. */
-type SendReport = (report: TailReport, onAnswer: (tail: LogTail | undefined) => void) => void;
+/** Sends a report, and calls `onResponse` with the space that the disk thread now grants. */
+type SendReport = (report: InlineReport, onResponse: (grant: InlineGrant | undefined) => void) => void;
 
 /** Larger groups go to the disk thread, so that the node can work while they are written. */
-const GROUP_BYTES_MAX = 32 << 10;
+const INLINE_APPEND_GROUP_BYTES_MAX = 32 << 10;
 /** Bytes between reports. The disk thread reads 256 small groups per millisecond. */
-const REPORT_BYTES = 128 << 10;
+const INLINE_APPEND_REPORT_BYTES = 128 << 10;
 /**
  * A disk counts as fast while its mean sync latency is below this. With slower syncs, two wakeups
  * are negligible.
  */
-const QUICK_MS = 1;
+const FAST_DISK_SYNC_MS = 1;
 /**
  * Weight of each sync in the moving average. The average starts at 2 ms, so a disk needs at least
  * eleven syncs to count as fast.
  */
-const NEWEST_SHARE = 1 / 16;
+const SYNC_LATENCY_EWMA_WEIGHT = 1 / 16;
 /** Samples are capped at this value, because a thread that was preempted once says little about the disk. */
-const COUNTED_MS_MAX = 4;
-/** After a sync slower than STALL_MS, the disk thread performs all syncs for BACKOFF_MS. */
-const STALL_MS = 250;
-const BACKOFF_MS = 60_000;
+const SYNC_LATENCY_SAMPLE_MS_MAX = 4;
+/** After a sync slower than INLINE_APPEND_STALL_MS, the disk thread performs all syncs for INLINE_APPEND_BACKOFF_MS. */
+const INLINE_APPEND_STALL_MS = 250;
+const INLINE_APPEND_BACKOFF_MS = 60_000;
 
-interface Loan {
-  readonly tail: LogTail;
+interface ActiveGrant {
+  readonly grant: InlineGrant;
   file: FileHandle | undefined;
   offset: number;
   end: number;
@@ -90,86 +90,86 @@ interface Loan {
 }
 
 /** The node's side of inline append. */
-export class LentTail {
+export class InlineAppender {
   /** Bytes written inline that the disk thread has not acknowledged yet. */
-  unknownBytes = 0;
+  unacknowledgedBytes = 0;
   /** Latency of the last inline append, in milliseconds. */
-  lastMs = 0;
-  readonly #host: TailHost;
+  lastLatencyMs = 0;
+  readonly #host: InlineAppendHost;
   readonly #send: SendReport;
-  readonly #buffer = new Uint8Array(GROUP_BYTES_MAX);
+  readonly #buffer = new Uint8Array(INLINE_APPEND_GROUP_BYTES_MAX);
   readonly #view = new DataView(this.#buffer.buffer);
   readonly #encoded = new GroupBuffer();
-  #loan: Loan | undefined;
+  #active: ActiveGrant | undefined;
   #unreportedBytes = 0;
   /** Counts ended grants, so that the response to a report from an earlier grant is ignored. */
-  #ends = 0;
-  #meanMs = 2 * QUICK_MS;
+  #generation = 0;
+  #meanMs = 2 * FAST_DISK_SYNC_MS;
   #backoffUntil = Number.NEGATIVE_INFINITY;
 
-  constructor(host: TailHost, send: SendReport) {
+  constructor(host: InlineAppendHost, send: SendReport) {
     this.#host = host;
     this.#send = send;
   }
 
   /** Records the latency of a log sync in either thread. */
   onSync(ms: number): void {
-    this.#meanMs += (Math.min(ms, COUNTED_MS_MAX) - this.#meanMs) * NEWEST_SHARE;
-    if (ms > STALL_MS) this.#backOff();
+    this.#meanMs += (Math.min(ms, SYNC_LATENCY_SAMPLE_MS_MAX) - this.#meanMs) * SYNC_LATENCY_EWMA_WEIGHT;
+    if (ms > INLINE_APPEND_STALL_MS) this.#backOff();
   }
 
   /** Returns whether records of this size should be appended inline rather than by the disk thread. */
-  suits(recordBytes: number): boolean {
-    if (GROUP_HEADER_BYTES + recordBytes > GROUP_BYTES_MAX || this.#meanMs >= QUICK_MS) return false;
-    return this.#host.now() >= this.#backoffUntil && this.#host.refuses?.() !== true;
+  isEligible(recordBytes: number): boolean {
+    if (GROUP_HEADER_BYTES + recordBytes > INLINE_APPEND_GROUP_BYTES_MAX || this.#meanMs >= FAST_DISK_SYNC_MS) return false;
+    return this.#host.now() >= this.#backoffUntil && this.#host.forcesDiskThread?.() !== true;
   }
 
   /** Requests the space. At most one request may be in flight, and it must be an append. */
-  borrow(): void {
+  requestGrant(): void {
     this.#report(undefined);
   }
 
   /**
-   * Writes and syncs entries for which suits() is true. Returns false if they are not durable, in
+   * Writes and syncs entries for which isEligible() is true. Returns false if they are not durable, in
    * which case they must be sent to the disk thread, which also handles any failure.
    */
   write(entries: readonly Entry[], recordBytes: number): boolean {
-    const loan = this.#loan;
-    if (loan === undefined) return false;
+    const active = this.#active;
+    if (active === undefined) return false;
     const bytes = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + recordBytes));
-    if (loan.offset + bytes > loan.end) return false;
+    if (active.offset + bytes > active.end) return false;
     const { fileSystem } = this.#host;
-    const group = this.#encode(loan, entries);
-    const began = this.#host.now();
+    const group = this.#encode(active, entries);
+    const startedAt = this.#host.now();
     try {
-      loan.file ??= fileSystem.open(loan.tail.path, "write");
-      loan.file.write(group, loan.offset);
-      loan.file.dataSync();
-      checkThere(fileSystem, loan.tail.path);
+      active.file ??= fileSystem.open(active.grant.path, "write");
+      active.file.write(group, active.offset);
+      active.file.dataSync();
+      checkFileExists(fileSystem, active.grant.path);
     } catch (error) {
       if (!FileError.is(error)) throw error;
       const { operation, path, errno } = error;
       this.#backOff();
       // A failure to open the file, for example for lack of descriptors, does no damage.
-      this.end(loan.file === undefined ? undefined : { operation, path, errno });
+      this.release(active.file === undefined ? undefined : { operation, path, errno });
       return false;
     }
-    this.lastMs = this.#host.now() - began;
-    this.onSync(this.lastMs);
-    loan.offset += bytes;
-    loan.groupNumber++;
-    this.unknownBytes += bytes;
+    this.lastLatencyMs = this.#host.now() - startedAt;
+    this.onSync(this.lastLatencyMs);
+    active.offset += bytes;
+    active.groupNumber++;
+    this.unacknowledgedBytes += bytes;
     this.#unreportedBytes += bytes;
-    if (this.#unreportedBytes >= REPORT_BYTES) this.#report(undefined);
+    if (this.#unreportedBytes >= INLINE_APPEND_REPORT_BYTES) this.#report(undefined);
     return true;
   }
 
   /** Ends the grant, even if it is still pending. Must be called before any other request is sent. */
-  end(failure?: TailReport["failure"]): void {
+  release(failure?: InlineReport["failure"]): void {
     if (this.#unreportedBytes > 0 || failure !== undefined) this.#report(failure);
-    this.#ends++;
-    const file = this.#loan?.file;
-    this.#loan = undefined;
+    this.#generation++;
+    const file = this.#active?.file;
+    this.#active = undefined;
     try {
       file?.close();
     } catch (error) {
@@ -179,31 +179,31 @@ export class LentTail {
   }
 
   #backOff(): void {
-    this.#backoffUntil = this.#host.now() + BACKOFF_MS;
+    this.#backoffUntil = this.#host.now() + INLINE_APPEND_BACKOFF_MS;
   }
 
-  #encode({ tail, offset, groupNumber }: Loan, entries: readonly Entry[]): Uint8Array {
-    let at = GROUP_HEADER_BYTES;
+  #encode({ grant, offset, groupNumber }: ActiveGrant, entries: readonly Entry[]): Uint8Array {
+    let cursor = GROUP_HEADER_BYTES;
     for (const { record } of entries) {
-      at = writeRecordHeader(this.#view, at, { kind: RECORD_ENTRY, bytes: record.byteLength });
-      this.#buffer.set(record, at);
-      at += record.byteLength;
+      cursor = writeRecordHeader(this.#view, cursor, { kind: RECORD_ENTRY, bytes: record.byteLength });
+      this.#buffer.set(record, cursor);
+      cursor += record.byteLength;
     }
-    const place = { segment: tail.segment, nonce: tail.nonce, offset };
-    const group = { place, kind: "data", number: groupNumber + 1, version: LOG_FORMAT_VERSION } as const;
-    return encodeGroup(group, [this.#buffer.subarray(0, at)], this.#encoded);
+    const position = { segment: grant.segment, nonce: grant.nonce, offset };
+    const group = { position, kind: "data", number: groupNumber + 1, version: LOG_FORMAT_VERSION } as const;
+    return encodeGroup(group, [this.#buffer.subarray(0, cursor)], this.#encoded);
   }
 
-  #report(failure: TailReport["failure"]): void {
+  #report(failure: InlineReport["failure"]): void {
     const bytes = this.#unreportedBytes;
-    const ends = this.#ends;
+    const generation = this.#generation;
     this.#unreportedBytes = 0;
-    this.#send({ bytes, failure }, (tail) => {
-      this.unknownBytes -= bytes;
-      if (ends !== this.#ends) return;
-      if (tail === undefined) this.end();
-      else if (this.#loan !== undefined) this.#loan.end = tail.end;
-      else this.#loan = { tail, file: undefined, offset: tail.offset, end: tail.end, groupNumber: tail.groupNumber };
+    this.#send({ bytes, failure }, (grant) => {
+      this.unacknowledgedBytes -= bytes;
+      if (generation !== this.#generation) return;
+      if (grant === undefined) this.release();
+      else if (this.#active !== undefined) this.#active.end = grant.end;
+      else this.#active = { grant, file: undefined, offset: grant.offset, end: grant.end, groupNumber: grant.groupNumber };
     });
   }
 }

@@ -37,7 +37,7 @@ export function checkLogWrite(
 }
 
 /** Adds the terms of the written entries to `terms`. */
-export function noteTerms(terms: TermRuns, write: LogWrite): void {
+export function recordTerms(terms: TermRuns, write: LogWrite): void {
   let term: number | undefined;
   for (const entry of write.entries) {
     if (entry.term !== term) terms.append(entry.index, entry.term);

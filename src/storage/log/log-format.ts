@@ -36,7 +36,7 @@ export const SECTOR_BYTES = 512;
 export const LOG_FORMAT_VERSION = 2;
 /** The groups of a record store have no stamps, because their parts record what was synced. */
 export const STORE_FORMAT_VERSION = 1;
-const STAMP_AT = SECTOR_BYTES - 8;
+const STAMP_OFFSET = SECTOR_BYTES - 8;
 export const GROUP_HEADER_BYTES = 32;
 export const LOG_RECORD_HEADER_BYTES = 8;
 /**
@@ -59,7 +59,7 @@ export const RECORD_HEAD = 4;
  * The position of a group. Each segment has a random nonce that callers never see, so no stored
  * value can pass for a valid group.
  */
-export interface GroupPlace {
+export interface GroupPosition {
   readonly segment: number;
   readonly nonce: number;
   readonly offset: number;
@@ -74,7 +74,7 @@ export interface GroupHeader {
 }
 
 export interface NewGroup {
-  readonly place: GroupPlace;
+  readonly position: GroupPosition;
   readonly kind: GroupKind;
   readonly number: number;
   /** Default: STORE_FORMAT_VERSION. */
@@ -87,10 +87,10 @@ const salted = new Uint8Array(SALT_BYTES + GROUP_HEADER_BYTES);
 const saltedView = new DataView(salted.buffer);
 
 /** `group` begins with the header. */
-function checksumBegin(place: GroupPlace, group: Uint8Array): number {
-  saltedView.setFloat64(0, place.segment, true);
-  saltedView.setFloat64(8, place.offset, true);
-  for (let at = 0; at < GROUP_HEADER_BYTES; at++) salted[SALT_BYTES + at] = group[at]!;
+function headerChecksum(position: GroupPosition, group: Uint8Array): number {
+  saltedView.setFloat64(0, position.segment, true);
+  saltedView.setFloat64(8, position.offset, true);
+  for (let i = 0; i < GROUP_HEADER_BYTES; i++) salted[SALT_BYTES + i] = group[i]!;
   saltedView.setUint32(SALT_BYTES + 12, 0, true);
   return crc32(salted);
 }
@@ -106,29 +106,29 @@ export function sealGroup(group: NewGroup, bytes: Uint8Array): void {
   view.setUint32(8, recordBytes, true);
   view.setUint32(12, 0, true);
   view.setFloat64(16, group.number, true);
-  view.setUint32(24, group.place.nonce, true);
+  view.setUint32(24, group.position.nonce, true);
   view.setUint32(28, 0, true);
-  view.setUint32(12, crc32(bytes.subarray(GROUP_HEADER_BYTES), checksumBegin(group.place, bytes)), true);
+  view.setUint32(12, crc32(bytes.subarray(GROUP_HEADER_BYTES), headerChecksum(group.position, bytes)), true);
 }
 
 /** Larger buffers are not retained. The disk thread joins appends into groups of about 4 MiB. */
-const RETAINED_BYTES_MAX = 5 * 1024 * 1024;
+const GROUP_BUFFER_RETAINED_BYTES_MAX = 5 * 1024 * 1024;
 
 /** Reusable memory for one group at a time. */
 export class GroupBuffer {
   #memory = new Uint8Array(0);
 
   /** Returns a view that is valid until the next call. Its content is undefined. */
-  take(bytes: number): Uint8Array {
-    if (bytes > RETAINED_BYTES_MAX) return new Uint8Array(bytes);
-    if (bytes > this.#memory.byteLength) this.#memory = new Uint8Array(Math.min(bytes * 2, RETAINED_BYTES_MAX));
+  acquire(bytes: number): Uint8Array {
+    if (bytes > GROUP_BUFFER_RETAINED_BYTES_MAX) return new Uint8Array(bytes);
+    if (bytes > this.#memory.byteLength) this.#memory = new Uint8Array(Math.min(bytes * 2, GROUP_BUFFER_RETAINED_BYTES_MAX));
     return this.#memory.subarray(0, bytes);
   }
 }
 
 /** Returns the number of bytes that are written for a group of this length, header included. */
 export function storedBytes(version: number, groupBytes: number): number {
-  return version === STORE_FORMAT_VERSION ? groupBytes : Math.ceil(groupBytes / STAMP_AT) * SECTOR_BYTES;
+  return version === STORE_FORMAT_VERSION ? groupBytes : Math.ceil(groupBytes / STAMP_OFFSET) * SECTOR_BYTES;
 }
 
 /**
@@ -138,25 +138,25 @@ export function storedBytes(version: number, groupBytes: number): number {
 export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Array[], buffer: GroupBuffer): Uint8Array {
   let bytes = 0;
   for (const part of parts) bytes += part.byteLength;
-  const stored = buffer.take(storedBytes(group.version, bytes));
-  let at = 0;
+  const stored = buffer.acquire(storedBytes(group.version, bytes));
+  let cursor = 0;
   for (const part of parts) {
-    stored.set(part, at);
-    at += part.byteLength;
+    stored.set(part, cursor);
+    cursor += part.byteLength;
   }
   sealGroup(group, stored.subarray(0, bytes));
   if (group.version === STORE_FORMAT_VERSION) return stored;
   stored.fill(0, bytes);
   const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
-  const { nonce, offset } = group.place;
+  const { nonce, offset } = group.position;
   const last = stored.byteLength / SECTOR_BYTES - 1;
   // Iterate backward, so that no piece is overwritten before it has moved.
   for (let sector = last; sector >= 0; sector--) {
     const start = sector * SECTOR_BYTES;
-    if (sector > 0) stored.copyWithin(start, sector * STAMP_AT, (sector + 1) * STAMP_AT);
+    if (sector > 0) stored.copyWithin(start, sector * STAMP_OFFSET, (sector + 1) * STAMP_OFFSET);
     const check = nonce ^ positionHash(offset + start);
-    view.setUint32(start + STAMP_AT, nonce, true);
-    view.setInt32(start + STAMP_AT + 4, sector === last ? ~check : check, true);
+    view.setUint32(start + STAMP_OFFSET, nonce, true);
+    view.setInt32(start + STAMP_OFFSET + 4, sector === last ? ~check : check, true);
   }
   return stored;
 }
@@ -167,11 +167,11 @@ export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Arra
  */
 export function decodeGroup(header: GroupHeader, stored: Uint8Array, buffer: GroupBuffer): Uint8Array {
   const bytes = GROUP_HEADER_BYTES + header.recordBytes;
-  if (header.version === STORE_FORMAT_VERSION || bytes <= STAMP_AT) return stored.subarray(0, bytes);
-  const group = buffer.take(storedBytes(header.version, bytes));
+  if (header.version === STORE_FORMAT_VERSION || bytes <= STAMP_OFFSET) return stored.subarray(0, bytes);
+  const group = buffer.acquire(storedBytes(header.version, bytes));
   group.set(stored.subarray(0, group.byteLength));
-  for (let sector = 1; sector * STAMP_AT < bytes; sector++)
-    group.copyWithin(sector * STAMP_AT, sector * SECTOR_BYTES, sector * SECTOR_BYTES + STAMP_AT);
+  for (let sector = 1; sector * STAMP_OFFSET < bytes; sector++)
+    group.copyWithin(sector * STAMP_OFFSET, sector * SECTOR_BYTES, sector * SECTOR_BYTES + STAMP_OFFSET);
   return group.subarray(0, bytes);
 }
 
@@ -183,25 +183,25 @@ function positionHash(offset: number): number {
 export type SectorState = "written" | "last" | "unwritten" | "damaged";
 
 /**
- * Classifies the sector at `place` in a stamped segment. `sector` is short at the end of the file. A
+ * Classifies the sector at `position` in a stamped segment. `sector` is short at the end of the file. A
  * single flipped bit never turns one valid stamp into another.
  */
-export function sectorState(place: Omit<GroupPlace, "segment">, sector: Uint8Array): SectorState {
+export function sectorState(position: Omit<GroupPosition, "segment">, sector: Uint8Array): SectorState {
   if (sector.every((byte) => byte === 0)) return "unwritten";
   if (sector.byteLength < SECTOR_BYTES) return "damaged";
   const view = new DataView(sector.buffer, sector.byteOffset, SECTOR_BYTES);
-  const nonce = view.getUint32(STAMP_AT, true);
-  const flag = view.getInt32(STAMP_AT + 4, true) ^ nonce ^ positionHash(place.offset);
+  const nonce = view.getUint32(STAMP_OFFSET, true);
+  const flag = view.getInt32(STAMP_OFFSET + 4, true) ^ nonce ^ positionHash(position.offset);
   if (flag !== 0 && flag !== ~0) return "damaged";
-  if (nonce !== place.nonce) return "unwritten";
+  if (nonce !== position.nonce) return "unwritten";
   return flag === 0 ? "written" : "last";
 }
 
 /** Returns the end of the last sector in `sectors` whose stamp has this nonce, or 0. */
 export function stampedBytes(nonce: number, sectors: Uint8Array): number {
   const view = new DataView(sectors.buffer, sectors.byteOffset, sectors.byteLength);
-  let end = wholeSectors(sectors.byteLength);
-  while (end > 0 && view.getUint32(end - SECTOR_BYTES + STAMP_AT, true) !== nonce) end -= SECTOR_BYTES;
+  let end = roundDownToSector(sectors.byteLength);
+  while (end > 0 && view.getUint32(end - SECTOR_BYTES + STAMP_OFFSET, true) !== nonce) end -= SECTOR_BYTES;
   return end;
 }
 
@@ -222,17 +222,17 @@ export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
   return { version, kind: kind === 1 ? "head" : "data", number, nonce: view.getUint32(24, true), recordBytes };
 }
 
-/** Returns whether `group`, including its header, is what was written at `place`. */
-export function verifyGroup(place: GroupPlace, group: Uint8Array): boolean {
+/** Returns whether `group`, including its header, is what was written at `position`. */
+export function verifyGroup(position: GroupPosition, group: Uint8Array): boolean {
   const stored = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
-  return crc32(group.subarray(GROUP_HEADER_BYTES), checksumBegin(place, group)) === stored;
+  return crc32(group.subarray(GROUP_HEADER_BYTES), headerChecksum(position, group)) === stored;
 }
 
 export function roundUpToSector(bytes: number): number {
   return Math.ceil(bytes / SECTOR_BYTES) * SECTOR_BYTES;
 }
 
-export function wholeSectors(bytes: number): number {
+export function roundDownToSector(bytes: number): number {
   return Math.floor(bytes / SECTOR_BYTES) * SECTOR_BYTES;
 }
 
@@ -248,10 +248,10 @@ export function writeRecordHeader(
 }
 
 /** Creates a group with one JSON record. sealGroup() must still write its header. */
-export function jsonGroup(kind: number, value: object): Uint8Array {
+export function createJsonGroup(kind: number, value: object): Uint8Array {
   const json = encodeJson(value);
   const group = new Uint8Array(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + json.byteLength);
-  const at = writeRecordHeader(new DataView(group.buffer), GROUP_HEADER_BYTES, { kind, bytes: json.byteLength });
-  group.set(json, at);
+  const payloadOffset = writeRecordHeader(new DataView(group.buffer), GROUP_HEADER_BYTES, { kind, bytes: json.byteLength });
+  group.set(json, payloadOffset);
   return group;
 }

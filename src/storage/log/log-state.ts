@@ -70,11 +70,11 @@ export class LogState {
   fold(bytes: Uint8Array, start: number, observer?: RecordObserver): number | string {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let lowest = Infinity;
-    for (let at = start; at < bytes.byteLength;) {
-      if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a truncated record";
-      const from = at + LOG_RECORD_HEADER_BYTES;
-      const end = from + view.getUint32(at, true);
-      const kind = view.getUint32(at + 4, true);
+    for (let offset = start; offset < bytes.byteLength;) {
+      if (bytes.byteLength - offset < LOG_RECORD_HEADER_BYTES) return "a truncated record";
+      const from = offset + LOG_RECORD_HEADER_BYTES;
+      const end = from + view.getUint32(offset, true);
+      const kind = view.getUint32(offset + 4, true);
       if (end > bytes.byteLength) return "a truncated record";
       if (kind === RECORD_ENTRY) {
         if (end - from < 32) return "a truncated entry";
@@ -83,13 +83,13 @@ export class LogState {
         if (!(index > this.base.meta.lastIncludedIndex && index <= this.lastIndex + 1))
           return `entry ${index} after entry ${this.lastIndex}`;
         if (index < this.firstIndex) {
-          this.#beginAt(index, term);
+          this.#restartAfter(index, term);
           lowest = Infinity;
         } else {
-          const before = index > this.lastIndex ? this.terms.lastTerm : this.terms.at(index - 1);
-          if (!(term >= before)) return `entry ${index} of term ${term} after term ${before}`;
+          const previousTerm = index > this.lastIndex ? this.terms.lastTerm : this.terms.at(index - 1);
+          if (!(term >= previousTerm)) return `entry ${index} of term ${term} after term ${previousTerm}`;
           if (index < lowest) lowest = index;
-          if (index <= this.lastIndex || term !== before) this.terms.append(index, term);
+          if (index <= this.lastIndex || term !== previousTerm) this.terms.append(index, term);
         }
         this.lastIndex = index;
         this.#entryLevel = entryFeatureLevel(bytes, from);
@@ -105,7 +105,7 @@ export class LogState {
       } else {
         return `a record of unknown kind ${kind}`;
       }
-      at = end;
+      offset = end;
     }
     return lowest;
   }
@@ -139,7 +139,7 @@ export class LogState {
    * remaining segment may then contain an entry that replaces one in a removed segment. Such an
    * entry is at or below the base, or the older segments would still exist.
    */
-  #beginAt(index: number, term: number): void {
+  #restartAfter(index: number, term: number): void {
     this.terms = new TermRuns([{ index, term }]);
     this.firstIndex = index + 1;
   }
@@ -161,10 +161,10 @@ export function voteRecordBytes(vote: Vote): number {
 /** Writes a vote record and returns the offset of the next record. */
 export function writeVoteRecord(view: DataView, offset: number, vote: Vote): number {
   const votedFor = encodeText(vote.votedFor ?? "");
-  const at = writeRecordHeader(view, offset, { kind: RECORD_VOTE, bytes: VOTE_BYTES + votedFor.byteLength });
-  view.setFloat64(at, vote.term, true);
-  for (let byte = 0; byte < votedFor.byteLength; byte++) view.setUint8(at + VOTE_BYTES + byte, votedFor[byte]!);
-  return at + VOTE_BYTES + votedFor.byteLength;
+  const payloadOffset = writeRecordHeader(view, offset, { kind: RECORD_VOTE, bytes: VOTE_BYTES + votedFor.byteLength });
+  view.setFloat64(payloadOffset, vote.term, true);
+  for (let byte = 0; byte < votedFor.byteLength; byte++) view.setUint8(payloadOffset + VOTE_BYTES + byte, votedFor[byte]!);
+  return payloadOffset + VOTE_BYTES + votedFor.byteLength;
 }
 
 function readVote(bytes: Uint8Array): Vote | undefined {

@@ -5,7 +5,7 @@
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, jsonGroup, roundUpToSector } from "./log-format.ts";
+import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, createJsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";
 import { segmentPath, type Segment } from "./segment.ts";
 import { isNoSpace } from "../storage-failure.ts";
@@ -30,16 +30,16 @@ export interface NewSegment<Head extends { readonly segment: number }> {
   /** The path of an existing file to reuse for the segment. If undefined, a new file is created. */
   readonly from?: string | undefined;
   /** Writes more groups after the head, before the rename. Returns their end offset. */
-  fill?(file: FileHandle, place: { readonly segment: number; readonly nonce: number; readonly offset: number }): number;
+  fill?(file: FileHandle, position: { readonly segment: number; readonly nonce: number; readonly offset: number }): number;
 }
 
 /** Creates a log segment and returns it, renamed and open for writing. */
-export function createSegment(options: SegmentLogOptions, made: NewSegment<SegmentHead>): Segment {
-  const { head } = made;
+export function createSegment(options: SegmentLogOptions, spec: NewSegment<SegmentHead>): Segment {
+  const { head } = spec;
   const path = segmentPath(options.directory, head.segment);
   const file = createSegmentFile(
     options,
-    { ...made, head: { ...head, writtenBy: VERSION } },
+    { ...spec, head: { ...head, writtenBy: VERSION } },
     { path, kind: RECORD_HEAD, version: LOG_FORMAT_VERSION },
   );
   return { ...file, head, mayBeFirst: true };
@@ -48,25 +48,25 @@ export function createSegment(options: SegmentLogOptions, made: NewSegment<Segme
 /** Creates a segment file whose head is a record of the given kind. */
 export function createSegmentFile<Head extends { readonly segment: number }>(
   options: Pick<SegmentLogOptions, "fileSystem" | "directory" | "random">,
-  made: NewSegment<Head>,
+  spec: NewSegment<Head>,
   { path, kind, version }: { readonly path: string; readonly kind: number; readonly version: number },
 ): Pick<Segment, "number" | "path" | "nonce" | "headBytes" | "usedBytes" | "fileBytes"> & { file: FileHandle } {
   const { fileSystem, directory } = options;
-  const number = made.head.segment;
-  const temporary = made.from ?? `${directory}/${HEAD_TEMP_NAME}`;
-  if (made.from === undefined) fileSystem.remove(temporary);
-  const file = fileSystem.open(temporary, made.from === undefined ? "create" : "write");
+  const number = spec.head.segment;
+  const temporary = spec.from ?? `${directory}/${HEAD_TEMP_NAME}`;
+  if (spec.from === undefined) fileSystem.remove(temporary);
+  const file = fileSystem.open(temporary, spec.from === undefined ? "create" : "write");
   try {
     const nonce = options.random.uint32();
-    const place = { segment: number, nonce, offset: 0 };
+    const position = { segment: number, nonce, offset: 0 };
     const group = encodeGroup(
-      { place, kind: "head", number: made.groupNumber, version },
-      [jsonGroup(kind, made.head)],
+      { position, kind: "head", number: spec.groupNumber, version },
+      [createJsonGroup(kind, spec.head)],
       new GroupBuffer(),
     );
     file.write(group, 0);
     const headBytes = roundUpToSector(group.byteLength);
-    const usedBytes = made.fill?.(file, { segment: number, nonce, offset: headBytes }) ?? headBytes;
+    const usedBytes = spec.fill?.(file, { segment: number, nonce, offset: headBytes }) ?? headBytes;
     file.dataSync();
     const fileBytes = Math.max(usedBytes, file.size());
     fileSystem.rename(temporary, path);
@@ -75,7 +75,7 @@ export function createSegmentFile<Head extends { readonly segment: number }>(
   } catch (error) {
     file.close();
     // On a full disk, the next attempt needs the space that this one took.
-    if (made.from === undefined && isNoSpace(error)) fileSystem.remove(temporary);
+    if (spec.from === undefined && isNoSpace(error)) fileSystem.remove(temporary);
     throw error;
   }
 }

@@ -12,7 +12,7 @@
  * spare. More groups can follow while `reserveBytes` remain; the caller decides which writes are
  * important enough. If a group does not fit there either, the log fails.
  *
- * makeRoom() tries to reserve a new spare, and clears `full` when it succeeds. giveRoom() releases
+ * restoreReserve() tries to reserve a new spare, and clears `full` when it succeeds. releaseReserveAndRoll() releases
  * a quarter of the reserved space, so that the record store can be written and old segments then
  * removed.
  */
@@ -30,21 +30,21 @@ import {
   LOG_RECORD_HEADER_BYTES,
   decodeGroup,
   encodeGroup,
-  jsonGroup,
+  createJsonGroup,
   readGroupHeader,
   roundUpToSector,
   storedBytes,
   verifyGroup,
-  wholeSectors,
+  roundDownToSector,
 } from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
 import { createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
-import type { LogTail, TailReport } from "./lent-tail.ts";
-import { checkThere, cutTail, noteFirstIndex, type Segment } from "./segment.ts";
-import { corrupt, isNoSpace } from "../storage-failure.ts";
+import type { InlineGrant, InlineReport } from "./lent-tail.ts";
+import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
+import { corruptFileError, isNoSpace } from "../storage-failure.ts";
 
 /** Maximum bytes written by one slice of background work. */
-export const FILL_SLICE_BYTES: number = 256 * 1024;
+export const WAL_SLICE_BYTES: number = 256 * 1024;
 export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
 export const SEGMENT_BYTES_MIN: number = 4096;
 /**
@@ -53,11 +53,11 @@ export const SEGMENT_BYTES_MIN: number = 4096;
  */
 export const SPARE_BYTES_MIN: number = 8 * 1024 * 1024;
 /** The active segment is zero-filled up to this many bytes past its last group. */
-const ZERO_AHEAD_BYTES = 2 * 1024 * 1024;
-const ZERO_AHEAD_URGENT_BYTES = 512 * 1024;
-const ZEROS = new Uint8Array(FILL_SLICE_BYTES);
+const WAL_ZERO_AHEAD_BYTES = 2 * 1024 * 1024;
+const WAL_ZERO_AHEAD_URGENT_BYTES = 512 * 1024;
+const ZEROS = new Uint8Array(WAL_SLICE_BYTES);
 /** Fraction of the reserved space that the log keeps when it releases some to a full disk. */
-const KEPT_SHARE = 0.75;
+const WAL_RESERVE_RETAINED_FRACTION = 0.75;
 
 /**
  * File name of the next segment, which is zero-filled while its predecessor is active. On a full
@@ -86,21 +86,21 @@ export class SegmentLog {
   #spareFile: FileHandle | undefined;
   #hasNextSpare = false;
   /**
-   * Whether the disk is full. If so, only makeRoom() writes zeros, and the log continues for as
+   * Whether the disk is full. If so, only restoreReserve() writes zeros, and the log continues for as
    * long as it can.
    */
   #full: boolean;
-  /** Whether giveRoom() has freed space since the log became full. */
-  #hasGiven = false;
+  /** Whether releaseReserveAndRoll() has freed space since the log became full. */
+  #hasReleasedSpace = false;
   syncMs = 0;
   /** Number of groups synced, and their total sync time. */
   syncs = 0;
   syncTotalMs = 0;
 
-  /** Takes the result of recovery or begin(). The last segment must be open for writing. */
+  /** Takes the result of recovery or create(). The last segment must be open for writing. */
   constructor(
     options: SegmentLogOptions,
-    found: {
+    initial: {
       readonly state: LogState;
       readonly index: GroupIndex;
       readonly segments: Segment[];
@@ -111,17 +111,17 @@ export class SegmentLog {
   ) {
     this.#options = options;
     this.#groups = new GroupReader(options.fileSystem);
-    this.#state = found.state;
-    this.#index = found.index;
-    this.#segments = found.segments;
-    this.#groupNumber = found.groupNumber;
-    this.#spareBytes = found.spareBytes;
-    this.#full = found.full ?? false;
+    this.#state = initial.state;
+    this.#index = initial.index;
+    this.#segments = initial.segments;
+    this.#groupNumber = initial.groupNumber;
+    this.#spareBytes = initial.spareBytes;
+    this.#full = initial.full ?? false;
     this.#zeroedTo = this.#current.fileBytes;
   }
 
   /** Creates a log that has only a base. */
-  static begin(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
+  static create(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
     const head: SegmentHead = {
       segment: 1,
       previous: 0,
@@ -159,7 +159,7 @@ export class SegmentLog {
     return base.store === null && lastIndex === base.meta.lastIncludedIndex && vote.votedFor === undefined && vote.term === 0;
   }
 
-  /** Whether the disk ran out of space and makeRoom() has not yet reserved a new spare. */
+  /** Whether the disk ran out of space and restoreReserve() has not yet reserved a new spare. */
   get full(): boolean {
     return this.#full;
   }
@@ -192,14 +192,14 @@ export class SegmentLog {
    * Size of the log after the base, measured from the start of the group that contains the first
    * entry after it.
    */
-  get bytesBehindBase(): number {
+  get bytesAfterBase(): number {
     const { lastIncludedIndex } = this.#state.base.meta;
     if (lastIncludedIndex >= this.#state.lastIndex) return 0;
     const item = this.#index.find(lastIncludedIndex + 1);
     if (item < 0) return 0;
-    const at = this.#index.locationOf(item);
-    let bytes = -at.offset;
-    for (const segment of this.#segments) if (segment.number >= at.segment) bytes += segment.usedBytes;
+    const location = this.#index.locationOf(item);
+    let bytes = -location.offset;
+    for (const segment of this.#segments) if (segment.number >= location.segment) bytes += segment.usedBytes;
     return bytes;
   }
 
@@ -208,7 +208,7 @@ export class SegmentLog {
    * GROUP_HEADER_BYTES of unused space, followed by its records.
    */
   append(parts: readonly Uint8Array[]): void {
-    const joined = parts.map((part, at) => (at === 0 ? part : part.subarray(GROUP_HEADER_BYTES)));
+    const joined = parts.map((part, index) => (index === 0 ? part : part.subarray(GROUP_HEADER_BYTES)));
     this.#writeGroup(joined);
   }
 
@@ -216,9 +216,9 @@ export class SegmentLog {
    * Adopts the groups that the node's thread appended inline (lent-tail.ts), and returns the space
    * in which it may continue. Grants none on a full disk.
    */
-  lendTail({ bytes, failure }: TailReport): LogTail | undefined {
+  grantInlineAppend({ bytes, failure }: InlineReport): InlineGrant | undefined {
     if (bytes > 0) this.#adopt(bytes);
-    if (failure !== undefined) this.#leaveSegment(new FileError(failure));
+    if (failure !== undefined) this.#switchToSpare(new FileError(failure));
     if (this.#full) return undefined;
     const { path, number: segment, nonce, usedBytes: offset } = this.#current;
     const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
@@ -227,26 +227,26 @@ export class SegmentLog {
 
   #adopt(bytes: number): void {
     const current = this.#current;
-    const groups = this.#sliceOf(bytes);
+    const groups = this.#getScratch(bytes);
     current.file!.read(groups, current.usedBytes);
-    for (let at = 0; at < bytes;) {
+    for (let cursor = 0; cursor < bytes;) {
       const offset = current.usedBytes;
-      const header = readGroupHeader(groups.subarray(at));
+      const header = readGroupHeader(groups.subarray(cursor));
       const length = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)));
-      const isNext = header?.number === this.#groupNumber + 1 && at + length <= bytes;
-      const group = isNext ? decodeGroup(header, groups.subarray(at), this.#buffer) : undefined;
+      const isNext = header?.number === this.#groupNumber + 1 && cursor + length <= bytes;
+      const group = isNext ? decodeGroup(header, groups.subarray(cursor), this.#buffer) : undefined;
       if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
-        throw corrupt({ path: current.path, offset, expected: "a valid inline-appended group", found: "invalid bytes" });
+        throw corruptFileError({ path: current.path, offset, expected: "a valid inline-appended group", found: "invalid bytes" });
       this.#groupNumber++;
       this.#fold(group, GROUP_HEADER_BYTES, current, offset);
-      at += length;
+      cursor += length;
       current.usedBytes += length;
     }
   }
 
   /** Returns memory that is valid until the next call. */
-  #sliceOf(bytes: number): Uint8Array {
-    if (this.#slice.byteLength < bytes) this.#slice = new Uint8Array(Math.max(bytes, FILL_SLICE_BYTES));
+  #getScratch(bytes: number): Uint8Array {
+    if (this.#slice.byteLength < bytes) this.#slice = new Uint8Array(Math.max(bytes, WAL_SLICE_BYTES));
     return this.#slice.subarray(0, bytes);
   }
 
@@ -254,7 +254,7 @@ export class SegmentLog {
    * Records the state from which recovery starts. The log must contain that state's last index,
    * with the same term.
    */
-  nameBase(base: LogBase): void {
+  setBase(base: LogBase): void {
     const { lastIncludedIndex, lastIncludedTerm } = base.meta;
     assert(
       lastIncludedIndex >= this.#state.firstIndex - 1 && lastIncludedIndex <= this.#state.lastIndex,
@@ -265,7 +265,7 @@ export class SegmentLog {
       "a base that keeps the log matches the log's term at its last index",
     );
     assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a new base is not older than the previous base");
-    this.#writeGroup([jsonGroup(RECORD_BASE, base)]);
+    this.#writeGroup([createJsonGroup(RECORD_BASE, base)]);
   }
 
   /**
@@ -294,8 +294,8 @@ export class SegmentLog {
    * range is in the log.
    */
   read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Uint8Array {
-    const limit = Math.min(range.bytesMax, FILL_SLICE_BYTES);
-    const slice = this.#sliceOf(FILL_SLICE_BYTES);
+    const limit = Math.min(range.bytesMax, WAL_SLICE_BYTES);
+    const slice = this.#getScratch(WAL_SLICE_BYTES);
     let bytes = 0;
     let next = range.from;
     for (let item = this.#index.find(range.from); item >= 0 && item < this.#index.count; item++) {
@@ -303,9 +303,9 @@ export class SegmentLog {
       const through =
         item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
       const location = this.#index.locationOf(item);
-      const segment = this.#segmentOf(location.segment);
+      const segment = this.#getSegment(location.segment);
       const group = this.#groups.read(segment, location.offset);
-      for (const record of lastRun(group, { from: next, through })) {
+      for (const record of findEntryRecords(group, { from: next, through })) {
         if (bytes + record.byteLength > limit) return bytes === 0 ? record.slice() : slice.slice(0, bytes);
         slice.set(record, bytes);
         bytes += record.byteLength;
@@ -314,7 +314,7 @@ export class SegmentLog {
       if (next > range.through) break;
       if (next <= through) {
         const { offset } = location;
-        throw corrupt({ path: segment.path, offset, expected: `entry ${next}`, found: "a group without it" });
+        throw corruptFileError({ path: segment.path, offset, expected: `entry ${next}`, found: "a group without it" });
       }
     }
     return slice.slice(0, bytes);
@@ -324,9 +324,9 @@ export class SegmentLog {
   discard(through: number): void {
     const limit = Math.min(through, this.#state.base.meta.lastIncludedIndex);
     let keepFrom = 0;
-    for (let at = 1; at < this.#segments.length; at++) {
-      const segment = this.#segments[at]!;
-      if (segment.mayBeFirst && segment.head.lastIndex <= limit) keepFrom = at;
+    for (let index = 1; index < this.#segments.length; index++) {
+      const segment = this.#segments[index]!;
+      if (segment.mayBeFirst && segment.head.lastIndex <= limit) keepFrom = index;
     }
     if (keepFrom === 0) return;
     this.#state.discardBefore(this.#segments[keepFrom]!.head.lastIndex + 1);
@@ -339,20 +339,20 @@ export class SegmentLog {
    * last group, then the spare, which is complete by the time the active segment is half full. With
    * `onlyUrgent`, writes only the zeros that the log needs soon.
    */
-  background(onlyUrgent: boolean): boolean {
-    if (!onlyUrgent) checkThere(this.#options.fileSystem, this.#current.path);
-    return !this.#full && this.#zero(onlyUrgent);
+  runBackgroundSlice(onlyUrgent: boolean): boolean {
+    if (!onlyUrgent) checkFileExists(this.#options.fileSystem, this.#current.path);
+    return !this.#full && this.#zeroFill(onlyUrgent);
   }
 
   /**
    * On a full disk, tries to write one more slice of zeros. Returns true if there was space and the
    * caller should call again immediately.
    */
-  makeRoom(): boolean {
+  restoreReserve(): boolean {
     if (!this.#full) return false;
     this.#full = false;
-    if (!this.#zero(false)) {
-      if (!this.#full) this.#hasGiven = false;
+    if (!this.#zeroFill(false)) {
+      if (!this.#full) this.#hasReleasedSpace = false;
       return false;
     }
     this.#full = true;
@@ -364,25 +364,26 @@ export class SegmentLog {
    * written. The log then rolls to a new segment, so that the earlier ones can be removed once the
    * store covers them. If the log is still full at the next call, it only rolls.
    */
-  giveRoom(): void {
+  releaseReserveAndRoll(): void {
     if (!this.#full) return;
     const { usedBytes, headBytes } = this.#current;
-    if (!this.#hasGiven) this.lendRoom();
-    this.#hasGiven = true;
+    if (!this.#hasReleasedSpace) this.releaseReserve();
+    this.#hasReleasedSpace = true;
     // With no spare or only a small one, the log needs the rest of the active segment. Earlier
     // segments can already be removed.
-    if (this.#spareBytes > this.reserveBytes * (1 - KEPT_SHARE) && usedBytes > headBytes) this.#roll(this.#nextHead());
+    if (this.#spareBytes > this.reserveBytes * (1 - WAL_RESERVE_RETAINED_FRACTION) && usedBytes > headBytes)
+      this.#roll(this.#nextHead());
   }
 
   /**
-   * Releases a quarter of the log's reserved space to a full disk. makeRoom() can reserve it again.
+   * Releases a quarter of the log's reserved space to a full disk. restoreReserve() can reserve it again.
    * Returns whether anything was freed.
    */
-  lendRoom(): boolean {
+  releaseReserve(): boolean {
     const before = this.reserveBytes;
     this.#full = true;
     try {
-      this.#give();
+      this.#shrinkReserve();
     } catch (error) {
       // On some file systems, even this needs free space.
       if (!isNoSpace(error)) throw error;
@@ -390,10 +391,10 @@ export class SegmentLog {
     return this.reserveBytes < before;
   }
 
-  #give(): void {
+  #shrinkReserve(): void {
     const { directory, fileSystem } = this.#options;
     const current = this.#current;
-    const bytes = wholeSectors(this.#spareBytes * KEPT_SHARE);
+    const bytes = roundDownToSector(this.#spareBytes * WAL_RESERVE_RETAINED_FRACTION);
     if (bytes >= SEGMENT_BYTES_MIN) {
       this.#spareFile ??= fileSystem.open(`${directory}/${SPARE_NAME}`, "write");
       this.#spareFile.truncate(bytes);
@@ -401,7 +402,7 @@ export class SegmentLog {
       this.#spareFile.dataSync();
       return;
     }
-    const end = current.usedBytes + wholeSectors((this.#zeroedTo - current.usedBytes) * KEPT_SHARE);
+    const end = current.usedBytes + roundDownToSector((this.#zeroedTo - current.usedBytes) * WAL_RESERVE_RETAINED_FRACTION);
     if (end >= this.#zeroedTo || current.fileBytes > this.#zeroedTo) return;
     current.file!.truncate(end);
     current.fileBytes = end;
@@ -409,7 +410,7 @@ export class SegmentLog {
     current.file!.dataSync();
   }
 
-  #zero(onlyUrgent: boolean): boolean {
+  #zeroFill(onlyUrgent: boolean): boolean {
     try {
       return this.#zeroAhead(onlyUrgent) || this.#zeroSpare(onlyUrgent);
     } catch (error) {
@@ -422,8 +423,8 @@ export class SegmentLog {
   #zeroAhead(onlyUrgent: boolean): boolean {
     const { segmentBytes } = this.#options;
     const current = this.#current;
-    const ahead = Math.min(segmentBytes, current.usedBytes + (onlyUrgent ? ZERO_AHEAD_URGENT_BYTES : ZERO_AHEAD_BYTES));
-    if (this.#zeroedTo >= ahead) return false;
+    const target = Math.min(segmentBytes, current.usedBytes + (onlyUrgent ? WAL_ZERO_AHEAD_URGENT_BYTES : WAL_ZERO_AHEAD_BYTES));
+    if (this.#zeroedTo >= target) return false;
     // Write a whole slice at a time, or many small groups would each cause a sync of zeros.
     this.#zeroedTo += writeZeros(current.file!, this.#zeroedTo, segmentBytes);
     current.fileBytes = Math.max(current.fileBytes, this.#zeroedTo);
@@ -433,8 +434,8 @@ export class SegmentLog {
   #zeroSpare(onlyUrgent: boolean): boolean {
     const { fileSystem, directory, segmentBytes } = this.#options;
     const { usedBytes } = this.#current;
-    const wanted = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, SPARE_BYTES_MIN));
-    if (this.#spareBytes >= wanted) return false;
+    const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, SPARE_BYTES_MIN));
+    if (this.#spareBytes >= targetBytes) return false;
     const path = `${directory}/${SPARE_NAME}`;
     if (this.#spareFile === undefined) {
       if (this.#spareBytes === 0) {
@@ -469,13 +470,13 @@ export class SegmentLog {
     try {
       this.#writeInto(this.#current, parts);
     } catch (error) {
-      this.#leaveSegment(error);
+      this.#switchToSpare(error);
       this.#writeInto(this.#current, parts);
     }
   }
 
   /** Continues in the spare after a group hit ENOSPC. Rethrows any other error. */
-  #leaveSegment(error: unknown): void {
+  #switchToSpare(error: unknown): void {
     if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
     // The torn group stays in the old segment. Recovery ignores it, because the next head reuses
     // its number.
@@ -486,21 +487,22 @@ export class SegmentLog {
   #writeInto(current: Segment, parts: readonly Uint8Array[]): void {
     const offset = current.usedBytes;
     const number = this.#groupNumber + 1;
-    const place = { segment: current.number, nonce: current.nonce, offset };
-    const stored = encodeGroup({ place, kind: "data", number, version: LOG_FORMAT_VERSION }, parts, this.#buffer);
+    const position = { segment: current.number, nonce: current.nonce, offset };
+    const stored = encodeGroup({ position, kind: "data", number, version: LOG_FORMAT_VERSION }, parts, this.#buffer);
     const file = current.file!;
     file.write(stored, offset);
-    const began = this.#options.now();
+    const startedAt = this.#options.now();
     file.dataSync();
-    this.syncMs = this.#options.now() - began;
+    this.syncMs = this.#options.now() - startedAt;
     this.syncs++;
     this.syncTotalMs += this.syncMs;
-    checkThere(this.#options.fileSystem, current.path);
+    checkFileExists(this.#options.fileSystem, current.path);
     this.#groupNumber = number;
     current.usedBytes = offset + roundUpToSector(stored.byteLength);
     current.fileBytes = Math.max(current.fileBytes, offset + stored.byteLength);
     this.#zeroedTo = Math.max(this.#zeroedTo, current.usedBytes);
-    for (let at = 0; at < parts.length; at++) this.#fold(parts[at]!, at === 0 ? GROUP_HEADER_BYTES : 0, current, offset);
+    for (let index = 0; index < parts.length; index++)
+      this.#fold(parts[index]!, index === 0 ? GROUP_HEADER_BYTES : 0, current, offset);
   }
 
   #nextHead(): SegmentHead {
@@ -511,13 +513,13 @@ export class SegmentLog {
     const first = this.#state.fold(part, start);
     assert(typeof first === "number", `appended records continue the log: ${first}`);
     if (first === Infinity) return;
-    noteFirstIndex(this.#segments, first);
+    markReplacedSegments(this.#segments, first);
     // These may be two parts of one group. One item covers both, unless the second part starts at
     // or below the first index of the first.
     const last = this.#index.count - 1;
     if (last >= 0 && first > this.#index.firstIndexOf(last)) {
-      const at = this.#index.locationOf(last);
-      if (at.segment === segment.number && at.offset === offset) return;
+      const location = this.#index.locationOf(last);
+      if (location.segment === segment.number && location.offset === offset) return;
     }
     this.#index.push(first, { segment: segment.number, offset });
   }
@@ -532,22 +534,22 @@ export class SegmentLog {
     previous.file?.close();
     previous.file = undefined;
     // The log cannot use the rest of the old segment, so return it to the file system.
-    if (this.#full) cutTail(this.#options.fileSystem, previous);
+    if (this.#full) truncateSegment(this.#options.fileSystem, previous);
   }
 
   /** Uses the spare if it is complete, or if there is no space for another segment. */
-  #createSegment(made: NewSegment<SegmentHead>): Segment {
+  #createSegment(spec: NewSegment<SegmentHead>): Segment {
     const { segmentBytes, directory, fileSystem } = this.#options;
     if (this.#spareBytes < segmentBytes && !(this.#full && this.#spareBytes > 0)) {
       try {
-        return createSegment(this.#options, made);
+        return createSegment(this.#options, spec);
       } catch (error) {
         if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
         this.#full = true;
       }
     }
     this.#closeSpare();
-    const segment = createSegment(this.#options, { ...made, from: `${directory}/${SPARE_NAME}` });
+    const segment = createSegment(this.#options, { ...spec, from: `${directory}/${SPARE_NAME}` });
     this.#spareBytes = this.#nextSpareBytes;
     if (this.#hasNextSpare) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
     this.#hasNextSpare = false;
@@ -570,7 +572,7 @@ export class SegmentLog {
     }
   }
 
-  #segmentOf(number: number): Segment {
+  #getSegment(number: number): Segment {
     const segment = this.#segments.find((candidate) => candidate.number === number);
     assert(segment !== undefined, "every indexed segment exists");
     return segment;
@@ -581,22 +583,22 @@ export class SegmentLog {
  * Returns a group's entry records from `from` to `through`. If an index has several records, the
  * last one wins.
  */
-function lastRun(group: Uint8Array, range: { readonly from: number; readonly through: number }): Uint8Array[] {
+function findEntryRecords(group: Uint8Array, range: { readonly from: number; readonly through: number }): Uint8Array[] {
   const view = new DataView(group.buffer, group.byteOffset, group.byteLength);
-  const found: Uint8Array[] = [];
-  for (let at = GROUP_HEADER_BYTES; at + LOG_RECORD_HEADER_BYTES <= group.byteLength;) {
-    const start = at + LOG_RECORD_HEADER_BYTES;
-    const end = start + view.getUint32(at, true);
-    if (view.getUint32(at + 4, true) === RECORD_ENTRY) {
+  const records: Uint8Array[] = [];
+  for (let offset = GROUP_HEADER_BYTES; offset + LOG_RECORD_HEADER_BYTES <= group.byteLength;) {
+    const start = offset + LOG_RECORD_HEADER_BYTES;
+    const end = start + view.getUint32(offset, true);
+    if (view.getUint32(offset + 4, true) === RECORD_ENTRY) {
       const index = view.getFloat64(start + 8, true);
       // An entry replaces the one with its index and all after it.
-      if (index - range.from < found.length) found.length = Math.max(0, index - range.from);
-      if (index >= range.from && index <= range.through && index - range.from === found.length)
-        found.push(group.subarray(start, end));
+      if (index - range.from < records.length) records.length = Math.max(0, index - range.from);
+      if (index >= range.from && index <= range.through && index - range.from === records.length)
+        records.push(group.subarray(start, end));
     }
-    at = end;
+    offset = end;
   }
-  return found;
+  return records;
 }
 
 /**
@@ -604,12 +606,12 @@ function lastRun(group: Uint8Array, range: { readonly from: number; readonly thr
  * bytes written. Throws ENOSPC only if there is no space at all.
  */
 function writeZeros(file: FileHandle, position: number, end: number): number {
-  let bytes = Math.min(FILL_SLICE_BYTES, end - position);
+  let bytes = Math.min(WAL_SLICE_BYTES, end - position);
   try {
     file.write(ZEROS.subarray(0, bytes), position);
   } catch (error) {
     if (!isNoSpace(error)) throw error;
-    bytes = Math.min(bytes, wholeSectors(file.size() - position));
+    bytes = Math.min(bytes, roundDownToSector(file.size() - position));
     if (bytes <= 0) throw error;
   }
   file.dataSync();
@@ -617,6 +619,6 @@ function writeZeros(file: FileHandle, position: number, end: number): number {
 }
 
 /** Returns the base of a bootstrapped member that has no store yet. */
-export function foundingBase(meta: SnapshotMeta): LogBase {
+export function bootstrapBase(meta: SnapshotMeta): LogBase {
   return { meta, store: null };
 }

@@ -27,29 +27,36 @@ import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
-import { GROUP_HEADER_BYTES, GroupBuffer, LOG_FORMAT_VERSION, encodeGroup, wholeSectors, type GroupPlace } from "./log-format.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
+  encodeGroup,
+  roundDownToSector,
+  type GroupPosition,
+} from "./log-format.ts";
 import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
-import { FILL_SLICE_BYTES, SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
+import { WAL_SLICE_BYTES, SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
 import {
   ReadWindow,
   SegmentReader,
-  cutTail,
+  truncateSegment,
   describeBytes,
-  groupNumberText,
-  noteFirstIndex,
-  segmentNumber,
+  describeGroup,
+  markReplacedSegments,
+  parseSegmentNumber,
   segmentPath,
   type Segment,
 } from "./segment.ts";
 import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
-import { corrupt, isNoSpace, newerFeatureLevel, type DiscardedTail } from "../storage-failure.ts";
+import { corruptFileError, isNoSpace, newerFeatureLevelError, type DiscardedTail } from "../storage-failure.ts";
 
 /**
  * A last segment up to this size is copied whole, so that frequent restarts do not leave many small
  * files. For a larger one, only the last group is copied.
  */
-const WHOLE_COPY_BYTES_MAX = 1 << 20;
+const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
   /** The opened log, or undefined if the directory has none yet. */
@@ -65,7 +72,7 @@ export interface LogRecovery {
   readonly configurationEntries: readonly Entry[];
 }
 
-interface ChainLink {
+interface ChainSegment {
   readonly number: number;
   readonly head: SegmentHead;
   readonly groupNumber: number;
@@ -80,7 +87,7 @@ interface ChainLink {
  */
 export function recoverLog(
   options: SegmentLogOptions,
-  wanted: {
+  request: {
     readonly tailBytesMax: number;
     onProgress?(done: number, total: number): void;
     onDiscarded?(tail: DiscardedTail): void;
@@ -89,13 +96,18 @@ export function recoverLog(
   const { fileSystem, directory } = options;
   const numbers: number[] = [];
   for (const name of fileSystem.list(directory)) {
-    const number = segmentNumber(name);
+    const number = parseSegmentNumber(name);
     if (number !== undefined) numbers.push(number);
   }
   if (numbers.length === 0) {
     if (loadShutdownRecord(fileSystem, directory) > 0)
-      throw corrupt({ path: directory, offset: 0, expected: "the log of the last clean shutdown", found: "no segments" });
-    return { log: undefined, spareBytes: keptSpareBytes(options), tailFrom: 0, configurationEntries: [] };
+      throw corruptFileError({
+        path: directory,
+        offset: 0,
+        expected: "the log of the last clean shutdown",
+        found: "no segments",
+      });
+    return { log: undefined, spareBytes: reusableSpareBytes(options), tailFrom: 0, configurationEntries: [] };
   }
 
   const { chain, superseded } = findChain(options, numbers);
@@ -104,22 +116,23 @@ export function recoverLog(
   const state = new LogState(chain[0]!.head);
   const index = new GroupIndex();
   const segments: Segment[] = [];
-  const entries = new EntryCollector(wanted.tailBytesMax);
+  const entries = new EntryCollector(request.tailBytesMax);
   const window = new ReadWindow();
   // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
-    const found = state.featureLevel;
-    if (found > FEATURE_LEVEL) throw newerFeatureLevel(`the log in ${directory}`, { found, writtenBy: last.head.writtenBy });
+    const level = state.featureLevel;
+    if (level > FEATURE_LEVEL)
+      throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.head.writtenBy });
   };
   const total = chain.reduce((sum, link) => sum + link.fileBytes, 0);
   let done = 0;
   let groupNumber = chain[0]!.groupNumber - 1;
-  let end: CopiedGroups | undefined;
+  let lastGroup: CopiedGroups | undefined;
   let tornBytes = 0;
-  for (const [at, link] of chain.entries()) {
+  for (const [position, link] of chain.entries()) {
     const isLast = link === last;
-    const endsBefore = chain[at + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
-    checkHead(options, { link, state, groupNumber, before: segments[segments.length - 1] });
+    const endsBefore = chain[position + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
+    checkHead(options, { link, state, groupNumber, previous: segments[segments.length - 1] });
     state.base = link.head.base;
     const segment: Segment = {
       number: link.number,
@@ -136,12 +149,12 @@ export function recoverLog(
     groupNumber = link.groupNumber;
     const reader = new SegmentReader(fileSystem, segment.path, link.number, window);
     try {
-      reader.head();
+      reader.readLogHead();
       // A group that hit ENOSPC was rewritten after the next head. That head reuses the group's
       // number, so its remains in this segment are ignored.
       while (groupNumber + 1 < endsBefore) {
         const offset = segment.usedBytes;
-        const group = reader.group(offset);
+        const group = reader.readGroup(offset);
         if (group === undefined || group.header.kind !== "data" || group.header.number !== groupNumber + 1) break;
         const { bytes } = group;
         const { firstIndex } = state;
@@ -151,27 +164,28 @@ export function recoverLog(
         const problem = typeof first === "string" ? first : entries.malformed ? "a malformed entry" : undefined;
         if (problem !== undefined) {
           checkLevel();
-          throw corrupt({ path: segment.path, offset, expected: groupNumberText(groupNumber + 1), found: problem });
+          throw corruptFileError({ path: segment.path, offset, expected: describeGroup(groupNumber + 1), found: problem });
         }
         if (typeof first === "number" && first !== Infinity) {
-          noteFirstIndex(segments, first);
+          markReplacedSegments(segments, first);
           index.push(first, { segment: link.number, offset });
         }
-        if (head !== undefined) end = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(first) };
+        if (head !== undefined)
+          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(first) };
         groupNumber++;
         segment.usedBytes = group.end;
-        wanted.onProgress?.(done + segment.usedBytes, total);
+        request.onProgress?.(done + segment.usedBytes, total);
       }
       if (isLast) tornBytes = checkTail(options, { reader, offset: segment.usedBytes, groupNumber });
     } finally {
       reader.close();
     }
     done += link.fileBytes;
-    wanted.onProgress?.(done, total);
+    request.onProgress?.(done, total);
   }
   if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
     const path = segmentPath(directory, chain[0]!.head.previous);
-    throw corrupt({ path, offset: 0, expected: "a log segment", found: "no file" });
+    throw corruptFileError({ path, offset: 0, expected: "a log segment", found: "no file" });
   }
 
   checkLevel();
@@ -182,16 +196,22 @@ export function recoverLog(
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
-  if (tornBytes > 0) wanted.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
-  let spareBytes = keptSpareBytes(options);
-  const { segment, copied, ...left } = renewEnd(options, { old, groupNumber: last.groupNumber, end, spareBytes, window });
-  spareBytes = left.spareBytes;
+  if (tornBytes > 0) request.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
+  let spareBytes = reusableSpareBytes(options);
+  const { segment, copied, ...remaining } = rewriteTail(options, {
+    old,
+    groupNumber: last.groupNumber,
+    lastGroup,
+    spareBytes,
+    window,
+  });
+  spareBytes = remaining.spareBytes;
   index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
   if (copied.offset > old.headBytes) {
     // The new head takes the last group's number, so the copy of that group gets the next one.
     groupNumber++;
     old.usedBytes = copied.offset;
-    cutTail(fileSystem, old);
+    truncateSegment(fileSystem, old);
     // Otherwise the head alone would satisfy the record, and the copy could be truncated unnoticed.
     try {
       saveShutdownRecord(fileSystem, directory, groupNumber);
@@ -204,15 +224,15 @@ export function recoverLog(
     // space.
     if (spareBytes === 0 && old.fileBytes <= options.segmentBytes) {
       fileSystem.rename(old.path, `${directory}/${SPARE_NAME}`);
-      spareBytes = wholeSectors(old.fileBytes);
+      spareBytes = roundDownToSector(old.fileBytes);
     } else fileSystem.remove(old.path);
   }
   segments.push(segment);
   fileSystem.syncDirectory(directory);
 
-  const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: left.full });
+  const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: remaining.full });
   // On a full disk, reserve the freed space before another process can take it.
-  while (log.makeRoom());
+  while (log.restoreReserve());
   return {
     log,
     spareBytes,
@@ -232,16 +252,16 @@ function checkTail(
   const tornBytes = reader.tornBytes(offset, groupNumber);
   const recorded = loadShutdownRecord(fileSystem, directory);
   if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
-  const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${groupNumberText(recorded)})` : "";
+  const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${describeGroup(recorded)})` : "";
   const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-  throw corrupt({ path: reader.path, offset, expected: `${groupNumberText(groupNumber + 1)}${reason}`, found });
+  throw corruptFileError({ path: reader.path, offset, expected: `${describeGroup(groupNumber + 1)}${reason}`, found });
 }
 
 /**
  * Returns the size of the existing spare, or 0. The log fills an incomplete one later. Old groups
  * in it are harmless, because a group is valid only at its own position.
  */
-function keptSpareBytes(options: SegmentLogOptions): number {
+function reusableSpareBytes(options: SegmentLogOptions): number {
   const { fileSystem, directory, segmentBytes } = options;
   const path = `${directory}/${SPARE_NAME}`;
   // One spare is enough when a log is opened.
@@ -250,7 +270,7 @@ function keptSpareBytes(options: SegmentLogOptions): number {
   const file = fileSystem.open(path, "read");
   const bytes = file.size();
   file.close();
-  if (bytes > 0 && bytes <= segmentBytes) return wholeSectors(bytes);
+  if (bytes > 0 && bytes <= segmentBytes) return roundDownToSector(bytes);
   fileSystem.remove(path);
   return 0;
 }
@@ -259,18 +279,18 @@ function keptSpareBytes(options: SegmentLogOptions): number {
  * Returns the log's segments, oldest first, by following each segment's reference to its
  * predecessor from the newest one.
  */
-function findChain(options: SegmentLogOptions, numbers: readonly number[]): { chain: ChainLink[]; superseded: number[] } {
-  const chain: ChainLink[] = [];
+function findChain(options: SegmentLogOptions, numbers: readonly number[]): { chain: ChainSegment[]; superseded: number[] } {
+  const chain: ChainSegment[] = [];
   let number = numbers[numbers.length - 1]!;
   for (;;) {
     const reader = new SegmentReader(options.fileSystem, segmentPath(options.directory, number), number);
     try {
-      const found = reader.head();
+      const result = reader.readLogHead();
       chain.unshift({
         number,
-        head: found.head,
-        groupNumber: found.number,
-        headBytes: found.bytes,
+        head: result.readLogHead,
+        groupNumber: result.number,
+        headBytes: result.bytes,
         nonce: reader.nonce,
         fileBytes: reader.fileBytes,
       });
@@ -281,13 +301,13 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
     if (previous === 0) break;
     if (previous >= number || (!numbers.includes(previous) && numbers.some((other) => other < previous))) {
       const path = segmentPath(options.directory, previous);
-      throw corrupt({ path, offset: 0, expected: `segment ${previous}`, found: "no file" });
+      throw corruptFileError({ path, offset: 0, expected: `segment ${previous}`, found: "no file" });
     }
     if (!numbers.includes(previous)) break;
     number = previous;
   }
-  const kept = new Set(chain.map((link) => link.number));
-  return { chain, superseded: numbers.filter((other) => !kept.has(other)) };
+  const chained = new Set(chain.map((link) => link.number));
+  return { chain, superseded: numbers.filter((other) => !chained.has(other)) };
 }
 
 /**
@@ -296,19 +316,34 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
  */
 function checkHead(
   options: SegmentLogOptions,
-  at: { readonly link: ChainLink; readonly state: LogState; readonly groupNumber: number; readonly before: Segment | undefined },
+  context: {
+    readonly link: ChainSegment;
+    readonly state: LogState;
+    readonly groupNumber: number;
+    readonly previous: Segment | undefined;
+  },
 ): void {
-  const { link, state, before } = at;
+  const { link, state, previous } = context;
   const follows = link.head.lastIndex === state.lastIndex && link.head.lastTerm === state.lastTerm;
-  if (link.groupNumber === at.groupNumber + 1 && follows) return;
-  if (before === undefined || link.groupNumber <= at.groupNumber) {
+  if (link.groupNumber === context.groupNumber + 1 && follows) return;
+  if (previous === undefined || link.groupNumber <= context.groupNumber) {
     const path = segmentPath(options.directory, link.number);
-    throw corrupt({ path, offset: 0, expected: groupNumberText(at.groupNumber + 1), found: groupNumberText(link.groupNumber) });
+    throw corruptFileError({
+      path,
+      offset: 0,
+      expected: describeGroup(context.groupNumber + 1),
+      found: describeGroup(link.groupNumber),
+    });
   }
-  const reader = new SegmentReader(options.fileSystem, before.path, before.number);
-  const found = describeBytes(reader.view(before.usedBytes, GROUP_HEADER_BYTES));
+  const reader = new SegmentReader(options.fileSystem, previous.path, previous.number);
+  const found = describeBytes(reader.view(previous.usedBytes, GROUP_HEADER_BYTES));
   reader.close();
-  throw corrupt({ path: before.path, offset: before.usedBytes, expected: groupNumberText(at.groupNumber + 1), found });
+  throw corruptFileError({
+    path: previous.path,
+    offset: previous.usedBytes,
+    expected: describeGroup(context.groupNumber + 1),
+    found,
+  });
 }
 
 /** What to copy to a new segment: the last segment's groups from `offset` onward. */
@@ -326,43 +361,44 @@ interface CopiedGroups {
  * whole segment does not fit. If the spare is missing or too small even for that, all of the log's
  * reserved space is freed first.
  */
-function renewEnd(
+function rewriteTail(
   options: SegmentLogOptions,
-  found: {
+  scan: {
     readonly old: Segment;
     readonly groupNumber: number;
-    readonly end: CopiedGroups | undefined;
+    readonly lastGroup: CopiedGroups | undefined;
     readonly spareBytes: number;
     readonly window: ReadWindow;
   },
 ): { readonly segment: Segment; readonly copied: CopiedGroups; readonly spareBytes: number; readonly full: boolean } {
   const { fileSystem, directory } = options;
-  const { old, groupNumber, end, spareBytes, window } = found;
+  const { old, groupNumber, lastGroup, spareBytes, window } = scan;
   const spare = `${directory}/${SPARE_NAME}`;
   const { headBytes: offset, mayBeFirst } = old;
   const all: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
-  const least = end === undefined || end.offset === offset ? all : end;
+  const minimal = lastGroup === undefined || lastGroup.offset === offset ? all : lastGroup;
   const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
-    const fill = (file: FileHandle, place: GroupPlace): number => copyGroups(options, { old, copied, file, place, window });
+    const fill = (file: FileHandle, destination: GroupPosition): number =>
+      copyGroups(options, { old, copied, file, destination, window });
     const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, from, fill });
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
-  const wanted = old.usedBytes > WHOLE_COPY_BYTES_MAX ? least : all;
+  const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : all;
   try {
-    if (wanted !== all) syncSegment(options, old);
-    return { ...create(wanted), spareBytes, full: false };
+    if (preferred !== all) syncSegment(options, old);
+    return { ...create(preferred), spareBytes, full: false };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   try {
-    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? wanted : least, spare), spareBytes: 0, full: true };
+    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? preferred : minimal, spare), spareBytes: 0, full: true };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   fileSystem.remove(spare);
-  cutTail(fileSystem, old);
-  return { ...create(least), spareBytes: 0, full: true };
+  truncateSegment(fileSystem, old);
+  return { ...create(minimal), spareBytes: 0, full: true };
 }
 
 /** Syncs a retained segment, which the previous run may have written with `unsafeNoFsync`. */
@@ -382,15 +418,15 @@ function copyGroups(
     readonly old: Segment;
     readonly copied: CopiedGroups;
     readonly file: FileHandle;
-    readonly place: GroupPlace;
+    readonly destination: GroupPosition;
     readonly window: ReadWindow;
   },
 ): number {
-  const { old, copied, file, place, window } = copy;
+  const { old, copied, file, destination, window } = copy;
   let number = copied.groupNumber;
   const reader = new SegmentReader(options.fileSystem, old.path, old.number, window);
-  let position = place.offset;
-  let staged = new Uint8Array(FILL_SLICE_BYTES);
+  let position = destination.offset;
+  let staged = new Uint8Array(WAL_SLICE_BYTES);
   let stagedBytes = 0;
   const buffer = new GroupBuffer();
   const flush = (): void => {
@@ -399,17 +435,18 @@ function copyGroups(
     stagedBytes = 0;
   };
   try {
-    reader.head();
+    reader.readLogHead();
     for (let offset = copied.offset; offset < old.usedBytes;) {
-      const group = reader.group(offset);
+      const group = reader.readGroup(offset);
       // This group was valid a moment ago.
-      if (group === undefined) throw corrupt({ path: old.path, offset, expected: "the previously read group", found: "another" });
+      if (group === undefined)
+        throw corruptFileError({ path: old.path, offset, expected: "the previously read group", found: "another" });
       const length = group.end - offset;
       if (stagedBytes + length > staged.byteLength) flush();
       if (length > staged.byteLength) staged = new Uint8Array(length);
-      const to = { segment: place.segment, nonce: place.nonce, offset: position + stagedBytes };
+      const groupPosition = { segment: destination.segment, nonce: destination.nonce, offset: position + stagedBytes };
       const stored = encodeGroup(
-        { place: to, kind: "data", number: ++number, version: LOG_FORMAT_VERSION },
+        { position: groupPosition, kind: "data", number: ++number, version: LOG_FORMAT_VERSION },
         [group.bytes],
         buffer,
       );

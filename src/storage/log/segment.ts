@@ -21,7 +21,7 @@ import {
   type GroupHeader,
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
-import { corrupt, isNoSpace, newerFormat } from "../storage-failure.ts";
+import { corruptFileError, isNoSpace, newerFormatError } from "../storage-failure.ts";
 
 export interface Segment {
   readonly number: number;
@@ -46,7 +46,7 @@ export interface Segment {
  * Truncates the file after its last valid group, dropping only zeros or an obsolete group. A power
  * loss may undo this, which is harmless.
  */
-export function cutTail(fileSystem: FileSystem, segment: Segment): void {
+export function truncateSegment(fileSystem: FileSystem, segment: Segment): void {
   const file = fileSystem.open(segment.path, "write");
   try {
     // The file may be larger than `fileBytes` after a write failed on a full disk.
@@ -60,24 +60,24 @@ export function cutTail(fileSystem: FileSystem, segment: Segment): void {
   }
 }
 
-const NAME = /^(\d{12})\.log$/;
+const SEGMENT_NAME = /^(\d{12})\.log$/;
 
 export function segmentPath(directory: string, number: number): string {
   return `${directory}/${String(number).padStart(12, "0")}.log`;
 }
 
 /** Returns undefined if the file is not a segment. */
-export function segmentNumber(name: string): number | undefined {
-  const match = NAME.exec(name);
+export function parseSegmentNumber(name: string): number | undefined {
+  const match = SEGMENT_NAME.exec(name);
   return match === null ? undefined : Number(match[1]);
 }
 
 /** Describes a group for a CORRUPT error message. */
-export function groupNumberText(number: number): string {
+export function describeGroup(number: number): string {
   return `group ${number}`;
 }
 
-const WINDOW_BYTES = 1024 * 1024;
+const SEGMENT_READ_BUFFER_BYTES = 1024 * 1024;
 
 /** The buffer through which segments are read. Readers may share it if they do not use it concurrently. */
 export class ReadWindow {
@@ -92,7 +92,7 @@ export class SegmentReader {
   readonly path: string;
   readonly number: number;
   readonly fileBytes: number;
-  /** Set by headOf(). */
+  /** Set by readHead(). */
   nonce = 0;
   /** The format version of this kind of segment. */
   version: number = LOG_FORMAT_VERSION;
@@ -123,12 +123,12 @@ export class SegmentReader {
     const memory = this.#memory;
     const isOutside = offset < this.#windowFrom || offset + length > this.#windowFrom + this.#window.byteLength;
     if (isOutside || memory.owner !== this) {
-      const size = Math.min(Math.max(length, WINDOW_BYTES), this.fileBytes - offset);
+      const size = Math.min(Math.max(length, SEGMENT_READ_BUFFER_BYTES), this.fileBytes - offset);
       if (size > memory.buffer.byteLength) memory.buffer = new Uint8Array(size);
       memory.owner = this;
       const window = memory.buffer.subarray(0, Math.max(0, size));
-      const got = window.byteLength === 0 ? 0 : this.#file.read(window, offset);
-      this.#window = window.subarray(0, got);
+      const bytesRead = window.byteLength === 0 ? 0 : this.#file.read(window, offset);
+      this.#window = window.subarray(0, bytesRead);
       this.#windowFrom = offset;
     }
     const from = offset - this.#windowFrom;
@@ -139,7 +139,7 @@ export class SegmentReader {
    * Returns a view of the group at `offset`, including its header, or undefined if there is no
    * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for another format.
    */
-  group(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
+  readGroup(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
     const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
     if (header === undefined || (offset > 0 && header.nonce !== this.nonce)) return undefined;
     const length = storedBytes(header.version, GROUP_HEADER_BYTES + header.recordBytes);
@@ -148,34 +148,34 @@ export class SegmentReader {
     if (stored.byteLength < length) return undefined;
     const bytes = decodeGroup(header, stored, this.#memory.decoded);
     if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
-    if (header.version !== this.version) throw newerFormat(this.path, { found: header.version, supported: this.version });
+    if (header.version !== this.version) throw newerFormatError(this.path, { found: header.version, supported: this.version });
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
   /** Reads the head of a log segment. */
-  head(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
-    return this.headOf(RECORD_HEAD, readSegmentHead);
+  readLogHead(): { readonly readLogHead: SegmentHead; readonly number: number; readonly bytes: number } {
+    return this.readHead(RECORD_HEAD, readSegmentHead);
   }
 
   /**
    * Reads the head, a single record of the given kind. Its nonce is needed to read the other
    * groups. Throws CORRUPT if the head is invalid.
    */
-  headOf<Head extends { readonly segment: number }>(
+  readHead<Head extends { readonly segment: number }>(
     kind: number,
     read: (value: object | undefined) => Head | undefined,
-  ): { readonly head: Head; readonly number: number; readonly bytes: number } {
-    const group = this.group(0);
+  ): { readonly readLogHead: Head; readonly number: number; readonly bytes: number } {
+    const group = this.readGroup(0);
     const view =
       group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
     const isHead = group?.header.kind === "head" && view!.getUint32(GROUP_HEADER_BYTES + 4, true) === kind;
-    const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
-    if (group === undefined || head?.segment !== this.number) {
+    const readLogHead = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
+    if (group === undefined || readLogHead?.segment !== this.number) {
       const found = describeBytes(this.view(0, GROUP_HEADER_BYTES));
-      throw corrupt({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
+      throw corruptFileError({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
     }
     this.nonce = group.header.nonce;
-    return { head, number: group.header.number, bytes: group.end };
+    return { readLogHead, number: group.header.number, bytes: group.end };
   }
 
   /**
@@ -185,15 +185,15 @@ export class SegmentReader {
   tornBytes(offset: number, number: number): number | undefined {
     const { nonce } = this;
     // A group that is invalid although none of its sectors is missing may have been acknowledged.
-    for (let at = offset; ; at += SECTOR_BYTES) {
-      const state = sectorState({ nonce, offset: at }, this.view(at, SECTOR_BYTES));
+    for (let position = offset; ; position += SECTOR_BYTES) {
+      const state = sectorState({ nonce, offset: position }, this.view(position, SECTOR_BYTES));
       if (state === "unwritten") break;
       if (state !== "written") return undefined;
     }
     let end = offset;
-    for (let at = offset; at < this.fileBytes; at += WINDOW_BYTES) {
-      const bytes = stampedBytes(nonce, this.view(at, WINDOW_BYTES));
-      if (bytes > 0) end = at + bytes;
+    for (let position = offset; position < this.fileBytes; position += SEGMENT_READ_BUFFER_BYTES) {
+      const bytes = stampedBytes(nonce, this.view(position, SEGMENT_READ_BUFFER_BYTES));
+      if (bytes > 0) end = position + bytes;
     }
     return end > offset && this.#hasGroupAfter(offset, number) ? undefined : end - offset;
   }
@@ -204,13 +204,13 @@ export class SegmentReader {
    * are verified, and callers never see the nonce, so stored values cannot make this slow.
    */
   #hasGroupAfter(offset: number, number: number): boolean {
-    for (let at = offset; at + GROUP_HEADER_BYTES <= this.fileBytes; at += SECTOR_BYTES) {
-      const inWindow = this.#memory.owner === this ? this.#window[at - this.#windowFrom] : undefined;
+    for (let position = offset; position + GROUP_HEADER_BYTES <= this.fileBytes; position += SECTOR_BYTES) {
+      const inWindow = this.#memory.owner === this ? this.#window[position - this.#windowFrom] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.
       if (inWindow === 0) continue;
-      const header = readGroupHeader(this.view(at, GROUP_HEADER_BYTES));
+      const header = readGroupHeader(this.view(position, GROUP_HEADER_BYTES));
       if (header === undefined || header.nonce !== this.nonce || header.number <= number) continue;
-      if (this.group(at) !== undefined) return true;
+      if (this.readGroup(position) !== undefined) return true;
     }
     return false;
   }
@@ -228,9 +228,9 @@ export function describeBytes(bytes: Uint8Array): string {
  * Marks the segments at which the log can no longer start, because an entry after their head
  * replaced one before it.
  */
-export function noteFirstIndex(segments: readonly Segment[], first: number): void {
-  for (let at = segments.length - 1; at >= 0; at--) {
-    const segment = segments[at]!;
+export function markReplacedSegments(segments: readonly Segment[], first: number): void {
+  for (let i = segments.length - 1; i >= 0; i--) {
+    const segment = segments[i]!;
     if (segment.head.lastIndex >= first) segment.mayBeFirst = false;
   }
 }
@@ -243,6 +243,6 @@ export function noteFirstIndex(segments: readonly Segment[], first: number): voi
  * makes the next write record fine-grained ones. The sync then waits for the journal, which adds a
  * fifth to a single client's durable write latency.
  */
-export function checkThere(fileSystem: FileSystem, path: string): void {
+export function checkFileExists(fileSystem: FileSystem, path: string): void {
   if (!fileSystem.exists(path)) throw new FileError({ operation: "write", path, errno: "ENOENT" });
 }

@@ -10,9 +10,9 @@ import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
-import { corrupt, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
+import { corruptFileError, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
-import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore, type StoreReading } from "./segment-store.ts";
+import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore, type StoreCursor } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
 
@@ -20,7 +20,7 @@ import { BatchReader, PartWriter } from "./store-format.ts";
 export const STORE_HEADER_KEY: Uint8Array = new TextEncoder().encode("header");
 
 /** Temporary files that were never renamed. */
-const TEMPORARY = /^(?:head|identity|shutdown)\.tmp$/;
+const TEMPORARY_FILE = /^(?:head|identity|shutdown)\.tmp$/;
 
 export type StoreRequestBody =
   /** Opens the store that the log references. Responds with its header. */
@@ -40,7 +40,7 @@ export type StoreRequestBody =
     }
   | { readonly kind: "syncStore"; readonly store: string }
   /** Responds with a cursor number for readStore. */
-  | { readonly kind: "beginReading"; readonly store: string; readonly start: Uint8Array; readonly end: Uint8Array }
+  | { readonly kind: "openCursor"; readonly store: string; readonly start: Uint8Array; readonly end: Uint8Array }
   /**
    * Responds with a page of records, or undefined at the end. `into` is a buffer for the page, and
    * its ownership passes to the disk.
@@ -48,7 +48,7 @@ export type StoreRequestBody =
   | {
       readonly kind: "readStore";
       readonly store: string;
-      readonly reading: number;
+      readonly cursor: number;
       readonly bytesMax: number;
       readonly into?: Uint8Array | undefined;
     }
@@ -64,16 +64,16 @@ interface OpenStore {
   write(part: Uint8Array, last: boolean): void | Promise<void>;
   sync(): void | Promise<void>;
   get(key: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
-  beginReading(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
-  read(reading: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
+  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number;
+  read(cursor: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   readonly usedBytes: number;
-  background(onlyUrgent: boolean): boolean;
-  squeeze(): void;
+  runBackgroundSlice(onlyUrgent: boolean): boolean;
+  reclaim(): void;
   close(): void | Promise<void>;
-  leave(): void | Promise<void>;
+  closeUnclean(): void | Promise<void>;
 }
 
-export interface DiskStoresOptions {
+export interface StoreManagerOptions {
   readonly fileSystem: FileSystem;
   /** The member's data directory. */
   readonly directory: string;
@@ -85,11 +85,11 @@ export interface DiskStoresOptions {
   onDiscarded(tail: DiscardedTail): void;
 }
 
-export class DiskStores {
-  readonly #options: DiskStoresOptions;
+export class StoreManager {
+  readonly #options: StoreManagerOptions;
   readonly #open = new Map<string, OpenStore>();
 
-  constructor(options: DiskStoresOptions) {
+  constructor(options: StoreManagerOptions) {
     this.#options = options;
   }
 
@@ -104,7 +104,7 @@ export class DiskStores {
     const { fileSystem, directory } = this.#options;
     for (const name of fileSystem.list(directory)) {
       if (name !== keep && STORE_NAME.test(name)) fileSystem.removeDirectory(`${directory}/${name}`);
-      else if (TEMPORARY.test(name)) fileSystem.remove(`${directory}/${name}`);
+      else if (TEMPORARY_FILE.test(name)) fileSystem.remove(`${directory}/${name}`);
     }
     fileSystem.syncDirectory(directory);
   }
@@ -114,15 +114,15 @@ export class DiskStores {
       case "createStore":
         return this.#create();
       case "openStore":
-        return this.#openNamed(request.store);
+        return this.#openExisting(request.store);
       case "writeStore":
-        return nothing(this.#write(request));
+        return discardResult(this.#write(request));
       case "syncStore":
-        return nothing(this.#store(request.store).sync());
-      case "beginReading":
-        return this.#store(request.store).beginReading(request);
+        return discardResult(this.#getStore(request.store).sync());
+      case "openCursor":
+        return this.#getStore(request.store).openCursor(request);
       case "readStore":
-        return this.#store(request.store).read(request.reading, request.bytesMax, request.into);
+        return this.#getStore(request.store).read(request.cursor, request.bytesMax, request.into);
       case "removeStore":
         return this.#remove(request.store);
     }
@@ -132,35 +132,35 @@ export class DiskStores {
    * Performs one slice of background work and returns whether more may remain. Pauses while the
    * disk is full.
    */
-  background(onlyUrgent: boolean): boolean {
-    for (const store of this.#open.values()) if (store.background(onlyUrgent)) return true;
+  runBackgroundSlice(onlyUrgent: boolean): boolean {
+    for (const store of this.#open.values()) if (store.runBackgroundSlice(onlyUrgent)) return true;
     return false;
   }
 
   /** Makes the stores reclaim as much space as they can on a full disk. */
-  squeeze(): void {
-    for (const store of this.#open.values()) store.squeeze();
+  reclaim(): void {
+    for (const store of this.#open.values()) store.reclaim();
   }
 
   /** Closes all stores. After a failure `clean` is false, and nothing more is written. */
   close(clean: boolean): void | Promise<void> {
-    const waiting: Promise<void>[] = [];
+    const closing: Promise<void>[] = [];
     for (const store of this.#open.values()) {
-      const done = clean ? store.close() : store.leave();
-      if (done !== undefined) waiting.push(done);
+      const done = clean ? store.close() : store.closeUnclean();
+      if (done !== undefined) closing.push(done);
     }
     this.#open.clear();
-    if (waiting.length > 0) return Promise.all(waiting).then(() => {});
+    if (closing.length > 0) return Promise.all(closing).then(() => {});
   }
 
-  #store(name: string): OpenStore {
+  #getStore(name: string): OpenStore {
     const store = this.#open.get(name);
     if (store === undefined) throw invalidArgument("store", `${name} is not open`);
     return store;
   }
 
   #write({ store: name, part, first, last }: StoreRequestBody & { readonly kind: "writeStore" }): void | Promise<void> {
-    const store = this.#store(name);
+    const store = this.#getStore(name);
     // The remainder of an aborted batch must not become part of another.
     if (first) store.abort();
     else if (!store.isInBatch) throw invalidArgument("part", "its batch was aborted");
@@ -171,31 +171,31 @@ export class DiskStores {
     const { fileSystem, directory, random } = this.#options;
     const name = `${this.#options.openStore === undefined ? "store" : "module"}-${randomId(random)}`;
     // The directory must survive a crash, because the log will reference the store.
-    const added = (store: OpenStore): string => {
+    const register = (store: OpenStore): string => {
       fileSystem.syncDirectory(directory);
       this.#open.set(name, store);
       return name;
     };
     // On a full disk, free the space that this attempt took.
-    const failed = (error: unknown): never => {
+    const onError = (error: unknown): never => {
       if (isNoSpace(error)) fileSystem.removeDirectory(`${directory}/${name}`);
       throw error;
     };
     try {
       const opened = this.#openAt(name, true);
-      return opened instanceof Promise ? opened.then(added).catch(failed) : added(opened);
+      return opened instanceof Promise ? opened.then(register).catch(onError) : register(opened);
     } catch (error) {
-      return failed(error);
+      return onError(error);
     }
   }
 
-  #openNamed(name: string): StoreValue | Promise<StoreValue> {
+  #openExisting(name: string): StoreValue | Promise<StoreValue> {
     const opened = this.#openAt(name, false);
-    const added = (store: OpenStore): Uint8Array | undefined | Promise<Uint8Array | undefined> => {
+    const register = (store: OpenStore): Uint8Array | undefined | Promise<Uint8Array | undefined> => {
       this.#open.set(name, store);
       return store.get(STORE_HEADER_KEY);
     };
-    return opened instanceof Promise ? opened.then(added) : added(opened);
+    return opened instanceof Promise ? opened.then(register) : register(opened);
   }
 
   #openAt(name: string, isNew: boolean): OpenStore | Promise<OpenStore> {
@@ -203,7 +203,7 @@ export class DiskStores {
     const path = `${directory}/${name}`;
     if (name.startsWith("module-")) {
       if (openStore === undefined) {
-        const what = {
+        const details = {
           what: "record store",
           found: `a custom store in ${path}`,
           supported: "the store that the engine was opened with",
@@ -211,10 +211,10 @@ export class DiskStores {
         throw new EngineError(
           "INCOMPATIBLE",
           `the data in ${path} belongs to a custom record store; open the engine with that store's module`,
-          what,
+          details,
         );
       }
-      return guarded(path, "open", () => openStore(path)).then((store) => new ForeignStore(path, store));
+      return wrapStoreErrors(path, "open", () => openStore(path)).then((store) => new CustomStore(path, store));
     }
     const options = {
       fileSystem,
@@ -223,30 +223,30 @@ export class DiskStores {
       onDiscarded,
       segmentBytes: Math.max(STORE_SEGMENT_BYTES_MIN, Math.min(segmentBytes ?? STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES)),
     };
-    return new OwnStore(isNew ? SegmentStore.begin(options) : openSegmentStore(options, onProgress));
+    return new BuiltInStore(isNew ? SegmentStore.create(options) : openSegmentStore(options, onProgress));
   }
 
   #remove(name: string): undefined | Promise<undefined> {
     const { fileSystem, directory } = this.#options;
     const store = this.#open.get(name);
     this.#open.delete(name);
-    const removed = (): undefined => {
+    const removeFiles = (): undefined => {
       fileSystem.removeDirectory(`${directory}/${name}`);
       fileSystem.syncDirectory(directory);
       return undefined;
     };
-    const left = store?.leave();
-    return left === undefined ? removed() : left.then(removed, removed);
+    const closing = store?.closeUnclean();
+    return closing === undefined ? removeFiles() : closing.then(removeFiles, removeFiles);
   }
 }
 
 /** The default store. */
-class OwnStore implements OpenStore {
+class BuiltInStore implements OpenStore {
   readonly #store: SegmentStore;
-  readonly #readings = new Map<number, StoreReading>();
-  #nextReading = 1;
+  readonly #cursors = new Map<number, StoreCursor>();
+  #nextCursor = 1;
   /** Whether rewriting ran out of space. It is not retried until a write succeeds. */
-  #isStarved = false;
+  #isOutOfSpace = false;
 
   constructor(store: SegmentStore) {
     this.#store = store;
@@ -258,7 +258,7 @@ class OwnStore implements OpenStore {
 
   write(part: Uint8Array, last: boolean): void {
     this.#store.write(part, last);
-    this.#isStarved = false;
+    this.#isOutOfSpace = false;
   }
 
   get isInBatch(): boolean {
@@ -277,44 +277,44 @@ class OwnStore implements OpenStore {
     return this.#store.get(key);
   }
 
-  beginReading(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
-    const reading = this.#nextReading++;
-    this.#readings.set(reading, this.#store.openReading(range));
-    return reading;
+  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
+    const cursor = this.#nextCursor++;
+    this.#cursors.set(cursor, this.#store.openCursor(range));
+    return cursor;
   }
 
-  read(reading: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
-    const page = this.#readings.get(reading)?.read(bytesMax, into);
-    if (page === undefined) this.#readings.delete(reading);
+  read(cursor: number, bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
+    const page = this.#cursors.get(cursor)?.read(bytesMax, into);
+    if (page === undefined) this.#cursors.delete(cursor);
     return page;
   }
 
-  background(onlyUrgent: boolean): boolean {
-    return !this.#isStarved && this.#starving(() => this.#store.background(onlyUrgent));
+  runBackgroundSlice(onlyUrgent: boolean): boolean {
+    return !this.#isOutOfSpace && this.#catchNoSpace(() => this.#store.runBackgroundSlice(onlyUrgent));
   }
 
-  squeeze(): void {
-    this.#isStarved = false;
-    this.#starving(() => this.#store.squeeze());
+  reclaim(): void {
+    this.#isOutOfSpace = false;
+    this.#catchNoSpace(() => this.#store.reclaim());
   }
 
-  #starving(run: () => boolean): boolean {
+  #catchNoSpace(run: () => boolean): boolean {
     try {
       return run();
     } catch (error) {
       if (!(isNoSpace(error) && error.operation !== "dataSync")) throw error;
-      this.#isStarved = true;
+      this.#isOutOfSpace = true;
       return false;
     }
   }
 
   close(): void {
-    for (const reading of this.#readings.values()) reading.close();
+    for (const cursor of this.#cursors.values()) cursor.close();
     this.#store.close();
   }
 
-  leave(): void {
-    this.#store.leave();
+  closeUnclean(): void {
+    this.#store.closeUnclean();
   }
 }
 
@@ -322,11 +322,11 @@ class OwnStore implements OpenStore {
  * A custom store. Parts are buffered so that the store receives each batch whole. If the store
  * throws, the storage fails.
  */
-class ForeignStore implements OpenStore {
+class CustomStore implements OpenStore {
   readonly #path: string;
   readonly #store: RecordStore;
-  readonly #readings = new Map<number, AsyncIterator<readonly (readonly [Uint8Array, Uint8Array])[]>>();
-  #nextReading = 1;
+  readonly #cursors = new Map<number, AsyncIterator<readonly (readonly [Uint8Array, Uint8Array])[]>>();
+  #nextCursor = 1;
   #batch = new BatchReader();
 
   constructor(path: string, store: RecordStore) {
@@ -356,28 +356,28 @@ class ForeignStore implements OpenStore {
     if (!last) return;
     const { puts, deletes } = this.#batch;
     this.#batch = new BatchReader();
-    await guarded(this.#path, "write", () => this.#store.write({ puts, deletes }));
+    await wrapStoreErrors(this.#path, "write", () => this.#store.write({ puts, deletes }));
   }
 
   sync(): Promise<void> {
-    return guarded(this.#path, "sync", () => this.#store.sync());
+    return wrapStoreErrors(this.#path, "sync", () => this.#store.sync());
   }
 
   async get(key: Uint8Array): Promise<Uint8Array | undefined> {
-    return (await guarded(this.#path, "get", () => this.#store.get(key)))?.slice();
+    return (await wrapStoreErrors(this.#path, "get", () => this.#store.get(key)))?.slice();
   }
 
-  beginReading(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
-    const reading = this.#nextReading++;
-    this.#readings.set(reading, this.#store.entries(range)[Symbol.asyncIterator]());
-    return reading;
+  openCursor(range: { readonly start: Uint8Array; readonly end: Uint8Array }): number {
+    const cursor = this.#nextCursor++;
+    this.#cursors.set(cursor, this.#store.entries(range)[Symbol.asyncIterator]());
+    return cursor;
   }
 
-  async read(reading: number): Promise<Uint8Array | undefined> {
-    const iterator = this.#readings.get(reading);
-    const next = iterator === undefined ? undefined : await guarded(this.#path, "entries", () => iterator.next());
+  async read(cursor: number): Promise<Uint8Array | undefined> {
+    const iterator = this.#cursors.get(cursor);
+    const next = iterator === undefined ? undefined : await wrapStoreErrors(this.#path, "entries", () => iterator.next());
     if (next === undefined || next.done === true) {
-      this.#readings.delete(reading);
+      this.#cursors.delete(cursor);
       return undefined;
     }
     const writer = new PartWriter();
@@ -385,25 +385,25 @@ class ForeignStore implements OpenStore {
     return writer.take().slice(); // The copy is transferred to another thread.
   }
 
-  background(): boolean {
+  runBackgroundSlice(): boolean {
     return false;
   }
 
-  squeeze(): void {
+  reclaim(): void {
     // A custom store reclaims space on its own.
   }
 
   close(): Promise<void> {
-    return guarded(this.#path, "close", () => this.#store.close());
+    return wrapStoreErrors(this.#path, "close", () => this.#store.close());
   }
 
-  leave(): Promise<void> {
+  closeUnclean(): Promise<void> {
     return this.close();
   }
 }
 
 /** Wraps errors from a custom store in a FileError. CORRUPT passes through. */
-async function guarded<T>(path: string, operation: string, run: () => Promise<T>): Promise<T> {
+async function wrapStoreErrors<T>(path: string, operation: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run();
   } catch (error) {
@@ -417,7 +417,7 @@ async function guarded<T>(path: string, operation: string, run: () => Promise<T>
   }
 }
 
-function nothing(done: void | Promise<void>): undefined | Promise<undefined> {
+function discardResult(done: void | Promise<void>): undefined | Promise<undefined> {
   return done instanceof Promise ? done.then(() => undefined) : undefined;
 }
 
@@ -443,7 +443,7 @@ async function loadRecordStore(module: string): Promise<OpenRecordStore> {
  * Returns a function that opens the custom store, or undefined if none is configured. Rejects with
  * INVALID_ARGUMENT if the module cannot be loaded.
  */
-export async function recordStoreOpener(
+export async function loadRecordStoreOpener(
   store: (ModuleRef & { readonly module: string }) | undefined,
 ): Promise<((path: string) => Promise<RecordStore>) | undefined> {
   if (store === undefined) return undefined;
@@ -452,6 +452,6 @@ export async function recordStoreOpener(
 }
 
 /** Creates the CORRUPT error for a referenced store that has no valid header. */
-export function noStoreHeader(path: string): Error {
-  return corrupt({ path, offset: 0, expected: "a store header", found: "none" });
+export function missingStoreHeaderError(path: string): Error {
+  return corruptFileError({ path, offset: 0, expected: "a store header", found: "none" });
 }

@@ -6,7 +6,7 @@ import { compareKeys } from "./record-index.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 
 /** Number of records that entries() yields at a time. */
-const PIECE = 256;
+const MEMORY_STORE_PAGE_RECORDS = 256;
 
 export async function openMemoryRecordStore(): Promise<RecordStore> {
   return new MemoryRecordStore();
@@ -27,14 +27,14 @@ class MemoryRecordStore implements RecordStore {
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]> {
     this.#checkOpen();
     const { start, end, reverse } = range;
-    const found = [...this.#records.values()].filter(
+    const matches = [...this.#records.values()].filter(
       ([key]) => compareKeys(key, start) >= 0 && (end === undefined || compareKeys(key, end) < 0),
     );
-    found.sort(([left], [right]) => compareKeys(left, right));
-    if (reverse === true) found.reverse();
+    matches.sort(([a], [b]) => compareKeys(a, b));
+    if (reverse === true) matches.reverse();
     return (async function* () {
-      for (let at = 0; at < found.length; at += PIECE) {
-        yield found.slice(at, at + PIECE).map(([key, value]) => [key.slice(), value.slice()] as const);
+      for (let i = 0; i < matches.length; i += MEMORY_STORE_PAGE_RECORDS) {
+        yield matches.slice(i, i + MEMORY_STORE_PAGE_RECORDS).map(([key, value]) => [key.slice(), value.slice()] as const);
       }
     })();
   }
@@ -64,10 +64,10 @@ class MemoryRecordStore implements RecordStore {
   }
 
   #delete(key: Uint8Array): void {
-    const before = this.#records.get(mapKey(key));
-    if (before === undefined) return;
+    const previous = this.#records.get(mapKey(key));
+    if (previous === undefined) return;
     this.#records.delete(mapKey(key));
-    this.#bytes -= before[0].byteLength + before[1].byteLength;
+    this.#bytes -= previous[0].byteLength + previous[1].byteLength;
   }
 
   #checkOpen(): void {

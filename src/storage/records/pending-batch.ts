@@ -4,81 +4,82 @@
  */
 import { NUMBER_KEY_LENGTH, type IndexEntry, type RecordIndex } from "./record-index.ts";
 
-const RECORDS_MIN = 256;
+const PENDING_BATCH_RECORDS_MIN = 256;
 /** Capacity for this many records is retained between batches. */
-const RECORDS_KEPT = 32_768;
-const KEY_BYTES_KEPT: number = RECORDS_KEPT * (1 + NUMBER_KEY_LENGTH);
+const PENDING_BATCH_RETAINED_RECORDS = 32_768;
+const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_LENGTH);
 
 export class PendingBatch {
   /** Each key is prefixed with a length byte. */
-  #keys: Uint8Array = new Uint8Array(RECORDS_MIN * (1 + NUMBER_KEY_LENGTH));
+  #keys: Uint8Array = new Uint8Array(PENDING_BATCH_RECORDS_MIN * (1 + NUMBER_KEY_LENGTH));
   #keysUsed = 0;
   /** Record positions, as in the index. -1 marks a deletion. */
-  #places = new Float64Array(RECORDS_MIN);
-  #bytes = new Uint32Array(RECORDS_MIN);
+  #positions = new Float64Array(PENDING_BATCH_RECORDS_MIN);
+  #bytes = new Uint32Array(PENDING_BATCH_RECORDS_MIN);
   #count = 0;
   /** The number of puts whose keys are not number keys. */
-  others = 0;
+  otherKeys = 0;
 
-  /** Copies the key at `keyAt` in `part`. `bytes` is the size of the whole record. */
-  put(part: Uint8Array, keyAt: number, keyBytes: number, place: number, bytes: number): void {
-    if (keyBytes !== NUMBER_KEY_LENGTH) this.others++;
-    this.#add(part, keyAt, keyBytes, place, bytes);
+  /** Copies the key at `keyOffset` in `part`. `bytes` is the size of the whole record. */
+  put(part: Uint8Array, keyOffset: number, keyBytes: number, position: number, bytes: number): void {
+    if (keyBytes !== NUMBER_KEY_LENGTH) this.otherKeys++;
+    this.#add(part, keyOffset, keyBytes, position, bytes);
   }
 
-  delete(part: Uint8Array, keyAt: number, keyBytes: number): void {
-    this.#add(part, keyAt, keyBytes, -1, 0);
+  delete(part: Uint8Array, keyOffset: number, keyBytes: number): void {
+    this.#add(part, keyOffset, keyBytes, -1, 0);
   }
 
   clear(): void {
-    if (this.#keys.length > KEY_BYTES_KEPT) this.#keys = new Uint8Array(KEY_BYTES_KEPT);
-    if (this.#places.length > RECORDS_KEPT) {
-      this.#places = new Float64Array(RECORDS_KEPT);
-      this.#bytes = new Uint32Array(RECORDS_KEPT);
+    if (this.#keys.length > RETAINED_KEY_BYTES) this.#keys = new Uint8Array(RETAINED_KEY_BYTES);
+    if (this.#positions.length > PENDING_BATCH_RETAINED_RECORDS) {
+      this.#positions = new Float64Array(PENDING_BATCH_RETAINED_RECORDS);
+      this.#bytes = new Uint32Array(PENDING_BATCH_RETAINED_RECORDS);
     }
     this.#keysUsed = 0;
     this.#count = 0;
-    this.others = 0;
+    this.otherKeys = 0;
   }
 
   /** Returns how many records the batch would add to the index. */
   growth(index: RecordIndex): number {
     let growth = 0;
-    for (let at = 0, keyAt = 0; at < this.#count; at++) {
-      const keyBytes = this.#keys[keyAt]!;
-      const isThere = index.placeOf(this.#keys, keyAt + 1, keyBytes) >= 0;
-      if (this.#places[at]! >= 0) growth += isThere ? 0 : 1;
-      else growth -= isThere ? 1 : 0;
-      keyAt += 1 + keyBytes;
+    for (let i = 0, keyOffset = 0; i < this.#count; i++) {
+      const keyBytes = this.#keys[keyOffset]!;
+      const exists = index.positionOf(this.#keys, keyOffset + 1, keyBytes) >= 0;
+      if (this.#positions[i]! >= 0) growth += exists ? 0 : 1;
+      else growth -= exists ? 1 : 0;
+      keyOffset += 1 + keyBytes;
     }
     return growth;
   }
 
   /** Applies the changes to the index and clears the batch. */
-  apply(index: RecordIndex, account: { onLive(bytes: number): void; onDead(entry: IndexEntry): void }): void {
-    for (let at = 0, keyAt = 0; at < this.#count; at++) {
-      const keyBytes = this.#keys[keyAt]!;
-      const from = keyAt + 1;
-      const place = this.#places[at]!;
-      const bytes = this.#bytes[at]!;
-      const before = place < 0 ? index.delete(this.#keys, from, keyBytes) : index.put(this.#keys, from, keyBytes, place, bytes);
-      if (before !== undefined) account.onDead(before);
-      if (place >= 0) account.onLive(bytes);
-      keyAt = from + keyBytes;
+  apply(index: RecordIndex, listener: { onLive(bytes: number): void; onDead(entry: IndexEntry): void }): void {
+    for (let i = 0, keyOffset = 0; i < this.#count; i++) {
+      const keyBytes = this.#keys[keyOffset]!;
+      const from = keyOffset + 1;
+      const position = this.#positions[i]!;
+      const bytes = this.#bytes[i]!;
+      const previous =
+        position < 0 ? index.delete(this.#keys, from, keyBytes) : index.put(this.#keys, from, keyBytes, position, bytes);
+      if (previous !== undefined) listener.onDead(previous);
+      if (position >= 0) listener.onLive(bytes);
+      keyOffset = from + keyBytes;
     }
     this.clear();
   }
 
-  #add(part: Uint8Array, keyAt: number, keyBytes: number, place: number, bytes: number): void {
+  #add(part: Uint8Array, keyOffset: number, keyBytes: number, position: number, bytes: number): void {
     if (this.#keysUsed + 1 + keyBytes > this.#keys.length) {
       const grown = new Uint8Array(this.#keys.length * 2 + keyBytes);
       grown.set(this.#keys.subarray(0, this.#keysUsed));
       this.#keys = grown;
     }
-    if (this.#count === this.#places.length) {
-      const places = new Float64Array(this.#count * 2);
-      places.set(this.#places);
-      this.#places = places;
+    if (this.#count === this.#positions.length) {
+      const positions = new Float64Array(this.#count * 2);
+      positions.set(this.#positions);
+      this.#positions = positions;
       const lengths = new Uint32Array(this.#count * 2);
       lengths.set(this.#bytes);
       this.#bytes = lengths;
@@ -86,9 +87,9 @@ export class PendingBatch {
     const keys = this.#keys;
     let to = this.#keysUsed;
     keys[to++] = keyBytes;
-    for (let at = keyAt; at < keyAt + keyBytes; at++) keys[to++] = part[at]!;
+    for (let i = keyOffset; i < keyOffset + keyBytes; i++) keys[to++] = part[i]!;
     this.#keysUsed = to;
-    this.#places[this.#count] = place;
+    this.#positions[this.#count] = position;
     this.#bytes[this.#count++] = bytes;
   }
 }

@@ -11,16 +11,16 @@ export function checkKey(key: Uint8Array): void {
 /** Throws INVALID_ARGUMENT if a key or value is too large, or if a key occurs twice. */
 export function checkBatch({ puts, deletes }: RecordBatch): void {
   const seen = new Set<string>();
-  const once = (key: Uint8Array): void => {
+  const checkUnique = (key: Uint8Array): void => {
     checkKey(key);
     const name = String.fromCharCode.apply(null, key as unknown as number[]);
     if (seen.has(name)) throw invalidArgument("batch", "contains a duplicate key");
     seen.add(name);
   };
   for (const [key, value] of puts) {
-    once(key);
+    checkUnique(key);
     if (value.byteLength > RECORD_VALUE_BYTES_MAX)
       throw invalidArgument("value", `must be at most ${RECORD_VALUE_BYTES_MAX} bytes`);
   }
-  for (const key of deletes) once(key);
+  for (const key of deletes) checkUnique(key);
 }

@@ -12,10 +12,10 @@ import { mapKey } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
 
 /** The number of entries in a chunk. */
-const CHUNK = 512;
+const RECORD_INDEX_CHUNK_ENTRIES = 512;
 const NUMBER_KEY_BYTES = 13;
 /** Maximum number of keys per store that are not number keys. */
-export const OTHER_KEYS_MAX = 65_536;
+export const STORE_OTHER_KEYS_MAX = 65_536;
 
 /**
  * A position is `slot * OFFSET_SPAN + offset`, where the slot identifies a segment and the offset
@@ -25,15 +25,15 @@ export const OFFSET_SPAN: number = 2 ** 33;
 
 /** The position and size of one record. */
 export interface IndexEntry {
-  readonly place: number;
+  readonly position: number;
   readonly bytes: number;
 }
 
 class Chunk {
-  readonly high: Float64Array = new Float64Array(CHUNK);
-  readonly low: Uint32Array = new Uint32Array(CHUNK);
-  readonly place: Float64Array = new Float64Array(CHUNK);
-  readonly bytes: Uint32Array = new Uint32Array(CHUNK);
+  readonly high: Float64Array = new Float64Array(RECORD_INDEX_CHUNK_ENTRIES);
+  readonly low: Uint32Array = new Uint32Array(RECORD_INDEX_CHUNK_ENTRIES);
+  readonly position: Float64Array = new Float64Array(RECORD_INDEX_CHUNK_ENTRIES);
+  readonly bytes: Uint32Array = new Uint32Array(RECORD_INDEX_CHUNK_ENTRIES);
   count = 0;
   /**
    * The index's epoch when this chunk was created. A chunk older than the last freeze may be shared
@@ -51,27 +51,27 @@ class Chunk {
     let to = this.count;
     while (from < to) {
       const middle = (from + to) >>> 1;
-      const at = this.high[middle]!;
-      if (at < high || (at === high && this.low[middle]! < low)) from = middle + 1;
+      const middleHigh = this.high[middle]!;
+      if (middleHigh < high || (middleHigh === high && this.low[middle]! < low)) from = middle + 1;
       else to = middle;
     }
     return from;
   }
 
-  take(from: Chunk, start: number, end: number): void {
+  appendFrom(from: Chunk, start: number, end: number): void {
     this.high.set(from.high.subarray(start, end), this.count);
     this.low.set(from.low.subarray(start, end), this.count);
-    this.place.set(from.place.subarray(start, end), this.count);
+    this.position.set(from.position.subarray(start, end), this.count);
     this.bytes.set(from.bytes.subarray(start, end), this.count);
     this.count += end - start;
   }
 
-  shift(at: number, by: number): void {
-    this.high.copyWithin(at + by, at, this.count);
-    this.low.copyWithin(at + by, at, this.count);
-    this.place.copyWithin(at + by, at, this.count);
-    this.bytes.copyWithin(at + by, at, this.count);
-    this.count += by;
+  shift(slot: number, delta: number): void {
+    this.high.copyWithin(slot + delta, slot, this.count);
+    this.low.copyWithin(slot + delta, slot, this.count);
+    this.position.copyWithin(slot + delta, slot, this.count);
+    this.bytes.copyWithin(slot + delta, slot, this.count);
+    this.count += delta;
   }
 }
 
@@ -89,15 +89,15 @@ class NumberKeys {
   isBeyond(high: number, low: number): boolean {
     const last = this.chunks[this.chunks.length - 1];
     if (last === undefined || last.count === 0) return true;
-    const at = last.high[last.count - 1]!;
-    return at < high || (at === high && last.low[last.count - 1]! < low);
+    const lastHigh = last.high[last.count - 1]!;
+    return lastHigh < high || (lastHigh === high && last.low[last.count - 1]! < low);
   }
 
   /** Returns the position of the chunk that holds or would hold the key. */
   chunkOf(high: number, low: number): number {
     const { chunks } = this;
-    const near = chunks[this.#lastFound];
-    if (near !== undefined && near.count > 0 && near.high[0]! < high && high < near.high[near.count - 1]!) return this.#lastFound;
+    const hint = chunks[this.#lastFound];
+    if (hint !== undefined && hint.count > 0 && hint.high[0]! < high && high < hint.high[hint.count - 1]!) return this.#lastFound;
     let from = 0;
     let to = chunks.length;
     while (from < to) {
@@ -114,7 +114,7 @@ class NumberKeys {
 
 interface OtherEntry {
   readonly key: Uint8Array;
-  readonly place: number;
+  readonly position: number;
   readonly bytes: number;
 }
 
@@ -124,15 +124,17 @@ interface OtherEntry {
  */
 const parsed = { tag: -1, high: 0, low: 0 };
 
-function parse(bytes: Uint8Array, at: number, length: number): void {
+function parse(bytes: Uint8Array, offset: number, length: number): void {
   parsed.tag = -1;
   if (length !== NUMBER_KEY_BYTES) return;
-  const upper = ((bytes[at + 1]! << 24) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 8) | bytes[at + 4]!) >>> 0;
+  const upper = ((bytes[offset + 1]! << 24) | (bytes[offset + 2]! << 16) | (bytes[offset + 3]! << 8) | bytes[offset + 4]!) >>> 0;
   if (upper > 0x1fffff) return;
-  parsed.tag = bytes[at]!;
+  parsed.tag = bytes[offset]!;
   parsed.high =
-    upper * 4294967296 + (((bytes[at + 5]! << 24) | (bytes[at + 6]! << 16) | (bytes[at + 7]! << 8) | bytes[at + 8]!) >>> 0);
-  parsed.low = ((bytes[at + 9]! << 24) | (bytes[at + 10]! << 16) | (bytes[at + 11]! << 8) | bytes[at + 12]!) >>> 0;
+    upper * 4294967296 +
+    (((bytes[offset + 5]! << 24) | (bytes[offset + 6]! << 16) | (bytes[offset + 7]! << 8) | bytes[offset + 8]!) >>> 0);
+  parsed.low =
+    ((bytes[offset + 9]! << 24) | (bytes[offset + 10]! << 16) | (bytes[offset + 11]! << 8) | bytes[offset + 12]!) >>> 0;
 }
 
 /** Creates a number key. Number keys sort by `tag`, then `high`, then `low`. */
@@ -161,13 +163,13 @@ export const NUMBER_KEY_LENGTH: number = NUMBER_KEY_BYTES;
 /** Writes a number key into a buffer. */
 export function writeNumberKey(
   view: DataView,
-  at: number,
+  offset: number,
   key: { readonly tag: number; readonly high: number; readonly low: number },
 ): void {
-  view.setUint8(at, key.tag);
-  view.setUint32(at + 1, Math.floor(key.high / 4294967296));
-  view.setUint32(at + 5, key.high % 4294967296);
-  view.setUint32(at + 9, key.low);
+  view.setUint8(offset, key.tag);
+  view.setUint32(offset + 1, Math.floor(key.high / 4294967296));
+  view.setUint32(offset + 5, key.high % 4294967296);
+  view.setUint32(offset + 9, key.low);
 }
 
 /** Returns the numbers of a key, or undefined if it is not a number key. */
@@ -195,7 +197,7 @@ export class RecordIndex {
   }
 
   /** The number of keys that are not number keys. */
-  get others(): number {
+  get otherKeys(): number {
     return this.#others.size;
   }
 
@@ -207,51 +209,54 @@ export class RecordIndex {
     const chunk = keys?.chunks[keys.chunkOf(high, low)];
     const slot = chunk?.lowerBound(high, low) ?? 0;
     if (chunk === undefined || slot >= chunk.count || chunk.high[slot] !== high || chunk.low[slot] !== low) return undefined;
-    return { place: chunk.place[slot]!, bytes: chunk.bytes[slot]! };
+    return { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
   }
 
   /** Returns the position of the key's record, or -1 if there is none. */
-  placeOf(bytes: Uint8Array, from: number, length: number): number {
+  positionOf(bytes: Uint8Array, from: number, length: number): number {
     parse(bytes, from, length);
     const { tag, high, low } = parsed;
-    if (tag < 0) return this.#others.get(mapKey(bytes.subarray(from, from + length)))?.place ?? -1;
+    if (tag < 0) return this.#others.get(mapKey(bytes.subarray(from, from + length)))?.position ?? -1;
     const keys = this.#numbers[tag];
     if (keys === undefined || keys.count === 0 || keys.isBeyond(high, low)) return -1;
     const chunk = keys.chunks[keys.chunkOf(high, low)]!;
     const slot = chunk.lowerBound(high, low);
-    return slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low ? chunk.place[slot]! : -1;
+    return slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low ? chunk.position[slot]! : -1;
   }
 
   /** Returns the position and size of the replaced record, or undefined if there was none. */
-  put(keys: Uint8Array, from: number, length: number, place: number, bytes: number): IndexEntry | undefined {
+  put(keys: Uint8Array, from: number, length: number, position: number, bytes: number): IndexEntry | undefined {
     parse(keys, from, length);
     const { tag, high, low } = parsed;
-    if (tag < 0) return this.#putOther(keys.subarray(from, from + length), place, bytes);
-    return this.#putNumber(tag, high, low, place, bytes);
+    if (tag < 0) return this.#putOther(keys.subarray(from, from + length), position, bytes);
+    return this.#putNumber(tag, high, low, position, bytes);
   }
 
-  #putNumber(tag: number, high: number, low: number, place: number, bytes: number): IndexEntry | undefined {
+  #putNumber(tag: number, high: number, low: number, position: number, bytes: number): IndexEntry | undefined {
     const keys = (this.#numbers[tag] ??= new NumberKeys());
     if (keys.chunks.length === 0) keys.chunks.push(new Chunk(this.#epoch));
     const isBeyond = keys.isBeyond(high, low);
-    let at = isBeyond ? keys.chunks.length - 1 : keys.chunkOf(high, low);
-    let chunk = this.#owned(keys, at);
+    let chunkIndex = isBeyond ? keys.chunks.length - 1 : keys.chunkOf(high, low);
+    let chunk = this.#getMutableChunk(keys, chunkIndex);
     let slot = isBeyond ? chunk.count : chunk.lowerBound(high, low);
     if (slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low) {
-      const before = { place: chunk.place[slot]!, bytes: chunk.bytes[slot]! };
-      chunk.place[slot] = place;
+      const previous = { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
+      chunk.position[slot] = position;
       chunk.bytes[slot] = bytes;
-      return before;
+      return previous;
     }
-    if (chunk.count === CHUNK) {
+    if (chunk.count === RECORD_INDEX_CHUNK_ENTRIES) {
       const next = new Chunk(this.#epoch);
       // Most keys arrive in order, so when appending, leave the chunk full and start a new one.
-      const keep = slot === CHUNK && at === keys.chunks.length - 1 ? CHUNK : CHUNK / 2;
-      next.take(chunk, keep, CHUNK);
+      const keep =
+        slot === RECORD_INDEX_CHUNK_ENTRIES && chunkIndex === keys.chunks.length - 1
+          ? RECORD_INDEX_CHUNK_ENTRIES
+          : RECORD_INDEX_CHUNK_ENTRIES / 2;
+      next.appendFrom(chunk, keep, RECORD_INDEX_CHUNK_ENTRIES);
       chunk.count = keep;
-      keys.chunks.splice(at + 1, 0, next);
+      keys.chunks.splice(chunkIndex + 1, 0, next);
       if (slot >= keep) {
-        at++;
+        chunkIndex++;
         chunk = next;
         slot -= keep;
       }
@@ -260,7 +265,7 @@ export class RecordIndex {
     else chunk.count++;
     chunk.high[slot] = high;
     chunk.low[slot] = low;
-    chunk.place[slot] = place;
+    chunk.position[slot] = position;
     chunk.bytes[slot] = bytes;
     keys.count++;
     this.#count++;
@@ -274,19 +279,19 @@ export class RecordIndex {
     if (tag < 0) return this.#deleteOther(bytes.subarray(from, from + length));
     const keys = this.#numbers[tag];
     if (keys === undefined || keys.count === 0) return undefined;
-    const at = keys.chunkOf(high, low);
-    const found = keys.chunks[at]!;
-    const slot = found.lowerBound(high, low);
-    if (slot >= found.count || found.high[slot] !== high || found.low[slot] !== low) return undefined;
-    const chunk = this.#owned(keys, at);
-    const before = { place: chunk.place[slot]!, bytes: chunk.bytes[slot]! };
+    const chunkIndex = keys.chunkOf(high, low);
+    const candidate = keys.chunks[chunkIndex]!;
+    const slot = candidate.lowerBound(high, low);
+    if (slot >= candidate.count || candidate.high[slot] !== high || candidate.low[slot] !== low) return undefined;
+    const chunk = this.#getMutableChunk(keys, chunkIndex);
+    const previous = { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
     if (slot + 1 < chunk.count) chunk.shift(slot + 1, -1);
     else chunk.count--;
     keys.count--;
     this.#count--;
-    if (chunk.count === 0) keys.chunks.splice(at, 1);
-    else if (chunk.count < CHUNK / 4) this.#merge(keys, at);
-    return before;
+    if (chunk.count === 0) keys.chunks.splice(chunkIndex, 1);
+    else if (chunk.count < RECORD_INDEX_CHUNK_ENTRIES / 4) this.#merge(keys, chunkIndex);
+    return previous;
   }
 
   /** Returns a point-in-time view of a range, unaffected by later changes until release() is called. */
@@ -297,7 +302,7 @@ export class RecordIndex {
   }): FrozenIndex {
     this.#epoch++;
     this.#frozen++;
-    this.#othersSorted ??= [...this.#others.values()].sort((left, right) => compareKeys(left.key, right.key));
+    this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareKeys(a.key, b.key));
     const numbers: { tag: number; chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[] = [];
     for (const [tag, keys] of this.#numbers.entries()) {
       if (keys === undefined || keys.count === 0) continue;
@@ -307,40 +312,40 @@ export class RecordIndex {
   }
 
   /** Returns a mutable chunk, copying it first if a frozen index may share it. */
-  #owned(keys: NumberKeys, at: number): Chunk {
-    const chunk = keys.chunks[at]!;
+  #getMutableChunk(keys: NumberKeys, chunkIndex: number): Chunk {
+    const chunk = keys.chunks[chunkIndex]!;
     if (this.#frozen === 0 || chunk.epoch === this.#epoch) return chunk;
     const copy = new Chunk(this.#epoch);
-    copy.take(chunk, 0, chunk.count);
-    keys.chunks[at] = copy;
+    copy.appendFrom(chunk, 0, chunk.count);
+    keys.chunks[chunkIndex] = copy;
     return copy;
   }
 
-  #merge(keys: NumberKeys, at: number): void {
+  #merge(keys: NumberKeys, chunkIndex: number): void {
     const { chunks } = keys;
-    const first = at + 1 < chunks.length ? at : at - 1;
-    if (first < 0 || chunks[first]!.count + chunks[first + 1]!.count > (CHUNK * 3) / 4) return;
-    this.#owned(keys, first).take(chunks[first + 1]!, 0, chunks[first + 1]!.count);
+    const first = chunkIndex + 1 < chunks.length ? chunkIndex : chunkIndex - 1;
+    if (first < 0 || chunks[first]!.count + chunks[first + 1]!.count > (RECORD_INDEX_CHUNK_ENTRIES * 3) / 4) return;
+    this.#getMutableChunk(keys, first).appendFrom(chunks[first + 1]!, 0, chunks[first + 1]!.count);
     chunks.splice(first + 1, 1);
   }
 
-  #putOther(key: Uint8Array, place: number, bytes: number): IndexEntry | undefined {
+  #putOther(key: Uint8Array, position: number, bytes: number): IndexEntry | undefined {
     const name = mapKey(key);
-    const before = this.#others.get(name);
-    if (before === undefined) this.#count++;
-    this.#others.set(name, { key: before?.key ?? key.slice(), place, bytes });
+    const previous = this.#others.get(name);
+    if (previous === undefined) this.#count++;
+    this.#others.set(name, { key: previous?.key ?? key.slice(), position, bytes });
     this.#othersSorted = undefined;
-    return before;
+    return previous;
   }
 
   #deleteOther(key: Uint8Array): IndexEntry | undefined {
     const name = mapKey(key);
-    const before = this.#others.get(name);
-    if (before === undefined) return undefined;
+    const previous = this.#others.get(name);
+    if (previous === undefined) return undefined;
     this.#others.delete(name);
     this.#othersSorted = undefined;
     this.#count--;
-    return before;
+    return previous;
   }
 }
 
@@ -380,22 +385,22 @@ export class FrozenIndex {
   }
 
   /** Returns the next record, or undefined at the end. */
-  next(): { readonly key: Uint8Array; readonly place: number; readonly bytes: number } | undefined {
+  next(): { readonly key: Uint8Array; readonly position: number; readonly bytes: number } | undefined {
     const isReverse = this.#range.reverse === true;
     for (;;) {
-      const number = this.#numberAt();
+      const number = this.#currentNumberEntry();
       const other = this.#others[this.#other];
       if (number === undefined && other === undefined) return undefined;
       const order =
         number === undefined ? 1 : other === undefined ? -1 : compareKeys(number.key, other.key) * (isReverse ? -1 : 1);
-      const found = order < 0 ? number! : other!;
+      const entry = order < 0 ? number! : other!;
       if (order < 0) this.#step();
       else this.#other += isReverse ? -1 : 1;
       const { start, end } = this.#range;
-      const isBelow = compareKeys(found.key, start) < 0;
-      const isBeyond = end !== undefined && compareKeys(found.key, end) >= 0;
+      const isBelow = compareKeys(entry.key, start) < 0;
+      const isBeyond = end !== undefined && compareKeys(entry.key, end) >= 0;
       if (isReverse ? isBelow : isBeyond) return undefined;
-      if (!isBelow && !isBeyond) return found;
+      if (!isBelow && !isBeyond) return entry;
     }
   }
 
@@ -405,15 +410,15 @@ export class FrozenIndex {
     this.#onRelease();
   }
 
-  #numberAt(): { readonly key: Uint8Array; readonly place: number; readonly bytes: number } | undefined {
+  #currentNumberEntry(): { readonly key: Uint8Array; readonly position: number; readonly bytes: number } | undefined {
     const keys = this.#numbers[this.#tag];
-    const at = keys?.chunks[this.#chunk];
-    if (keys === undefined || at === undefined) return undefined;
-    const { chunk } = at;
+    const current = keys?.chunks[this.#chunk];
+    if (keys === undefined || current === undefined) return undefined;
+    const { chunk } = current;
     const slot = this.#slot;
     return {
       key: numberKey(keys.tag, chunk.high[slot]!, chunk.low[slot]!),
-      place: chunk.place[slot]!,
+      position: chunk.position[slot]!,
       bytes: chunk.bytes[slot]!,
     };
   }
@@ -437,25 +442,25 @@ export class FrozenIndex {
     const { start, end } = this.#range;
     for (;;) {
       const keys = this.#numbers[this.#tag];
-      const at = keys?.chunks[this.#chunk];
-      if (keys === undefined || at === undefined) return;
-      assert(at.count > 0, "no chunk is empty");
-      const edge = isReverse ? 0 : at.count - 1;
-      const key = numberKey(keys.tag, at.chunk.high[edge]!, at.chunk.low[edge]!);
+      const current = keys?.chunks[this.#chunk];
+      if (keys === undefined || current === undefined) return;
+      assert(current.count > 0, "no chunk is empty");
+      const edge = isReverse ? 0 : current.count - 1;
+      const key = numberKey(keys.tag, current.chunk.high[edge]!, current.chunk.low[edge]!);
       const isBefore = isReverse ? end !== undefined && compareKeys(key, end) >= 0 : compareKeys(key, start) < 0;
       if (!isBefore) return;
-      this.#slot = isReverse ? 0 : at.count - 1;
+      this.#slot = isReverse ? 0 : current.count - 1;
       this.#step();
     }
   }
 }
 
 /** Compares keys lexicographically as unsigned bytes. A prefix sorts before its extensions. */
-export function compareKeys(left: Uint8Array, right: Uint8Array): number {
-  const shared = Math.min(left.length, right.length);
-  for (let at = 0; at < shared; at++) {
-    const difference = left[at]! - right[at]!;
+export function compareKeys(a: Uint8Array, b: Uint8Array): number {
+  const shared = Math.min(a.length, b.length);
+  for (let i = 0; i < shared; i++) {
+    const difference = a[i]! - b[i]!;
     if (difference !== 0) return difference;
   }
-  return left.length - right.length;
+  return a.length - b.length;
 }

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
-import { newSim, seededRandom } from "../test/fixture.ts";
+import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { openMemoryRecordStore } from "./memory-store.ts";
 import { recordStoreSuite } from "./record-store-suite.ts";
 import type { RecordStore } from "./record-store.ts";
@@ -18,32 +18,34 @@ describe("the memory store", () => {
 });
 
 describe("the segment store on real files", () => {
-  for (const { name, run } of recordStoreSuite((place) => openSegmentRecordStore(join(directory, place)), { persistent: true })) {
+  for (const { name, run } of recordStoreSuite((location) => openSegmentRecordStore(join(directory, location)), {
+    persistent: true,
+  })) {
     test(name, run);
   }
 });
 
 describe("the segment store with small segments that are constantly rewritten", () => {
-  const fileSystem = newSim(3);
-  const open = (place: string): Promise<RecordStore> =>
-    openSegmentRecordStore(`/data/${place}`, { fileSystem, random: seededRandom(5), segmentBytes: 4096 });
+  const fileSystem = createSimFileSystem(3);
+  const open = (location: string): Promise<RecordStore> =>
+    openSegmentRecordStore(`/data/${location}`, { fileSystem, random: seededRandom(5), segmentBytes: 4096 });
   for (const { name, run } of recordStoreSuite(open, { persistent: true })) test(name, run);
 });
 
 describe("the suite rejects a store that", () => {
-  const wrong: readonly { readonly what: string; change(store: RecordStore): Partial<RecordStore> }[] = [
-    { what: "forgets deletions", change: (store) => ({ write: ({ puts }) => store.write({ puts, deletes: [] }) }) },
+  const mutants: readonly { readonly name: string; mutate(store: RecordStore): Partial<RecordStore> }[] = [
+    { name: "forgets deletions", mutate: (store) => ({ write: ({ puts }) => store.write({ puts, deletes: [] }) }) },
     {
-      what: "reads records that were written after the call",
-      change: (store) => ({
+      name: "reads records that were written after the call",
+      mutate: (store) => ({
         entries: async function* (range) {
           let start = range.start;
           for (let page = 0; page < 1_000_000; page++) {
-            const found: (readonly [Uint8Array, Uint8Array])[] = [];
-            for await (const piece of store.entries({ ...range, start })) found.push(...piece);
-            if (found.length === 0) return;
-            yield found.slice(0, 100);
-            const last = found.at(99)?.[0];
+            const records: (readonly [Uint8Array, Uint8Array])[] = [];
+            for await (const chunk of store.entries({ ...range, start })) records.push(...chunk);
+            if (records.length === 0) return;
+            yield records.slice(0, 100);
+            const last = records.at(99)?.[0];
             if (last === undefined) return;
             start = new Uint8Array([...last, 0]);
           }
@@ -51,20 +53,20 @@ describe("the suite rejects a store that", () => {
       }),
     },
     {
-      what: "keeps the caller's bytes",
-      change: () => {
-        const kept = new Map<string, Uint8Array>();
+      name: "keeps the caller's bytes",
+      mutate: () => {
+        const retained = new Map<string, Uint8Array>();
         return {
           write: async ({ puts }) => {
-            for (const [key, value] of puts) kept.set(String(key), value);
+            for (const [key, value] of puts) retained.set(String(key), value);
           },
-          get: async (key) => kept.get(String(key)),
+          get: async (key) => retained.get(String(key)),
         };
       },
     },
   ];
-  for (const { what, change } of wrong) {
-    test(what, async () => {
+  for (const { name, mutate } of mutants) {
+    test(name, async () => {
       const open = async (): Promise<RecordStore> => {
         const store = await openMemoryRecordStore();
         const methods = {
@@ -75,7 +77,7 @@ describe("the suite rejects a store that", () => {
           bytes: store.bytes.bind(store),
           close: store.close.bind(store),
         };
-        return { ...methods, ...change(methods) };
+        return { ...methods, ...mutate(methods) };
       };
       const outcomes = await Promise.allSettled(recordStoreSuite(open, { persistent: false }).map(({ run }) => run()));
       assert.ok(outcomes.some(({ status }) => status === "rejected"));

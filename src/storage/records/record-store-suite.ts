@@ -25,18 +25,18 @@ export function recordStoreSuite(
   capabilities: RecordStoreCapabilities,
 ): readonly SuiteCase[] {
   const cases = capabilities.persistent ? [...CASES, ...PERSISTENT_CASES] : CASES;
-  return cases.map(({ name, check }, at) => ({
+  return cases.map(({ name, check }, i) => ({
     name,
     run: async () => {
       const opened: RecordStore[] = [];
-      const place = `suite-${at}-${nextPlace++}`;
-      const openOne = async (): Promise<RecordStore> => {
-        const store = await open(place);
+      const storeName = `suite-${i}-${nextStoreId++}`;
+      const openStore = async (): Promise<RecordStore> => {
+        const store = await open(storeName);
         opened.push(store);
         return store;
       };
       try {
-        await check(openOne);
+        await check(openStore);
       } finally {
         for (const store of opened) await store.close();
       }
@@ -44,7 +44,7 @@ export function recordStoreSuite(
   }));
 }
 
-let nextPlace = 1;
+let nextStoreId = 1;
 
 interface Case {
   readonly name: string;
@@ -56,8 +56,8 @@ const CASES: readonly Case[] = [
     name: "a new store is empty",
     check: async (open) => {
       const store = await open();
-      same(await store.get(text("a")), undefined, "a missing key");
-      same((await read(store, { start: bytes() })).length, 0, "entries");
+      assertEqual(await store.get(text("a")), undefined, "a missing key");
+      assertEqual((await read(store, { start: bytes() })).length, 0, "entries");
     },
   },
   {
@@ -71,13 +71,13 @@ const CASES: readonly Case[] = [
         ],
         deletes: [text("c")],
       });
-      same(show(await store.get(text("a"))), "1", "a");
-      same(show(await store.get(text("b"))), "", "an empty value");
+      assertEqual(decodeText(await store.get(text("a"))), "1", "a");
+      assertEqual(decodeText(await store.get(text("b"))), "", "an empty value");
       await store.write({ puts: [[text("a"), text("2")]], deletes: [text("b")] });
-      same(show(await store.get(text("a"))), "2", "a, replaced");
-      same(await store.get(text("b")), undefined, "b, deleted");
+      assertEqual(decodeText(await store.get(text("a"))), "2", "a, replaced");
+      assertEqual(await store.get(text("b")), undefined, "b, deleted");
       await store.write({ puts: [], deletes: [] });
-      same(await keys(store, { start: bytes() }), "a", "keys");
+      assertEqual(await keys(store, { start: bytes() }), "a", "keys");
     },
   },
   {
@@ -101,17 +101,17 @@ const CASES: readonly Case[] = [
         bytes(255),
         bytes(...Array.from({ length: 255 }, () => 255)),
       ];
-      const mixed = names.map((name, at) => ({ name, at: (at * 7) % names.length })).sort((left, right) => left.at - right.at);
-      await store.write({ puts: mixed.map(({ name }) => [name, name] as const), deletes: [] });
-      const found = await read(store, { start: bytes() });
-      same(found.map(([key]) => hex(key)).join(), names.map(hex).join(), "keys");
-      for (const [key, value] of found) same(hex(value), hex(key), "the value of its key");
-      const back = await read(store, { start: bytes(), reverse: true });
-      same(back.map(([key]) => hex(key)).join(), names.map(hex).toReversed().join(), "keys in reverse");
+      const shuffled = names.map((name, at) => ({ name, at: (at * 7) % names.length })).sort((a, b) => a.at - b.at);
+      await store.write({ puts: shuffled.map(({ name }) => [name, name] as const), deletes: [] });
+      const actual = await read(store, { start: bytes() });
+      assertEqual(actual.map(([key]) => hex(key)).join(), names.map(hex).join(), "keys");
+      for (const [key, value] of actual) assertEqual(hex(value), hex(key), "the value of its key");
+      const descending = await read(store, { start: bytes(), reverse: true });
+      assertEqual(descending.map(([key]) => hex(key)).join(), names.map(hex).toReversed().join(), "keys in reverse");
       for (let from = 0; from < names.length; from++) {
         const end = names[from + 3];
         const range = { start: names[from]!, ...(end === undefined ? {} : { end }) };
-        same(
+        assertEqual(
           (await read(store, range)).map(([key]) => hex(key)).join(),
           names
             .slice(from, from + 3 < names.length ? from + 3 : undefined)
@@ -120,7 +120,7 @@ const CASES: readonly Case[] = [
           "a range",
         );
         const reversed = (await read(store, { ...range, reverse: true })).map(([key]) => hex(key)).toReversed();
-        same(
+        assertEqual(
           reversed.join(),
           names
             .slice(from, from + 3 < names.length ? from + 3 : undefined)
@@ -135,26 +135,30 @@ const CASES: readonly Case[] = [
     name: "entries() is a snapshot of the store at the time of the call",
     check: async (open) => {
       const store = await open();
-      const name = (at: number): Uint8Array => numberKey(114, at, 0);
-      await store.write({ puts: Array.from({ length: 2000 }, (_, at) => [name(at * 2), text(`${at}`)] as const), deletes: [] });
+      const name = (i: number): Uint8Array => numberKey(114, i, 0);
+      await store.write({ puts: Array.from({ length: 2000 }, (_, i) => [name(i * 2), text(`${i}`)] as const), deletes: [] });
       const iterator = store.entries({ start: bytes() })[Symbol.asyncIterator]();
       const first = await iterator.next();
       for (let round = 0; round < 4; round++) {
         await store.write({
-          puts: Array.from({ length: 500 }, (_, at) => [name(at * 8 + round * 2 + 1), text("later")] as const),
-          deletes: Array.from({ length: 500 }, (_, at) => name(at * 8 + round * 2)),
+          puts: Array.from({ length: 500 }, (_, i) => [name(i * 8 + round * 2 + 1), text("later")] as const),
+          deletes: Array.from({ length: 500 }, (_, i) => name(i * 8 + round * 2)),
         });
       }
-      const found = first.done === true ? [] : [...first.value];
-      for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) found.push(...next.value);
-      same(found.map(([, value]) => show(value)).join(), Array.from({ length: 2000 }, (_, at) => `${at}`).join(), "values");
-      same((await read(store, { start: bytes() })).length, 2000, "entries after the writes");
-      for await (const piece of store.entries({ start: bytes() })) {
-        same(piece.length > 0, true, "no page is empty");
+      const actual = first.done === true ? [] : [...first.value];
+      for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) actual.push(...next.value);
+      assertEqual(
+        actual.map(([, value]) => decodeText(value)).join(),
+        Array.from({ length: 2000 }, (_, i) => `${i}`).join(),
+        "values",
+      );
+      assertEqual((await read(store, { start: bytes() })).length, 2000, "entries after the writes");
+      for await (const page of store.entries({ start: bytes() })) {
+        assertEqual(page.length > 0, true, "no page is empty");
         break;
       }
       await store.write({ puts: [[name(1), text("after a loop that was left")]], deletes: [] });
-      same(show(await store.get(name(1))), "after a loop that was left", "a write after an abandoned iteration");
+      assertEqual(decodeText(await store.get(name(1))), "after a loop that was left", "a write after an abandoned iteration");
     },
   },
   {
@@ -166,15 +170,15 @@ const CASES: readonly Case[] = [
       await store.write({ puts: [[key, value]], deletes: [] });
       key.fill(0);
       value.fill(0);
-      const found = await store.get(text("key"));
-      same(show(found), "value", "the value");
-      found!.fill(0);
-      for (const [one, other] of await read(store, { start: bytes() })) {
-        same(show(other), "value", "the value from entries()");
-        one.fill(0);
-        other.fill(0);
+      const actual = await store.get(text("key"));
+      assertEqual(decodeText(actual), "value", "the value");
+      actual!.fill(0);
+      for (const [readKey, readValue] of await read(store, { start: bytes() })) {
+        assertEqual(decodeText(readValue), "value", "the value from entries()");
+        readKey.fill(0);
+        readValue.fill(0);
       }
-      same(show(await store.get(text("key"))), "value", "the value after modifying the buffers");
+      assertEqual(decodeText(await store.get(text("key"))), "value", "the value after modifying the buffers");
     },
   },
   {
@@ -182,36 +186,36 @@ const CASES: readonly Case[] = [
     check: async (open) => {
       const store = await open();
       await store.write({ puts: [[text("a"), text("1")]], deletes: [] });
-      const wrong = [
+      const invalid = [
         { puts: [[bytes(), text("x")] as const], deletes: [] },
         { puts: [[new Uint8Array(256), text("x")] as const], deletes: [] },
         { puts: [], deletes: [bytes()] },
         { puts: [[text("b"), text("x")] as const], deletes: [text("b")] },
         { puts: [[text("b"), text("x")] as const, [text("b"), text("y")] as const], deletes: [] },
       ];
-      for (const batch of wrong) await refuses(store.write(batch), "an invalid batch");
-      same(await keys(store, { start: bytes() }), "a", "keys");
+      for (const batch of invalid) await assertRejects(store.write(batch), "an invalid batch");
+      assertEqual(await keys(store, { start: bytes() }), "a", "keys");
     },
   },
   {
     name: "large batches and large values are read back",
     check: async (open) => {
       const store = await open();
-      const large = new Uint8Array(3_000_000).map((_, at) => (at * 31) & 255);
+      const large = new Uint8Array(3_000_000).map((_, i) => (i * 31) & 255);
       await store.write({ puts: [[text("large"), large]], deletes: [] });
-      const many = Array.from({ length: 20_000 }, (_, at) => [numberKey(114, at, at % 3), text(`value ${at}`)] as const);
+      const many = Array.from({ length: 20_000 }, (_, i) => [numberKey(114, i, i % 3), text(`value ${i}`)] as const);
       await store.write({ puts: many, deletes: [] });
-      await store.write({ puts: [], deletes: many.filter((_, at) => at % 2 === 0).map(([key]) => key) });
+      await store.write({ puts: [], deletes: many.filter((_, i) => i % 2 === 0).map(([key]) => key) });
       await store.sync();
-      same(
+      assertEqual(
         hex((await store.get(text("large")))!.subarray(2_999_900)),
         hex(large.subarray(2_999_900)),
         "the end of a large value",
       );
-      const found = await read(store, { start: numberKey(114, 0, 0), end: numberKey(115, 0, 0) });
-      same(found.length, 10_000, "entries");
-      same(show(found[4_321]![1]), "value 8643", "a sampled value");
-      same(store.bytes().used >= 0 && store.bytes().free >= 0, true, "bytes");
+      const actual = await read(store, { start: numberKey(114, 0, 0), end: numberKey(115, 0, 0) });
+      assertEqual(actual.length, 10_000, "entries");
+      assertEqual(decodeText(actual[4_321]![1]), "value 8643", "a sampled value");
+      assertEqual(store.bytes().used >= 0 && store.bytes().free >= 0, true, "bytes");
     },
   },
   {
@@ -219,9 +223,9 @@ const CASES: readonly Case[] = [
     check: async (open) => {
       const store = await open();
       const model = new Map<string, Uint8Array>();
-      const draw = drawing(17);
-      for (let round = 0; round < 300; round++) await drawnWrite(store, model, draw);
-      await agrees(store, model);
+      const randomInt = createRandomInt(17);
+      for (let round = 0; round < 300; round++) await writeRandomBatch(store, model, randomInt);
+      await assertMatchesModel(store, model);
     },
   },
 ];
@@ -231,29 +235,34 @@ const PERSISTENT_CASES: readonly Case[] = [
     name: "records survive reopening the store",
     check: async (open) => {
       const model = new Map<string, Uint8Array>();
-      const draw = drawing(23);
-      for (let life = 0; life < 12; life++) {
+      const randomInt = createRandomInt(23);
+      for (let generation = 0; generation < 12; generation++) {
         const store = await open();
-        await agrees(store, model);
-        for (let round = 0; round < 60; round++) await drawnWrite(store, model, draw);
-        if (draw(2) === 0) await store.sync();
-        await agrees(store, model);
+        await assertMatchesModel(store, model);
+        for (let round = 0; round < 60; round++) await writeRandomBatch(store, model, randomInt);
+        if (randomInt(2) === 0) await store.sync();
+        await assertMatchesModel(store, model);
         await store.close();
       }
-      await agrees(await open(), model);
+      await assertMatchesModel(await open(), model);
     },
   },
 ];
 
 /** Writes a random batch. The key space is small, so that many records are replaced and deleted. */
-async function drawnWrite(store: RecordStore, model: Map<string, Uint8Array>, draw: (below: number) => number): Promise<void> {
+async function writeRandomBatch(
+  store: RecordStore,
+  model: Map<string, Uint8Array>,
+  randomInt: (below: number) => number,
+): Promise<void> {
   const puts = new Map<string, readonly [Uint8Array, Uint8Array]>();
   const deletes = new Map<string, Uint8Array>();
-  for (let left = draw(12); left >= 0; left--) {
-    const key = draw(8) === 0 ? text(`name ${draw(10)}`) : numberKey(114 + draw(2), draw(400), draw(2));
+  for (let remaining = randomInt(12); remaining >= 0; remaining--) {
+    const key = randomInt(8) === 0 ? text(`name ${randomInt(10)}`) : numberKey(114 + randomInt(2), randomInt(400), randomInt(2));
     const name = hex(key);
     if (puts.has(name) || deletes.has(name)) continue;
-    if (draw(3) > 0) puts.set(name, [key, new Uint8Array(draw(40) === 0 ? 9_000 : draw(200)).fill(draw(256))]);
+    if (randomInt(3) > 0)
+      puts.set(name, [key, new Uint8Array(randomInt(40) === 0 ? 9_000 : randomInt(200)).fill(randomInt(256))]);
     else deletes.set(name, key);
   }
   await store.write({ puts: [...puts.values()], deletes: [...deletes.values()] });
@@ -261,13 +270,13 @@ async function drawnWrite(store: RecordStore, model: Map<string, Uint8Array>, dr
   for (const [name, [, value]] of puts) model.set(name, value);
 }
 
-async function agrees(store: RecordStore, model: ReadonlyMap<string, Uint8Array>): Promise<void> {
-  const found = (await read(store, { start: bytes() })).map(([key, value]) => `${hex(key)}=${hex(value)}`);
+async function assertMatchesModel(store: RecordStore, model: ReadonlyMap<string, Uint8Array>): Promise<void> {
+  const actual = (await read(store, { start: bytes() })).map(([key, value]) => `${hex(key)}=${hex(value)}`);
   const expected = [...model].map(([name, value]) => `${name}=${hex(value)}`).sort();
-  same(found.join(), expected.join(), "all entries");
+  assertEqual(actual.join(), expected.join(), "all entries");
 }
 
-function drawing(seed: number): (below: number) => number {
+function createRandomInt(seed: number): (below: number) => number {
   let state = seed;
   return (below) => {
     state = (Math.imul(state, 1_664_525) + 1_013_904_223) >>> 0;
@@ -276,13 +285,13 @@ function drawing(seed: number): (below: number) => number {
 }
 
 async function read(store: RecordStore, range: RecordRange): Promise<(readonly [Uint8Array, Uint8Array])[]> {
-  const found: (readonly [Uint8Array, Uint8Array])[] = [];
-  for await (const piece of store.entries(range)) found.push(...piece);
-  return found;
+  const records: (readonly [Uint8Array, Uint8Array])[] = [];
+  for await (const page of store.entries(range)) records.push(...page);
+  return records;
 }
 
 async function keys(store: RecordStore, range: RecordRange): Promise<string> {
-  return (await read(store, range)).map(([key]) => show(key)).join();
+  return (await read(store, range)).map(([key]) => decodeText(key)).join();
 }
 
 function bytes(...values: number[]): Uint8Array {
@@ -293,28 +302,28 @@ function text(value: string): Uint8Array {
   return new TextEncoder().encode(value);
 }
 
-function show(value: Uint8Array | undefined): string | undefined {
+function decodeText(value: Uint8Array | undefined): string | undefined {
   return value === undefined ? undefined : new TextDecoder().decode(value);
 }
 
 function hex(value: Uint8Array): string {
-  let written = "";
-  for (const byte of value) written += byte.toString(16).padStart(2, "0");
-  return written;
+  let result = "";
+  for (const byte of value) result += byte.toString(16).padStart(2, "0");
+  return result;
 }
 
-function same(found: unknown, expected: unknown, what: string): void {
-  if (found === expected) return;
+function assertEqual(actual: unknown, expected: unknown, description: string): void {
+  if (actual === expected) return;
   const shorten = (value: unknown): string => String(value).slice(0, 200);
-  throw new Error(`${what}: expected ${shorten(expected)}, found ${shorten(found)}`);
+  throw new Error(`${description}: expected ${shorten(expected)}, found ${shorten(actual)}`);
 }
 
-async function refuses(promise: Promise<unknown>, what: string): Promise<void> {
+async function assertRejects(promise: Promise<unknown>, description: string): Promise<void> {
   try {
     await promise;
   } catch (error) {
     if (EngineError.is(error, "INVALID_ARGUMENT")) return;
     throw error;
   }
-  throw new Error(`${what} was not rejected`);
+  throw new Error(`${description} was not rejected`);
 }

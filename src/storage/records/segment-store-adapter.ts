@@ -9,7 +9,7 @@ import { checkBatch, checkKey } from "./record-checks.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
-import { BatchReader, PART_BYTES_MAX, packBatch } from "./store-format.ts";
+import { BatchReader, BATCH_PART_BYTES_MAX, packBatch } from "./store-format.ts";
 import { listStoreSegments } from "./segment-store-file.ts";
 
 export interface SegmentRecordStoreOptions {
@@ -24,9 +24,9 @@ export interface SegmentRecordStoreOptions {
 export async function openSegmentRecordStore(path: string, options: SegmentRecordStoreOptions = {}): Promise<RecordStore> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: true });
   const segmentBytes = Math.max(STORE_SEGMENT_BYTES_MIN, options.segmentBytes ?? STORE_SEGMENT_BYTES);
-  const made = { fileSystem, directory: path, segmentBytes, random: options.random ?? createNodeRandom() };
-  const isThere = fileSystem.exists(path) && listStoreSegments(made).length > 0;
-  return new SegmentRecordStore(isThere ? openSegmentStore(made) : SegmentStore.begin(made));
+  const storeOptions = { fileSystem, directory: path, segmentBytes, random: options.random ?? createNodeRandom() };
+  const exists = fileSystem.exists(path) && listStoreSegments(storeOptions).length > 0;
+  return new SegmentRecordStore(exists ? openSegmentStore(storeOptions) : SegmentStore.create(storeOptions));
 }
 
 class SegmentRecordStore implements RecordStore {
@@ -45,17 +45,17 @@ class SegmentRecordStore implements RecordStore {
 
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]> {
     this.#checkOpen();
-    const reading = this.#store.openReading(range);
+    const cursor = this.#store.openCursor(range);
     return (async function* () {
       try {
-        for (let page = reading.read(PART_BYTES_MAX); page !== undefined; page = reading.read(PART_BYTES_MAX)) {
+        for (let page = cursor.read(BATCH_PART_BYTES_MAX); page !== undefined; page = cursor.read(BATCH_PART_BYTES_MAX)) {
           const reader = new BatchReader();
           const problem = reader.add(page);
           assert(problem === undefined, "verified records are well-formed");
           yield reader.puts;
         }
       } finally {
-        reading.close();
+        cursor.close();
       }
     })();
   }
@@ -64,7 +64,7 @@ class SegmentRecordStore implements RecordStore {
     this.#checkOpen();
     checkBatch(batch);
     for (const { part, last } of packBatch(batch)) this.#store.write(part, last);
-    while (this.#store.background(true));
+    while (this.#store.runBackgroundSlice(true));
   }
 
   async sync(): Promise<void> {

@@ -48,7 +48,7 @@ export interface StoreSegment {
   file: FileHandle | undefined;
 }
 
-const NAME = /^(\d{12})\.records$/;
+const SEGMENT_NAME = /^(\d{12})\.records$/;
 
 export function storeSegmentPath(directory: string, number: number): string {
   return `${directory}/${String(number).padStart(12, "0")}.records`;
@@ -62,20 +62,20 @@ export function listStoreSegments(options: SegmentStoreOptions): number[] {
   const { fileSystem, directory } = options;
   const numbers: number[] = [];
   for (const name of fileSystem.list(directory)) {
-    const match = NAME.exec(name);
+    const match = SEGMENT_NAME.exec(name);
     if (match !== null) numbers.push(Number(match[1]));
     else if (name === HEAD_TEMP_NAME) fileSystem.remove(`${directory}/${name}`);
   }
-  return numbers.sort((left, right) => left - right);
+  return numbers.sort((a, b) => a - b);
 }
 
 /** Creates a segment, open for writing. `slot` identifies it in index positions. */
 export function createStoreSegment(
   options: SegmentStoreOptions,
-  { slot, ...made }: Omit<NewSegment<StoreHead>, "from"> & { readonly slot: number },
+  { slot, ...spec }: Omit<NewSegment<StoreHead>, "from"> & { readonly slot: number },
 ): StoreSegment {
-  const path = storeSegmentPath(options.directory, made.head.segment);
-  const file = createSegmentFile(options, made, { path, kind: RECORD_STORE_HEAD, version: STORE_FORMAT_VERSION });
+  const path = storeSegmentPath(options.directory, spec.head.segment);
+  const file = createSegmentFile(options, spec, { path, kind: RECORD_STORE_HEAD, version: STORE_FORMAT_VERSION });
   return { ...file, slot, liveBytes: 0, liveRecords: 0 };
 }
 
@@ -100,15 +100,15 @@ export interface OpenedStoreSegment {
 export function openStoreSegment(options: SegmentStoreOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
   const reader = openStoreReader(options, number, window);
   try {
-    const { head, bytes, number: groupNumber } = reader.headOf(RECORD_STORE_HEAD, readHead);
-    return { reader, head, headBytes: bytes, groupNumber };
+    const { readLogHead, bytes, number: groupNumber } = reader.readHead(RECORD_STORE_HEAD, parseStoreHead);
+    return { reader, head: readLogHead, headBytes: bytes, groupNumber };
   } catch (error) {
     reader.close();
     throw error;
   }
 }
 
-function readHead(value: object | undefined): StoreHead | undefined {
+function parseStoreHead(value: object | undefined): StoreHead | undefined {
   const head = value as Partial<StoreHead> | undefined;
   if (head?.store !== 1 || !Number.isSafeInteger(head.segment) || !Number.isSafeInteger(head.previousBytes)) return undefined;
   return head as StoreHead;

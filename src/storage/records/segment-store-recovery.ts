@@ -20,8 +20,8 @@
  * the store continues.
  */
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
-import { ReadWindow, describeBytes, groupNumberText, type SegmentReader } from "../log/segment.ts";
-import { corrupt } from "../storage-failure.ts";
+import { ReadWindow, describeBytes, describeGroup, type SegmentReader } from "../log/segment.ts";
+import { corruptFileError } from "../storage-failure.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
@@ -57,38 +57,38 @@ export function openSegmentStore(
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];
   const first = numbers[0];
   if (first === undefined) {
-    throw corrupt({ path: storeSegmentPath(directory, 1), offset: 0, expected: "a store segment", found: "no file" });
+    throw corruptFileError({ path: storeSegmentPath(directory, 1), offset: 0, expected: "a store segment", found: "no file" });
   }
   const opened: OpenedStoreSegment[] = [];
   const window = new ReadWindow();
   try {
-    for (const [at, number] of numbers.entries()) {
-      if (number !== first + at) {
-        throw corrupt({
-          path: storeSegmentPath(directory, first + at),
+    for (const [i, number] of numbers.entries()) {
+      if (number !== first + i) {
+        throw corruptFileError({
+          path: storeSegmentPath(directory, first + i),
           offset: 0,
-          expected: `segment ${first + at}`,
+          expected: `segment ${first + i}`,
           found: "no file",
         });
       }
       opened.push(openStoreSegment(options, number, window));
     }
-    const file = continued(options, opened, window);
+    const file = createContinuationSegment(options, opened, window);
     const total = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
     const scan = new SegmentScan();
     let done = 0;
-    for (const [at, one] of opened.entries()) {
+    for (const [i, segment] of opened.entries()) {
       // The file may end with its last group, while a group's size is rounded up to a sector, so
       // this can exceed the total.
-      scan.read(one, {
-        ends: opened[at + 1]?.head.previousBytes,
+      scan.read(segment, {
+        validBytes: opened[i + 1]?.head.previousBytes,
         onProgress: (bytes) => onProgress?.(Math.min(done + bytes, total), total),
       });
-      done += one.reader.fileBytes;
+      done += segment.reader.fileBytes;
     }
     if (scan.index.count !== scan.records) {
       const { path } = opened[0]!.reader;
-      throw corrupt({ path, offset: 0, expected: `${scan.records} records in total`, found: `${scan.index.count}` });
+      throw corruptFileError({ path, offset: 0, expected: `${scan.records} records in total`, found: `${scan.index.count}` });
     }
     scan.segments[scan.segments.length - 1]!.file = fileSystem.open(file, "write");
     return new SegmentStore(options, scan);
@@ -101,64 +101,64 @@ export function openSegmentStore(
  * Creates the segment in which the store continues, adds it to `opened`, and returns its path.
  * Groups of the last segment that may not be durable are copied into it.
  */
-function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
+function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
   const last = opened[opened.length - 1]!;
   const { reader, headBytes } = last;
   // The last segment has only a head, which was synced before the rename, so it can be used as is.
   if (reader.fileBytes <= headBytes) return reader.path;
   const tail = readTail(last);
   const number = reader.number + 1;
-  const made = createStoreSegment(options, {
+  const segment = createStoreSegment(options, {
     slot: 0,
     groupNumber: tail.groupNumber + 1,
     head: { store: 1, segment: number, previousBytes: tail.durableBytes },
-    fill: (file, place) => {
-      let to = place.offset;
+    fill: (file, position) => {
+      let writeOffset = position.offset;
       for (let offset = tail.durableBytes, copied = 0; offset < tail.usedBytes;) {
-        const group = reader.group(offset);
+        const group = reader.readGroup(offset);
         const part = group === undefined ? undefined : readPart(group.bytes);
         // These bytes were valid a moment ago, when readTail() read them.
         if (part === undefined)
-          throw corrupt({ path: reader.path, offset, expected: "the previously read group", found: "another" });
+          throw corruptFileError({ path: reader.path, offset, expected: "the previously read group", found: "another" });
         const bytes = group!.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
         copied++;
-        sealGroup({ place: { ...place, offset: to }, kind: "data", number: tail.groupNumber + 1 + copied }, bytes);
-        file.write(bytes, to);
-        to += roundUpToSector(bytes.byteLength);
+        sealGroup({ position: { ...position, offset: writeOffset }, kind: "data", number: tail.groupNumber + 1 + copied }, bytes);
+        file.write(bytes, writeOffset);
+        writeOffset += roundUpToSector(bytes.byteLength);
         offset += roundUpToSector(bytes.byteLength);
       }
-      return to;
+      return writeOffset;
     },
   });
-  made.file?.close();
+  segment.file?.close();
   const bytes = reader.fileBytes - tail.usedBytes;
   if (bytes > 0) options.onDiscarded?.({ of: "store", path: reader.path, offset: tail.usedBytes, bytes });
   opened.push(openStoreSegment(options, number, window));
-  return made.path;
+  return segment.path;
 }
 
 function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail {
   /** End offsets of batches, starting with the last complete one that is known to be synced. */
-  const ends: number[] = [headBytes];
+  const batchEnds: number[] = [headBytes];
   let number = groupNumber;
-  let known = headBytes;
+  let syncedBytes = headBytes;
   let offset = headBytes;
   for (;;) {
-    const group = reader.group(offset);
+    const group = reader.readGroup(offset);
     const part = group?.header.kind === "data" && group.header.number === number + 1 ? readPart(group.bytes) : undefined;
     if (group === undefined || part === undefined) break;
     number++;
     offset += roundUpToSector(group.bytes.byteLength);
-    known = Math.max(known, part.durableBytes);
-    if ((part.flags & PART_LAST) !== 0) ends.push(offset);
-    while (ends.length > 1 && ends[1]! <= known) ends.shift();
+    syncedBytes = Math.max(syncedBytes, part.durableBytes);
+    if ((part.flags & PART_LAST) !== 0) batchEnds.push(offset);
+    while (batchEnds.length > 1 && batchEnds[1]! <= syncedBytes) batchEnds.shift();
   }
   if (wasSynced(reader, offset)) {
     const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-    throw corrupt({ path: reader.path, offset, expected: groupNumberText(number + 1), found });
+    throw corruptFileError({ path: reader.path, offset, expected: describeGroup(number + 1), found });
   }
-  return { usedBytes: ends[ends.length - 1]!, durableBytes: ends[0]!, groupNumber: number };
+  return { usedBytes: batchEnds[batchEnds.length - 1]!, durableBytes: batchEnds[0]!, groupNumber: number };
 }
 
 /**
@@ -166,8 +166,8 @@ function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail 
  * Tries every sector, since a group may start at any of them.
  */
 function wasSynced(reader: SegmentReader, offset: number): boolean {
-  for (let at = offset; at + GROUP_HEADER_BYTES <= reader.fileBytes; at += SECTOR_BYTES) {
-    const group = reader.group(at);
+  for (let position = offset; position + GROUP_HEADER_BYTES <= reader.fileBytes; position += SECTOR_BYTES) {
+    const group = reader.readGroup(position);
     const part = group === undefined ? undefined : readPart(group.bytes);
     if (part !== undefined && part.durableBytes > offset) return true;
   }
@@ -183,15 +183,15 @@ class SegmentScan {
   records = 0;
 
   read(
-    from: OpenedStoreSegment,
-    about: { readonly ends: number | undefined; readonly onProgress: (bytes: number) => void },
+    source: OpenedStoreSegment,
+    options: { readonly validBytes: number | undefined; readonly onProgress: (bytes: number) => void },
   ): void {
-    const { reader, headBytes } = from;
-    if (from.groupNumber <= this.groupNumber) {
-      const expected = `${groupNumberText(this.groupNumber + 1)} or later`;
-      throw corrupt({ path: reader.path, offset: 0, expected, found: groupNumberText(from.groupNumber) });
+    const { reader, headBytes } = source;
+    if (source.groupNumber <= this.groupNumber) {
+      const expected = `${describeGroup(this.groupNumber + 1)} or later`;
+      throw corruptFileError({ path: reader.path, offset: 0, expected, found: describeGroup(source.groupNumber) });
     }
-    this.groupNumber = from.groupNumber;
+    this.groupNumber = source.groupNumber;
     const { number, path, nonce, fileBytes } = reader;
     const slot = this.segments.length;
     const segment: StoreSegment = {
@@ -208,35 +208,36 @@ class SegmentScan {
     };
     this.segments.push(segment);
     // The last segment is valid in full: it was either just written or has only a head.
-    const ends = about.ends ?? fileBytes;
+    const validBytes = options.validBytes ?? fileBytes;
     const pending = new PendingBatch();
     let offset = headBytes;
-    while (offset < ends) {
-      const group = reader.group(offset);
+    while (offset < validBytes) {
+      const group = reader.readGroup(offset);
       const part =
         group?.header.kind === "data" && group.header.number === this.groupNumber + 1 ? readPart(group.bytes) : undefined;
-      const place = slot * OFFSET_SPAN + offset;
+      const position = slot * OFFSET_SPAN + offset;
       const problem =
         part === undefined
           ? describeBytes(reader.view(offset, GROUP_HEADER_BYTES))
           : readRecords(group!.bytes, {
-              put: (keyAt, keyBytes, at, end) => pending.put(group!.bytes, keyAt, keyBytes, place + at, end - at),
-              delete: (keyAt, keyBytes) => pending.delete(group!.bytes, keyAt, keyBytes),
+              put: (keyOffset, keyBytes, start, end) =>
+                pending.put(group!.bytes, keyOffset, keyBytes, position + start, end - start),
+              delete: (keyOffset, keyBytes) => pending.delete(group!.bytes, keyOffset, keyBytes),
             });
       if (problem !== undefined) {
-        throw corrupt({ path, offset, expected: groupNumberText(this.groupNumber + 1), found: problem });
+        throw corruptFileError({ path, offset, expected: describeGroup(this.groupNumber + 1), found: problem });
       }
       this.groupNumber++;
       offset += roundUpToSector(group!.bytes.byteLength);
-      about.onProgress(offset);
+      options.onProgress(offset);
       if ((part!.flags & PART_LAST) !== 0) {
         this.#apply(pending, segment);
         this.records = part!.records;
         segment.usedBytes = offset;
       }
     }
-    if (about.ends !== undefined && segment.usedBytes !== ends) {
-      throw corrupt({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "an incomplete batch" });
+    if (options.validBytes !== undefined && segment.usedBytes !== validBytes) {
+      throw corruptFileError({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "an incomplete batch" });
     }
   }
 
@@ -247,7 +248,7 @@ class SegmentScan {
         segment.liveRecords++;
       },
       onDead: (entry) => {
-        const owner = this.segments[Math.floor(entry.place / OFFSET_SPAN)]!;
+        const owner = this.segments[Math.floor(entry.position / OFFSET_SPAN)]!;
         owner.liveBytes -= entry.bytes;
         owner.liveRecords--;
       },

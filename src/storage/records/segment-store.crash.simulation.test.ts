@@ -6,8 +6,8 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { EngineError } from "../../errors.ts";
-import { SimulatedCrash, type SectorFate, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
-import { newSim, seededRandom } from "../test/fixture.ts";
+import { SimulatedCrash, type SectorOutcome, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
+import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { numberKey } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
@@ -17,15 +17,14 @@ import type { SegmentStoreOptions } from "./segment-store-file.ts";
 
 const DIRECTORY = "/data/store";
 
-function optionsOf(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentStoreOptions {
+function storeOptions(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentStoreOptions {
   return { fileSystem, directory: DIRECTORY, segmentBytes, random: seededRandom(11) };
 }
 
 function contents(store: SegmentStore): string {
-  const reading = store.openReading({ start: new Uint8Array(0) });
+  const cursor = store.openCursor({ start: new Uint8Array(0) });
   const reader = new BatchReader();
-  for (let page = reading.read(10_000); page !== undefined; page = reading.read(10_000))
-    assert.equal(reader.add(page), undefined);
+  for (let page = cursor.read(10_000); page !== undefined; page = cursor.read(10_000)) assert.equal(reader.add(page), undefined);
   return describeRecords(reader.puts);
 }
 
@@ -39,7 +38,7 @@ function describeRecords(records: Iterable<readonly [Uint8Array, Uint8Array]>): 
 class Model {
   readonly #records = new Map<string, readonly [Uint8Array, Uint8Array]>();
   readonly states: string[] = [""];
-  begun = 0;
+  started = 0;
   written = 0;
   synced = 0;
 
@@ -48,13 +47,16 @@ class Model {
     for (const [key, value] of puts) this.#records.set(Buffer.from(key).toString("hex"), [key, value]);
     const sorted = [...this.#records].sort(([left], [right]) => (left < right ? -1 : 1));
     this.states.push(describeRecords(sorted.map(([, record]) => record)));
-    this.begun = this.states.length - 1;
+    this.started = this.states.length - 1;
   }
 
-  /** Fails unless `found` is the state as of the last synced batch or a later one. */
-  check(found: string, context: string): void {
+  /** Fails unless `actual` is the state as of the last synced batch or a later one. */
+  check(actual: string, context: string): void {
     const possible = this.states.slice(this.synced);
-    assert.ok(possible.includes(found), `${context}: matches none of the last ${possible.length} states: ${found.slice(0, 300)}`);
+    assert.ok(
+      possible.includes(actual),
+      `${context}: matches none of the last ${possible.length} states: ${actual.slice(0, 300)}`,
+    );
   }
 }
 
@@ -62,165 +64,168 @@ class Model {
  * Writes random batches: new revisions, deletions of old ones, and one name that is replaced each
  * time. Occasionally syncs the store and rewrites segments.
  */
-function live(store: SegmentStore, model: Model, about: { readonly seed: number; readonly batches: number }): void {
-  const random = seededRandom(about.seed);
-  const draw = (below: number): number => random.uint32() % below;
+function runWorkload(store: SegmentStore, model: Model, workload: { readonly seed: number; readonly batches: number }): void {
+  const random = seededRandom(workload.seed);
+  const randomBelow = (limit: number): number => random.uint32() % limit;
   let revision = 1;
-  const alive: Uint8Array[] = [];
-  for (let batch = 0; batch < about.batches; batch++) {
+  const liveKeys: Uint8Array[] = [];
+  for (let batch = 0; batch < workload.batches; batch++) {
     const puts: [Uint8Array, Uint8Array][] = [[new Uint8Array([109, 98]), new Uint8Array(60).fill(batch)]];
     const deletes: Uint8Array[] = [];
-    for (let left = draw(5); left >= 0; left--) {
+    for (let remaining = randomBelow(5); remaining >= 0; remaining--) {
       const key = numberKey(114, revision++, 0);
-      puts.push([key, new Uint8Array(draw(30) === 0 ? 5_000 : draw(300)).fill(revision)]);
-      alive.push(key);
+      puts.push([key, new Uint8Array(randomBelow(30) === 0 ? 5_000 : randomBelow(300)).fill(revision)]);
+      liveKeys.push(key);
     }
-    while (alive.length > 12) deletes.push(...alive.splice(draw(alive.length - 5), 1));
-    const kept = deletes.filter((key) => !puts.some(([other]) => Buffer.from(other).equals(key)));
-    alive.push(...deletes.filter((key) => !kept.includes(key)));
-    const change = { puts, deletes: kept };
+    while (liveKeys.length > 12) deletes.push(...liveKeys.splice(randomBelow(liveKeys.length - 5), 1));
+    const earlierDeletes = deletes.filter((key) => !puts.some(([other]) => Buffer.from(other).equals(key)));
+    liveKeys.push(...deletes.filter((key) => !earlierDeletes.includes(key)));
+    const change = { puts, deletes: earlierDeletes };
     model.begin(change);
     for (const { part, last } of packBatch(change)) store.write(part, last);
-    model.written = model.begun;
-    if (draw(6) === 0) {
+    model.written = model.started;
+    if (randomBelow(6) === 0) {
       store.sync();
       model.synced = model.written;
     }
-    if (draw(12) === 0) store.squeeze();
-    for (let left = draw(4); left > 0; left--) store.background(draw(2) === 0);
+    if (randomBelow(12) === 0) store.reclaim();
+    for (let remaining = randomBelow(4); remaining > 0; remaining--) store.runBackgroundSlice(randomBelow(2) === 0);
   }
 }
 
-function run(fileSystem: SimFileSystem, about: { readonly seed: number; readonly batches: number }): Model {
+function run(fileSystem: SimFileSystem, workload: { readonly seed: number; readonly batches: number }): Model {
   const model = new Model();
   try {
-    const store = SegmentStore.begin(optionsOf(fileSystem));
-    live(store, model, about);
+    const store = SegmentStore.create(storeOptions(fileSystem));
+    runWorkload(store, model, workload);
   } catch (error) {
     if (!(error instanceof SimulatedCrash)) throw error;
   }
   return model;
 }
 
-function opened(fileSystem: SimFileSystem, context: string): SegmentStore {
+function reopen(fileSystem: SimFileSystem, context: string): SegmentStore {
   try {
-    return openSegmentStore(optionsOf(fileSystem));
+    return openSegmentStore(storeOptions(fileSystem));
   } catch (error) {
     if (error instanceof SimulatedCrash) throw error;
     return assert.fail(`${context}: ${(error as Error).stack}`);
   }
 }
 
-const LIFE = { seed: 3, batches: 60 };
+const WORKLOAD = { seed: 3, batches: 60 };
 
-function operationsOfLife(seed: number): { readonly operations: number; readonly first: number } {
-  const fileSystem = newSim();
-  SegmentStore.begin(optionsOf(fileSystem));
+function countOperations(seed: number): { readonly operations: number; readonly first: number } {
+  const fileSystem = createSimFileSystem();
+  SegmentStore.create(storeOptions(fileSystem));
   const first = fileSystem.operations;
-  const whole = newSim();
-  const model = run(whole, { ...LIFE, seed });
-  assert.equal(model.written, LIFE.batches);
-  return { operations: whole.operations, first };
+  const baseline = createSimFileSystem();
+  const model = run(baseline, { ...WORKLOAD, seed });
+  assert.equal(model.written, WORKLOAD.batches);
+  return { operations: baseline.operations, first };
 }
 
 describe("power failure in a store", () => {
   test("old segments are rewritten and removed in a run without a crash", () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const model = run(fileSystem, { seed: 3, batches: 400 });
     const segments = fileSystem.paths().filter((path) => path.endsWith(".records"));
     assert.ok(segments.length < 12, `${segments.length} segments`);
     assert.ok(!segments[0]!.includes("000000000001"));
-    assert.equal(contents(opened(fileSystem, "reopening")), model.states.at(-1));
+    assert.equal(contents(reopen(fileSystem, "reopening")), model.states.at(-1));
   });
 
   for (const seed of [1, 2, 3]) {
     test(`a crash at any file operation leaves whole batches, seed ${seed}`, () => {
-      const { operations, first } = operationsOfLife(seed);
-      for (let at = first; at < operations; at++) {
-        const fileSystem = newSim(seed * 1000 + at);
-        fileSystem.crashAfterOperations(at);
-        const model = run(fileSystem, { ...LIFE, seed });
+      const { operations, first } = countOperations(seed);
+      for (let crashAt = first; crashAt < operations; crashAt++) {
+        const fileSystem = createSimFileSystem(seed * 1000 + crashAt);
+        fileSystem.crashAfterOperations(crashAt);
+        const model = run(fileSystem, { ...WORKLOAD, seed });
         fileSystem.crash();
-        model.check(contents(opened(fileSystem, `crash at ${at}`)), `crash at ${at}`);
+        model.check(contents(reopen(fileSystem, `crash at ${crashAt}`)), `crash at ${crashAt}`);
       }
     });
   }
 
   test("crashes while opening are harmless, and the store keeps working", () => {
-    const { operations, first } = operationsOfLife(5);
-    for (let at = first; at < operations; at += 3) {
-      const fileSystem = newSim(500 + at);
-      fileSystem.crashAfterOperations(at);
-      const model = run(fileSystem, { ...LIFE, seed: 5 });
-      for (let again = 0; again < 8; again++) {
+    const { operations, first } = countOperations(5);
+    for (let crashAt = first; crashAt < operations; crashAt += 3) {
+      const fileSystem = createSimFileSystem(500 + crashAt);
+      fileSystem.crashAfterOperations(crashAt);
+      const model = run(fileSystem, { ...WORKLOAD, seed: 5 });
+      for (let reopenCrashAt = 0; reopenCrashAt < 8; reopenCrashAt++) {
         fileSystem.crash();
-        fileSystem.crashAfterOperations(again);
+        fileSystem.crashAfterOperations(reopenCrashAt);
         try {
-          openSegmentStore(optionsOf(fileSystem));
+          openSegmentStore(storeOptions(fileSystem));
         } catch (error) {
-          assert.ok(error instanceof SimulatedCrash, `crash at ${at}, then at ${again} of opening: ${String(error)}`);
+          assert.ok(
+            error instanceof SimulatedCrash,
+            `crash at ${crashAt}, then at ${reopenCrashAt} of opening: ${String(error)}`,
+          );
         }
       }
       fileSystem.crash();
-      const store = opened(fileSystem, `crash at ${at}`);
+      const store = reopen(fileSystem, `crash at ${crashAt}`);
       const before = contents(store);
-      model.check(before, `crash at ${at}`);
+      model.check(before, `crash at ${crashAt}`);
       for (const { part, last } of packBatch({ puts: [[new Uint8Array([1]), new Uint8Array(9)]], deletes: [] }))
         store.write(part, last);
       store.sync();
       fileSystem.crash();
-      assert.equal(contents(opened(fileSystem, "after further writes")), `01=9:0${before === "" ? "" : " "}${before}`);
+      assert.equal(contents(reopen(fileSystem, "after further writes")), `01=9:0${before === "" ? "" : " "}${before}`);
     }
   });
 
   test("records read after a process death survive a later power failure", () => {
-    const { operations, first } = operationsOfLife(7);
-    for (let at = first; at < operations; at += 2) {
-      const fileSystem = newSim(900 + at);
-      fileSystem.crashAfterOperations(at);
-      const model = run(fileSystem, { ...LIFE, seed: 7 });
+    const { operations, first } = countOperations(7);
+    for (let crashAt = first; crashAt < operations; crashAt += 2) {
+      const fileSystem = createSimFileSystem(900 + crashAt);
+      fileSystem.crashAfterOperations(crashAt);
+      const model = run(fileSystem, { ...WORKLOAD, seed: 7 });
       fileSystem.endProcess();
-      const seen = contents(opened(fileSystem, `process killed at ${at}`));
-      model.check(seen, `process killed at ${at}`);
+      const seen = contents(reopen(fileSystem, `process killed at ${crashAt}`));
+      model.check(seen, `process killed at ${crashAt}`);
       fileSystem.crash();
-      assert.equal(contents(opened(fileSystem, `crash after ${at}`)), seen);
+      assert.equal(contents(reopen(fileSystem, `crash after ${crashAt}`)), seen);
     }
   });
 
   test("random runs with several reopens leave whole batches, for 100 seeds", () => {
     for (let seed = 0; seed < 100; seed++) {
-      const fileSystem = newSim(seed);
+      const fileSystem = createSimFileSystem(seed);
       const model = new Model();
       let store: SegmentStore | undefined;
-      SegmentStore.begin(optionsOf(fileSystem));
+      SegmentStore.create(storeOptions(fileSystem));
       const random = seededRandom(seed ^ 0x77);
-      for (let life = 0; life < 4; life++) {
+      for (let round = 0; round < 4; round++) {
         if (random.uint32() % 4 > 0) fileSystem.crashAfterOperations(random.uint32() % 150);
-        const own = new Model();
+        const roundModel = new Model();
         try {
-          store = openSegmentStore(optionsOf(fileSystem));
+          store = openSegmentStore(storeOptions(fileSystem));
           assert.equal(store.records > 0, contents(store) !== "");
-          live(store, own, { seed: seed * 10 + life, batches: 25 });
+          runWorkload(store, roundModel, { seed: seed * 10 + round, batches: 25 });
           if (random.uint32() % 2 === 0) store.close();
         } catch (error) {
-          if (!(error instanceof SimulatedCrash)) throw new Error(`seed ${seed}, round ${life}`, { cause: error });
+          if (!(error instanceof SimulatedCrash)) throw new Error(`seed ${seed}, round ${round}`, { cause: error });
         }
         if (random.uint32() % 3 === 0) fileSystem.endProcess();
         else fileSystem.crash();
-        const found = contents(opened(fileSystem, `seed ${seed}, round ${life}`));
+        const actual = contents(reopen(fileSystem, `seed ${seed}, round ${round}`));
         // All rounds write the same keys, so only the first can be compared in full. The others
         // only have to open.
-        if (life === 0) own.check(found, `seed ${seed}`);
+        if (round === 0) roundModel.check(actual, `seed ${seed}`);
       }
-      assert.equal(model.begun, 0);
+      assert.equal(model.started, 0);
     }
   });
 
   test("a crash leaves whole batches, whichever unsynced sectors are lost", () => {
-    const fates: readonly SectorFate[] = ["old", "new", "garbage"];
-    const fileSystem = newSim();
+    const fates: readonly SectorOutcome[] = ["old", "new", "garbage"];
+    const fileSystem = createSimFileSystem();
     const model = new Model();
-    const store = SegmentStore.begin(optionsOf(fileSystem, 65_536));
+    const store = SegmentStore.create(storeOptions(fileSystem, 65_536));
     const write = (change: RecordBatch): void => {
       model.begin(change);
       for (const { part, last } of packBatch(change)) store.write(part, last);
@@ -236,11 +241,11 @@ describe("power failure in a store", () => {
     const seen = new Set<string>();
     for (let combination = 0; combination < 3 ** sectors; combination++) {
       const copy = fileSystem.clone();
-      const chosen = Array.from({ length: sectors }, (_, at) => fates[Math.floor(combination / 3 ** at) % 3]!);
+      const chosen = Array.from({ length: sectors }, (_, i) => fates[Math.floor(combination / 3 ** i) % 3]!);
       copy.crash({ sector: (_path, _sector, unsynced) => chosen[unsynced]! });
-      const found = contents(openSegmentStore(optionsOf(copy, 65_536)));
-      model.check(found, chosen.join());
-      seen.add(found);
+      const actual = contents(openSegmentStore(storeOptions(copy, 65_536)));
+      model.check(actual, chosen.join());
+      seen.add(actual);
     }
     assert.equal(seen.size, 4);
   });
@@ -248,13 +253,13 @@ describe("power failure in a store", () => {
 
 describe("store files", () => {
   /** Writes batches of up to one sector each, syncing the first `synced` of them. */
-  function written(
+  function writeBatches(
     synced: number,
     unsynced: number,
   ): { readonly fileSystem: SimFileSystem; readonly path: string; readonly model: Model } {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const model = new Model();
-    const store = SegmentStore.begin(optionsOf(fileSystem, 65_536));
+    const store = SegmentStore.create(storeOptions(fileSystem, 65_536));
     for (let batch = 1; batch <= synced + unsynced; batch++) {
       const change = { puts: [[numberKey(114, batch, 0), new Uint8Array(50 + batch * 40).fill(batch)] as const], deletes: [] };
       model.begin(change);
@@ -268,40 +273,40 @@ describe("store files", () => {
   }
 
   test("a file truncated at any byte of its last batches leaves whole batches", () => {
-    const { fileSystem, path, model } = written(3, 5);
+    const { fileSystem, path, model } = writeBatches(3, 5);
     const length = fileSystem.contents(path).byteLength;
     for (let cut = 512; cut <= length; cut++) {
       const copy = fileSystem.clone();
       copy.truncate(path, cut);
-      let found: string;
+      let actual: string;
       try {
-        found = contents(openSegmentStore(optionsOf(copy, 65_536)));
+        actual = contents(openSegmentStore(storeOptions(copy, 65_536)));
       } catch (error) {
         assert.fail(`cut at ${cut}: ${String(error)}`);
       }
       // The file no longer records what was synced. Only the caller can know that.
-      assert.ok(model.states.includes(found), `cut at ${cut}`);
-      if (cut >= 512 * 5) model.check(found, `cut at ${cut}`);
+      assert.ok(model.states.includes(actual), `cut at ${cut}`);
+      if (cut >= 512 * 5) model.check(actual, `cut at ${cut}`);
     }
   });
 
   test("a flipped bit is CORRUPT with file and offset in a synced batch, and otherwise loses only unsynced batches", () => {
-    const { fileSystem, path, model } = written(3, 4);
+    const { fileSystem, path, model } = writeBatches(3, 4);
     const length = fileSystem.contents(path).byteLength;
     let corrupt = 0;
-    for (let at = 0; at < length; at += 7) {
+    for (let offset = 0; offset < length; offset += 7) {
       const copy = fileSystem.clone();
-      copy.flipBit(path, at, at % 8);
-      const group = Math.floor(at / 512);
+      copy.flipBit(path, offset, offset % 8);
+      const group = Math.floor(offset / 512);
       try {
-        const found = contents(openSegmentStore(optionsOf(copy, 65_536)));
-        model.check(found, `byte ${at}`);
-        assert.ok(group > 3 || found === model.states.at(-1), `byte ${at} was synced`);
+        const actual = contents(openSegmentStore(storeOptions(copy, 65_536)));
+        model.check(actual, `byte ${offset}`);
+        assert.ok(group > 3 || actual === model.states.at(-1), `byte ${offset} was synced`);
       } catch (error) {
-        assert.ok(EngineError.is(error, "CORRUPT"), `byte ${at}: ${String(error)}`);
+        assert.ok(EngineError.is(error, "CORRUPT"), `byte ${offset}: ${String(error)}`);
         assert.equal(error.details.path, path);
         assert.equal(error.details.offset, group * 512);
-        assert.ok(group <= 3, `byte ${at}`);
+        assert.ok(group <= 3, `byte ${offset}`);
         corrupt++;
       }
     }
@@ -309,23 +314,23 @@ describe("store files", () => {
   });
 
   test("a missing or truncated file is CORRUPT unless it is the last one", () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     run(fileSystem, { seed: 4, batches: 40 });
     const segments = fileSystem.paths().filter((path) => path.endsWith(".records"));
     assert.ok(segments.length > 1);
-    for (const [at, path] of segments.entries()) {
-      if (at === segments.length - 1) continue;
+    for (const [i, path] of segments.entries()) {
+      if (i === segments.length - 1) continue;
       const missing = fileSystem.clone();
       missing.remove(path);
       assert.throws(
-        () => openSegmentStore(optionsOf(missing)),
+        () => openSegmentStore(storeOptions(missing)),
         (error) => EngineError.is(error, "CORRUPT"),
         path,
       );
       const cut = fileSystem.clone();
       cut.truncate(path, fileSystem.contents(path).byteLength - 600);
       assert.throws(
-        () => openSegmentStore(optionsOf(cut)),
+        () => openSegmentStore(storeOptions(cut)),
         (error) => EngineError.is(error, "CORRUPT") && error.details.path === path,
         path,
       );
@@ -333,18 +338,18 @@ describe("store files", () => {
   });
 
   test("a file truncated or modified at runtime is CORRUPT when read", () => {
-    for (const harm of ["cut", "overwrite"] as const) {
-      const { fileSystem } = written(6, 0);
-      const store = openSegmentStore(optionsOf(fileSystem, 65_536));
+    for (const damage of ["cut", "overwrite"] as const) {
+      const { fileSystem } = writeBatches(6, 0);
+      const store = openSegmentStore(storeOptions(fileSystem, 65_536));
       // Opening copied the last batch to a new file, because it could not know that the batch was
       // synced.
       const { path } = store.end;
-      if (harm === "cut") fileSystem.truncate(path, 512 * 4);
+      if (damage === "cut") fileSystem.truncate(path, 512 * 4);
       else fileSystem.flipBit(path, 512 * 4 + 120, 3);
       assert.throws(
         () => store.get(numberKey(114, 4, 0)),
         (error) => EngineError.is(error, "CORRUPT") && error.details.path === path && error.details.offset >= 512 * 4,
-        harm,
+        damage,
       );
       assert.equal(store.get(numberKey(114, 1, 0))?.byteLength, 90);
     }
@@ -352,11 +357,11 @@ describe("store files", () => {
 
   test("a store keeps its records when a batch does not fit on disk, and continues once there is space", () => {
     for (let free = 0; free < 6; free++) {
-      const fileSystem = newSim();
-      const store = SegmentStore.begin(optionsOf(fileSystem));
-      const put = (at: number, bytes: number): void => {
+      const fileSystem = createSimFileSystem();
+      const store = SegmentStore.create(storeOptions(fileSystem));
+      const put = (revision: number, bytes: number): void => {
         for (const { part, last } of packBatch({
-          puts: [[numberKey(114, at, 0), new Uint8Array(bytes).fill(at)]],
+          puts: [[numberKey(114, revision, 0), new Uint8Array(bytes).fill(revision)]],
           deletes: [],
         })) {
           store.write(part, last);
@@ -364,7 +369,7 @@ describe("store files", () => {
       };
       put(1, 300);
       fileSystem.limit(free * 512);
-      const large = Array.from({ length: 9 }, (_, at) => [numberKey(114, 10 + at, 0), new Uint8Array(100_000).fill(at)] as const);
+      const large = Array.from({ length: 9 }, (_, i) => [numberKey(114, 10 + i, 0), new Uint8Array(100_000).fill(i)] as const);
       assert.throws(() => {
         for (const { part, last } of packBatch({ puts: large, deletes: [numberKey(114, 1, 0)] })) store.write(part, last);
       });
@@ -375,7 +380,7 @@ describe("store files", () => {
       assert.equal(contents(store), expected);
       store.sync();
       fileSystem.crash();
-      assert.equal(contents(opened(fileSystem, `${free} sectors free`)), expected);
+      assert.equal(contents(reopen(fileSystem, `${free} sectors free`)), expected);
     }
   });
 });

@@ -15,15 +15,15 @@ import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
-import { corrupt } from "../storage-failure.ts";
+import { corruptFileError } from "../storage-failure.ts";
 import { PendingBatch } from "./pending-batch.ts";
-import { OFFSET_SPAN, OTHER_KEYS_MAX, RecordIndex, type FrozenIndex } from "./record-index.ts";
+import { OFFSET_SPAN, STORE_OTHER_KEYS_MAX, RecordIndex, type FrozenIndex } from "./record-index.ts";
 import type { RecordRange } from "./record-store.ts";
 import {
-  PART_BYTES_MAX,
+  BATCH_PART_BYTES_MAX,
   PART_LAST,
   PART_MOVED,
-  PART_ROOM_BYTES,
+  PART_HEADER_BYTES,
   putChecksum,
   PUT_OVERHEAD_BYTES,
   readPut,
@@ -36,20 +36,20 @@ export const STORE_SEGMENT_BYTES: number = 32 * 1024 * 1024;
 export const STORE_SEGMENT_BYTES_MIN = 4096;
 
 /** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */
-const UNSYNCED_BYTES_MAX = 1024 * 1024;
+const STORE_UNSYNCED_BYTES_MAX = 1024 * 1024;
 /** Bytes that rewriting may read per byte written. This is more than it needs to keep up. */
-const REWRITE_PACE = 4;
+const STORE_REWRITE_PACE = 4;
 /** Maximum number of older segments with an open file. */
-const OPEN_FILES_MAX = 8;
-const WINDOW_BYTES = 256 * 1024;
+const STORE_OPEN_FILES_MAX = 8;
+const STORE_READ_AHEAD_BYTES = 256 * 1024;
 /** Headroom added when a page has to grow to fit its last record. */
-const PAGE_SPARE_BYTES = 16 * 1024;
-const NOTHING = new Uint8Array(0);
-const WINDOWS_MAX = 8;
+const STORE_PAGE_HEADROOM_BYTES = 16 * 1024;
+const EMPTY = new Uint8Array(0);
+const STORE_READ_AHEAD_WINDOWS_MAX = 8;
 /** The buffer for rewritten records is retained up to this size. */
-const MOVED_BYTES_KEPT: number = 2 * 1024 * 1024;
+const STORE_REWRITE_BUFFER_RETAINED_BYTES: number = 2 * 1024 * 1024;
 /** A record that starts within this distance of the last one read triggers read-ahead. */
-const WINDOW_GAP_BYTES = 64 * 1024;
+const STORE_READ_AHEAD_GAP_BYTES = 64 * 1024;
 
 export class SegmentStore {
   readonly #options: SegmentStoreOptions;
@@ -70,32 +70,32 @@ export class SegmentStore {
   #rewriting: { readonly segment: StoreSegment; readonly reader: SegmentReader; offset: number } | undefined;
   /** Buffers for rewriting segments. They are reused because V8 is slow to collect garbage of this size. */
   readonly #rewriteWindow = new ReadWindow();
-  #moved: Uint8Array = NOTHING;
+  #moved: Uint8Array = EMPTY;
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
-  #readings = 0;
-  /** Whether a record has died or a segment was added since #isWasteful() was last false. */
-  #mayBeWasteful = true;
+  #openCursors = 0;
+  /** Whether a record has died or a segment was added since #needsRewrite() was last false. */
+  #mayNeedRewrite = true;
   /** Whether the disk is full, in which case dead records are reclaimed even if there are few. */
-  #isTight = false;
+  #isDiskFull = false;
   /** `bytes` is the part of `buffer` that was filled by the last read. */
   readonly #windows = new Map<StoreSegment, { from: number; buffer: Uint8Array; bytes: Uint8Array; lastEnd: number }>();
 
-  /** `found` comes from recovery or begin(). The last segment is synced and open for writing. */
+  /** `found` comes from recovery or create(). The last segment is synced and open for writing. */
   constructor(
     options: SegmentStoreOptions,
-    found: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },
+    initial: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },
   ) {
     this.#options = options;
-    this.#index = found.index;
-    this.#segments = found.segments;
-    this.#groupNumber = found.groupNumber;
+    this.#index = initial.index;
+    this.#segments = initial.segments;
+    this.#groupNumber = initial.groupNumber;
     this.#durableBytes = this.#current.usedBytes;
-    for (const segment of found.segments) this.#slots[segment.slot] = segment;
+    for (const segment of initial.segments) this.#slots[segment.slot] = segment;
   }
 
   /** Creates the directory and an empty store in it. */
-  static begin(options: SegmentStoreOptions): SegmentStore {
+  static create(options: SegmentStoreOptions): SegmentStore {
     options.fileSystem.makeDirectory(options.directory);
     const segment = createStoreSegment(options, { slot: 0, groupNumber: 1, head: { store: 1, segment: 1, previousBytes: 0 } });
     return new SegmentStore(options, { index: new RecordIndex(), segments: [segment], groupNumber: 1 });
@@ -128,7 +128,7 @@ export class SegmentStore {
   get(key: Uint8Array): Uint8Array | undefined {
     const entry = this.#index.get(key);
     if (entry === undefined) return undefined;
-    const record = this.#read(entry.place, entry.bytes);
+    const record = this.#read(entry.position, entry.bytes);
     return record.slice(PUT_OVERHEAD_BYTES + key.length);
   }
 
@@ -145,18 +145,18 @@ export class SegmentStore {
       if (this.#mustRoll || this.#current.usedBytes >= this.#options.segmentBytes) this.#roll();
       this.#batchBytes = this.#current.usedBytes;
     }
-    const place = this.#current.slot * OFFSET_SPAN + this.#batchBytes;
+    const position = this.#current.slot * OFFSET_SPAN + this.#batchBytes;
     const view = new DataView(part.buffer, part.byteOffset, part.byteLength);
     const problem = readRecords(part, {
-      put: (keyAt, keyBytes, at, end) => {
-        view.setUint32(at + LOG_RECORD_HEADER_BYTES, putChecksum(view, at, end), true);
-        pending.put(part, keyAt, keyBytes, place + at, end - at);
+      put: (keyOffset, keyBytes, start, end) => {
+        view.setUint32(start + LOG_RECORD_HEADER_BYTES, putChecksum(view, start, end), true);
+        pending.put(part, keyOffset, keyBytes, position + start, end - start);
       },
-      delete: (keyAt, keyBytes) => pending.delete(part, keyAt, keyBytes),
+      delete: (keyOffset, keyBytes) => pending.delete(part, keyOffset, keyBytes),
     });
-    if (problem === undefined && this.#index.others + pending.others > OTHER_KEYS_MAX) {
+    if (problem === undefined && this.#index.otherKeys + pending.otherKeys > STORE_OTHER_KEYS_MAX) {
       this.abort();
-      throw invalidArgument("batch", `more than ${OTHER_KEYS_MAX} keys that are not number keys`);
+      throw invalidArgument("batch", `more than ${STORE_OTHER_KEYS_MAX} keys that are not number keys`);
     }
     if (problem !== undefined) {
       this.abort();
@@ -170,9 +170,9 @@ export class SegmentStore {
       throw error;
     }
     this.#batchBytes += roundUpToSector(part.byteLength);
-    this.#rewriteCredit += part.byteLength * REWRITE_PACE;
+    this.#rewriteCredit += part.byteLength * STORE_REWRITE_PACE;
     if (!last) {
-      this.#syncIfLong(this.#batchBytes);
+      this.#syncIfDue(this.#batchBytes);
       return;
     }
     const current = this.#current;
@@ -183,10 +183,10 @@ export class SegmentStore {
         current.liveBytes += bytes;
         current.liveRecords++;
       },
-      onDead: (entry) => this.#forget(entry.place, entry.bytes),
+      onDead: (entry) => this.#markDead(entry.position, entry.bytes),
     });
     assert(this.#index.count === records, "the record count after a batch matches its header");
-    this.#syncIfLong(current.usedBytes);
+    this.#syncIfDue(current.usedBytes);
   }
 
   get isInBatch(): boolean {
@@ -207,12 +207,12 @@ export class SegmentStore {
   }
 
   /** Opens a cursor over a range, unaffected by later writes. The cursor must be closed. */
-  openReading(range: RecordRange): StoreReading {
-    this.#readings++;
-    return new StoreReading(this.#index.freeze(range), {
-      read: (place, bytes) => this.#read(place, bytes),
+  openCursor(range: RecordRange): StoreCursor {
+    this.#openCursors++;
+    return new StoreCursor(this.#index.freeze(range), {
+      read: (position, bytes) => this.#read(position, bytes),
       onClose: () => {
-        this.#readings--;
+        this.#openCursors--;
       },
     });
   }
@@ -221,11 +221,11 @@ export class SegmentStore {
    * Performs one slice of rewriting, if there is enough to reclaim. With `onlyUrgent`, does only as
    * much as is needed to keep up with writes. Returns whether more may remain.
    */
-  background(onlyUrgent: boolean): boolean {
-    if (this.#batchBytes > 0 || this.#readings > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
-    if (this.#rewriting === undefined && !(this.#mayBeWasteful && this.#isWasteful())) {
-      this.#mayBeWasteful = false;
-      this.#isTight = false;
+  runBackgroundSlice(onlyUrgent: boolean): boolean {
+    if (this.#batchBytes > 0 || this.#openCursors > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
+    if (this.#rewriting === undefined && !(this.#mayNeedRewrite && this.#needsRewrite())) {
+      this.#mayNeedRewrite = false;
+      this.#isDiskFull = false;
       return false;
     }
     this.#rewriteSlice();
@@ -233,17 +233,17 @@ export class SegmentStore {
   }
 
   /**
-   * Prepares to reclaim space on a full disk, so that background() removes the dead records if they
+   * Prepares to reclaim space on a full disk, so that runBackgroundSlice() removes the dead records if they
    * make up more than half of the stored bytes. If the last segment is more than half dead, starts
    * a new one so that it can be removed too. Returns false if there is too little to reclaim.
    */
-  squeeze(): boolean {
+  reclaim(): boolean {
     const { used, free } = this.bytes;
     if (this.#batchBytes > 0 || free * 2 <= used) return false;
     const { liveBytes, usedBytes } = this.#current;
     if (liveBytes * 2 < usedBytes) this.#roll();
-    this.#isTight = true;
-    this.#mayBeWasteful = true;
+    this.#isDiskFull = true;
+    this.#mayNeedRewrite = true;
     return true;
   }
 
@@ -254,9 +254,9 @@ export class SegmentStore {
       if (this.#batchBytes > 0) this.abort();
       if (current.usedBytes > current.headBytes && !this.#mustRoll) {
         this.sync();
-        const mark = new Uint8Array(PART_ROOM_BYTES);
-        this.#append(mark, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: current.usedBytes });
-        current.usedBytes += roundUpToSector(mark.byteLength);
+        const marker = new Uint8Array(PART_HEADER_BYTES);
+        this.#append(marker, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: current.usedBytes });
+        current.usedBytes += roundUpToSector(marker.byteLength);
       } else this.sync();
     } finally {
       this.#closeFiles();
@@ -273,24 +273,24 @@ export class SegmentStore {
   }
 
   /** Closes the files without writing anything. */
-  leave(): void {
+  closeUnclean(): void {
     this.#closeFiles();
   }
 
-  #append(part: Uint8Array, about: { readonly flags: number; readonly records: number; readonly offset: number }): void {
+  #append(part: Uint8Array, info: { readonly flags: number; readonly records: number; readonly offset: number }): void {
     const current = this.#current;
-    const { flags, records, offset } = about;
+    const { flags, records, offset } = info;
     writePart(part, { durableBytes: this.#durableBytes, flags, records });
     const number = this.#groupNumber + 1;
-    sealGroup({ place: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, part);
+    sealGroup({ position: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, part);
     // Numbers are never reused, even after a failure.
     this.#groupNumber = number;
     current.file!.write(part, offset);
     current.fileBytes = Math.max(current.fileBytes, offset + roundUpToSector(part.byteLength));
   }
 
-  #syncIfLong(bytes: number): void {
-    if (bytes - this.#durableBytes >= UNSYNCED_BYTES_MAX) this.#syncTo(bytes);
+  #syncIfDue(bytes: number): void {
+    if (bytes - this.#durableBytes >= STORE_UNSYNCED_BYTES_MAX) this.#syncTo(bytes);
   }
 
   #syncTo(bytes: number): void {
@@ -300,43 +300,43 @@ export class SegmentStore {
   }
 
   #roll(): void {
-    const before = this.#current;
-    this.#syncTo(before.usedBytes);
+    const previous = this.#current;
+    this.#syncTo(previous.usedBytes);
     let slot = this.#slots.indexOf(undefined);
     if (slot < 0) slot = this.#slots.length;
     const groupNumber = this.#groupNumber + 1;
-    const head = { store: 1, segment: before.number + 1, previousBytes: before.usedBytes } as const;
+    const head = { store: 1, segment: previous.number + 1, previousBytes: previous.usedBytes } as const;
     const segment = createStoreSegment(this.#options, { slot, groupNumber, head });
     this.#groupNumber = groupNumber;
     this.#slots[slot] = segment;
     this.#segments.push(segment);
     this.#durableBytes = segment.usedBytes;
     this.#mustRoll = false;
-    this.#mayBeWasteful = true;
-    before.file?.close();
-    before.file = undefined;
+    this.#mayNeedRewrite = true;
+    previous.file?.close();
+    previous.file = undefined;
   }
 
-  #forget(place: number, bytes: number): void {
-    const segment = this.#slots[Math.floor(place / OFFSET_SPAN)]!;
+  #markDead(position: number, bytes: number): void {
+    const segment = this.#slots[Math.floor(position / OFFSET_SPAN)]!;
     segment.liveBytes -= bytes;
     segment.liveRecords--;
-    this.#mayBeWasteful = true;
+    this.#mayNeedRewrite = true;
   }
 
   /**
    * Returns true if more than half of the bytes in the older segments are dead, or if there are
    * many more segments than the data need.
    */
-  #isWasteful(): boolean {
+  #needsRewrite(): boolean {
     const { segmentBytes } = this.#options;
     let used = 0;
     let live = 0;
-    for (let at = 0; at + 1 < this.#segments.length; at++) {
-      used += this.#segments[at]!.usedBytes;
-      live += this.#segments[at]!.liveBytes;
+    for (let i = 0; i + 1 < this.#segments.length; i++) {
+      used += this.#segments[i]!.usedBytes;
+      live += this.#segments[i]!.liveBytes;
     }
-    if (used - live > live + (this.#isTight ? 0 : segmentBytes)) return true;
+    if (used - live > live + (this.#isDiskFull ? 0 : segmentBytes)) return true;
     return this.#segments.length > 16 + 3 * Math.ceil(live / segmentBytes);
   }
 
@@ -350,37 +350,37 @@ export class SegmentStore {
     }
     const rewriting = this.#rewriting;
     const { segment, reader } = rewriting;
-    let movedTo = PART_ROOM_BYTES;
+    let movedTo = PART_HEADER_BYTES;
     let readBytes = 0;
-    while (segment.liveRecords > 0 && rewriting.offset < segment.usedBytes && readBytes < PART_BYTES_MAX) {
+    while (segment.liveRecords > 0 && rewriting.offset < segment.usedBytes && readBytes < BATCH_PART_BYTES_MAX) {
       const offset = rewriting.offset;
-      const group = reader.group(offset);
+      const group = reader.readGroup(offset);
       if (group === undefined) {
         const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-        throw corrupt({ path: segment.path, offset, expected: "a valid group", found });
+        throw corruptFileError({ path: segment.path, offset, expected: "a valid group", found });
       }
-      const place = segment.slot * OFFSET_SPAN + offset;
+      const position = segment.slot * OFFSET_SPAN + offset;
       readRecords(group.bytes, {
-        put: (keyAt, keyBytes, at, end) => {
-          if (this.#index.placeOf(group.bytes, keyAt, keyBytes) !== place + at) return;
-          this.#reserveMoved(movedTo, movedTo + end - at);
-          this.#moved.set(group.bytes.subarray(at, end), movedTo);
-          movedTo += end - at;
+        put: (keyOffset, keyBytes, start, end) => {
+          if (this.#index.positionOf(group.bytes, keyOffset, keyBytes) !== position + start) return;
+          this.#reserveMoved(movedTo, movedTo + end - start);
+          this.#moved.set(group.bytes.subarray(start, end), movedTo);
+          movedTo += end - start;
         },
         delete: () => {},
       });
       readBytes += group.bytes.byteLength;
       rewriting.offset = offset + roundUpToSector(group.bytes.byteLength);
     }
-    this.#rewriteCredit = Math.max(-PART_BYTES_MAX, this.#rewriteCredit - readBytes);
-    if (movedTo > PART_ROOM_BYTES) this.#writeMoved(this.#moved.subarray(0, movedTo));
-    if (this.#moved.byteLength > MOVED_BYTES_KEPT) this.#moved = NOTHING;
+    this.#rewriteCredit = Math.max(-BATCH_PART_BYTES_MAX, this.#rewriteCredit - readBytes);
+    if (movedTo > PART_HEADER_BYTES) this.#writeMoved(this.#moved.subarray(0, movedTo));
+    if (this.#moved.byteLength > STORE_REWRITE_BUFFER_RETAINED_BYTES) this.#moved = EMPTY;
     if (segment.liveRecords === 0 || rewriting.offset >= segment.usedBytes) this.#removeOldest();
   }
 
   #reserveMoved(used: number, needed: number): void {
     if (needed <= this.#moved.byteLength) return;
-    const grown = new Uint8Array(Math.max(needed, 2 * this.#moved.byteLength, PART_BYTES_MAX));
+    const grown = new Uint8Array(Math.max(needed, 2 * this.#moved.byteLength, BATCH_PART_BYTES_MAX));
     grown.set(this.#moved.subarray(0, used));
     this.#moved = grown;
   }
@@ -398,18 +398,18 @@ export class SegmentStore {
       throw error;
     }
     const current = this.#current;
-    const place = current.slot * OFFSET_SPAN + current.usedBytes;
+    const position = current.slot * OFFSET_SPAN + current.usedBytes;
     current.usedBytes += roundUpToSector(part.byteLength);
     readRecords(part, {
-      put: (keyAt, keyBytes, from, end) => {
-        const before = this.#index.put(part, keyAt, keyBytes, place + from, end - from)!;
-        this.#forget(before.place, before.bytes);
+      put: (keyOffset, keyBytes, from, end) => {
+        const previous = this.#index.put(part, keyOffset, keyBytes, position + from, end - from)!;
+        this.#markDead(previous.position, previous.bytes);
         current.liveBytes += end - from;
         current.liveRecords++;
       },
       delete: () => {},
     });
-    this.#syncIfLong(current.usedBytes);
+    this.#syncIfDue(current.usedBytes);
   }
 
   /** Removes the oldest segment, whose live records have been moved. */
@@ -429,19 +429,19 @@ export class SegmentStore {
     // Segments are removed one at a time, so a crash cannot leave a gap among the others.
     fileSystem.syncDirectory(directory);
     this.#segments.shift();
-    this.#mayBeWasteful = true;
+    this.#mayNeedRewrite = true;
     this.#slots[segment.slot] = undefined;
   }
 
   /** Reads and verifies the record at a position. Returns a view that is valid until the next call. */
-  #read(place: number, bytes: number): Uint8Array {
-    const slot = Math.floor(place / OFFSET_SPAN);
-    const offset = place % OFFSET_SPAN;
+  #read(position: number, bytes: number): Uint8Array {
+    const slot = Math.floor(position / OFFSET_SPAN);
+    const offset = position % OFFSET_SPAN;
     const segment = this.#slots[slot]!;
     const record = this.#bytesAt(segment, offset, bytes);
     if (record.byteLength < bytes || readPut(record) === undefined) {
       const found = record.byteLength < bytes ? "end of file" : "a checksum mismatch";
-      throw corrupt({ path: segment.path, offset, expected: `a record of ${bytes} bytes`, found });
+      throw corruptFileError({ path: segment.path, offset, expected: `a record of ${bytes} bytes`, found });
     }
     return record;
   }
@@ -450,33 +450,33 @@ export class SegmentStore {
   #bytesAt(segment: StoreSegment, offset: number, bytes: number): Uint8Array {
     let window = this.#windows.get(segment);
     if (window === undefined) {
-      window = { from: 0, buffer: NOTHING, bytes: NOTHING, lastEnd: -1 };
-      if (this.#windows.size >= WINDOWS_MAX) this.#windows.delete(this.#windows.keys().next().value!);
+      window = { from: 0, buffer: EMPTY, bytes: EMPTY, lastEnd: -1 };
+      if (this.#windows.size >= STORE_READ_AHEAD_WINDOWS_MAX) this.#windows.delete(this.#windows.keys().next().value!);
     } else this.#windows.delete(segment);
     this.#windows.set(segment, window);
     const isInside = offset >= window.from && offset + bytes <= window.from + window.bytes.byteLength;
     // The read-ahead window excludes later writes to the segment, which are read from the file.
-    const isNear = offset >= window.lastEnd && offset - window.lastEnd < WINDOW_GAP_BYTES && window.lastEnd >= 0;
+    const isNear = offset >= window.lastEnd && offset - window.lastEnd < STORE_READ_AHEAD_GAP_BYTES && window.lastEnd >= 0;
     window.lastEnd = offset + bytes;
     if (isInside) return window.bytes.subarray(offset - window.from, offset - window.from + bytes);
-    const file = this.#fileOf(segment);
-    if (!isNear || bytes > WINDOW_BYTES) {
-      const read = new Uint8Array(bytes);
-      return read.subarray(0, file.read(read, offset));
+    const file = this.#getFile(segment);
+    if (!isNear || bytes > STORE_READ_AHEAD_BYTES) {
+      const buffer = new Uint8Array(bytes);
+      return buffer.subarray(0, file.read(buffer, offset));
     }
-    if (window.buffer.byteLength === 0) window.buffer = new Uint8Array(WINDOW_BYTES);
-    const read = window.buffer.subarray(0, Math.min(WINDOW_BYTES, Math.max(bytes, segment.usedBytes - offset)));
+    if (window.buffer.byteLength === 0) window.buffer = new Uint8Array(STORE_READ_AHEAD_BYTES);
+    const buffer = window.buffer.subarray(0, Math.min(STORE_READ_AHEAD_BYTES, Math.max(bytes, segment.usedBytes - offset)));
     window.from = offset;
-    window.bytes = read.subarray(0, file.read(read, offset));
+    window.bytes = buffer.subarray(0, file.read(buffer, offset));
     return window.bytes.subarray(0, bytes);
   }
 
-  #fileOf(segment: StoreSegment): FileHandle {
+  #getFile(segment: StoreSegment): FileHandle {
     if (segment.file !== undefined) return segment.file;
     let open = 0;
     for (const other of this.#segments) if (other.file !== undefined) open++;
     for (const other of this.#segments) {
-      if (open < OPEN_FILES_MAX) break;
+      if (open < STORE_OPEN_FILES_MAX) break;
       if (other.file === undefined || other === this.#current) continue;
       other.file.close();
       other.file = undefined;
@@ -488,14 +488,14 @@ export class SegmentStore {
 }
 
 /** A cursor that reads a range of records page by page. */
-export class StoreReading {
+export class StoreCursor {
   readonly #frozen: FrozenIndex;
-  readonly #from: { read(place: number, bytes: number): Uint8Array; onClose(): void };
+  readonly #source: { read(position: number, bytes: number): Uint8Array; onClose(): void };
   #closed = false;
 
-  constructor(frozen: FrozenIndex, from: { read(place: number, bytes: number): Uint8Array; onClose(): void }) {
+  constructor(frozen: FrozenIndex, source: { read(position: number, bytes: number): Uint8Array; onClose(): void }) {
     this.#frozen = frozen;
-    this.#from = from;
+    this.#source = source;
   }
 
   /**
@@ -505,33 +505,33 @@ export class StoreReading {
    */
   read(bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
     if (this.#closed) return undefined;
-    const limit = PART_ROOM_BYTES + bytesMax;
+    const limit = PART_HEADER_BYTES + bytesMax;
     let page = into === undefined ? new Uint8Array(limit) : new Uint8Array(into.buffer);
     if (page.byteLength < limit) page = new Uint8Array(limit);
-    let used = PART_ROOM_BYTES;
+    let used = PART_HEADER_BYTES;
     while (used < limit) {
       const next = this.#frozen.next();
       if (next === undefined) {
         this.close();
         break;
       }
-      const record = this.#from.read(next.place, next.bytes);
+      const record = this.#source.read(next.position, next.bytes);
       if (used + record.byteLength > page.byteLength) {
         // Add headroom, so that the buffer also fits the next page when it is reused.
-        const grown = new Uint8Array(used + record.byteLength + PAGE_SPARE_BYTES);
+        const grown = new Uint8Array(used + record.byteLength + STORE_PAGE_HEADROOM_BYTES);
         grown.set(page.subarray(0, used));
         page = grown;
       }
       page.set(record, used);
       used += record.byteLength;
     }
-    return used === PART_ROOM_BYTES ? undefined : page.subarray(0, used);
+    return used === PART_HEADER_BYTES ? undefined : page.subarray(0, used);
   }
 
   close(): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#frozen.release();
-    this.#from.onClose();
+    this.#source.onClose();
   }
 }

@@ -14,23 +14,23 @@ after(() => rmSync(root, { recursive: true, force: true }));
 const TAG = 1;
 const RECORDS = 3_000;
 /** Number of the record whose value is larger than a page. */
-const LARGE = 700;
+const LARGE_RECORD = 700;
 
-function valueOf(n: number): Uint8Array {
-  return new Uint8Array(n === LARGE ? 600_000 : n % 1_000).fill(n);
+function recordValue(n: number): Uint8Array {
+  return new Uint8Array(n === LARGE_RECORD ? 600_000 : n % 1_000).fill(n);
 }
 
 for (const thread of ["worker", "inline"] as const) {
   test(`the memory of finished pages is reused, and every record is read correctly, ${thread}`, async () => {
     const storage = await openDiskStorage({ directory: path.join(root, thread), unsafeNoFsync: true, thread });
-    await storage.found(meta());
+    await storage.bootstrap(meta());
     const store = await storage.createStore();
     const parts = new PartWriter();
     for (let n = 0; n < RECORDS; n++) {
       if (parts.isFull) await store.write(parts.take(), { last: false });
-      parts.put(numberKey(TAG, n, 0), valueOf(n));
+      parts.put(numberKey(TAG, n, 0), recordValue(n));
     }
-    await store.write(parts.take(), { last: true, header: { meta: meta(), pageBytes: 0, isImage: false } });
+    await store.write(parts.take(), { last: true, header: { meta: meta(), pageBytes: 0, isSnapshot: false } });
 
     const next = store.read({ start: numberKey(TAG, 0, 0), end: numberKey(TAG + 1, 0, 0) });
     const buffers = new Set<ArrayBufferLike>();
@@ -41,7 +41,7 @@ for (const thread of ["worker", "inline"] as const) {
       const problem = readRecords(page, {
         put: (keyAt, keyBytes, _at, end) => {
           assert.ok(bytes.subarray(keyAt, keyAt + keyBytes).equals(numberKey(TAG, read, 0)));
-          assert.ok(bytes.subarray(keyAt + keyBytes, end).equals(valueOf(read)));
+          assert.ok(bytes.subarray(keyAt + keyBytes, end).equals(recordValue(read)));
           read++;
         },
         delete: () => assert.fail("nothing was deleted"),

@@ -26,19 +26,19 @@ export const PART_MOVED = 2;
 
 const PART_BYTES = 24;
 /** Space reserved at the start of a part for the group header and the record that describes the part. */
-export const PART_ROOM_BYTES: number = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + PART_BYTES;
+export const PART_HEADER_BYTES: number = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + PART_BYTES;
 /** Size at which a part is full. Its last record may take it beyond this. */
-export const PART_BYTES_MAX: number = 256 * 1024;
+export const BATCH_PART_BYTES_MAX: number = 256 * 1024;
 /**
  * A part's buffer is reused up to this size, which fits the largest value that the engine accepts
  * by default.
  */
-const PART_MEMORY_BYTES_MAX: number = 2 * 1024 * 1024;
-const PART_MEMORY_BYTES_MIN = 4096;
+const BATCH_PART_BUFFER_BYTES_MAX: number = 2 * 1024 * 1024;
+const BATCH_PART_BUFFER_BYTES_MIN = 4096;
 /** Size of a put, excluding its key and value. */
 export const PUT_OVERHEAD_BYTES: number = LOG_RECORD_HEADER_BYTES + 5;
 /** Up to this size, computing the checksum here is faster than calling zlib. */
-const SHORT_PUT_BYTES_MAX = 512;
+const PUT_INLINE_CRC_BYTES_MAX = 512;
 
 /** Describes a part of a batch. */
 export interface Part {
@@ -51,25 +51,25 @@ export interface Part {
 
 /** Writes the record that describes the part, between the group header and the other records. */
 export function writePart(group: Uint8Array, part: Part): void {
-  const view = new DataView(group.buffer, group.byteOffset, PART_ROOM_BYTES);
-  const at = writeRecordHeader(view, GROUP_HEADER_BYTES, { kind: RECORD_PART, bytes: PART_BYTES });
-  view.setFloat64(at, part.durableBytes, true);
-  view.setUint32(at + 8, part.flags, true);
-  view.setUint32(at + 12, 0, true);
-  view.setFloat64(at + 16, part.records, true);
+  const view = new DataView(group.buffer, group.byteOffset, PART_HEADER_BYTES);
+  const offset = writeRecordHeader(view, GROUP_HEADER_BYTES, { kind: RECORD_PART, bytes: PART_BYTES });
+  view.setFloat64(offset, part.durableBytes, true);
+  view.setUint32(offset + 8, part.flags, true);
+  view.setUint32(offset + 12, 0, true);
+  view.setFloat64(offset + 16, part.records, true);
 }
 
 /** Returns undefined if the group is not a part of a batch. */
 export function readPart(group: Uint8Array): Part | undefined {
-  if (group.byteLength < PART_ROOM_BYTES) return undefined;
-  const view = new DataView(group.buffer, group.byteOffset, PART_ROOM_BYTES);
+  if (group.byteLength < PART_HEADER_BYTES) return undefined;
+  const view = new DataView(group.buffer, group.byteOffset, PART_HEADER_BYTES);
   if (view.getUint32(GROUP_HEADER_BYTES, true) !== PART_BYTES || view.getUint32(GROUP_HEADER_BYTES + 4, true) !== RECORD_PART)
     return undefined;
-  const at = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES;
-  const durableBytes = view.getFloat64(at, true);
-  const records = view.getFloat64(at + 16, true);
+  const offset = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES;
+  const durableBytes = view.getFloat64(offset, true);
+  const records = view.getFloat64(offset + 16, true);
   if (!Number.isSafeInteger(durableBytes) || !Number.isSafeInteger(records) || records < 0) return undefined;
-  return { durableBytes, flags: view.getUint32(at + 8, true), records };
+  return { durableBytes, flags: view.getUint32(offset + 8, true), records };
 }
 
 /**
@@ -78,41 +78,41 @@ export function readPart(group: Uint8Array): Part | undefined {
  */
 export interface PartReader {
   /**
-   * The record spans `at` to `end`, including its header. The value runs from the end of the key to
+   * The record spans `offset` to `end`, including its header. The value runs from the end of the key to
    * `end`.
    */
-  put(keyAt: number, keyBytes: number, at: number, end: number): void;
-  delete(keyAt: number, keyBytes: number): void;
+  put(keyOffset: number, keyBytes: number, offset: number, end: number): void;
+  delete(keyOffset: number, keyBytes: number): void;
 }
 
 /** Reads the records of a part. Returns undefined on success, or a description of the problem. */
 export function readRecords(bytes: Uint8Array, reader: PartReader): string | undefined {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  for (let at = PART_ROOM_BYTES; at < bytes.byteLength;) {
-    if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a truncated record";
-    const body = at + LOG_RECORD_HEADER_BYTES;
-    const end = body + view.getUint32(at, true);
-    const kind = view.getUint32(at + 4, true);
+  for (let offset = PART_HEADER_BYTES; offset < bytes.byteLength;) {
+    if (bytes.byteLength - offset < LOG_RECORD_HEADER_BYTES) return "a truncated record";
+    const body = offset + LOG_RECORD_HEADER_BYTES;
+    const end = body + view.getUint32(offset, true);
+    const kind = view.getUint32(offset + 4, true);
     if (end > bytes.byteLength) return "a truncated record";
     if (kind !== RECORD_PUT && kind !== RECORD_DELETE) return `a record of unknown kind ${kind}`;
-    const keyAt = kind === RECORD_PUT ? body + 5 : body + 1;
-    const keyBytes = keyAt <= end ? bytes[keyAt - 1]! : 0;
-    if (keyBytes === 0 || keyAt + keyBytes > end || (kind === RECORD_DELETE && keyAt + keyBytes !== end))
+    const keyOffset = kind === RECORD_PUT ? body + 5 : body + 1;
+    const keyBytes = keyOffset <= end ? bytes[keyOffset - 1]! : 0;
+    if (keyBytes === 0 || keyOffset + keyBytes > end || (kind === RECORD_DELETE && keyOffset + keyBytes !== end))
       return "a record with an invalid key";
-    if (kind === RECORD_PUT) reader.put(keyAt, keyBytes, at, end);
-    else reader.delete(keyAt, keyBytes);
-    at = end;
+    if (kind === RECORD_PUT) reader.put(keyOffset, keyBytes, offset, end);
+    else reader.delete(keyOffset, keyBytes);
+    offset = end;
   }
   return undefined;
 }
 
 /**
- * Returns the checksum of the put that spans `at` to `end`, including its header. Each put has its
+ * Returns the checksum of the put that spans `offset` to `end`, including its header. Each put has its
  * own checksum so that it can be read and verified alone.
  */
-export function putChecksum(view: DataView, at: number, end: number): number {
-  const from = at + LOG_RECORD_HEADER_BYTES + 4;
-  if (end - from <= SHORT_PUT_BYTES_MAX) return crc32Between(view, from, end);
+export function putChecksum(view: DataView, offset: number, end: number): number {
+  const from = offset + LOG_RECORD_HEADER_BYTES + 4;
+  if (end - from <= PUT_INLINE_CRC_BYTES_MAX) return crc32Between(view, from, end);
   return crc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
 
@@ -123,8 +123,8 @@ export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonl
   if (view.getUint32(0, true) !== record.byteLength - LOG_RECORD_HEADER_BYTES || view.getUint32(4, true) !== RECORD_PUT)
     return undefined;
   if (view.getUint32(LOG_RECORD_HEADER_BYTES, true) !== putChecksum(view, 0, record.byteLength)) return undefined;
-  const valueAt = PUT_OVERHEAD_BYTES + record[PUT_OVERHEAD_BYTES - 1]!;
-  return { key: record.subarray(PUT_OVERHEAD_BYTES, valueAt), value: record.subarray(valueAt) };
+  const valueOffset = PUT_OVERHEAD_BYTES + record[PUT_OVERHEAD_BYTES - 1]!;
+  return { key: record.subarray(PUT_OVERHEAD_BYTES, valueOffset), value: record.subarray(valueOffset) };
 }
 
 /**
@@ -136,7 +136,7 @@ export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonl
 export class PartWriter {
   #bytes: Uint8Array = new Uint8Array(0);
   #view: DataView = new DataView(this.#bytes.buffer);
-  #used = PART_ROOM_BYTES;
+  #used = PART_HEADER_BYTES;
 
   /** Current size of the part, including the space for the header. */
   get usedBytes(): number {
@@ -144,23 +144,23 @@ export class PartWriter {
   }
 
   get isEmpty(): boolean {
-    return this.#used === PART_ROOM_BYTES;
+    return this.#used === PART_HEADER_BYTES;
   }
 
   /** Whether the part should be written before more records are added. */
   get isFull(): boolean {
-    return this.#used >= PART_BYTES_MAX;
+    return this.#used >= BATCH_PART_BYTES_MAX;
   }
 
   /** Discards the current part. */
   clear(): void {
-    this.#used = PART_ROOM_BYTES;
+    this.#used = PART_HEADER_BYTES;
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    const at = this.beginPut(key.length, value.length);
-    this.#bytes.set(key, at);
-    this.#bytes.set(value, at + key.length);
+    const offset = this.beginPut(key.length, value.length);
+    this.#bytes.set(key, offset);
+    this.#bytes.set(value, offset + key.length);
   }
 
   /**
@@ -168,20 +168,20 @@ export class PartWriter {
    * the value follows.
    */
   beginPut(keyBytes: number, valueBytes: number): number {
-    const body = this.#begin(RECORD_PUT, 5 + keyBytes + valueBytes);
+    const body = this.#beginRecord(RECORD_PUT, 5 + keyBytes + valueBytes);
     this.#view.setUint32(body, 0, true);
     this.#view.setUint8(body + 4, keyBytes);
     return body + 5;
   }
 
   delete(key: Uint8Array): void {
-    const at = this.beginDelete(key.length);
-    this.#bytes.set(key, at);
+    const offset = this.beginDelete(key.length);
+    this.#bytes.set(key, offset);
   }
 
   /** Reserves a delete without writing its key. Returns the key's offset in `bytes`. */
   beginDelete(keyBytes: number): number {
-    const body = this.#begin(RECORD_DELETE, 1 + keyBytes);
+    const body = this.#beginRecord(RECORD_DELETE, 1 + keyBytes);
     this.#view.setUint8(body, keyBytes);
     return body + 1;
   }
@@ -200,18 +200,18 @@ export class PartWriter {
    * the next record is started.
    */
   take(): Uint8Array {
-    if (this.#bytes.length === 0) this.#grow(PART_ROOM_BYTES);
-    const taken = this.#bytes.subarray(0, this.#used);
-    this.#used = PART_ROOM_BYTES;
+    if (this.#bytes.length === 0) this.#grow(PART_HEADER_BYTES);
+    const part = this.#bytes.subarray(0, this.#used);
+    this.#used = PART_HEADER_BYTES;
     // Drop a buffer that a single large record has inflated.
-    if (this.#bytes.length > PART_MEMORY_BYTES_MAX) this.#bytes = new Uint8Array(0);
-    return taken;
+    if (this.#bytes.length > BATCH_PART_BUFFER_BYTES_MAX) this.#bytes = new Uint8Array(0);
+    return part;
   }
 
-  #begin(kind: number, bytes: number): number {
+  #beginRecord(kind: number, bytes: number): number {
     const end = this.#used + LOG_RECORD_HEADER_BYTES + bytes;
     if (end > this.#bytes.length)
-      this.#grow(end > PART_MEMORY_BYTES_MAX ? end : Math.max(PART_MEMORY_BYTES_MIN, 2 ** Math.ceil(Math.log2(end))));
+      this.#grow(end > BATCH_PART_BUFFER_BYTES_MAX ? end : Math.max(BATCH_PART_BUFFER_BYTES_MIN, 2 ** Math.ceil(Math.log2(end))));
     const body = writeRecordHeader(this.#view, this.#used, { kind, bytes });
     this.#used = end;
     return body;
@@ -253,11 +253,11 @@ export class BatchReader implements PartReader {
     return readRecords(part, this);
   }
 
-  put(keyAt: number, keyBytes: number, _at: number, end: number): void {
-    this.puts.push([this.#part.slice(keyAt, keyAt + keyBytes), this.#part.slice(keyAt + keyBytes, end)]);
+  put(keyOffset: number, keyBytes: number, _offset: number, end: number): void {
+    this.puts.push([this.#part.slice(keyOffset, keyOffset + keyBytes), this.#part.slice(keyOffset + keyBytes, end)]);
   }
 
-  delete(keyAt: number, keyBytes: number): void {
-    this.deletes.push(this.#part.slice(keyAt, keyAt + keyBytes));
+  delete(keyOffset: number, keyBytes: number): void {
+    this.deletes.push(this.#part.slice(keyOffset, keyOffset + keyBytes));
   }
 }

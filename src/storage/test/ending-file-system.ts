@@ -1,18 +1,18 @@
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 
-/** The message of the error that endingAfter() throws. */
+/** The message of the error that fileSystemKilledAfter() throws. */
 export const KILLED = "killed";
 
 /**
  * Returns the real file system as seen by a process that is killed: the first `changes`
  * modifications succeed, and the next one throws.
  */
-export function endingAfter(changes: number): FileSystem {
+export function fileSystemKilledAfter(changes: number): FileSystem {
   const real = createNodeFileSystem({ sync: false });
-  let left = changes;
+  let remaining = changes;
   const change = (): FileSystem => {
-    if (left-- === 0) throw new Error(KILLED);
+    if (remaining-- === 0) throw new Error(KILLED);
     return real;
   };
   return {

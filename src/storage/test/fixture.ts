@@ -12,9 +12,9 @@ import type { DiskPort, DiskReply, DiskRequest } from "../thread/disk-protocol.t
 import { createDiskServer, type DiskServer } from "../thread/disk-server.ts";
 import { DiskQueue } from "../thread/disk-queue.ts";
 import { openStorage } from "../thread/disk-client.ts";
-import { ImageWriter, readPages } from "../image.ts";
+import { SnapshotStreamWriter, readPages } from "../image.ts";
 import type { LogStore, Storage } from "../storage.ts";
-import type { TailHost } from "../log/lent-tail.ts";
+import type { InlineAppendHost } from "../log/lent-tail.ts";
 
 export const DIRECTORY = "/data";
 export const SEGMENT_BYTES = 8192;
@@ -45,7 +45,8 @@ export function meta(lastIncludedIndex = 0, lastIncludedTerm = 0): SnapshotMeta 
 
 export function entry(index: number, term: number, payloadBytes = 40, salt = 0): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
-  for (let at = ENTRY_HEADER_BYTES; at < record.byteLength; at++) record[at] = (index * 31 + term * 7 + at + salt) & 0xff;
+  for (let offset = ENTRY_HEADER_BYTES; offset < record.byteLength; offset++)
+    record[offset] = (index * 31 + term * 7 + offset + salt) & 0xff;
   return sealEntry(record, {
     index,
     term,
@@ -56,8 +57,8 @@ export function entry(index: number, term: number, payloadBytes = 40, salt = 0):
 }
 
 /** Formats entries as text for comparison. */
-export function plain(entries: readonly Entry[]): readonly string[] {
-  return entries.map((one) => `${one.index}/${one.term}/${Buffer.from(one.record).toString("base64")}`);
+export function formatEntries(entries: readonly Entry[]): readonly string[] {
+  return entries.map((logEntry) => `${logEntry.index}/${logEntry.term}/${Buffer.from(logEntry.record).toString("base64")}`);
 }
 
 /** A port whose server runs on this thread. It stops responding after a simulated crash. */
@@ -106,7 +107,7 @@ export interface OpenedSim {
 }
 
 /** Number of opens in this process. Each gets a different seed because store names are random. */
-let openings = 6;
+let openCount = 6;
 
 /** Opens a storage on a simulated disk. Rejects with SimulatedCrash if power fails while it is opening. */
 export async function openSim(
@@ -116,37 +117,37 @@ export async function openSim(
     readonly segmentBytes?: number;
     readonly background?: boolean;
     readonly tailBytesMax?: number;
-    readonly gatheredBytesMax?: number;
-    readonly tailHost?: TailHost;
+    readonly batchedBytesMax?: number;
+    readonly inlineHost?: InlineAppendHost;
   } = {},
 ): Promise<OpenedSim> {
   const server = createDiskServer({
     fileSystem,
     directory: DIRECTORY,
-    options: { random: seededRandom(options.seed ?? ++openings), segmentBytes: options.segmentBytes ?? SEGMENT_BYTES },
+    options: { random: seededRandom(options.seed ?? ++openCount), segmentBytes: options.segmentBytes ?? SEGMENT_BYTES },
   });
   const port = new DirectPort(server, { background: options.background ?? true });
   const crash = port.whenCrashed.then((): never => {
     throw new SimulatedCrash();
   });
-  const { tailBytesMax = 64 * 1024 * 1024, gatheredBytesMax = 1024 * 1024, tailHost } = options;
-  const storage = await Promise.race([openStorage({ port, tailBytesMax, gatheredBytesMax, tailHost }), crash]);
+  const { tailBytesMax = 64 * 1024 * 1024, batchedBytesMax = 1024 * 1024, inlineHost } = options;
+  const storage = await Promise.race([openStorage({ port, tailBytesMax, batchedBytesMax, inlineHost }), crash]);
   return { storage, port };
 }
 
-export function newSim(seed = 1): SimFileSystem {
+export function createSimFileSystem(seed = 1): SimFileSystem {
   return new SimFileSystem({ random: seededRandom(seed) });
 }
 
 /** Writes a snapshot of the state as of an entry, and makes the log reference it. */
-export async function nameImage(
+export async function commitTestSnapshot(
   storage: Storage,
-  image: { readonly index: number; readonly term?: number; readonly bytes?: Uint8Array; readonly resetLog?: boolean },
+  snapshot: { readonly index: number; readonly term?: number; readonly bytes?: Uint8Array; readonly resetLog?: boolean },
 ): Promise<void> {
-  const { index, term = 1, bytes = new Uint8Array(100).fill(index), resetLog = false } = image;
-  const writer = new ImageWriter(storage, meta(index, term));
+  const { index, term = 1, bytes = new Uint8Array(100).fill(index), resetLog = false } = snapshot;
+  const writer = new SnapshotStreamWriter(storage, meta(index, term));
   try {
-    for (let at = 0; at < bytes.byteLength; at += 99_991) await writer.write(bytes.subarray(at, at + 99_991));
+    for (let offset = 0; offset < bytes.byteLength; offset += 99_991) await writer.write(bytes.subarray(offset, offset + 99_991));
     await writer.commit({ resetLog });
   } finally {
     await writer.abandon();
@@ -154,7 +155,7 @@ export async function nameImage(
 }
 
 /** Returns the snapshot that the log references. */
-export async function readImage(storage: Storage): Promise<Buffer | undefined> {
+export async function readSnapshotBytes(storage: Storage): Promise<Buffer | undefined> {
   if (storage.store === undefined) return undefined;
   const pages: Uint8Array[] = [];
   for await (const page of readPages(storage.store)) pages.push(page.slice());
@@ -163,11 +164,11 @@ export async function readImage(storage: Storage): Promise<Buffer | undefined> {
 
 /** Reads every entry in the log. */
 export async function readAll(store: LogStore): Promise<readonly Entry[]> {
-  const found: Entry[] = [];
-  for (let next = store.firstIndex; next <= store.lastIndex; next = store.firstIndex + found.length) {
+  const entries: Entry[] = [];
+  for (let next = store.firstIndex; next <= store.lastIndex; next = store.firstIndex + entries.length) {
     const page = await store.read({ from: next, through: store.lastIndex, bytesMax: 50_000 });
     assert.ok(page.length > 0);
-    found.push(...page);
+    entries.push(...page);
   }
-  return found;
+  return entries;
 }

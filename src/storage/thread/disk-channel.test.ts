@@ -27,9 +27,9 @@ function connect() {
   });
   /** Delivers one message, as the event loop would. Returns false if there is none. */
   const deliver = (): boolean => {
-    const got = receiveMessageOnPort(port2);
-    if (got !== undefined) receiver.onMessage(got.message as DiskMessage);
-    return got !== undefined;
+    const delivery = receiveMessageOnPort(port2);
+    if (delivery !== undefined) receiver.onMessage(delivery.message as DiskMessage);
+    return delivery !== undefined;
   };
   return { sender, receiver, received, messages, deliver, close: () => port1.close() };
 }
@@ -46,22 +46,22 @@ test("requests arrive once and in order, whether the thread is waiting on the fu
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
       const { sender, receiver, received, deliver, close } = connect();
       const sent: DiskRequest[] = [];
-      let isAway = true;
-      for (const each of steps) {
+      let isInEventLoop = true;
+      for (const action of steps) {
         const id = 2 ** 40 + sent.length;
-        if (each === "deliver") deliver();
-        else if (each === "leave" && !isAway) while (!(isAway = receiver.leave())) receiver.receive();
-        else if (each === "receive" || each === "leave") {
+        if (action === "deliver") deliver();
+        else if (action === "leave" && !isInEventLoop) while (!(isInEventLoop = receiver.tryStopWaiting())) receiver.receive();
+        else if (action === "receive" || action === "leave") {
           receiver.receive();
-          isAway = false;
+          isInEventLoop = false;
         } else {
-          if (each === "other") sent.push({ id, kind: "makeRoom" });
-          else sent.push({ id, kind: "append", records: buffers[each.buffer]!.subarray(each.from, each.to) });
+          if (action === "other") sent.push({ id, kind: "restoreReserve" });
+          else sent.push({ id, kind: "append", records: buffers[action.buffer]!.subarray(action.from, action.to) });
           sender.send(sent.at(-1)!);
         }
       }
       // A thread that has stopped waiting on the futex sees only messages.
-      if (isAway) while (deliver());
+      if (isInEventLoop) while (deliver());
       else receiver.receive();
       close();
       assert.deepEqual(received, sent);

@@ -15,22 +15,22 @@
  *
  * Atomics are sequentially consistent, so at least one side sees the other's write.
  */
-import { POOLED_MAX, POOLED_BYTES_MAX } from "../log/append-gatherer.ts";
+import { APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../log/append-gatherer.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 
 /** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */
 const SLOTS = 8;
 /** A slot holds the request's ID, buffer number and length. Length 0 means empty. */
-const SLOT_NUMBERS = 3;
+const SLOT_FIELDS = 3;
 /** Both ends remember the last buffers sent in messages, as many as the gatherer pools. */
-const BUFFERS = POOLED_MAX;
+const DISK_CHANNEL_BUFFERS = APPEND_BUFFERS_POOLED_MAX;
 /** Larger buffers are not remembered, because that would retain their memory. */
-const BUFFER_BYTES_MAX: number = POOLED_BYTES_MAX;
+const DISK_CHANNEL_BUFFER_BYTES_MAX: number = APPEND_POOLED_BUFFER_BYTES_MAX;
 
 /** Indexes of the counters, which wrap around after 2 ** 32 requests. */
-const BELL = 0;
-const TAKEN = 1;
-const IS_AT_BELL = 2;
+const FUTEX_WORD = 0;
+const CONSUMED = 1;
+const IS_WAITING = 2;
 const COUNTERS = 4;
 
 /** A message to the disk thread. `null` only wakes it. */
@@ -38,20 +38,20 @@ export type DiskMessage = DiskRequest | null;
 
 /** Allocates the memory that the two ends of a channel share. */
 export function createChannelMemory(): SharedArrayBuffer {
-  return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_NUMBERS * 8);
+  return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_FIELDS * 8);
 }
 
 /** The buffers that slots can reference. Both ends see the same messages, so their lists match. */
-class KnownBuffers {
+class BufferRegistry {
   readonly buffers: ArrayBufferLike[] = [];
   #next = 0;
 
-  learn(message: DiskMessage): void {
+  register(message: DiskMessage): void {
     if (message?.kind !== "append") return;
     const { buffer } = message.records;
-    if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > BUFFER_BYTES_MAX) return;
+    if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > DISK_CHANNEL_BUFFER_BYTES_MAX) return;
     this.buffers[this.#next] = buffer;
-    this.#next = (this.#next + 1) % BUFFERS;
+    this.#next = (this.#next + 1) % DISK_CHANNEL_BUFFERS;
   }
 }
 
@@ -60,7 +60,7 @@ export class RequestSender {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;
   readonly #post: (message: DiskMessage) => void;
-  readonly #known = new KnownBuffers();
+  readonly #registry = new BufferRegistry();
   #sent = 0;
 
   constructor(memory: SharedArrayBuffer, post: (message: DiskMessage) => void) {
@@ -71,34 +71,34 @@ export class RequestSender {
 
   send(request: DiskRequest): void {
     if (!this.#fillSlot(request)) return this.#sendMessage(request);
-    this.#ring();
-    if (Atomics.load(this.#counters, IS_AT_BELL) === 0) this.#sendMessage(null);
+    this.#notify();
+    if (Atomics.load(this.#counters, IS_WAITING) === 0) this.#sendMessage(null);
   }
 
   /** Returns false if the request must be sent as a message. */
   #fillSlot(request: DiskRequest): boolean {
     if (request.kind !== "append") return false;
     const { records } = request;
-    const buffer = this.#known.buffers.indexOf(records.buffer);
+    const buffer = this.#registry.buffers.indexOf(records.buffer);
     if (buffer < 0 || records.byteOffset !== 0 || records.length === 0) return false;
-    if (((this.#sent - Atomics.load(this.#counters, TAKEN)) | 0) >= SLOTS) return false;
-    const at = slotOf(this.#sent);
-    this.#slots[at] = request.id;
-    this.#slots[at + 1] = buffer;
-    this.#slots[at + 2] = records.length;
+    if (((this.#sent - Atomics.load(this.#counters, CONSUMED)) | 0) >= SLOTS) return false;
+    const offset = slotOffset(this.#sent);
+    this.#slots[offset] = request.id;
+    this.#slots[offset + 1] = buffer;
+    this.#slots[offset + 2] = records.length;
     return true;
   }
 
   #sendMessage(message: DiskMessage): void {
     this.#post(message);
-    this.#known.learn(message);
-    this.#ring();
+    this.#registry.register(message);
+    this.#notify();
   }
 
-  #ring(): void {
+  #notify(): void {
     this.#sent = (this.#sent + 1) | 0;
-    Atomics.store(this.#counters, BELL, this.#sent);
-    Atomics.notify(this.#counters, BELL);
+    Atomics.store(this.#counters, FUTEX_WORD, this.#sent);
+    Atomics.notify(this.#counters, FUTEX_WORD);
   }
 }
 
@@ -115,8 +115,8 @@ export class RequestReceiver {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;
   readonly #options: ReceiverOptions;
-  readonly #known = new KnownBuffers();
-  #taken = 0;
+  readonly #registry = new BufferRegistry();
+  #consumed = 0;
   /** The request counter as last read by receive(). */
   #seen = 0;
 
@@ -126,59 +126,59 @@ export class RequestReceiver {
     this.#options = options;
   }
 
-  /** Takes all pending requests. From now on, the thread must watch the futex word or call leave(). */
+  /** Takes all pending requests. From now on, the thread must watch the futex word or call tryStopWaiting(). */
   receive(): void {
-    Atomics.store(this.#counters, IS_AT_BELL, 1);
-    this.#seen = Atomics.load(this.#counters, BELL);
-    // A message can arrive before the counter is incremented, which puts `#taken` ahead by one.
-    while (((this.#seen - this.#taken) | 0) > 0) if (!this.#takeSlot()) this.#takeMessage(this.#options.nextMessage());
+    Atomics.store(this.#counters, IS_WAITING, 1);
+    this.#seen = Atomics.load(this.#counters, FUTEX_WORD);
+    // A message can arrive before the counter is incremented, which puts `#consumed` ahead by one.
+    while (((this.#seen - this.#consumed) | 0) > 0) if (!this.#consumeSlot()) this.#consumeMessage(this.#options.nextMessage());
   }
 
   /** Takes a message delivered by the event loop, after any slots that were filled before it. */
   onMessage(message: DiskMessage): void {
-    const rung = Atomics.load(this.#counters, BELL);
-    while (((rung - this.#taken) | 0) > 0 && this.#takeSlot());
-    this.#takeMessage(message);
+    const sent = Atomics.load(this.#counters, FUTEX_WORD);
+    while (((sent - this.#consumed) | 0) > 0 && this.#consumeSlot());
+    this.#consumeMessage(message);
   }
 
   /** Blocks until there is a request that receive() has not taken. Returns false on timeout. */
   wait(timeoutMs: number): boolean {
-    return Atomics.wait(this.#counters, BELL, this.#seen, timeoutMs) !== "timed-out";
+    return Atomics.wait(this.#counters, FUTEX_WORD, this.#seen, timeoutMs) !== "timed-out";
   }
 
   /** Returns true if the thread may return to its event loop, or false if it must receive() again. */
-  leave(): boolean {
-    Atomics.store(this.#counters, IS_AT_BELL, 0);
-    return Atomics.load(this.#counters, BELL) === this.#seen;
+  tryStopWaiting(): boolean {
+    Atomics.store(this.#counters, IS_WAITING, 0);
+    return Atomics.load(this.#counters, FUTEX_WORD) === this.#seen;
   }
 
-  #takeSlot(): boolean {
+  #consumeSlot(): boolean {
     const slots = this.#slots;
-    const at = slotOf(this.#taken);
-    const bytes = slots[at + 2]!;
+    const offset = slotOffset(this.#consumed);
+    const bytes = slots[offset + 2]!;
     if (bytes === 0) return false;
-    const id = slots[at]!;
-    const records = new Uint8Array(this.#known.buffers[slots[at + 1]!]!, 0, bytes);
-    slots[at + 2] = 0;
-    this.#count();
+    const id = slots[offset]!;
+    const records = new Uint8Array(this.#registry.buffers[slots[offset + 1]!]!, 0, bytes);
+    slots[offset + 2] = 0;
+    this.#advance();
     this.#options.onRequest({ id, kind: "append", records });
     return true;
   }
 
-  #takeMessage(message: DiskMessage): void {
-    this.#known.learn(message);
-    this.#count();
+  #consumeMessage(message: DiskMessage): void {
+    this.#registry.register(message);
+    this.#advance();
     if (message !== null) this.#options.onRequest(message);
   }
 
-  #count(): void {
-    this.#taken = (this.#taken + 1) | 0;
-    Atomics.store(this.#counters, TAKEN, this.#taken);
+  #advance(): void {
+    this.#consumed = (this.#consumed + 1) | 0;
+    Atomics.store(this.#counters, CONSUMED, this.#consumed);
   }
 }
 
-function slotOf(request: number): number {
-  return (request & (SLOTS - 1)) * SLOT_NUMBERS;
+function slotOffset(request: number): number {
+  return (request & (SLOTS - 1)) * SLOT_FIELDS;
 }
 
 /** A reply in transit. One that has only gauges is packed as an array of numbers, which clones faster. */
@@ -188,7 +188,7 @@ export function packReply(reply: DiskReply): PackedReply {
   const { id, gauges } = reply;
   if (gauges === undefined || reply.value !== undefined || reply.error !== undefined || "discarded" in reply) return reply;
   const { firstIndex, logBytes, oldLogBytes, diskBytes, syncMs, reserveBytes, full, times } = gauges;
-  const { syncs, syncMs: allSyncMs, commits, commitMs } = times;
+  const { syncs, syncMs: totalSyncMs, commits, commitMs } = times;
   return [
     id,
     firstIndex,
@@ -198,7 +198,7 @@ export function packReply(reply: DiskReply): PackedReply {
     reserveBytes,
     Number(full),
     syncs,
-    allSyncMs,
+    totalSyncMs,
     commits,
     commitMs,
     oldLogBytes,

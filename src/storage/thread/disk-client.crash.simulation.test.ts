@@ -10,25 +10,25 @@ import type { Vote } from "../../core/raft/ready.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
-import { ImageWriter } from "../image.ts";
+import { SnapshotStreamWriter } from "../image.ts";
 import type { LogWrite, Storage } from "../storage.ts";
 import {
   type DirectPort,
   entry,
   meta,
-  nameImage,
-  newSim,
+  commitTestSnapshot,
+  createSimFileSystem,
   openSim,
-  plain,
+  formatEntries,
   readAll,
-  readImage,
+  readSnapshotBytes,
   seededRandom,
 } from "../test/fixture.ts";
 
 interface ModelState {
   readonly vote: Vote;
   readonly base: { readonly index: number; readonly term: number } | undefined;
-  readonly image: string | undefined;
+  readonly snapshot: string | undefined;
   /** The entries from index 1, or those after the snapshot if one has reset the log. */
   readonly entries: readonly Entry[];
 }
@@ -37,7 +37,7 @@ const SEGMENT_BYTES = 4096;
 
 /** The state after each write, in order. `acknowledged` is the last acknowledged one. */
 class Model {
-  readonly states: ModelState[] = [{ vote: { term: 0, votedFor: undefined }, base: undefined, image: undefined, entries: [] }];
+  readonly states: ModelState[] = [{ vote: { term: 0, votedFor: undefined }, base: undefined, snapshot: undefined, entries: [] }];
   readonly identities: (string | undefined)[] = [undefined];
   acknowledged = 0;
   identityAcknowledged = 0;
@@ -48,54 +48,54 @@ class Model {
 
   /** Records a change that is about to be written. Call the returned function once it is acknowledged. */
   begin(change: Partial<ModelState>): () => void {
-    const at = this.states.push({ ...this.last, ...change }) - 1;
+    const position = this.states.push({ ...this.last, ...change }) - 1;
     return () => {
-      this.acknowledged = Math.max(this.acknowledged, at);
+      this.acknowledged = Math.max(this.acknowledged, position);
     };
   }
 
   async append(storage: Storage, write: LogWrite): Promise<void> {
     const first = write.entries[0]?.index ?? Infinity;
-    const kept = this.last.entries.filter((one) => one.index < first);
-    const acknowledge = this.begin({ vote: write.vote ?? this.last.vote, entries: [...kept, ...write.entries] });
+    const retained = this.last.entries.filter((logEntry) => logEntry.index < first);
+    const acknowledge = this.begin({ vote: write.vote ?? this.last.vote, entries: [...retained, ...write.entries] });
     await storage.append(write);
     acknowledge();
   }
 
-  async image(storage: Storage, options: { index: number; term: number; bytes: number; resetLog: boolean }): Promise<void> {
+  async snapshot(storage: Storage, options: { index: number; term: number; bytes: number; resetLog: boolean }): Promise<void> {
     const { index, term, resetLog } = options;
-    const stream = imageBytes(options.bytes, index);
+    const stream = snapshotBytes(options.bytes, index);
     const acknowledge = this.begin({
       base: { index, term },
-      image: Buffer.from(stream).toString("base64"),
+      snapshot: Buffer.from(stream).toString("base64"),
       ...(resetLog ? { entries: [] } : {}),
     });
-    await nameImage(storage, { index, term, bytes: stream, resetLog });
+    await commitTestSnapshot(storage, { index, term, bytes: stream, resetLog });
     acknowledge();
   }
 
   async saveIdentity(storage: Storage, identity: string): Promise<void> {
-    const at = this.identities.push(identity) - 1;
+    const position = this.identities.push(identity) - 1;
     await storage.saveIdentity(Buffer.from(identity));
-    this.identityAcknowledged = at;
+    this.identityAcknowledged = position;
   }
 }
 
-function imageBytes(bytes: number, salt: number): Uint8Array {
+function snapshotBytes(bytes: number, salt: number): Uint8Array {
   const stream = new Uint8Array(bytes);
-  for (let at = 0; at < bytes; at++) stream[at] = (at * 13 + salt) & 0xff;
+  for (let offset = 0; offset < bytes; offset++) stream[offset] = (offset * 13 + salt) & 0xff;
   return stream;
 }
 
 type Reopen = () => Promise<Storage>;
 
 /** Exercises every disk operation, with small data. */
-async function life(model: Model, reopen: Reopen): Promise<void> {
+async function fixedWorkload(model: Model, reopen: Reopen): Promise<void> {
   let storage = await reopen();
   await model.saveIdentity(storage, "identity A");
-  const acknowledgeFounding = model.begin({ base: { index: 0, term: 0 } });
-  await storage.found(meta());
-  acknowledgeFounding();
+  const acknowledgeBootstrap = model.begin({ base: { index: 0, term: 0 } });
+  await storage.bootstrap(meta());
+  acknowledgeBootstrap();
   await model.append(storage, { vote: { term: 1, votedFor: "00000000000000aa" }, entries: [] });
   for (let index = 1; index <= 8; index++) await model.append(storage, { vote: undefined, entries: [entry(index, 1, 300)] });
   await Promise.all([
@@ -103,7 +103,7 @@ async function life(model: Model, reopen: Reopen): Promise<void> {
     model.append(storage, { vote: { term: 2, votedFor: undefined }, entries: [entry(11, 1, 10)] }),
     model.append(storage, { vote: undefined, entries: [entry(8, 2, 500), entry(9, 2, 20)] }),
   ]);
-  await model.image(storage, { index: 6, term: 1, bytes: 700, resetLog: false });
+  await model.snapshot(storage, { index: 6, term: 1, bytes: 700, resetLog: false });
   await storage.discard(6);
   await model.append(storage, { vote: undefined, entries: [entry(10, 2, 300)] });
   await storage.close();
@@ -114,20 +114,20 @@ async function life(model: Model, reopen: Reopen): Promise<void> {
     entries: [entry(10, 3, 9000), entry(11, 3, 40)],
   });
   for (let index = 12; index <= 18; index++) await model.append(storage, { vote: undefined, entries: [entry(index, 3, 600)] });
-  await model.image(storage, { index: 15, term: 3, bytes: 1, resetLog: false });
+  await model.snapshot(storage, { index: 15, term: 3, bytes: 1, resetLog: false });
   await storage.discard(12);
   await model.append(storage, { vote: undefined, entries: [entry(17, 4, 100)] });
   await model.saveIdentity(storage, "identity B, which is longer than the other one");
-  await model.image(storage, { index: 40, term: 6, bytes: 300_000, resetLog: true });
+  await model.snapshot(storage, { index: 40, term: 6, bytes: 300_000, resetLog: true });
   await model.append(storage, { vote: { term: 7, votedFor: undefined }, entries: [entry(41, 7, 100), entry(42, 7, 2500)] });
-  const given = new ImageWriter(storage, meta(41, 7));
-  await given.write(imageBytes(300_000, 1));
-  await given.abandon();
+  const abandonedWriter = new SnapshotStreamWriter(storage, meta(41, 7));
+  await abandonedWriter.write(snapshotBytes(300_000, 1));
+  await abandonedWriter.abandon();
   await storage.close();
 
   storage = await reopen();
   await model.append(storage, { vote: undefined, entries: [entry(43, 7, 100)] });
-  await model.image(storage, { index: 43, term: 7, bytes: 600, resetLog: false });
+  await model.snapshot(storage, { index: 43, term: 7, bytes: 600, resetLog: false });
   await storage.discard(43);
   await model.append(storage, { vote: undefined, entries: [entry(44, 8, 100)] });
   await storage.close();
@@ -137,42 +137,47 @@ async function life(model: Model, reopen: Reopen): Promise<void> {
  * Makes random calls: concurrent writes that replace each other's entries, snapshots with and
  * without a reset, and restarts.
  */
-async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<void> {
-  const draw = (below: number): number => random.uint32() % below;
+async function randomWorkload(model: Model, reopen: Reopen, random: Random): Promise<void> {
+  const randomInt = (limit: number): number => random.uint32() % limit;
   let storage = await reopen();
-  const acknowledgeFounding = model.begin({ base: { index: 0, term: 0 } });
-  await storage.found(meta());
-  acknowledgeFounding();
+  const acknowledgeBootstrap = model.begin({ base: { index: 0, term: 0 } });
+  await storage.bootstrap(meta());
+  acknowledgeBootstrap();
   let term = 1;
   for (let step = 0; step < 40; step++) {
     const base = model.last.base!;
     const last = model.last.entries.at(-1) ?? { index: base.index, term: base.term };
-    const what = draw(12);
-    if (what < 7) {
+    const choice = randomInt(12);
+    if (choice < 7) {
       const writes: Promise<void>[] = [];
-      for (let write = 0; write <= draw(3); write++) {
+      for (let write = 0; write <= randomInt(3); write++) {
         const end = model.last.entries.at(-1)?.index ?? base.index;
-        const replaces = draw(4) === 0 && end > base.index;
-        if (replaces || draw(5) === 0) term++;
-        const first = replaces ? end - draw(Math.min(5, end - base.index)) : end + 1;
-        const entries = Array.from({ length: draw(4) }, (_, at) =>
-          entry(first + at, term, draw(20) === 0 ? 5000 : draw(700), step),
+        const replaces = randomInt(4) === 0 && end > base.index;
+        if (replaces || randomInt(5) === 0) term++;
+        const first = replaces ? end - randomInt(Math.min(5, end - base.index)) : end + 1;
+        const entries = Array.from({ length: randomInt(4) }, (_, i) =>
+          entry(first + i, term, randomInt(20) === 0 ? 5000 : randomInt(700), step),
         );
-        const vote = draw(3) === 0 ? { term, votedFor: draw(2) === 0 ? undefined : "00000000000000aa" } : undefined;
+        const vote = randomInt(3) === 0 ? { term, votedFor: randomInt(2) === 0 ? undefined : "00000000000000aa" } : undefined;
         writes.push(model.append(storage, { vote, entries }));
       }
       await Promise.all(writes);
-    } else if (what === 7 && last.index > base.index) {
-      const index = base.index + 1 + draw(last.index - base.index);
-      const at = model.last.entries.find((one) => one.index === index)!;
-      await model.image(storage, { index, term: at.term, bytes: draw(900), resetLog: false });
-    } else if (what === 8 && draw(3) === 0) {
-      await model.image(storage, { index: last.index + 1 + draw(9), term: ++term, bytes: draw(900), resetLog: true });
-    } else if (what === 9) {
-      await storage.discard(draw(last.index + 1));
-    } else if (what === 10) {
+    } else if (choice === 7 && last.index > base.index) {
+      const index = base.index + 1 + randomInt(last.index - base.index);
+      const lastIncluded = model.last.entries.find((logEntry) => logEntry.index === index)!;
+      await model.snapshot(storage, { index, term: lastIncluded.term, bytes: randomInt(900), resetLog: false });
+    } else if (choice === 8 && randomInt(3) === 0) {
+      await model.snapshot(storage, {
+        index: last.index + 1 + randomInt(9),
+        term: ++term,
+        bytes: randomInt(900),
+        resetLog: true,
+      });
+    } else if (choice === 9) {
+      await storage.discard(randomInt(last.index + 1));
+    } else if (choice === 10) {
       await model.saveIdentity(storage, `identity ${step}`);
-    } else if (what === 11) {
+    } else if (choice === 11) {
       await storage.close();
       storage = await reopen();
     }
@@ -183,24 +188,24 @@ async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<
 async function run(
   fileSystem: SimFileSystem,
   seed: number,
-  lived: (model: Model, reopen: Reopen) => Promise<void> = life,
+  workload: (model: Model, reopen: Reopen) => Promise<void> = fixedWorkload,
 ): Promise<Model> {
   const model = new Model();
-  let lost!: (crash: SimulatedCrash) => void;
-  const crash = new Promise<never>((_, reject) => (lost = reject));
-  let before: DirectPort | undefined;
-  let openings = 0;
+  let rejectWithCrash!: (crash: SimulatedCrash) => void;
+  const crash = new Promise<never>((_, reject) => (rejectWithCrash = reject));
+  let previousPort: DirectPort | undefined;
+  let openCount = 0;
   const reopen = async (): Promise<Storage> => {
     // If power failed while the previous storage was closing, the next one must not open.
-    if (before?.crashed === true) throw new SimulatedCrash();
+    if (previousPort?.crashed === true) throw new SimulatedCrash();
     // Each open has its own seed, so that its stores get new names.
-    const { storage, port } = await openSim(fileSystem, { seed: seed + 10_000 * ++openings, segmentBytes: SEGMENT_BYTES });
-    before = port;
-    void port.whenCrashed.then(() => lost(new SimulatedCrash()));
+    const { storage, port } = await openSim(fileSystem, { seed: seed + 10_000 * ++openCount, segmentBytes: SEGMENT_BYTES });
+    previousPort = port;
+    void port.whenCrashed.then(() => rejectWithCrash(new SimulatedCrash()));
     return storage;
   };
   try {
-    await Promise.race([lived(model, reopen), crash]);
+    await Promise.race([workload(model, reopen), crash]);
   } catch (error) {
     if (!(error instanceof SimulatedCrash)) throw error;
   }
@@ -210,15 +215,15 @@ async function run(
 /** Fails unless the model allows the recovered state. */
 async function checkRecovered(storage: Storage, model: Model): Promise<void> {
   const log = storage.recovered.log;
-  const read = log === undefined ? [] : plain(await readAll(storage));
-  const image = (await readImage(storage))?.toString("base64");
+  const recoveredEntries = log === undefined ? [] : formatEntries(await readAll(storage));
+  const snapshot = (await readSnapshotBytes(storage))?.toString("base64");
   const identity = storage.recovered.identity === undefined ? undefined : Buffer.from(storage.recovered.identity).toString();
   assert.ok(model.identities.slice(model.identityAcknowledged).includes(identity), `identity ${identity}`);
   const problems: string[] = [];
-  for (let at = model.acknowledged; at < model.states.length; at++) {
-    const problem = difference(model.states[at]!);
+  for (let position = model.acknowledged; position < model.states.length; position++) {
+    const problem = difference(model.states[position]!);
     if (problem === undefined) return;
-    problems.push(`does not match state ${at}: ${problem}`);
+    problems.push(`does not match state ${position}: ${problem}`);
   }
   assert.fail(problems.join("\n"));
 
@@ -228,24 +233,25 @@ async function checkRecovered(storage: Storage, model: Model): Promise<void> {
     if (log.vote.term !== state.vote.term || log.vote.votedFor !== state.vote.votedFor) return `vote ${JSON.stringify(log.vote)}`;
     if (log.base.lastIncludedIndex !== state.base.index || log.base.lastIncludedTerm !== state.base.term)
       return `base ${log.base.lastIncludedIndex}`;
-    if (image !== state.image) return "image";
+    if (snapshot !== state.snapshot) return "image";
     if (log.firstIndex > state.base.index + 1) return `first index ${log.firstIndex}`;
-    const entries = state.entries.filter((one) => one.index >= log.firstIndex);
-    if (plain(entries).join() !== read.join()) return `entries ${read.map((one) => one.slice(0, 8)).join()}`;
+    const entries = state.entries.filter((logEntry) => logEntry.index >= log.firstIndex);
+    if (formatEntries(entries).join() !== recoveredEntries.join())
+      return `entries ${recoveredEntries.map((text) => text.slice(0, 8)).join()}`;
     const last = entries.at(-1)?.index ?? state.base.index;
     if (log.lastIndex !== last || storage.lastIndex !== last) return `last index ${log.lastIndex}`;
-    if (plain(log.tail).join() !== read.join()) return "tail";
-    const configurations = entries.filter((one) => one.kind === "configuration" && one.index > state.base!.index);
-    if (plain(configurations).join() !== plain(log.configurationEntries).join()) return "configuration entries";
-    for (const one of entries) {
-      if (log.terms.findLast((term) => term.index <= one.index)?.term !== one.term) return `term at ${one.index}`;
+    if (formatEntries(log.tail).join() !== recoveredEntries.join()) return "tail";
+    const configurations = entries.filter((logEntry) => logEntry.kind === "configuration" && logEntry.index > state.base!.index);
+    if (formatEntries(configurations).join() !== formatEntries(log.configurationEntries).join()) return "configuration entries";
+    for (const logEntry of entries) {
+      if (log.terms.findLast((term) => term.index <= logEntry.index)?.term !== logEntry.term) return `term at ${logEntry.index}`;
     }
     return undefined;
   }
 }
 
-async function operationsOfLife(): Promise<number> {
-  const fileSystem = newSim();
+async function countWorkloadOperations(): Promise<number> {
+  const fileSystem = createSimFileSystem();
   const model = await run(fileSystem, 1);
   assert.equal(model.acknowledged, model.states.length - 1);
   return fileSystem.operations;
@@ -253,7 +259,7 @@ async function operationsOfLife(): Promise<number> {
 
 describe("a crash at any file operation loses nothing acknowledged and exposes nothing unwritten", () => {
   test("everything is acknowledged and recovered in a run without a crash", async () => {
-    const fileSystem = newSim();
+    const fileSystem = createSimFileSystem();
     const model = await run(fileSystem, 3);
     fileSystem.crash();
     const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
@@ -265,14 +271,14 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
 
   for (const seed of [1, 2]) {
     test(`a crash at any operation, seed ${seed}`, async () => {
-      const operations = await operationsOfLife();
+      const operations = await countWorkloadOperations();
       assert.ok(operations > 150);
-      for (let at = 0; at < operations; at++) {
-        const fileSystem = newSim(seed * 1000 + at);
-        fileSystem.crashAfterOperations(at);
+      for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
+        const fileSystem = createSimFileSystem(seed * 1000 + crashPoint);
+        fileSystem.crashAfterOperations(crashPoint);
         const model = await run(fileSystem, seed);
         fileSystem.crash();
-        const context = `crash at operation ${at}`;
+        const context = `crash at operation ${crashPoint}`;
         const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES }).catch((error: Error) =>
           assert.fail(`${context}: ${error.stack}`),
         );
@@ -282,57 +288,60 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
   }
 
   test("crashes during recovery are harmless, and the log keeps working", async () => {
-    const operations = await operationsOfLife();
-    for (let at = 3; at < operations; at += 2) {
-      const fileSystem = newSim(7000 + at);
-      fileSystem.crashAfterOperations(at);
-      const model = await run(fileSystem, at);
-      for (let again = 0; again < 12; again++) {
+    const operations = await countWorkloadOperations();
+    for (let crashPoint = 3; crashPoint < operations; crashPoint += 2) {
+      const fileSystem = createSimFileSystem(7000 + crashPoint);
+      fileSystem.crashAfterOperations(crashPoint);
+      const model = await run(fileSystem, crashPoint);
+      for (let attempt = 0; attempt < 12; attempt++) {
         fileSystem.crash();
-        fileSystem.crashAfterOperations(again);
-        await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES, seed: again }).catch((error: unknown) => {
-          assert.ok(error instanceof SimulatedCrash, `crash at ${at}, then at ${again} of recovery: ${String(error)}`);
+        fileSystem.crashAfterOperations(attempt);
+        await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES, seed: attempt }).catch((error: unknown) => {
+          assert.ok(error instanceof SimulatedCrash, `crash at ${crashPoint}, then at ${attempt} of recovery: ${String(error)}`);
         });
       }
       fileSystem.crash();
       const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
-      await checkRecovered(storage, model).catch((error: Error) => assert.fail(`crash at operation ${at}: ${error.message}`));
+      await checkRecovered(storage, model).catch((error: Error) =>
+        assert.fail(`crash at operation ${crashPoint}: ${error.message}`),
+      );
       if (storage.recovered.log === undefined) continue;
       const next = storage.lastIndex + 1;
-      const before = plain(await readAll(storage));
+      const before = formatEntries(await readAll(storage));
       await storage.append({ vote: { term: 20, votedFor: undefined }, entries: [entry(next, 20)] });
       fileSystem.crash();
       const after = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
-      assert.deepEqual(plain(await readAll(after.storage)), [...before, ...plain([entry(next, 20)])]);
+      assert.deepEqual(formatEntries(await readAll(after.storage)), [...before, ...formatEntries([entry(next, 20)])]);
       assert.equal(after.storage.recovered.log!.vote.term, 20);
     }
   });
 
   test("entries read after a process death survive a later power failure", async () => {
-    const operations = await operationsOfLife();
-    for (let at = 0; at < operations; at += 3) {
-      const fileSystem = newSim(9000 + at);
-      fileSystem.crashAfterOperations(at);
-      const model = await run(fileSystem, at);
+    const operations = await countWorkloadOperations();
+    for (let crashPoint = 0; crashPoint < operations; crashPoint += 3) {
+      const fileSystem = createSimFileSystem(9000 + crashPoint);
+      fileSystem.crashAfterOperations(crashPoint);
+      const model = await run(fileSystem, crashPoint);
       fileSystem.endProcess();
       const first = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
       await checkRecovered(first.storage, model);
-      const seen = first.storage.recovered.log === undefined ? undefined : plain(await readAll(first.storage));
+      const seen = first.storage.recovered.log === undefined ? undefined : formatEntries(await readAll(first.storage));
       // A node may already have acted on what it read after restarting, so a power failure must not
       // remove it.
       fileSystem.crash();
       const second = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
-      if (seen !== undefined) assert.deepEqual(plain(await readAll(second.storage)), seen, `process killed at operation ${at}`);
+      if (seen !== undefined)
+        assert.deepEqual(formatEntries(await readAll(second.storage)), seen, `process killed at operation ${crashPoint}`);
     }
   });
 
   test("two crashes after each of 200 random runs", async () => {
     for (let seed = 0; seed < 200; seed++) {
-      const fileSystem = newSim(seed);
-      const drawn = (model: Model, reopen: Reopen): Promise<void> => drawnLife(model, reopen, seededRandom(seed));
+      const fileSystem = createSimFileSystem(seed);
+      const workload = (model: Model, reopen: Reopen): Promise<void> => randomWorkload(model, reopen, seededRandom(seed));
       if (seed % 4 !== 0) fileSystem.crashAfterOperations(seededRandom(seed ^ 0x5555).uint32() % 220);
-      const model = await run(fileSystem, seed, drawn);
-      for (let again = 0; again < 2; again++) {
+      const model = await run(fileSystem, seed, workload);
+      for (let attempt = 0; attempt < 2; attempt++) {
         if (seed % 5 === 0) fileSystem.endProcess();
         else fileSystem.crash();
         const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES }).catch((error: Error) =>
@@ -346,37 +355,37 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
 
 /** A disk that reports syncs without performing them. The checks above must detect this. */
 class LyingFileSystem extends SimFileSystem {
-  lie: "sync" | "directory" = "sync";
+  skippedSync: "sync" | "directory" = "sync";
 
   override open(path: string, mode: "create" | "write" | "read"): FileHandle {
     const handle = super.open(path, mode);
-    return this.lie === "sync" ? { ...handle, dataSync: () => {} } : handle;
+    return this.skippedSync === "sync" ? { ...handle, dataSync: () => {} } : handle;
   }
 
   override syncDirectory(path: string): void {
-    if (this.lie !== "directory") super.syncDirectory(path);
+    if (this.skippedSync !== "directory") super.syncDirectory(path);
   }
 }
 
 describe("the crash check detects a disk that", () => {
-  for (const lie of ["sync", "directory"] as const) {
-    test(`reports a sync that it did not perform: ${lie}`, async () => {
-      let found = 0;
-      const operations = await operationsOfLife();
-      for (let at = 20; at < operations && found === 0; at += 5) {
-        const fileSystem = new LyingFileSystem({ random: seededRandom(at) });
-        fileSystem.lie = lie;
-        fileSystem.crashAfterOperations(at);
-        const model = await run(fileSystem, at);
+  for (const skippedSync of ["sync", "directory"] as const) {
+    test(`reports a sync that it did not perform: ${skippedSync}`, async () => {
+      let detected = 0;
+      const operations = await countWorkloadOperations();
+      for (let crashPoint = 20; crashPoint < operations && detected === 0; crashPoint += 5) {
+        const fileSystem = new LyingFileSystem({ random: seededRandom(crashPoint) });
+        fileSystem.skippedSync = skippedSync;
+        fileSystem.crashAfterOperations(crashPoint);
+        const model = await run(fileSystem, crashPoint);
         fileSystem.crash();
         try {
           const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
           await checkRecovered(storage, model);
         } catch {
-          found++;
+          detected++;
         }
       }
-      assert.equal(found, 1);
+      assert.equal(detected, 1);
     });
   }
 });

@@ -13,10 +13,10 @@ import {
   SEGMENT_BYTES,
   entry,
   meta,
-  nameImage,
-  newSim,
+  commitTestSnapshot,
+  createSimFileSystem,
   openSim,
-  plain,
+  formatEntries,
   readAll,
   seededRandom,
 } from "../test/fixture.ts";
@@ -25,12 +25,12 @@ const SPARE = `${DIRECTORY}/spare`;
 
 /** Creates a bootstrapped log with a complete spare file, on a disk with `freeBytes` left. */
 async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage, port } = await openSim(fileSystem);
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   const entries = [entry(1, 1)];
   await storage.append({ vote: { term: 1, votedFor: "00000000000000aa" }, entries });
-  while (port.server.background(false));
+  while (port.server.runBackgroundSlice(false));
   assert.equal(fileSystem.contents(SPARE).byteLength, SEGMENT_BYTES, "a spare is preallocated before it is needed");
   if (freeBytes !== undefined) fileSystem.limit(freeBytes);
   return { fileSystem, storage, entries };
@@ -50,38 +50,38 @@ async function fill(storage: Storage, entries: Entry[], count: number, payloadBy
   return undefined;
 }
 
-async function until(holds: () => boolean, step: () => Promise<unknown>): Promise<void> {
-  for (let i = 0; i < 1_000 && !holds(); i++) await step();
-  assert.ok(holds());
+async function repeatUntil(condition: () => boolean, step: () => Promise<unknown>): Promise<void> {
+  for (let i = 0; i < 1_000 && !condition(); i++) await step();
+  assert.ok(condition());
 }
 
 test("the first ENOSPC does not fail the storage: writes continue in the spare until makeRoom() finds space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   let changes = 0;
   storage.onFullChange(() => changes++);
-  await until(
+  await repeatUntil(
     () => storage.full,
     () => fill(storage, entries, 1),
   );
   assert.equal(changes, 1);
   const reserve = storage.reserveBytes;
   assert.ok(reserve >= SEGMENT_BYTES / 2, `${reserve} reserved bytes remain when the full disk is detected`);
-  assert.equal(await storage.makeRoom(), false);
+  assert.equal(await storage.restoreReserve(), false);
   assert.ok(storage.full);
   assert.equal(await fill(storage, entries, 6), undefined, "the reserve has space for what must be written");
   await storage.append({ vote: { term: 2, votedFor: undefined }, entries: [] });
   assert.ok(storage.reserveBytes < reserve);
   fileSystem.limit(undefined);
-  await until(
+  await repeatUntil(
     () => !storage.full,
-    () => storage.makeRoom(),
+    () => storage.restoreReserve(),
   );
   assert.equal(changes, 2);
   assert.ok(storage.reserveBytes >= SEGMENT_BYTES, "the spare is complete again");
   assert.equal(await fill(storage, entries, 60), undefined);
   fileSystem.crash();
-  const again = await openSim(fileSystem);
-  assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
+  const reopened = await openSim(fileSystem);
+  assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
 });
 
 test("an exhausted reserve fails the storage with NO_SPACE, and with more space it reopens with every acknowledged entry", async () => {
@@ -93,40 +93,40 @@ test("an exhausted reserve fails the storage with NO_SPACE, and with more space 
   await storage.close();
   fileSystem.endProcess();
   fileSystem.limit(undefined);
-  const again = await openSim(fileSystem);
-  const found = await readAll(again.storage);
-  assert.deepEqual(plain(found.slice(0, entries.length)), plain(entries));
-  assert.ok(found.length <= entries.length + 1, "only the write that failed with mayHaveApplied may also be present");
+  const reopened = await openSim(fileSystem);
+  const recovered = await readAll(reopened.storage);
+  assert.deepEqual(formatEntries(recovered.slice(0, entries.length)), formatEntries(entries));
+  assert.ok(recovered.length <= entries.length + 1, "only the write that failed with mayHaveApplied may also be present");
 });
 
 /**
  * Frees space on a full disk: the log releases part of its space, a snapshot is written and
  * referenced, and the log then discards its old entries.
  */
-async function freeByNaming(fileSystem: SimFileSystem, storage: Storage, entries: Entry[]): Promise<void> {
+async function freeSpaceWithSnapshot(fileSystem: SimFileSystem, storage: Storage, entries: Entry[]): Promise<void> {
   assert.equal(await fill(storage, entries, 2, 60), undefined);
-  await storage.giveRoom();
-  const named = storage.lastIndex;
+  await storage.releaseReserveAndRoll();
+  const snapshotIndex = storage.lastIndex;
   assert.equal(await fill(storage, entries, 2, 60), undefined);
-  await nameImage(storage, { index: named });
-  await storage.discard(named);
-  while (await storage.makeRoom());
+  await commitTestSnapshot(storage, { index: snapshotIndex });
+  await storage.discard(snapshotIndex);
+  while (await storage.restoreReserve());
   assert.equal(storage.full, false);
-  assert.ok(storage.firstIndex > named - 5, "the log before the snapshot is discarded");
+  assert.ok(storage.firstIndex > snapshotIndex - 5, "the log before the snapshot is discarded");
   assert.equal(await fill(storage, entries, 2), undefined);
   assert.ok(fileSystem.paths().includes(SPARE), "the spare is recreated");
 }
 
 /** Creates a multi-segment log on a disk that has filled up, with an incomplete spare file or none. */
 async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { segmentBytes: hasSpare ? 1 << 20 : SEGMENT_BYTES });
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   const entries: Entry[] = [];
   await fill(storage, entries, 24, hasSpare ? 40_000 : 400);
   if (hasSpare) fileSystem.limit(600 << 10);
   else fileSystem.limit(0);
-  await until(
+  await repeatUntil(
     () => storage.full,
     () => fill(storage, entries, 1, hasSpare ? 40_000 : 400),
   );
@@ -134,52 +134,56 @@ async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; 
 }
 
 for (const hasSpare of [true, false]) {
-  const what = hasSpare ? "a spare" : "only preallocated zeros";
-  test(`a log on a full disk with ${what} releases space only once, and drops old entries when it references a snapshot`, async () => {
+  const description = hasSpare ? "a spare" : "only preallocated zeros";
+  test(`a log on a full disk with ${description} releases space only once, and drops old entries when it references a snapshot`, async () => {
     const { fileSystem, storage, entries } = await fullLog(hasSpare);
     const before = storage.reserveBytes;
-    await storage.giveRoom();
+    await storage.releaseReserveAndRoll();
     const after = storage.reserveBytes;
     assert.ok(after < before && after >= before / 4, `${before} bytes, then ${after}`);
-    await storage.giveRoom();
+    await storage.releaseReserveAndRoll();
     assert.ok(storage.reserveBytes >= after - 1024, "the log releases no more space");
     await storage.close();
     fileSystem.endProcess();
-    const again = await openSim(fileSystem, { background: false });
-    assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
+    const reopened = await openSim(fileSystem, { background: false });
+    assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
     const other = await fullLog(hasSpare);
-    await freeByNaming(other.fileSystem, other.storage, other.entries);
+    await freeSpaceWithSnapshot(other.fileSystem, other.storage, other.entries);
   });
 
-  test(`a crash at any file operation while a full disk with ${what} frees space loses no acknowledged entry`, async () => {
-    const whole = await fullLog(hasSpare);
-    const began = whole.fileSystem.operations;
-    await freeByNaming(whole.fileSystem, whole.storage, whole.entries);
-    const operations = whole.fileSystem.operations - began;
+  test(`a crash at any file operation while a full disk with ${description} frees space loses no acknowledged entry`, async () => {
+    const reference = await fullLog(hasSpare);
+    const operationsBefore = reference.fileSystem.operations;
+    await freeSpaceWithSnapshot(reference.fileSystem, reference.storage, reference.entries);
+    const operations = reference.fileSystem.operations - operationsBefore;
     assert.ok(operations > 20, `${operations} calls`);
-    for (let at = 0; at < operations; at++) {
+    for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
       // oxlint-disable-next-line no-await-in-loop -- one disk after another
-      await crashAt(at, await fullLog(hasSpare));
+      await crashAt(crashPoint, await fullLog(hasSpare));
     }
   });
 }
 
 async function crashAt(
-  at: number,
+  crashPoint: number,
   { fileSystem, storage, entries }: { readonly fileSystem: SimFileSystem; readonly storage: Storage; readonly entries: Entry[] },
 ): Promise<void> {
-  fileSystem.crashAfterOperations(at);
+  fileSystem.crashAfterOperations(crashPoint);
   // This never settles after the crash.
-  void freeByNaming(fileSystem, storage, entries).catch(() => {});
+  void freeSpaceWithSnapshot(fileSystem, storage, entries).catch(() => {});
   for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve));
-  const acknowledged = plain(entries);
+  const acknowledged = formatEntries(entries);
   fileSystem.crash();
   fileSystem.limit(undefined);
-  const again = await openSim(fileSystem);
-  const { firstIndex, lastIndex } = again.storage;
-  const found = plain(await readAll(again.storage));
-  assert.deepEqual(found.slice(0, acknowledged.length - firstIndex + 1), acknowledged.slice(firstIndex - 1), `crash at ${at}`);
-  await again.storage.append({ vote: undefined, entries: [entry(lastIndex + 1, 1)] });
+  const reopened = await openSim(fileSystem);
+  const { firstIndex, lastIndex } = reopened.storage;
+  const recovered = formatEntries(await readAll(reopened.storage));
+  assert.deepEqual(
+    recovered.slice(0, acknowledged.length - firstIndex + 1),
+    acknowledged.slice(firstIndex - 1),
+    `crash at ${crashPoint}`,
+  );
+  await reopened.storage.append({ vote: undefined, entries: [entry(lastIndex + 1, 1)] });
 }
 
 test("a storage on a full disk can be reopened, because recovery writes to the spare", async () => {
@@ -188,31 +192,31 @@ test("a storage on a full disk can be reopened, because recovery writes to the s
   await storage.close();
   fileSystem.endProcess();
   fileSystem.limit(0);
-  const again = await openSim(fileSystem, { background: false });
-  assert.ok(again.storage.full || again.storage.reserveBytes > 0);
-  assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
+  const reopened = await openSim(fileSystem, { background: false });
+  assert.ok(reopened.storage.full || reopened.storage.reserveBytes > 0);
+  assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
   // The old segment's space is now free, and the next spare fits in it.
-  while (await again.storage.makeRoom());
-  assert.equal(await fill(again.storage, entries, 3), undefined);
+  while (await reopened.storage.restoreReserve());
+  assert.equal(await fill(reopened.storage, entries, 3), undefined);
 });
 
 /**
  * Creates a log with a store and fills a disk with `freeBytes` left, so that the spare is as large
  * as that space allows. Then writes a few small entries, as a node on a full disk does.
  */
-async function filledDisk(freeBytes: number, small: number): Promise<{ fileSystem: SimFileSystem; entries: Entry[] }> {
-  const fileSystem = newSim();
+async function filledDisk(freeBytes: number, smallEntries: number): Promise<{ fileSystem: SimFileSystem; entries: Entry[] }> {
+  const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { segmentBytes: FILLED_SEGMENT_BYTES });
-  await storage.found(meta());
+  await storage.bootstrap(meta());
   const entries: Entry[] = [];
   await fill(storage, entries, 4, 4_000);
-  await nameImage(storage, { index: 1 });
+  await commitTestSnapshot(storage, { index: 1 });
   fileSystem.limit(freeBytes);
-  await until(
+  await repeatUntil(
     () => storage.full,
     () => fill(storage, entries, 1, 4_000),
   );
-  await fill(storage, entries, small);
+  await fill(storage, entries, smallEntries);
   return { fileSystem, entries };
 }
 
@@ -230,7 +234,11 @@ test("a storage on a full disk can be reopened and written repeatedly, whatever 
       // Another program takes the free space in the meantime.
       fileSystem.limit(0);
       const { storage } = await openSim(fileSystem, filledOptions);
-      assert.deepEqual(plain(await readAll(storage)), plain(entries.slice(storage.firstIndex - 1)), `${freeBytes}, ${restart}`);
+      assert.deepEqual(
+        formatEntries(await readAll(storage)),
+        formatEntries(entries.slice(storage.firstIndex - 1)),
+        `${freeBytes}, ${restart}`,
+      );
       assert.equal(await fill(storage, entries, 2), undefined, `${freeBytes}, ${restart}`);
       if (restart % 3 === 0) await storage.close();
     }
@@ -242,11 +250,11 @@ test("after a power failure at any file operation while opening on a full disk, 
   for (const freeBytes of [16 << 10, 96 << 10, 128 << 10]) {
     const { fileSystem, entries } = await filledDisk(freeBytes, 1);
     fileSystem.endProcess();
-    for (let at = 0, whole = false; !whole; at++) {
-      const copy = fileSystem.clone(seededRandom(at));
+    for (let crashPoint = 0, isOpened = false; !isOpened; crashPoint++) {
+      const copy = fileSystem.clone(seededRandom(crashPoint));
       copy.limit(0);
-      copy.crashAfterOperations(at);
-      whole = await openSim(copy, filledOptions).then(
+      copy.crashAfterOperations(crashPoint);
+      isOpened = await openSim(copy, filledOptions).then(
         () => true,
         (error: unknown) => {
           assert.ok(error instanceof SimulatedCrash, String(error));
@@ -256,11 +264,11 @@ test("after a power failure at any file operation while opening on a full disk, 
       copy.crash();
       const { storage } = await openSim(copy, filledOptions);
       assert.deepEqual(
-        plain(await readAll(storage)),
-        plain(entries.slice(storage.firstIndex - 1)),
-        `${freeBytes}, crash at ${at}`,
+        formatEntries(await readAll(storage)),
+        formatEntries(entries.slice(storage.firstIndex - 1)),
+        `${freeBytes}, crash at ${crashPoint}`,
       );
-      assert.equal(await fill(storage, entries.slice(), 1), undefined, `${freeBytes}, crash at ${at}`);
+      assert.equal(await fill(storage, entries.slice(), 1), undefined, `${freeBytes}, crash at ${crashPoint}`);
     }
   }
 });
@@ -274,29 +282,29 @@ test("a group whose sync failed with ENOSPC is rewritten, and only the second co
   await storage.close();
   // The page cache still has the first copy.
   fileSystem.endProcess();
-  const again = await openSim(fileSystem);
-  assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
+  const reopened = await openSim(fileSystem);
+  assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
 });
 
 test("an incomplete spare is completed after a restart", async () => {
-  const fileSystem = newSim();
+  const fileSystem = createSimFileSystem();
   const first = await openSim(fileSystem, { segmentBytes: 1 << 20 });
-  await first.storage.found(meta());
+  await first.storage.bootstrap(meta());
   // Write the zeros after the log's last group, and two of the spare's four slices.
   while (!fileSystem.paths().includes(SPARE) || fileSystem.contents(SPARE).byteLength < 512 << 10)
-    first.port.server.background(false);
+    first.port.server.runBackgroundSlice(false);
   await first.storage.close();
   fileSystem.crash();
-  const again = await openSim(fileSystem, { segmentBytes: 1 << 20, background: false });
+  const reopened = await openSim(fileSystem, { segmentBytes: 1 << 20, background: false });
   assert.equal(fileSystem.contents(SPARE).byteLength, 512 << 10);
-  while (again.port.server.background(false));
+  while (reopened.port.server.runBackgroundSlice(false));
   assert.equal(fileSystem.contents(SPARE).byteLength, 1 << 20);
 });
 
 test("a snapshot that does not fit on disk is abandoned, its store is removed, and the log is not full", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(10_000);
   const before = fileSystem.paths();
-  await assert.rejects(nameImage(storage, { index: 1, bytes: new Uint8Array(300_000) }), { code: "NO_SPACE" });
+  await assert.rejects(commitTestSnapshot(storage, { index: 1, bytes: new Uint8Array(300_000) }), { code: "NO_SPACE" });
   assert.deepEqual(fileSystem.paths(), before);
   assert.equal(await fill(storage, entries, 3), undefined);
   assert.ok(!storage.full);
@@ -306,17 +314,17 @@ test("a snapshot that does not fit on disk is abandoned, its store is removed, a
  * Appends several segments' worth of entries, references a snapshot and discards entries. Records
  * what was acknowledged, and stops at the first rejection.
  */
-async function life(storage: Storage, acknowledged: Entry[]): Promise<void> {
-  let failed = await fill(storage, acknowledged, 12, 700);
-  if (failed !== undefined) return;
+async function workload(storage: Storage, acknowledged: Entry[]): Promise<void> {
+  let failure = await fill(storage, acknowledged, 12, 700);
+  if (failure !== undefined) return;
   try {
-    await nameImage(storage, { index: 5, bytes: new Uint8Array(1_000) });
+    await commitTestSnapshot(storage, { index: 5, bytes: new Uint8Array(1_000) });
     await storage.discard(5);
   } catch (error) {
     assert.ok(EngineError.is(error), String(error));
   }
-  failed = await fill(storage, acknowledged, 16, 700);
-  if (failed === undefined) await fill(storage, acknowledged, 4, 6_000);
+  failure = await fill(storage, acknowledged, 16, 700);
+  if (failure === undefined) await fill(storage, acknowledged, 4, 6_000);
 }
 
 const OPERATIONS: readonly SimOperation[] = ["create", "write", "dataSync", "rename", "syncDirectory"];
@@ -330,7 +338,7 @@ describe("a fault at every single file operation", () => {
             const { fileSystem, storage, entries } = await logWithSpare();
             const before = fileSystem.counts[operation];
             fileSystem.fail({ operation, errno, after, times });
-            await life(storage, entries);
+            await workload(storage, entries);
             if (fileSystem.counts[operation] - before <= after) return;
             const failure = await Promise.race([storage.failed, Promise.resolve(undefined)]);
             if (failure !== undefined) assert.equal(failure.code, errno === "EIO" ? "DISK_FAILED" : "NO_SPACE");
@@ -339,12 +347,16 @@ describe("a fault at every single file operation", () => {
             if (after % 2 === 0) fileSystem.crash();
             else fileSystem.endProcess();
             fileSystem.clearFaults();
-            const again = await openSim(fileSystem);
-            const firstIndex = again.storage.firstIndex;
-            const found = await readAll(again.storage);
-            const wanted = entries.slice(firstIndex - 1);
-            assert.deepEqual(plain(found.slice(0, wanted.length)), plain(wanted), `${operation} ${after}`);
-            assert.equal(await fill(again.storage, [...entries.slice(0, firstIndex - 1), ...found], 2), undefined);
+            const reopened = await openSim(fileSystem);
+            const firstIndex = reopened.storage.firstIndex;
+            const recovered = await readAll(reopened.storage);
+            const expected = entries.slice(firstIndex - 1);
+            assert.deepEqual(
+              formatEntries(recovered.slice(0, expected.length)),
+              formatEntries(expected),
+              `${operation} ${after}`,
+            );
+            assert.equal(await fill(reopened.storage, [...entries.slice(0, firstIndex - 1), ...recovered], 2), undefined);
           }
           assert.fail("the workload should finish in fewer than 400 operations");
         });
@@ -355,15 +367,15 @@ describe("a fault at every single file operation", () => {
   test("every acknowledged entry is recovered, however much space the disk has", async () => {
     for (let free = 0; free <= 40_960; free += 512) {
       const { fileSystem, storage, entries } = await logWithSpare(free);
-      await life(storage, entries);
+      await workload(storage, entries);
       await storage.close();
       if (free % 1_024 === 0) fileSystem.crash();
       else fileSystem.endProcess();
       fileSystem.limit(undefined);
-      const again = await openSim(fileSystem);
-      const found = await readAll(again.storage);
-      const wanted = entries.slice(again.storage.firstIndex - 1);
-      assert.deepEqual(plain(found.slice(0, wanted.length)), plain(wanted), `${free} bytes free`);
+      const reopened = await openSim(fileSystem);
+      const recovered = await readAll(reopened.storage);
+      const expected = entries.slice(reopened.storage.firstIndex - 1);
+      assert.deepEqual(formatEntries(recovered.slice(0, expected.length)), formatEntries(expected), `${free} bytes free`);
     }
   });
 });

@@ -10,23 +10,23 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
-import { AppendGatherer, recordBytes, type Gathered, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-gatherer.ts";
-import { CallTimer } from "../../core/time-histogram.ts";
+import { AppendBatcher, logWriteBytes, type AppendBatch, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-gatherer.ts";
+import { LatencyHistogram } from "../../core/time-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
 import { IDENTITY_BYTES_MAX } from "../identity-file.ts";
 import { SNAPSHOT_SLICE_BYTES } from "../image.ts";
-import { checkLogWrite, noteTerms } from "../log/log-checks.ts";
-import { STORE_HEADER_KEY, noStoreHeader } from "../records/disk-stores.ts";
+import { checkLogWrite, recordTerms } from "../log/log-checks.ts";
+import { STORE_HEADER_KEY, missingStoreHeaderError } from "../records/disk-stores.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
-import { corrupt, type DiscardedTail } from "../storage-failure.ts";
+import { corruptFileError, type DiscardedTail } from "../storage-failure.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
-import { LentTail, type LogTail, type TailHost, type TailReport } from "../log/lent-tail.ts";
+import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/lent-tail.ts";
 
 export interface OpenStorageOptions {
   readonly port: DiskPort;
-  /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
+  /** Skips recovery, which has failed with CORRUPT. See Storage.archiveCorrupt(). */
   readonly isCorrupt?: boolean | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
   readonly tailBytesMax?: number | undefined;
@@ -39,25 +39,25 @@ export interface OpenStorageOptions {
    * Limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
    * OVERLOADED. Default 256 MiB.
    */
-  readonly gatheredBytesMax?: number;
-  /** The file system and clock for appendAtOnce(), which always returns false without them. */
-  readonly tailHost?: TailHost | undefined;
+  readonly batchedBytesMax?: number;
+  /** The file system and clock for appendInline(), which always returns false without them. */
+  readonly inlineHost?: InlineAppendHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
 
 /** Maximum size of one write. */
-const WRITE_BYTES_MAX = 512 * 1024 * 1024;
-const GATHERED_BYTES_MAX = 256 * 1024 * 1024;
-const TAIL_BYTES_MAX = 64 * 1024 * 1024;
+const LOG_WRITE_BYTES_MAX = 512 * 1024 * 1024;
+const LOG_UNSYNCED_BYTES_MAX = 256 * 1024 * 1024;
+const LOG_RECOVERED_TAIL_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
  * Opens the storage behind the port. On failure, closes the port and rejects with CORRUPT,
  * INCOMPATIBLE, NO_SPACE or DISK_FAILED.
  */
 export async function openStorage(options: OpenStorageOptions): Promise<Storage> {
-  const storage = new PortStorage(options);
+  const storage = new DiskClient(options);
   try {
-    await storage.open(options.tailBytesMax ?? TAIL_BYTES_MAX, options.isCorrupt);
+    await storage.open(options.tailBytesMax ?? LOG_RECOVERED_TAIL_BYTES_MAX, options.isCorrupt);
   } catch (error) {
     await storage.close();
     throw error;
@@ -65,36 +65,36 @@ export async function openStorage(options: OpenStorageOptions): Promise<Storage>
   return storage;
 }
 
-interface Pending {
+interface PendingDiskRequest {
   readonly resolve: (value: DiskValue) => void;
   readonly reject: (error: Error) => void;
 }
 
 type RequestBody = DiskRequest extends infer R ? (R extends { id: number } ? Omit<R, "id"> : never) : never;
 
-class PortStorage implements Storage {
+class DiskClient implements Storage {
   readonly failed: Promise<EngineError>;
   readonly #port: DiskPort;
   readonly #onProgress: ((progress: DiskProgress) => void) | undefined;
   readonly #appendsInFlightMax: number;
-  readonly #gatheredBytesMax: number;
-  readonly #gatherer = new AppendGatherer();
-  readonly #pending = new Map<number, Pending>();
-  readonly #appends = new Map<number, Gathered>();
-  readonly #tail: LentTail | undefined;
-  /** appendAtOnce() had no space, so the append that follows requests some. */
-  #wantsTail = false;
+  readonly #batchedBytesMax: number;
+  readonly #batcher = new AppendBatcher();
+  readonly #pending = new Map<number, PendingDiskRequest>();
+  readonly #appends = new Map<number, AppendBatch>();
+  readonly #inline: InlineAppender | undefined;
+  /** appendInline() had no space, so the append that follows requests some. */
+  #wantsGrant = false;
   /** Syncs performed by this thread, which the disk's gauges do not include. */
-  readonly #ownSyncs = { count: 0, ms: 0 };
+  readonly #inlineSyncs = { count: 0, ms: 0 };
   syncMs = 0;
   #settleFailed!: (error: EngineError) => void;
   #nextId = 1;
-  #ended: EngineError | undefined;
+  #terminalError: EngineError | undefined;
   #closing: Promise<void> | undefined;
   #recovered: Recovered = { identity: undefined, log: undefined };
   readonly #discarded: DiscardedTail[] = [];
   #base: SnapshotMeta | undefined;
-  #store: PortStore | undefined;
+  #store: StoreClient | undefined;
   #firstIndex = 0;
   #lastIndex = 0;
   #terms = new TermRuns([]);
@@ -113,15 +113,19 @@ class PortStorage implements Storage {
     full: false,
     reserveBytes: 0,
   };
-  readonly times: { readonly sync: CallTimer; readonly commit: CallTimer } = { sync: new CallTimer(), commit: new CallTimer() };
+  readonly times: { readonly sync: LatencyHistogram; readonly commit: LatencyHistogram } = {
+    sync: new LatencyHistogram(),
+    commit: new LatencyHistogram(),
+  };
   #onFullChange: () => void = () => {};
 
   constructor(options: OpenStorageOptions) {
     this.#port = options.port;
     this.#onProgress = options.onProgress;
     this.#appendsInFlightMax = options.appendsInFlightMax ?? APPENDS_IN_FLIGHT_DEFAULT;
-    this.#gatheredBytesMax = options.gatheredBytesMax ?? GATHERED_BYTES_MAX;
-    this.#tail = options.tailHost && new LentTail(options.tailHost, (report, onAnswer) => this.#report(report, onAnswer));
+    this.#batchedBytesMax = options.batchedBytesMax ?? LOG_UNSYNCED_BYTES_MAX;
+    this.#inline =
+      options.inlineHost && new InlineAppender(options.inlineHost, (report, onResponse) => this.#report(report, onResponse));
     this.failed = new Promise((resolve) => (this.#settleFailed = resolve));
     this.#port.onReply((reply) => this.#onReply(reply));
   }
@@ -153,21 +157,24 @@ class PortStorage implements Storage {
   }
 
   /** Opens the store that the log references, and checks its header against the log. */
-  async #openStore(file: string, log: NonNullable<RecoveredWire["log"]>): Promise<PortStore & { readonly header: StoreHeader }> {
+  async #openStore(
+    file: string,
+    log: NonNullable<RecoveredWire["log"]>,
+  ): Promise<StoreClient & { readonly header: StoreHeader }> {
     const header = readStoreHeader((await this.#request({ kind: "openStore", store: file })) as Uint8Array | undefined);
-    if (header === undefined) throw noStoreHeader(file);
+    if (header === undefined) throw missingStoreHeaderError(file);
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
     const termInLog = new TermRuns(log.terms).at(index);
     // A store ahead of the log might hold entries that were never committed. A store older than the
     // log's base has lost synced data.
     if (index < log.base.lastIncludedIndex || index < log.firstIndex - 1 || index > log.lastIndex || termInLog !== term) {
       const expected = `the state at a log entry from ${log.base.lastIncludedIndex} to ${log.lastIndex}`;
-      throw corrupt({ path: file, offset: 0, expected, found: `the state at entry ${index} of term ${term}` });
+      throw corruptFileError({ path: file, offset: 0, expected, found: `the state at entry ${index} of term ${term}` });
     }
     // A log can be bootstrapped again with a different configuration, which is then recorded only
     // in the log. A store that has advanced since has its own.
     const meta = index === log.base.lastIncludedIndex ? log.base : header.meta;
-    return Object.assign(this.#portStore(file), { header: { ...header, meta } });
+    return Object.assign(this.#createStoreClient(file), { header: { ...header, meta } });
   }
 
   get recovered(): Recovered {
@@ -183,7 +190,7 @@ class PortStorage implements Storage {
   }
 
   get logBytes(): number {
-    return this.#gauges.logBytes + (this.#tail?.unknownBytes ?? 0);
+    return this.#gauges.logBytes + (this.#inline?.unacknowledgedBytes ?? 0);
   }
 
   get oldLogBytes(): number {
@@ -206,43 +213,43 @@ class PortStorage implements Storage {
     this.#onFullChange = listener;
   }
 
-  async makeRoom(): Promise<boolean> {
-    return (await this.#request({ kind: "makeRoom" })) === 1;
+  async restoreReserve(): Promise<boolean> {
+    return (await this.#request({ kind: "restoreReserve" })) === 1;
   }
 
-  async giveRoom(): Promise<void> {
-    await this.#request({ kind: "giveRoom" });
+  async releaseReserveAndRoll(): Promise<void> {
+    await this.#request({ kind: "releaseReserveAndRoll" });
   }
 
-  appendAtOnce(entries: readonly Entry[]): boolean {
-    const tail = this.#tail;
+  appendInline(entries: readonly Entry[]): boolean {
+    const inline = this.#inline;
     const write = { vote: undefined, entries };
-    if (tail === undefined || this.#ended !== undefined || this.#gauges.full || entries.length === 0) return false;
-    const bytes = recordBytes(write);
-    if (!tail.suits(bytes) || this.#check(write) !== undefined) return false;
-    if (!tail.write(entries, bytes)) {
-      this.#wantsTail = true;
+    if (inline === undefined || this.#terminalError !== undefined || this.#gauges.full || entries.length === 0) return false;
+    const bytes = logWriteBytes(write);
+    if (!inline.isEligible(bytes) || this.#check(write) !== undefined) return false;
+    if (!inline.write(entries, bytes)) {
+      this.#wantsGrant = true;
       return false;
     }
-    this.#note(write);
-    this.syncMs = tail.lastMs;
-    this.#ownSyncs.count++;
-    this.#ownSyncs.ms += tail.lastMs;
-    this.times.sync.add(tail.lastMs);
+    this.#recordWrite(write);
+    this.syncMs = inline.lastLatencyMs;
+    this.#inlineSyncs.count++;
+    this.#inlineSyncs.ms += inline.lastLatencyMs;
+    this.times.sync.add(inline.lastLatencyMs);
     return true;
   }
 
-  #report(report: TailReport, onAnswer: (tail: LogTail | undefined) => void): void {
-    if (this.#ended !== undefined) return;
+  #report(report: InlineReport, onResponse: (grant: InlineGrant | undefined) => void): void {
+    if (this.#terminalError !== undefined) return;
     const id = this.#nextId++;
     // The request fails only if the storage does, which `failed` reports.
-    this.#pending.set(id, { resolve: (tail) => onAnswer(tail as LogTail | undefined), reject: () => {} });
+    this.#pending.set(id, { resolve: (grant) => onResponse(grant as InlineGrant | undefined), reject: () => {} });
     this.#port.post({ id, kind: "tail", bytes: report.bytes, failure: report.failure });
   }
 
   /** Sends any request other than an inline-append report. */
   #post(request: DiskRequest): void {
-    this.#tail?.end();
+    this.#inline?.release();
     this.#port.post(request);
   }
 
@@ -251,37 +258,37 @@ class PortStorage implements Storage {
     return checkLogWrite(log, write);
   }
 
-  #note(write: LogWrite): void {
+  #recordWrite(write: LogWrite): void {
     const last = write.entries.at(-1);
     if (last === undefined) return;
     this.#lastIndex = last.index;
-    noteTerms(this.#terms, write);
+    recordTerms(this.#terms, write);
   }
 
   append(write: LogWrite): Promise<void> {
-    const wantsTail = this.#wantsTail && this.#appends.size === 0 && this.#pending.size === 0;
-    this.#wantsTail = false;
-    if (this.#ended !== undefined) return Promise.reject(this.#ended);
-    const wrong = this.#check(write);
-    if (wrong !== undefined) return Promise.reject(wrong);
-    const bytes = recordBytes(write);
-    if (bytes > WRITE_BYTES_MAX)
-      return Promise.reject(invalidArgument("write", `${bytes} bytes exceeds the limit of ${WRITE_BYTES_MAX}`));
-    if (this.#gatherer.bytes > this.#gatheredBytesMax) {
-      const details = { limit: "unsyncedBytes", max: this.#gatheredBytesMax, retryAfterMs: Math.ceil(this.syncMs) + 1 };
+    const wantsGrant = this.#wantsGrant && this.#appends.size === 0 && this.#pending.size === 0;
+    this.#wantsGrant = false;
+    if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
+    const error = this.#check(write);
+    if (error !== undefined) return Promise.reject(error);
+    const bytes = logWriteBytes(write);
+    if (bytes > LOG_WRITE_BYTES_MAX)
+      return Promise.reject(invalidArgument("write", `${bytes} bytes exceeds the limit of ${LOG_WRITE_BYTES_MAX}`));
+    if (this.#batcher.bytes > this.#batchedBytesMax) {
+      const details = { limit: "unsyncedBytes", max: this.#batchedBytesMax, retryAfterMs: Math.ceil(this.syncMs) + 1 };
       return Promise.reject(new EngineError("OVERLOADED", "too many bytes waiting to be written to disk", details));
     }
-    if (write.vote === undefined && write.entries.length === 0) return this.#settled();
-    this.#note(write);
-    const done = new Promise<void>((resolve, reject) => this.#gatherer.add(write, { resolve, reject }));
+    if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
+    this.#recordWrite(write);
+    const done = new Promise<void>((resolve, reject) => this.#batcher.add(write, { resolve, reject }));
     if (this.#appends.size < this.#appendsInFlightMax) this.#postAppend();
-    if (wantsTail) this.#tail!.borrow();
+    if (wantsGrant) this.#inline!.requestGrant();
     return done;
   }
 
   async read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]> {
     const { from, through, bytesMax } = range;
-    if (this.#ended !== undefined) throw this.#ended;
+    if (this.#terminalError !== undefined) throw this.#terminalError;
     const isRange = Number.isSafeInteger(from) && Number.isSafeInteger(through) && from >= this.#firstIndex && from <= through;
     if (this.#base === undefined || !isRange || through > this.#lastIndex) {
       throw invalidArgument(
@@ -289,18 +296,18 @@ class PortStorage implements Storage {
         `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
       );
     }
-    await this.#settled();
+    await this.#whenDurable();
     const entries: Entry[] = [];
-    let left = bytesMax;
+    let remainingBytes = bytesMax;
     for (let next = from; next <= through;) {
-      const bytes = (await this.#request({ kind: "read", from: next, through, bytesMax: left })) as Uint8Array;
+      const bytes = (await this.#request({ kind: "read", from: next, through, bytesMax: remainingBytes })) as Uint8Array;
       for (const entry of decodeEntries(bytes)) {
-        left -= entry.record.byteLength;
-        if (left < 0 && entries.length > 0) return entries;
+        remainingBytes -= entry.record.byteLength;
+        if (remainingBytes < 0 && entries.length > 0) return entries;
         entries.push(entry);
         next++;
       }
-      if (left <= 0) break;
+      if (remainingBytes <= 0) break;
     }
     return entries;
   }
@@ -315,51 +322,51 @@ class PortStorage implements Storage {
   }
 
   async createStore(): Promise<StateStore> {
-    return this.#portStore((await this.#request({ kind: "createStore" })) as string);
+    return this.#createStoreClient((await this.#request({ kind: "createStore" })) as string);
   }
 
-  #portStore(file: string): PortStore {
-    return new PortStore(file, {
+  #createStoreClient(file: string): StoreClient {
+    return new StoreClient(file, {
       request: (body) => this.#request(body),
-      name: (store, resetLog) => this.#nameStore(store, resetLog),
-      isNamed: (store) => this.#store === store,
+      activate: (store, resetLog) => this.#activateStore(store, resetLog),
+      isActive: (store) => this.#store === store,
       remove: (store) => this.#removeStore(store.file),
     });
   }
 
-  async #nameStore(store: PortStore, resetLog: boolean): Promise<void> {
+  async #activateStore(store: StoreClient, resetLog: boolean): Promise<void> {
     const { meta } = store.header!;
     const { lastIncludedIndex: index, lastIncludedTerm: term } = meta;
     await this.#request({ kind: "syncStore", store: store.file });
-    const isInside = this.#base !== undefined && index >= this.#base.lastIncludedIndex && index <= this.#lastIndex;
-    if (!resetLog && !(isInside && this.#terms.at(index) === term))
+    const isInLog = this.#base !== undefined && index >= this.#base.lastIncludedIndex && index <= this.#lastIndex;
+    if (!resetLog && !(isInLog && this.#terms.at(index) === term))
       throw invalidArgument("resetLog", `log does not contain entry ${index}, or already has a newer base`);
-    await this.#name({ meta, store: store.file, resetLog });
-    const before = this.#store;
+    await this.#writeBase({ meta, store: store.file, resetLog });
+    const previous = this.#store;
     this.#store = store;
-    if (before !== undefined && before !== store) void this.#removeStore(before.file);
+    if (previous !== undefined && previous !== store) void this.#removeStore(previous.file);
   }
 
   /** Never rejects. If the request fails, the storage has failed, and `failed` reports it. */
   async #removeStore(store: string): Promise<void> {
-    if (this.#ended === undefined) await this.#request({ kind: "removeStore", store }).catch(() => {});
+    if (this.#terminalError === undefined) await this.#request({ kind: "removeStore", store }).catch(() => {});
   }
 
-  async found(meta: SnapshotMeta): Promise<void> {
+  async bootstrap(meta: SnapshotMeta): Promise<void> {
     const base = this.#base;
     const store = this.#store;
     if (base !== undefined && this.#lastIndex !== base.lastIncludedIndex)
-      throw invalidArgument("found", "log already contains entries");
+      throw invalidArgument("bootstrap", "log already contains entries");
     if (base !== undefined && store !== undefined) {
       const { lastIncludedIndex: index, lastIncludedTerm: term } = base;
       if (index !== meta.lastIncludedIndex || term !== meta.lastIncludedTerm)
-        throw invalidArgument("found", `log already has a state at entry ${index} and must start from it`);
-      await this.#name({ meta, store: store.file, resetLog: true });
+        throw invalidArgument("bootstrap", `log already has a state at entry ${index} and must start from it`);
+      await this.#writeBase({ meta, store: store.file, resetLog: true });
       store.header = { ...store.header!, meta };
       return;
     }
-    const done = this.#request({ kind: "found", meta });
-    this.#begin(meta);
+    const done = this.#request({ kind: "bootstrap", meta });
+    this.#resetLog(meta);
     await done;
   }
 
@@ -368,8 +375,8 @@ class PortStorage implements Storage {
     await this.#request({ kind: "saveIdentity", bytes: bytes.slice() });
   }
 
-  async setAside(name: string, identity: Uint8Array): Promise<void> {
-    await this.#request({ kind: "setAside", name, identity: identity.slice() });
+  async archiveCorrupt(name: string, identity: Uint8Array): Promise<void> {
+    await this.#request({ kind: "archiveCorrupt", name, identity: identity.slice() });
   }
 
   close(): Promise<void> {
@@ -378,10 +385,10 @@ class PortStorage implements Storage {
   }
 
   async #close(): Promise<void> {
-    if (this.#ended === undefined) {
-      this.#tail?.end();
-      this.#ended = new EngineError("CLOSED", "storage is closed", {});
-      while (!this.#gatherer.isEmpty) this.#postAppend();
+    if (this.#terminalError === undefined) {
+      this.#inline?.release();
+      this.#terminalError = new EngineError("CLOSED", "storage is closed", {});
+      while (!this.#batcher.isEmpty) this.#postAppend();
       this.#port.post({ id: this.#nextId++, kind: "close" });
     }
     try {
@@ -392,20 +399,20 @@ class PortStorage implements Storage {
   }
 
   /** Resolves when all writes so far are durable. */
-  #settled(): Promise<void> {
+  #whenDurable(): Promise<void> {
     return new Promise((resolve, reject) => {
       const waiter = { resolve, reject };
-      if (this.#gatherer.joinLast(waiter)) return;
+      if (this.#batcher.attachToLast(waiter)) return;
       // The last append sent is also the last to complete.
-      let last: Gathered | undefined;
-      for (const gathered of this.#appends.values()) last = gathered;
+      let last: AppendBatch | undefined;
+      for (const batch of this.#appends.values()) last = batch;
       if (last === undefined) resolve();
       else last.waiters.push(waiter);
     });
   }
 
   /** Writes the log record that says where recovery starts. */
-  async #name({
+  async #writeBase({
     meta,
     store,
     resetLog,
@@ -416,17 +423,17 @@ class PortStorage implements Storage {
   }): Promise<void> {
     // The disk handles log requests in order, so earlier appends precede this record and later ones
     // follow the new base.
-    while (!this.#gatherer.isEmpty) this.#postAppend();
-    const named = this.#request({ kind: "nameStore", meta, store, resetLog });
+    while (!this.#batcher.isEmpty) this.#postAppend();
+    const written = this.#request({ kind: "activateStore", meta, store, resetLog });
     if (resetLog) {
       this.#resets++;
-      this.#begin(meta);
+      this.#resetLog(meta);
     } else this.#base = meta;
-    await named;
+    await written;
     if (resetLog) this.#resets--;
   }
 
-  #begin(base: SnapshotMeta): void {
+  #resetLog(base: SnapshotMeta): void {
     this.#base = base;
     this.#firstIndex = base.lastIncludedIndex + 1;
     this.#lastIndex = base.lastIncludedIndex;
@@ -434,15 +441,15 @@ class PortStorage implements Storage {
   }
 
   #postAppend(): void {
-    const gathered = this.#gatherer.take();
-    if (gathered === undefined) return;
+    const batch = this.#batcher.nextBatch();
+    if (batch === undefined) return;
     const id = this.#nextId++;
-    this.#appends.set(id, gathered);
-    this.#post({ id, kind: "append", records: gathered.buffer.subarray(0, gathered.used) });
+    this.#appends.set(id, batch);
+    this.#post({ id, kind: "append", records: batch.buffer.subarray(0, batch.usedBytes) });
   }
 
   #request(body: RequestBody): Promise<DiskValue> {
-    if (this.#ended !== undefined) return Promise.reject(this.#ended);
+    if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
     return new Promise((resolve, reject) => {
       const id = this.#nextId++;
       this.#pending.set(id, { resolve, reject });
@@ -463,23 +470,23 @@ class PortStorage implements Storage {
       const { syncs, syncMs, commits, commitMs } = reply.gauges.times;
       if (syncs !== times.syncs) {
         this.syncMs = reply.gauges.syncMs;
-        this.#tail?.onSync(this.syncMs);
-        this.times.sync.tell(syncs + this.#ownSyncs.count, syncMs + this.#ownSyncs.ms);
+        this.#inline?.onSync(this.syncMs);
+        this.times.sync.observeTotals(syncs + this.#inlineSyncs.count, syncMs + this.#inlineSyncs.ms);
       }
-      this.times.commit.tell(commits, commitMs);
+      this.times.commit.observeTotals(commits, commitMs);
       if (full !== reply.gauges.full) this.#onFullChange();
       if (this.#resets === 0 && reply.gauges.firstIndex > this.#firstIndex) {
         this.#firstIndex = reply.gauges.firstIndex;
         this.#terms.discardBefore(this.#firstIndex);
       }
     }
-    const gathered = this.#appends.get(reply.id);
-    if (gathered !== undefined) {
+    const batch = this.#appends.get(reply.id);
+    if (batch !== undefined) {
       this.#appends.delete(reply.id);
-      this.#gatherer.giveBack(gathered);
+      this.#batcher.recycle(batch);
       if (this.#appends.size < this.#appendsInFlightMax) this.#postAppend();
       const error = reply.error === undefined ? undefined : fromWire(reply.error);
-      for (const waiter of gathered.waiters) {
+      for (const waiter of batch.waiters) {
         if (error === undefined) waiter.resolve();
         else waiter.reject(error);
       }
@@ -494,11 +501,11 @@ class PortStorage implements Storage {
 
   #fail(error: EngineError): void {
     // A failure during close is still reported to waiters.
-    if (this.#ended === undefined || this.#closing !== undefined) {
-      this.#ended = error;
+    if (this.#terminalError === undefined || this.#closing !== undefined) {
+      this.#terminalError = error;
       this.#settleFailed(error);
     }
-    this.#tail?.end();
+    this.#inline?.release();
     this.#rejectAll(error);
   }
 
@@ -507,29 +514,29 @@ class PortStorage implements Storage {
     const appends = [...this.#appends.values()];
     this.#pending.clear();
     this.#appends.clear();
-    for (let gathered = this.#gatherer.take(); gathered !== undefined; gathered = this.#gatherer.take()) appends.push(gathered);
-    for (const one of pending) one.reject(error);
-    for (const gathered of appends) for (const waiter of gathered.waiters) waiter.reject(error);
+    for (let batch = this.#batcher.nextBatch(); batch !== undefined; batch = this.#batcher.nextBatch()) appends.push(batch);
+    for (const request of pending) request.reject(error);
+    for (const batch of appends) for (const waiter of batch.waiters) waiter.reject(error);
   }
 }
 
 /** The storage methods that a store needs. */
 interface StoreOwner {
   request(body: RequestBody): Promise<DiskValue>;
-  name(store: PortStore, resetLog: boolean): Promise<void>;
-  isNamed(store: PortStore): boolean;
-  remove(store: PortStore): Promise<void>;
+  activate(store: StoreClient, resetLog: boolean): Promise<void>;
+  isActive(store: StoreClient): boolean;
+  remove(store: StoreClient): Promise<void>;
 }
 
 /**
  * A store behind a port. The disk responds in order, so a batch is complete once its last part is
  * acknowledged.
  */
-class PortStore implements StateStore {
+class StoreClient implements StateStore {
   readonly file: string;
   header: StoreHeader | undefined;
   readonly #storage: StoreOwner;
-  #isOver = false;
+  #isFinished = false;
   #isInBatch = false;
 
   constructor(file: string, storage: StoreOwner) {
@@ -542,9 +549,9 @@ class PortStore implements StateStore {
     await this.#write(part, last && header === undefined);
     if (header === undefined) return;
     // The header is the batch's last part, so the two take effect atomically.
-    const end = new PartWriter();
-    end.put(STORE_HEADER_KEY, encodeJson(header));
-    await this.#write(end.take(), true);
+    const headerPart = new PartWriter();
+    headerPart.put(STORE_HEADER_KEY, encodeJson(header));
+    await this.#write(headerPart.take(), true);
     this.header = header;
   }
 
@@ -556,41 +563,44 @@ class PortStore implements StateStore {
     this.#isInBatch = !last;
   }
 
-  async name({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
+  async activate({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
     assert(this.header !== undefined, "an activated store has a header");
-    this.#isOver = true;
+    this.#isFinished = true;
     try {
-      await this.#storage.name(this, resetLog);
+      await this.#storage.activate(this, resetLog);
     } catch (error) {
-      this.#isOver = false;
+      this.#isFinished = false;
       throw error;
     }
   }
 
-  read(range: { readonly start: Uint8Array; readonly end: Uint8Array }): (done?: Uint8Array) => Promise<Uint8Array | undefined> {
+  read(range: {
+    readonly start: Uint8Array;
+    readonly end: Uint8Array;
+  }): (recycled?: Uint8Array) => Promise<Uint8Array | undefined> {
     const { file } = this;
-    let reading: number | undefined;
-    let ahead: Promise<Uint8Array | undefined> | undefined;
+    let cursor: number | undefined;
+    let prefetched: Promise<Uint8Array | undefined> | undefined;
     let into: Uint8Array | undefined;
-    const page = async (): Promise<Uint8Array | undefined> => {
-      const request = { kind: "readStore", store: file, reading: reading!, bytesMax: SNAPSHOT_SLICE_BYTES, into } as const;
+    const readPage = async (): Promise<Uint8Array | undefined> => {
+      const request = { kind: "readStore", store: file, cursor: cursor!, bytesMax: SNAPSHOT_SLICE_BYTES, into } as const;
       into = undefined;
       return (await this.#storage.request(request)) as Uint8Array | undefined;
     };
-    return async (done) => {
-      into = done ?? into;
-      reading ??= (await this.#storage.request({ kind: "beginReading", store: file, ...range })) as number;
-      const next = ahead ?? page();
+    return async (recycled) => {
+      into = recycled ?? into;
+      cursor ??= (await this.#storage.request({ kind: "openCursor", store: file, ...range })) as number;
+      const next = prefetched ?? readPage();
       // Prefetch the next page while the caller handles this one.
-      ahead = next.then((found) => (found === undefined ? undefined : page()));
-      ahead.catch(() => {}); // The next call reports the error.
+      prefetched = next.then((part) => (part === undefined ? undefined : readPage()));
+      prefetched.catch(() => {}); // The next call reports the error.
       return next;
     };
   }
 
   async abandon(): Promise<void> {
-    if (this.#isOver || this.#storage.isNamed(this)) return;
-    this.#isOver = true;
+    if (this.#isFinished || this.#storage.isActive(this)) return;
+    this.#isFinished = true;
     await this.#storage.remove(this);
   }
 }
@@ -603,14 +613,14 @@ function readStoreHeader(bytes: Uint8Array | undefined): StoreHeader | undefined
 
 function decodeEntries(bytes: Uint8Array): Entry[] {
   const entries: Entry[] = [];
-  for (let at = 0; at < bytes.byteLength;) {
-    const entry = decodeEntry(bytes, at);
+  for (let offset = 0; offset < bytes.byteLength;) {
+    const entry = decodeEntry(bytes, offset);
     if (entry === undefined)
       throw new EngineError("INTERNAL", "the disk thread returned a malformed entry", {
         invariant: "verified entries decode",
       });
     entries.push(entry);
-    at += entry.record.byteLength;
+    offset += entry.record.byteLength;
   }
   return entries;
 }

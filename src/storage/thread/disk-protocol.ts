@@ -7,7 +7,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
 import type { StoreRequestBody } from "../records/disk-stores.ts";
-import type { LogTail, TailReport } from "../log/lent-tail.ts";
+import type { InlineGrant, InlineReport } from "../log/lent-tail.ts";
 import type { DiscardedTail } from "../storage-failure.ts";
 
 /** Recovers the directory. This must be the first request, and may be sent only once. */
@@ -33,11 +33,11 @@ export type LogRequest =
   | OpenRequest
   | AppendRequest
   /** Reports the node's inline appends and requests space for more (log/lent-tail.ts). */
-  | ({ readonly id: number; readonly kind: "tail" } & TailReport)
-  | { readonly id: number; readonly kind: "found"; readonly meta: SnapshotMeta }
+  | ({ readonly id: number; readonly kind: "tail" } & InlineReport)
+  | { readonly id: number; readonly kind: "bootstrap"; readonly meta: SnapshotMeta }
   | {
       readonly id: number;
-      readonly kind: "nameStore";
+      readonly kind: "activateStore";
       readonly meta: SnapshotMeta;
       readonly store: string;
       readonly resetLog: boolean;
@@ -47,14 +47,14 @@ export type OtherRequest =
   | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly bytesMax: number }
   | { readonly id: number; readonly kind: "discard"; readonly through: number }
   | { readonly id: number; readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
-  | { readonly id: number; readonly kind: "setAside"; readonly name: string; readonly identity: Uint8Array }
+  | { readonly id: number; readonly kind: "archiveCorrupt"; readonly name: string; readonly identity: Uint8Array }
   /**
    * Tries to reserve one more slice of space on a full disk. Responds with 1 if there was space and
    * the node should repeat the request immediately, otherwise 0.
    */
-  | { readonly id: number; readonly kind: "makeRoom" }
+  | { readonly id: number; readonly kind: "restoreReserve" }
   /** Releases some of the log's reserved space on a full disk, and starts a new segment. */
-  | { readonly id: number; readonly kind: "giveRoom" }
+  | { readonly id: number; readonly kind: "releaseReserveAndRoll" }
   | StoreRequest
   | { readonly id: number; readonly kind: "close" };
 
@@ -65,7 +65,7 @@ export type DiskRequest = LogRequest | OtherRequest;
 
 export function isLogRequest(request: DiskRequest): request is LogRequest {
   const { kind } = request;
-  return kind === "append" || kind === "tail" || kind === "open" || kind === "found" || kind === "nameStore";
+  return kind === "append" || kind === "tail" || kind === "open" || kind === "bootstrap" || kind === "activateStore";
 }
 
 export interface RecoveredWire {
@@ -88,9 +88,9 @@ export interface RecoveredWire {
 
 /**
  * The result of a request: RecoveredWire for open; a Uint8Array for read, openStore and readStore;
- * a number for makeRoom and beginReading; the store's name for createStore; and a LogTail for tail.
+ * a number for makeRoom and beginReading; the store's name for createStore; and a InlineGrant for tail.
  */
-export type DiskValue = RecoveredWire | LogTail | Uint8Array | number | string | undefined;
+export type DiskValue = RecoveredWire | InlineGrant | Uint8Array | number | string | undefined;
 
 export interface DiskGauges {
   readonly firstIndex: number;

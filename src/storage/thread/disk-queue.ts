@@ -17,24 +17,24 @@ import {
 import type { DiskServer } from "./disk-server.ts";
 
 /** How often an idle disk calls runIdle(), which also detects files deleted while the node is running. */
-export const LOOK_MS = 1_000;
+export const DISK_IDLE_CHECK_MS = 1_000;
 /** Queued appends are merged up to this many bytes of records. */
-const JOINED_BYTES_MAX = 4 * 1024 * 1024;
+const GROUP_COMMIT_BYTES_MAX = 4 * 1024 * 1024;
 
 export class DiskQueue {
   readonly #server: DiskServer;
-  readonly #answer: (reply: DiskReply) => void;
+  readonly #respond: (reply: DiskReply) => void;
   #log: LogRequest[] = [];
   #others: OtherRequest[] = [];
   #isWaiting = false;
   /** Whether background work has changed the file sizes since they were last reported. */
-  #isSizeNews = false;
+  #hasSizeChanged = false;
   readonly #onSettled: () => void;
 
   /** `onSettled` is called when an asynchronous request completes and the queue can continue. */
-  constructor(server: DiskServer, answer: (reply: DiskReply) => void, onSettled: () => void = () => {}) {
+  constructor(server: DiskServer, respond: (reply: DiskReply) => void, onSettled: () => void = () => {}) {
     this.#server = server;
-    this.#answer = answer;
+    this.#respond = respond;
     this.#onSettled = onSettled;
   }
 
@@ -62,26 +62,26 @@ export class DiskQueue {
       if (first.kind === "append") this.#append();
       else {
         this.#log.shift();
-        this.#take(this.#server.handle(first));
+        this.#deliver(this.#server.handle(first));
       }
       this.#background(true);
       return true;
     }
     const other = this.#isWaiting ? undefined : this.#others.shift();
     if (other === undefined) return false;
-    this.#take(this.#server.handle(other));
+    this.#deliver(this.#server.handle(other));
     return true;
   }
 
-  #take(reply: DiskReply | Promise<DiskReply>): void {
+  #deliver(reply: DiskReply | Promise<DiskReply>): void {
     if (!(reply instanceof Promise)) {
-      this.#answer(reply);
+      this.#respond(reply);
       return;
     }
     this.#isWaiting = true;
     void reply.then((settled) => {
       this.#isWaiting = false;
-      this.#answer(settled);
+      this.#respond(settled);
       this.#onSettled();
     });
   }
@@ -89,36 +89,36 @@ export class DiskQueue {
   /** Performs one slice of background work and returns whether more may remain. */
   runIdle(): boolean {
     const more = this.#background(false);
-    this.#isSizeNews ||= more;
+    this.#hasSizeChanged ||= more;
     return more;
   }
 
   /** Reports the new file sizes if background work has changed them. Called when that work is done. */
-  tellSize(): void {
-    if (this.#isSizeNews && this.#server.failure === undefined) this.#answer({ id: 0, gauges: this.#server.gauges });
-    this.#isSizeNews = false;
+  reportSize(): void {
+    if (this.#hasSizeChanged && this.#server.failure === undefined) this.#respond({ id: 0, gauges: this.#server.gauges });
+    this.#hasSizeChanged = false;
   }
 
   #background(onlyUrgent: boolean): boolean {
     if (this.#server.failure !== undefined) return false;
     const { full } = this.#server;
-    const more = this.#server.background(onlyUrgent);
+    const more = this.#server.runBackgroundSlice(onlyUrgent);
     // The node must know this before its next write.
-    if (this.#server.full !== full) this.#answer({ id: 0, gauges: this.#server.gauges });
-    if (this.#server.failure !== undefined) this.#answer({ id: 0, error: this.#server.failure, fatal: true });
+    if (this.#server.full !== full) this.#respond({ id: 0, gauges: this.#server.gauges });
+    if (this.#server.failure !== undefined) this.#respond({ id: 0, error: this.#server.failure, fatal: true });
     return more;
   }
 
   #append(): void {
-    const joined: AppendRequest[] = [];
+    const merged: AppendRequest[] = [];
     let bytes = 0;
     for (const request of this.#log) {
       if (request.kind !== "append") break;
       bytes += request.records.byteLength;
-      if (joined.length > 0 && bytes > JOINED_BYTES_MAX) break;
-      joined.push(request);
+      if (merged.length > 0 && bytes > GROUP_COMMIT_BYTES_MAX) break;
+      merged.push(request);
     }
-    this.#log.splice(0, joined.length);
-    for (const reply of this.#server.handleAppends(joined)) this.#answer(reply);
+    this.#log.splice(0, merged.length);
+    for (const reply of this.#server.handleAppends(merged)) this.#respond(reply);
   }
 }

@@ -18,17 +18,17 @@ import type {
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
-import { foundingBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, FILL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
+import { bootstrapBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { recoverLog } from "../log/segment-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
-import { setCorruptMemberAside } from "../replacement.ts";
+import { archiveCorruptMember } from "../replacement.ts";
 import { diskError, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
-import { DiskStores } from "../records/disk-stores.ts";
+import { StoreManager } from "../records/disk-stores.ts";
 import type { RecordStore } from "../records/record-store.ts";
 
 /** Bytes between progress reports during open. Each report wakes the node's thread. */
-const REPORT_BYTES = 4 << 20;
+const RECOVERY_PROGRESS_BYTES = 4 << 20;
 
 export interface DiskServerOptions {
   /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */
@@ -43,12 +43,12 @@ export interface DiskServerOptions {
   onProgress?(progress: DiskProgress): void;
 }
 
-export function createDiskServer(made: {
+export function createDiskServer(setup: {
   readonly fileSystem: FileSystem;
   readonly directory: string;
   readonly options: DiskServerOptions;
 }): DiskServer {
-  return new DiskServer(made.fileSystem, made.directory, made.options);
+  return new DiskServer(setup.fileSystem, setup.directory, setup.options);
 }
 
 export class DiskServer {
@@ -56,7 +56,7 @@ export class DiskServer {
   readonly #directory: string;
   readonly #options: DiskServerOptions;
   readonly #logOptions: SegmentLogOptions;
-  readonly #stores: DiskStores;
+  readonly #stores: StoreManager;
   #commits = 0;
   #commitMs = 0;
   #log: SegmentLog | undefined;
@@ -78,13 +78,13 @@ export class DiskServer {
     this.#options = options;
     const segmentBytes = Math.max(SEGMENT_BYTES_MIN, options.segmentBytes ?? SEGMENT_BYTES);
     this.#logOptions = { fileSystem, directory, segmentBytes, random: options.random, now: options.now ?? ((): number => 0) };
-    this.#stores = new DiskStores({
+    this.#stores = new StoreManager({
       fileSystem,
       directory,
       random: options.random,
       segmentBytes: options.segmentBytes,
       openStore: options.openStore,
-      onProgress: (bytes, bytesMax) => this.#report(bytes, bytesMax),
+      onProgress: (bytes, bytesMax) => this.#reportProgress(bytes, bytesMax),
       onDiscarded: (tail) => this.#discarded.push(tail),
     });
   }
@@ -101,17 +101,17 @@ export class DiskServer {
     }
     if (this.failure !== undefined) return { id, error: this.failure, fatal: true };
     try {
-      const value = request.kind === "writeStore" ? this.#commit(request) : this.#answer(request);
+      const value = request.kind === "writeStore" ? this.#commit(request) : this.#execute(request);
       if (!(value instanceof Promise)) {
         const reply = { id, value, gauges: this.gauges };
         return this.#discarded.length === 0 ? reply : { ...reply, discarded: this.#discarded.splice(0) };
       }
       return value.then(
         (settled) => ({ id, value: settled, gauges: this.gauges }),
-        (error: unknown) => this.#refuse(id, error, request),
+        (error: unknown) => this.#toErrorReply(id, error, request),
       );
     } catch (error) {
-      return this.#refuse(id, error, request);
+      return this.#toErrorReply(id, error, request);
     }
   }
 
@@ -119,11 +119,11 @@ export class DiskServer {
   handleAppends(requests: readonly AppendRequest[]): DiskReply[] {
     if (this.failure !== undefined) return requests.map(({ id }) => ({ id, error: this.failure!, fatal: true }));
     try {
-      this.#running().append(requests.map((request) => request.records));
+      this.#requireLog().append(requests.map((request) => request.records));
       const gauges = this.gauges;
       return requests.map(({ id }) => ({ id, gauges }));
     } catch (error) {
-      return requests.map(({ id }) => this.#refuse(id, error));
+      return requests.map(({ id }) => this.#toErrorReply(id, error));
     }
   }
 
@@ -132,52 +132,56 @@ export class DiskServer {
    * request is queued and, with `onlyUrgent`, between requests under sustained load. This work
    * speeds up later writes and detects a full disk early.
    */
-  background(onlyUrgent: boolean): boolean {
+  runBackgroundSlice(onlyUrgent: boolean): boolean {
     if (this.failure !== undefined || this.#log === undefined || this.#closed) return false;
     try {
-      const more = this.#log.background(onlyUrgent);
-      return this.#stores.background(onlyUrgent) || more;
+      const more = this.#log.runBackgroundSlice(onlyUrgent);
+      return this.#stores.runBackgroundSlice(onlyUrgent) || more;
     } catch (error) {
-      this.#refuse(0, error);
+      this.#toErrorReply(0, error);
       return false;
     }
   }
 
-  #answer(request: Exclude<DiskRequest, { kind: "close" }>): DiskValue | Promise<DiskValue> {
-    if (this.#isCorrupt && request.kind !== "setAside") throw invalidArgument(request.kind, "data directory is corrupt");
+  #execute(request: Exclude<DiskRequest, { kind: "close" }>): DiskValue | Promise<DiskValue> {
+    if (this.#isCorrupt && request.kind !== "archiveCorrupt") throw invalidArgument(request.kind, "data directory is corrupt");
     switch (request.kind) {
       case "open":
         return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.tailBytesMax);
-      case "setAside": {
-        if (!this.#isCorrupt) throw invalidArgument("setAside", "data directory is in use");
+      case "archiveCorrupt": {
+        if (!this.#isCorrupt) throw invalidArgument("archiveCorrupt", "data directory is in use");
         const directory = this.#directory;
-        setCorruptMemberAside(this.#fileSystem, { directory, kept: `${directory}/${request.name}`, identity: request.identity });
+        archiveCorruptMember(this.#fileSystem, {
+          directory,
+          archive: `${directory}/${request.name}`,
+          identity: request.identity,
+        });
         this.#isCorrupt = false;
         this.#open(0);
         return undefined;
       }
       case "append":
-        this.#running().append([request.records]);
+        this.#requireLog().append([request.records]);
         return undefined;
       case "tail":
-        return this.#running().lendTail(request);
-      case "found": {
-        const base = foundingBase(request.meta);
-        if (this.#log === undefined) this.#log = SegmentLog.begin(this.#logOptions, base, this.#spareBytes);
+        return this.#requireLog().grantInlineAppend(request);
+      case "bootstrap": {
+        const base = bootstrapBase(request.meta);
+        if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
         else if (this.#log.isFresh) this.#log.reset(base);
-        else throw invalidArgument("found", "log already contains a vote, entries or a snapshot");
+        else throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
         return undefined;
       }
-      case "nameStore": {
+      case "activateStore": {
         const base = { meta: request.meta, store: request.store };
-        if (this.#log === undefined) this.#log = SegmentLog.begin(this.#logOptions, base, this.#spareBytes);
+        if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
         else if (request.resetLog) this.#log.reset(base);
-        else this.#log.nameBase(base);
+        else this.#log.setBase(base);
         return undefined;
       }
       case "read": {
         const { from, through, bytesMax } = request;
-        const log = this.#running();
+        const log = this.#requireLog();
         if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
           throw invalidArgument(
             "range",
@@ -187,17 +191,17 @@ export class DiskServer {
         return log.read({ from, through, bytesMax });
       }
       case "discard":
-        this.#running().discard(request.through);
-        if (this.#running().full) this.#stores.squeeze();
+        this.#requireLog().discard(request.through);
+        if (this.#requireLog().full) this.#stores.reclaim();
         return undefined;
       case "saveIdentity":
         saveIdentity(this.#fileSystem, this.#directory, request.bytes);
         this.#identityBytes = identityFileBytes(request.bytes);
         return undefined;
-      case "makeRoom":
-        return this.#log?.makeRoom() === true ? 1 : 0;
-      case "giveRoom":
-        this.#log?.giveRoom();
+      case "restoreReserve":
+        return this.#log?.restoreReserve() === true ? 1 : 0;
+      case "releaseReserveAndRoll":
+        this.#log?.releaseReserveAndRoll();
         return undefined;
       case "openStore":
         return this.#openStore(request);
@@ -211,19 +215,19 @@ export class DiskServer {
    * the log releases some of its reserved space for this and reserves what is left again afterward.
    */
   #openStore(request: DiskRequest & { readonly kind: "openStore" }): DiskValue | Promise<DiskValue> {
-    const opened = (value: DiskValue): DiskValue => {
-      while (this.#log?.makeRoom() === true);
+    const onOpened = (value: DiskValue): DiskValue => {
+      while (this.#log?.restoreReserve() === true);
       return value;
     };
-    const refused = (error: unknown): DiskValue | Promise<DiskValue> => {
-      if (!isNoSpace(error) || this.#log?.lendRoom() !== true) throw error;
+    const onError = (error: unknown): DiskValue | Promise<DiskValue> => {
+      if (!isNoSpace(error) || this.#log?.releaseReserve() !== true) throw error;
       return this.#openStore(request);
     };
     try {
       const value = this.#stores.handle(request);
-      return value instanceof Promise ? value.then(opened, refused) : opened(value);
+      return value instanceof Promise ? value.then(onOpened, onError) : onOpened(value);
     } catch (error) {
-      return refused(error);
+      return onError(error);
     }
   }
 
@@ -245,15 +249,15 @@ export class DiskServer {
     this.#identityBytes = identityFileBytes(identity);
     const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, {
       tailBytesMax,
-      onProgress: (bytes, bytesMax) => this.#report(bytes, bytesMax),
+      onProgress: (bytes, bytesMax) => this.#reportProgress(bytes, bytesMax),
       onDiscarded: (tail) => this.#discarded.push(tail),
     });
     this.#log = log;
     this.#spareBytes = spareBytes;
-    const named = log?.state.base.store ?? null;
+    const activeStore = log?.state.base.store ?? null;
     // If the log or its store is missing, another store may be the only copy of the data.
-    if (log !== undefined && (named === null || this.#fileSystem.exists(`${this.#directory}/${named}`)))
-      this.#stores.removeOthers(named);
+    if (log !== undefined && (activeStore === null || this.#fileSystem.exists(`${this.#directory}/${activeStore}`)))
+      this.#stores.removeOthers(activeStore);
     if (log === undefined) return { identity, log: undefined };
     const { state } = log;
     return {
@@ -261,7 +265,7 @@ export class DiskServer {
       log: {
         vote: state.vote,
         base: state.base.meta,
-        store: named,
+        store: activeStore,
         firstIndex: state.firstIndex,
         lastIndex: state.lastIndex,
         terms: state.terms.runs,
@@ -271,7 +275,7 @@ export class DiskServer {
     };
   }
 
-  #running(): SegmentLog {
+  #requireLog(): SegmentLog {
     if (this.#log === undefined) throw invalidArgument("log", "has no base yet");
     return this.#log;
   }
@@ -283,9 +287,9 @@ export class DiskServer {
 
   /** Writes one part of a batch to the store, and times it. */
   #commit(request: DiskRequest & { readonly kind: "writeStore" }): DiskValue | Promise<DiskValue> {
-    const began = this.#logOptions.now();
-    const value = this.#answer(request);
-    this.#commitMs += this.#logOptions.now() - began;
+    const startedAt = this.#logOptions.now();
+    const value = this.#execute(request);
+    this.#commitMs += this.#logOptions.now() - startedAt;
     if (request.last) this.#commits++;
     return value;
   }
@@ -305,7 +309,7 @@ export class DiskServer {
         full: false,
         reserveBytes: 0,
       };
-    const logBytes = log.bytesBehindBase;
+    const logBytes = log.bytesAfterBase;
     return {
       firstIndex: log.state.firstIndex,
       logBytes,
@@ -318,11 +322,11 @@ export class DiskServer {
     };
   }
 
-  #refuse(id: number, error: unknown, request?: DiskRequest): DiskReply {
+  #toErrorReply(id: number, error: unknown, request?: DiskRequest): DiskReply {
     if (FileError.is(error)) {
       const wire = toWire(diskError(error, this.gauges.diskBytes));
       // If a store batch does not fit on the disk, only the batch is aborted and the log continues.
-      if (isNoSpace(error) && request !== undefined && this.#mayBeGivenUp(request, error))
+      if (isNoSpace(error) && request !== undefined && this.#isRecoverable(request, error))
         return { id, error: wire, gauges: this.gauges };
       this.failure ??= wire;
       return { id, error: this.failure, fatal: true };
@@ -340,7 +344,7 @@ export class DiskServer {
    * always fatal, except for a store that the log does not reference: nothing depends on it, and
    * its writer abandons it.
    */
-  #mayBeGivenUp(request: DiskRequest, { operation }: FileError): boolean {
+  #isRecoverable(request: DiskRequest, { operation }: FileError): boolean {
     if (request.kind === "createStore") return true;
     if (request.kind !== "writeStore" && request.kind !== "syncStore") return false;
     return request.store !== this.#log?.state.base.store || (request.kind === "writeStore" && operation !== "dataSync");
@@ -370,8 +374,8 @@ export class DiskServer {
     return (closing as void | Promise<void>)?.catch(() => {}); // An error here is harmless too.
   }
 
-  #report(bytes: number, bytesMax: number): void {
-    if (bytes - this.#reported < REPORT_BYTES && bytes < bytesMax) return;
+  #reportProgress(bytes: number, bytesMax: number): void {
+    if (bytes - this.#reported < RECOVERY_PROGRESS_BYTES && bytes < bytesMax) return;
     this.#reported = bytes < bytesMax ? bytes : 0;
     this.#options.onProgress?.({ bytes, bytesMax });
   }
@@ -385,9 +389,9 @@ function readTail(log: SegmentLog, from: number): Uint8Array[] {
   const { lastIndex } = log.state;
   const tail: Uint8Array[] = [];
   for (let next = from; next <= lastIndex;) {
-    const entries = log.read({ from: next, through: lastIndex, bytesMax: FILL_SLICE_BYTES });
+    const entries = log.read({ from: next, through: lastIndex, bytesMax: WAL_SLICE_BYTES });
     tail.push(entries);
-    for (let at = 0; at < entries.byteLength; next++) at += decodeEntry(entries, at)!.record.byteLength;
+    for (let offset = 0; offset < entries.byteLength; next++) offset += decodeEntry(entries, offset)!.record.byteLength;
   }
   return tail;
 }

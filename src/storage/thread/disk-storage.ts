@@ -18,7 +18,7 @@ export interface DiskStorageOptions {
    */
   readonly waitForDirMs?: number | undefined;
   /**
-   * With "worker", a dedicated thread performs all file I/O except that of appendAtOnce(). With
+   * With "worker", a dedicated thread performs all file I/O except that of appendInline(). With
    * "inline", the caller's thread performs all of it and blocks on each sync.
    */
   readonly thread: "worker" | "inline";
@@ -44,7 +44,7 @@ export interface DiskStorageOptions {
 export async function openDiskStorage(options: DiskStorageOptions): Promise<Storage> {
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
-  const tailHost = { fileSystem, now: createNodeClock().now };
+  const inlineHost = { fileSystem, now: createNodeClock().now };
   const { tailBytesMax, isCorrupt, onProgress } = options;
-  return openStorage({ port, tailHost, tailBytesMax, isCorrupt, onProgress });
+  return openStorage({ port, inlineHost, tailBytesMax, isCorrupt, onProgress });
 }

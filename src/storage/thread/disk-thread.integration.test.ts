@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { after, test } from "node:test";
 import { EngineError } from "../../errors.ts";
 import { openDiskStorage, type DiskStorageOptions } from "./disk-storage.ts";
-import { entry, meta, nameImage, plain, readAll, readImage } from "../test/fixture.ts";
+import { entry, meta, commitTestSnapshot, formatEntries, readAll, readSnapshotBytes } from "../test/fixture.ts";
 
 const root = mkdtempSync(`${tmpdir()}/d-engine-thread-`);
 after(() => rmSync(root, { recursive: true, force: true }));
@@ -24,11 +24,11 @@ for (const thread of ["worker", "inline"] as const) {
     const storage = await openDiskStorage(options(directory));
     assert.deepEqual(storage.recovered, { identity: undefined, log: undefined });
     await storage.saveIdentity(Buffer.from("me"));
-    await storage.found(meta());
-    const entries = Array.from({ length: 200 }, (_, at) => entry(at + 1, 1, 1000));
-    await Promise.all(entries.map((one) => storage.append({ vote: undefined, entries: [one] })));
+    await storage.bootstrap(meta());
+    const entries = Array.from({ length: 200 }, (_, i) => entry(i + 1, 1, 1000));
+    await Promise.all(entries.map((logEntry) => storage.append({ vote: undefined, entries: [logEntry] })));
     await storage.append({ vote: { term: 4, votedFor: "00000000000000aa" }, entries: [] });
-    await nameImage(storage, { index: 120, bytes: new Uint8Array(400_000).fill(7) });
+    await commitTestSnapshot(storage, { index: 120, bytes: new Uint8Array(400_000).fill(7) });
     await storage.discard(120);
     assert.ok(storage.syncMs > 0 && storage.logBytes > 0 && storage.diskBytes > 400_000);
     await storage.close();
@@ -40,8 +40,8 @@ for (const thread of ["worker", "inline"] as const) {
     });
     assert.equal(Buffer.from(reopened.recovered.identity!).toString(), "me");
     assert.deepEqual(reopened.recovered.log!.vote, { term: 4, votedFor: "00000000000000aa" });
-    assert.deepEqual(plain(await readAll(reopened)), plain(entries.slice(reopened.firstIndex - 1)));
-    assert.ok((await readImage(reopened))!.equals(Buffer.alloc(400_000, 7)));
+    assert.deepEqual(formatEntries(await readAll(reopened)), formatEntries(entries.slice(reopened.firstIndex - 1)));
+    assert.ok((await readSnapshotBytes(reopened))!.equals(Buffer.alloc(400_000, 7)));
     assert.equal(progress.at(-1), 1);
     await reopened.close();
   });
@@ -53,7 +53,7 @@ for (const thread of ["worker", "inline"] as const) {
       const error = await openDiskStorage({ ...options(directory), thread: other }).catch((thrown: unknown) => thrown);
       assert.ok(EngineError.is(error, "IN_USE"), String(error));
     }
-    await storage.found(meta());
+    await storage.bootstrap(meta());
     await storage.append({ vote: undefined, entries: [entry(1, 1)] });
     await storage.close();
   });
@@ -77,7 +77,7 @@ for (const thread of ["worker", "inline"] as const) {
 }
 
 test("if the disk thread exits unexpectedly, the storage fails and close() still resolves", async () => {
-  const ending = new URL(
+  const exitingWorkerUrl = new URL(
     `data:text/javascript,${encodeURIComponent(`
       import { parentPort } from "node:worker_threads";
       parentPort.on("message", ({ id, kind }) => {
@@ -86,16 +86,21 @@ test("if the disk thread exits unexpectedly, the storage fails and close() still
       });
       parentPort.postMessage({ kind: "ready" });`)}`,
   );
-  const storage = await openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: ending });
-  await assert.rejects(storage.found(meta()), { code: "DISK_FAILED" });
+  const storage = await openDiskStorage({
+    directory: newDirectory(),
+    unsafeNoFsync: false,
+    thread: "worker",
+    workerUrl: exitingWorkerUrl,
+  });
+  await assert.rejects(storage.bootstrap(meta()), { code: "DISK_FAILED" });
   assert.equal((await storage.failed).code, "DISK_FAILED");
   await storage.close();
 });
 
 test("a disk thread that cannot start fails with DISK_FAILED", async () => {
-  const broken = new URL("data:text/javascript,throw new Error('broken')");
+  const brokenWorkerUrl = new URL("data:text/javascript,throw new Error('broken')");
   await assert.rejects(
-    openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: broken }),
+    openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: brokenWorkerUrl }),
     {
       code: "DISK_FAILED",
     },

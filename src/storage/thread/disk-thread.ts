@@ -9,20 +9,20 @@ import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import type { DataDirectoryLock } from "../data-directory-lock.ts";
 import { createChannelMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./disk-channel.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
-import { DiskQueue, LOOK_MS } from "./disk-queue.ts";
+import { DiskQueue, DISK_IDLE_CHECK_MS } from "./disk-queue.ts";
 import type { DiskServer } from "./disk-server.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
-import type { DiskWorkerData, DiskWorkerGreeting } from "./disk-worker.ts";
+import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 
 /** How long close() waits for the thread, which may be stuck in a system call, before abandoning it. */
-const CLOSE_MS_MAX = 5000;
+const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
 /** Idle time after which a disk in the caller's thread starts background work. */
-const INLINE_IDLE_MS = 5;
+const INLINE_DISK_IDLE_MS = 5;
 
 /** The thread has few live objects, so a small young generation suffices. V8 would let it grow to 48 MB. */
-const YOUNG_MB_MAX = 3;
+const DISK_THREAD_YOUNG_GENERATION_MB = 3;
 
 /**
  * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,
@@ -40,24 +40,24 @@ export async function openDiskThread(
   const worker = new Worker(file, {
     workerData,
     execArgv: [],
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB_MAX },
+    resourceLimits: { maxYoungGenerationSizeMb: DISK_THREAD_YOUNG_GENERATION_MB },
     env: {},
     name: "disk",
   });
   return new Promise((resolve, reject) => {
-    const onEarlyError = (error: Error): void => reject(threadEnded(directory, error));
-    const onEarlyExit = (): void => reject(threadEnded(directory, undefined));
+    const onEarlyError = (error: Error): void => reject(threadExitedError(directory, error));
+    const onEarlyExit = (): void => reject(threadExitedError(directory, undefined));
     worker.once("error", onEarlyError);
     worker.once("exit", onEarlyExit);
-    worker.once("message", (greeting: DiskWorkerGreeting) => {
+    worker.once("message", (startup: DiskWorkerStartup) => {
       worker.off("error", onEarlyError);
       worker.off("exit", onEarlyExit);
-      if (greeting.kind === "ready") {
+      if (startup.kind === "ready") {
         resolve(new ThreadPort(worker, { directory, memory }));
         return;
       }
       worker.on("error", () => {});
-      reject(fromWire(greeting.error));
+      reject(fromWire(startup.error));
     });
   });
 }
@@ -72,7 +72,7 @@ class ThreadPort implements DiskPort {
 
   constructor(worker: Worker, options: { readonly directory: string; readonly memory: SharedArrayBuffer }) {
     this.#worker = worker;
-    this.#sender = new RequestSender(options.memory, (message) => worker.postMessage(message, handedOver(message)));
+    this.#sender = new RequestSender(options.memory, (message) => worker.postMessage(message, getTransferList(message)));
     let cause: Error | undefined;
     worker.on("error", (error: Error) => {
       cause = error;
@@ -81,7 +81,7 @@ class ThreadPort implements DiskPort {
     this.#exited = new Promise((resolve) => {
       worker.once("exit", () => {
         this.#hasExited = true;
-        const error = threadEnded(options.directory, cause);
+        const error = threadExitedError(options.directory, cause);
         if (this.#closing === undefined) this.#callback?.({ id: 0, error: toWire(error), fatal: true });
         resolve();
       });
@@ -113,23 +113,23 @@ class ThreadPort implements DiskPort {
     // A failed storage has not sent this request yet, and a duplicate is harmless.
     this.post({ id: 0, kind: "close" });
     let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<"late">((resolve) => {
-      timer = setTimeout(() => resolve("late"), CLOSE_MS_MAX);
+    const timeout = new Promise<"timeout">((resolve) => {
+      timer = setTimeout(() => resolve("timeout"), DISK_THREAD_CLOSE_TIMEOUT_MS);
     });
-    const outcome = await Promise.race([this.#exited, late]);
+    const outcome = await Promise.race([this.#exited, timeout]);
     clearTimeout(timer);
-    if (outcome !== "late") return;
+    if (outcome !== "timeout") return;
     this.#worker.unref();
     void this.#worker.terminate();
   }
 }
 
 /** Returns the buffers to transfer to the thread instead of copying. */
-function handedOver(request: DiskMessage): ArrayBuffer[] {
+function getTransferList(request: DiskMessage): ArrayBuffer[] {
   return request?.kind === "readStore" && request.into !== undefined ? [request.into.buffer as ArrayBuffer] : [];
 }
 
-function threadEnded(directory: string, cause: Error | undefined): EngineError<"DISK_FAILED"> {
+function threadExitedError(directory: string, cause: Error | undefined): EngineError<"DISK_FAILED"> {
   const message = `disk thread for ${directory} exited${cause === undefined ? "" : `: ${cause.message}`}`;
   const details = { operation: "thread", path: directory, errno: (cause as NodeJS.ErrnoException | undefined)?.code ?? "EXIT" };
   return new EngineError("DISK_FAILED", message, details, { mayHaveApplied: true, cause });
@@ -143,7 +143,7 @@ export async function openInlineDisk(
   options: DiskOptions & { readonly fileSystem?: FileSystem | undefined; readonly isLocked?: boolean | undefined },
 ): Promise<DiskPort> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
-  const { server, lock } = await openDiskServer(options, fileSystem, (progress) => port.tell({ id: 0, progress }));
+  const { server, lock } = await openDiskServer(options, fileSystem, (progress) => port.deliver({ id: 0, progress }));
   const port = new InlinePort(lock, server);
   return port;
 }
@@ -154,19 +154,19 @@ class InlinePort implements DiskPort {
   #callback: ((reply: DiskReply) => void) | undefined;
   #closing: Promise<void> | undefined;
   #scheduled = false;
-  #idle: NodeJS.Timeout | undefined;
+  #idleTimer: NodeJS.Timeout | undefined;
   #onEmpty: (() => void) | undefined;
 
   constructor(lock: DataDirectoryLock, server: DiskServer) {
     this.#lock = lock;
     this.#queue = new DiskQueue(
       server,
-      (reply) => this.tell(reply),
+      (reply) => this.deliver(reply),
       () => this.#schedule(),
     );
   }
 
-  tell(reply: DiskReply): void {
+  deliver(reply: DiskReply): void {
     this.#callback?.(reply);
   }
 
@@ -187,40 +187,40 @@ class InlinePort implements DiskPort {
   async #close(): Promise<void> {
     this.post({ id: 0, kind: "close" });
     await new Promise<void>((resolve) => (this.#onEmpty = resolve));
-    clearTimeout(this.#idle);
+    clearTimeout(this.#idleTimer);
     this.#lock.release();
   }
 
   #schedule(): void {
-    clearTimeout(this.#idle);
+    clearTimeout(this.#idleTimer);
     // Run one piece of work per event-loop iteration, so that the application can run in between.
     if (this.#scheduled) return;
     this.#scheduled = true;
     setImmediate(() => {
       this.#scheduled = false;
-      if (this.#attempt(() => this.#queue.runOne())) this.#schedule();
+      if (this.#runGuarded(() => this.#queue.runOne())) this.#schedule();
       else if (this.#queue.isWaiting) return;
       else if (this.#closing !== undefined) this.#onEmpty?.();
-      else this.#rest();
+      else this.#scheduleIdleWork();
     });
   }
 
-  #rest(afterMs = INLINE_IDLE_MS): void {
-    this.#idle = setTimeout(() => {
-      const hasMore = this.#attempt(() => this.#queue.runIdle());
-      if (!hasMore) this.#queue.tellSize();
-      this.#rest(hasMore ? INLINE_IDLE_MS : LOOK_MS);
+  #scheduleIdleWork(afterMs = INLINE_DISK_IDLE_MS): void {
+    this.#idleTimer = setTimeout(() => {
+      const hasMore = this.#runGuarded(() => this.#queue.runIdle());
+      if (!hasMore) this.#queue.reportSize();
+      this.#scheduleIdleWork(hasMore ? INLINE_DISK_IDLE_MS : DISK_IDLE_CHECK_MS);
     }, afterMs).unref();
   }
 
   /** Runs disk code. If a bug makes it throw, the storage fails but the application keeps running. */
-  #attempt(run: () => boolean): boolean {
+  #runGuarded(run: () => boolean): boolean {
     try {
       return run();
     } catch (error) {
       const invariant = `unexpected exception in disk code: ${String(error)}`;
       const failure = new EngineError("INTERNAL", invariant, { invariant }, { mayHaveApplied: true });
-      this.tell({ id: 0, error: toWire(failure), fatal: true });
+      this.deliver({ id: 0, error: toWire(failure), fatal: true });
       return true;
     }
   }

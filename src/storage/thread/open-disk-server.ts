@@ -2,7 +2,7 @@
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { lockDataDirectory, type DataDirectoryLock } from "../data-directory-lock.ts";
-import { recordStoreOpener } from "../records/disk-stores.ts";
+import { loadRecordStoreOpener } from "../records/disk-stores.ts";
 import type { ModuleRef } from "../records/record-store.ts";
 import { diskError } from "../storage-failure.ts";
 import type { DiskProgress } from "./disk-protocol.ts";
@@ -34,7 +34,7 @@ export async function openDiskServer(
   try {
     fileSystem.makeDirectory(directory);
     if (options.isLocked !== true) lock = await lockDataDirectory(directory, random, options.waitForDirMs);
-    const openStore = await recordStoreOpener(options.store);
+    const openStore = await loadRecordStoreOpener(options.store);
     const now = (): number => performance.now();
     return {
       server: createDiskServer({ fileSystem, directory, options: { random, segmentBytes, now, openStore, onProgress } }),

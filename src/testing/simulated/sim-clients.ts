@@ -5,13 +5,13 @@
  */
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
 import { WriteWindow } from "../../api/remote/write-window.ts";
-import { ServedStream } from "../../api/remote/served-stream.ts";
+import { RemoteStream } from "../../api/remote/served-stream.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { EngineError } from "../../errors.ts";
 import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "../../remote/options.ts";
-import { openOwnLink, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
+import { openNativeConnection, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
 import { openRemoteClient } from "../../remote/remote-client.ts";
-import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
+import { noEndpointError, type Dial } from "../../remote/routing/link.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
@@ -19,14 +19,14 @@ import type { SimRandom } from "./sim-random.ts";
 import { ANONYMOUS, type Caller } from "../../core/kv/accounts/caller.ts";
 
 /** Retransmission delay for lost bytes, as in TCP. */
-const RESEND_MS = 200;
+const SIM_CLIENT_RETRANSMIT_MS = 200;
 /** A stream breaks after the same message is lost this many times. */
-const LOSSES_MAX = 300;
+const SIM_CLIENT_LOSSES_MAX = 300;
 /** The same limits as a real server. */
-const MESSAGE_BYTES_MAX: number = 2 << 20;
-const CALLS_BYTES_MAX: number = 64 << 20;
+const SIM_CLIENT_MESSAGE_BYTES_MAX: number = 2 << 20;
+const SIM_CLIENT_CALLS_BYTES_MAX: number = 64 << 20;
 
-const urlOf = ({ name }: SimNode): string => `http://${name}:2379`;
+const clientUrl = ({ name }: SimNode): string => `http://${name}:2379`;
 
 export class SimClients {
   /** The names of the clients' machines: c1, c2 and so on. */
@@ -35,11 +35,11 @@ export class SimClients {
   readonly #random: SimRandom;
   /** For each member's process, the functions that break its open streams. */
   readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
-  readonly #announces: boolean;
+  readonly #advertises: boolean;
 
-  /** With `announces` false, members do not advertise their addresses, so that the caller can choose them. */
-  constructor(cluster: SimCluster, { announces = true }: { readonly announces?: boolean } = {}) {
-    this.#announces = announces;
+  /** With `advertises` false, members do not advertise their addresses, so that the caller can choose them. */
+  constructor(cluster: SimCluster, { advertises = true }: { readonly advertises?: boolean } = {}) {
+    this.#advertises = advertises;
     this.#cluster = cluster;
     this.#random = cluster.random.split("clients");
   }
@@ -47,7 +47,7 @@ export class SimClients {
   /** Settles as connect() does. The client uses all nodes as endpoints, and they treat it as `caller`. */
   async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<RemoteClient> {
     const { nodes, scheduler } = this.#cluster;
-    const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
+    const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(clientUrl) });
     if (settings.protocol === "etcd")
       throw new EngineError("UNSUPPORTED", "a test cluster does not support the etcd protocol", {
         feature: "protocol",
@@ -58,9 +58,9 @@ export class SimClients {
     for (const node of nodes) this.serve(node);
     const process = new SimProcess(new SimMachine({ name, scheduler }));
     const dial: Dial = (address, attempt) => {
-      const node = nodes.find((each) => urlOf(each) === address);
-      if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpoint("connection refused"));
-      return openOwnLink((listener) => this.#open(process, node, listener, caller), attempt);
+      const node = nodes.find((candidate) => clientUrl(candidate) === address);
+      if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpointError("connection refused"));
+      return openNativeConnection((listener) => this.#open(process, node, listener, caller), attempt);
     };
     return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
   }
@@ -75,40 +75,40 @@ export class SimClients {
     const streams = new Set<() => void>();
     this.#streams.set(process, streams);
     process.onKill(() => streams.forEach((hangUp) => hangUp()));
-    if (this.#announces) internalsOf(engine)!.addresses.add([urlOf(node)]);
+    if (this.#advertises) internalsOf(engine)!.addresses.add([clientUrl(node)]);
   }
 
   #open(client: SimProcess, node: SimNode, listener: CallStreamListener, caller: Caller): CallStream {
     this.serve(node);
     const member = node.process!;
     const streams = this.#streams.get(member)!;
-    const onEnd = (): void => listener.onEnd(noEndpoint("connection lost"));
+    const onEnd = (): void => listener.onEnd(noEndpointError("connection lost"));
     const onBroken = (): void => {
       client.deliver(onEnd);
       member.deliver(() => served.close());
     };
-    const toMember = this.#lane(client, member, onBroken);
-    const toClient = this.#lane(member, client, onBroken);
+    const toMember = this.#createChannel(client, member, onBroken);
+    const toClient = this.#createChannel(member, client, onBroken);
     const hangUp = (): void => toClient(onEnd);
-    const served = new ServedStream({
+    const served = new RemoteStream({
       engine: internalsOf(node.engine!)!,
       caller,
-      room: new ByteBudget(CALLS_BYTES_MAX),
+      budget: new ByteBudget(SIM_CLIENT_CALLS_BYTES_MAX),
       // Small, so that writes have to wait for it.
-      writes: new WriteWindow(32_768, CALLS_BYTES_MAX),
-      messageBytesMax: MESSAGE_BYTES_MAX,
+      writes: new WriteWindow(32_768, SIM_CLIENT_CALLS_BYTES_MAX),
+      messageBytesMax: SIM_CLIENT_MESSAGE_BYTES_MAX,
       end: hangUp,
       send: (answer) => {
         const bytes = new Uint8Array(encodeProto("d_engine.remote.Answer", answer));
         toClient(() => {
-          stream.heard++;
+          stream.bytesReceived++;
           listener.onMessage(decodeProto("d_engine.remote.Answer", bytes));
         });
         return true;
       },
     });
-    const stream: CallStream & { heard: number } = {
-      heard: 0,
+    const stream: CallStream & { bytesReceived: number } = {
+      bytesReceived: 0,
       send: (request) => {
         const bytes = encodeProto("d_engine.remote.Request", request);
         toMember(() => served.receive(decodeProto("d_engine.remote.Request", bytes)));
@@ -123,21 +123,21 @@ export class SimClients {
   }
 
   /** Returns one direction of a stream. Delivery is ordered, so a lost message blocks later ones. */
-  #lane(from: SimProcess, to: SimProcess, onBroken: () => void): (arrive: () => void) => void {
+  #createChannel(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void) => void {
     const { network, scheduler } = this.#cluster;
-    const waiting: (() => void)[] = [];
+    const pending: (() => void)[] = [];
     let arrivesAt = 0;
     const transmit = (losses: number): void => {
       const { cut, lossRate, delayMinMs, delayMaxMs } = network.linkFaults(from.machine.name, to.machine.name);
       if (cut || this.#random.chance(lossRate)) {
-        scheduler.after(RESEND_MS, losses < LOSSES_MAX ? () => transmit(losses + 1) : onBroken);
+        scheduler.after(SIM_CLIENT_RETRANSMIT_MS, losses < SIM_CLIENT_LOSSES_MAX ? () => transmit(losses + 1) : onBroken);
         return;
       }
       arrivesAt = Math.max(arrivesAt, scheduler.now + this.#random.between(delayMinMs, delayMaxMs));
-      for (const arrive of waiting.splice(0)) scheduler.at(arrivesAt, () => to.deliver(arrive));
+      for (const deliver of pending.splice(0)) scheduler.at(arrivesAt, () => to.deliver(deliver));
     };
-    return (arrive) => {
-      if (waiting.push(arrive) === 1) transmit(0);
+    return (deliver) => {
+      if (pending.push(deliver) === 1) transmit(0);
     };
   }
 }

@@ -5,7 +5,7 @@
  */
 import type { Engine } from "../../client/engine.ts";
 import type { EngineState } from "../../client/cluster.ts";
-import { openLocalEngine } from "../../client/opening/local-engine.ts";
+import { openEmbeddedEngine } from "../../client/opening/local-engine.ts";
 import {
   resolveOptions,
   type EngineOptions,
@@ -15,8 +15,8 @@ import {
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
-import type { Environment, NodeInside } from "../../node/context/environment.ts";
-import { encodeFoundingAnswer } from "../../node/frames/founding-frames.ts";
+import type { Environment, NodeInternals } from "../../node/context/environment.ts";
+import { encodeBootstrapResponse } from "../../node/frames/founding-frames.ts";
 import { decodeIdentity } from "../../node/members/identity.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
@@ -27,29 +27,29 @@ import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
 import { delayPort } from "./sim-boundary.ts";
 import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
-import { SimNetwork, type Stranger } from "./sim-network.ts";
+import { SimNetwork, type Impostor } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
 
 /** The interface required of any client in front of a node. */
-export interface SimFront {
+export interface SimNodeClient {
   readonly state: EngineState;
   isLeader(): boolean;
   close(): Promise<void>;
 }
 
 /** The kind of node in a cluster. The default is key-value. */
-export interface SimFrontKind<E extends SimFront> {
+export interface SimNodeKind<E extends SimNodeClient> {
   readonly state: "user" | undefined;
   resolve(options: EngineOptions): ResolvedOptions;
   openStateMachine?(): Promise<StateMachine>;
   open(port: NodePort, clock: Clock, settings: EngineSettings, ids: SimRandom): Promise<E>;
 }
 
-const ENGINE: SimFrontKind<Engine> = { state: undefined, resolve: resolveOptions, open: openLocalEngine };
+const ENGINE: SimNodeKind<Engine> = { state: undefined, resolve: resolveOptions, open: openEmbeddedEngine };
 
-export interface SimClusterOptions<E extends SimFront = Engine> {
+export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   readonly seed: number;
   readonly nodes: number;
   /** How many of the nodes, counted from the end, join the cluster formed by the others. Default: none. */
@@ -63,13 +63,13 @@ export interface SimClusterOptions<E extends SimFront = Engine> {
   /** Maximum drift of the machines' clocks. For example, 0.02 means up to 2% fast or slow. */
   readonly clockDrift?: number;
   readonly segmentBytes?: number;
-  readonly kind?: SimFrontKind<E>;
+  readonly kind?: SimNodeKind<E>;
   /** A member whose disk is empty restores this backup before it opens. */
   readonly restored?: LoadedBackup;
 }
 
 /** One machine, and what runs on it. */
-export interface SimNode<E extends SimFront = Engine> {
+export interface SimNode<E extends SimNodeClient = Engine> {
   readonly name: string;
   /** Empty until the node's disk has an identity. A new disk brings a new ID. */
   memberId: string;
@@ -84,14 +84,14 @@ export interface SimNode<E extends SimFront = Engine> {
   /** Undefined until the node is open. */
   engine: E | undefined;
   /** Why the last open failed. */
-  openingError: Error | undefined;
+  openError: Error | undefined;
   /** Exposes the running node's internal state. */
-  look: (() => NodeInside) | undefined;
+  inspect: (() => NodeInternals) | undefined;
 }
 
 const PORT = 7000;
 
-export class SimCluster<E extends SimFront = Engine> {
+export class SimCluster<E extends SimNodeClient = Engine> {
   readonly scheduler: SimScheduler = new SimScheduler();
   readonly random: SimRandom;
   readonly network: SimNetwork;
@@ -99,19 +99,19 @@ export class SimCluster<E extends SimFront = Engine> {
   /** Called within the process when a node is open. */
   onOpened: ((node: SimNode<E>, engine: E) => void) | undefined;
   readonly #options: SimClusterOptions<E>;
-  readonly #kind: SimFrontKind<E>;
+  readonly #kind: SimNodeKind<E>;
   readonly #bootstrap: Readonly<Record<string, string>>;
-  readonly #founders: number;
+  readonly #initialMemberCount: number;
 
   constructor(options: SimClusterOptions<E>) {
     this.#options = options;
     // Without a kind, E is the default type.
-    this.#kind = options.kind ?? (ENGINE as unknown as SimFrontKind<E>);
+    this.#kind = options.kind ?? (ENGINE as unknown as SimNodeKind<E>);
     this.random = new SimRandom(options.seed);
     this.network = new SimNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
-    const names = Array.from({ length: options.nodes }, (_, at) => `n${at + 1}`);
-    this.#founders = options.nodes - (options.joiners ?? 0);
-    this.#bootstrap = Object.fromEntries(names.slice(0, this.#founders).map((name) => [name, addressOf(name)]));
+    const names = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
+    this.#initialMemberCount = options.nodes - (options.joiners ?? 0);
+    this.#bootstrap = Object.fromEntries(names.slice(0, this.#initialMemberCount).map((name) => [name, addressOf(name)]));
     const clocks = this.random.split("clocks");
     const drift = options.clockDrift ?? 0;
     this.nodes = names.map((name) => ({
@@ -132,14 +132,14 @@ export class SimCluster<E extends SimFront = Engine> {
       powerLosses: 0,
       process: undefined,
       engine: undefined,
-      openingError: undefined,
-      look: undefined,
+      openError: undefined,
+      inspect: undefined,
     }));
   }
 
   /** The initial members, which bootstrap the cluster. */
-  get founders(): readonly SimNode<E>[] {
-    return this.nodes.slice(0, this.#founders);
+  get initialMembers(): readonly SimNode<E>[] {
+    return this.nodes.slice(0, this.#initialMemberCount);
   }
 
   node(name: string): SimNode<E> {
@@ -149,8 +149,8 @@ export class SimCluster<E extends SimFront = Engine> {
   }
 
   /** Returns the Raft and the state machine of the running node, or undefined. */
-  inside(node: SimNode<E>): NodeInside | undefined {
-    return node.look?.();
+  inspect(node: SimNode<E>): NodeInternals | undefined {
+    return node.inspect?.();
   }
 
   /** Starts a process on the node's machine and begins opening its engine. */
@@ -159,7 +159,7 @@ export class SimCluster<E extends SimFront = Engine> {
     const process = new SimProcess(node.machine);
     node.process = process;
     node.engine = undefined;
-    node.openingError = undefined;
+    node.openError = undefined;
     node.boot++;
     this.scheduler.note(`${node.name} starts`);
     this.scheduler.after(0, () => {
@@ -173,7 +173,7 @@ export class SimCluster<E extends SimFront = Engine> {
           },
           (error: Error) => {
             if (node.process !== process) return;
-            node.openingError = error;
+            node.openError = error;
             this.scheduler.note(`${node.name} failed to open: ${EngineError.is(error) ? error.code : error.message}`);
           },
         );
@@ -203,13 +203,13 @@ export class SimCluster<E extends SimFront = Engine> {
    * cluster knows the caller with a different data directory. Passing undefined removes the
    * impostor.
    */
-  setStranger(node: SimNode<E>, refusal: string | undefined): void {
-    this.scheduler.note(`an impostor ${refusal === undefined ? "leaves" : "responds at"} the address of ${node.name}`);
-    const stranger = (reason: string): Stranger => ({
-      refusal: `incarnation: ${reason}`,
-      answer: encodeFoundingAnswer({ kind: "lost", isLed: false, reason }),
+  setImpostor(node: SimNode<E>, rejection: string | undefined): void {
+    this.scheduler.note(`an impostor ${rejection === undefined ? "leaves" : "responds at"} the address of ${node.name}`);
+    const createImpostor = (reason: string): Impostor => ({
+      rejection: `incarnation: ${reason}`,
+      response: encodeBootstrapResponse({ kind: "lost", hasLeader: false, reason }),
     });
-    this.network.setStranger(addressOf(node.name), refusal === undefined ? undefined : stranger(refusal));
+    this.network.setImpostor(addressOf(node.name), rejection === undefined ? undefined : createImpostor(rejection));
   }
 
   /** Puts a new, empty disk into a machine that is down. */
@@ -262,7 +262,7 @@ export class SimCluster<E extends SimFront = Engine> {
     node.process?.kill();
     node.process = undefined;
     node.engine = undefined;
-    node.look = undefined;
+    node.inspect = undefined;
   }
 
   protected createEnvironment(node: SimNode<E>, process: SimProcess): Environment {
@@ -272,12 +272,12 @@ export class SimCluster<E extends SimFront = Engine> {
       clockOrigin: `${node.name} ${node.powerLosses}`,
       random: this.random.split(`node ${node.name} ${node.boot}`),
       openStorage: ({ isCorrupt }) =>
-        openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process), isCorrupt }),
+        openStorage({ port: node.disk.open(process), inlineHost: node.disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) =>
         Promise.resolve(this.network.open({ process, address: addressOf(node.name), hello, events })),
       ...(this.#kind.openStateMachine === undefined ? {} : { openStateMachine: this.#kind.openStateMachine }),
-      observe: (look) => {
-        if (node.process === process) node.look = look;
+      observe: (inspect) => {
+        if (node.process === process) node.inspect = inspect;
       },
     };
   }
@@ -301,16 +301,16 @@ export class SimCluster<E extends SimFront = Engine> {
 
   async #open(node: SimNode<E>, process: SimProcess): Promise<E> {
     const listen = addressOf(node.name);
-    const isFounder = Object.hasOwn(this.#bootstrap, node.name);
+    const isInitialMember = Object.hasOwn(this.#bootstrap, node.name);
     const { node: nodeOptions, settings } = this.#kind.resolve({
       ...this.#options.engine,
       dataDir: `/simulated/${node.name}`,
       name: node.name,
       thread: "inline",
       peer: { listen, insecure: true },
-      ...(isFounder ? { bootstrap: this.#bootstrap } : { join: Object.values(this.#bootstrap) }),
+      ...(isInitialMember ? { bootstrap: this.#bootstrap } : { join: Object.values(this.#bootstrap) }),
       // A node that bootstraps alone has no peer to ask for its old membership.
-      ...(isFounder && Object.keys(this.#bootstrap).length === 1 ? { ifWiped: "refuse" } : {}),
+      ...(isInitialMember && Object.keys(this.#bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
     });
     if (this.#options.restored !== undefined) await this.#restore(node, process, this.#options.restored);
     const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;

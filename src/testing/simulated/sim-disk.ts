@@ -10,7 +10,7 @@ import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
-import type { TailHost } from "../../storage/log/lent-tail.ts";
+import type { InlineAppendHost } from "../../storage/log/lent-tail.ts";
 
 /** Request latency. */
 export interface DiskSpeed {
@@ -23,8 +23,8 @@ export const HEALTHY_DISK: DiskSpeed = { minMs: 0.1, maxMs: 0.5 };
 /** The member's data directory on its machine's disk. */
 export const DISK_DIRECTORY = "/data";
 /** A crash happens after at most this many more file operations. */
-const CRASH_OPERATIONS_MAX = 12;
-const BACKGROUND_MS = 2;
+const SIM_CRASH_OPERATIONS_MAX = 12;
+const SIM_DISK_BACKGROUND_MS = 2;
 
 export class SimDisk {
   readonly fileSystem: SimFileSystem;
@@ -53,11 +53,12 @@ export class SimDisk {
    * Returns what a node needs for inline appends. Virtual time cannot pass within a call, so a disk
    * that is slow, hung or about to lose power declines them.
    */
-  tailHost(process: SimProcess): TailHost {
+  tailHost(process: SimProcess): InlineAppendHost {
     return {
       fileSystem: this.fileSystem,
       now: () => process.clock.now(),
-      refuses: () => this.speed.maxMs > HEALTHY_DISK.maxMs || this.#isHung || (this.#hangsAt ?? this.#onPowerLost) !== undefined,
+      forcesDiskThread: () =>
+        this.speed.maxMs > HEALTHY_DISK.maxMs || this.#isHung || (this.#hangsAt ?? this.#onPowerLost) !== undefined,
     };
   }
 
@@ -81,24 +82,24 @@ export class SimDisk {
     this.#hangsAt = undefined;
     if (!this.#isHung) return;
     this.#isHung = false;
-    this.#channel?.proceed();
+    this.#channel?.resume();
   }
 
   /**
-   * Lets this many more file operations complete. The next one calls `lost`, which must cut the
+   * Lets this many more file operations complete. The next one calls `onPowerLost`, which must cut the
    * machine's power.
    */
-  losePowerAfter(operations: number, lost: () => void): void {
+  losePowerAfter(operations: number, onPowerLost: () => void): void {
     this.fileSystem.crashAfterOperations(operations);
-    this.#onPowerLost = lost;
+    this.#onPowerLost = onPowerLost;
   }
 
   /** @internal */
   powerLost(): void {
-    const lost = this.#onPowerLost;
+    const onPowerLost = this.#onPowerLost;
     this.#onPowerLost = undefined;
-    if (lost === undefined) throw new SimulatedCrash();
-    this.#scheduler.after(0, lost);
+    if (onPowerLost === undefined) throw new SimulatedCrash();
+    this.#scheduler.after(0, onPowerLost);
   }
 
   /** Connects a process to the disk. The previous process must be dead. */
@@ -119,7 +120,7 @@ export class SimDisk {
 
   /** Simulates power loss. The current request is interrupted, and unsynced data survives at random. */
   crash(): void {
-    this.#channel?.cutShort();
+    this.#channel?.interrupt();
     this.#channel = undefined;
     this.#isHung = false;
     this.fileSystem.crash();
@@ -127,7 +128,7 @@ export class SimDisk {
 
   /** The process was killed but the machine keeps running, so everything written survives. */
   endProcess(): void {
-    this.#channel?.cutShort();
+    this.#channel?.interrupt();
     this.#channel = undefined;
     this.fileSystem.endProcess();
   }
@@ -152,26 +153,26 @@ class DiskChannel implements DiskPort {
   /** A step came due while the disk was hung. */
   #isWaiting = false;
   #mayHaveBackground = false;
-  #isOver = false;
+  #isClosed = false;
 
-  constructor(parts: {
+  constructor(options: {
     readonly disk: SimDisk;
     readonly process: SimProcess;
     readonly server: DiskServer;
     readonly scheduler: SimScheduler;
     readonly random: SimRandom;
   }) {
-    this.#disk = parts.disk;
-    this.#process = parts.process;
-    this.#queue = new DiskQueue(parts.server, (reply) => this.#replies.push(reply));
-    this.#scheduler = parts.scheduler;
-    this.#random = parts.random;
+    this.#disk = options.disk;
+    this.#process = options.process;
+    this.#queue = new DiskQueue(options.server, (reply) => this.#replies.push(reply));
+    this.#scheduler = options.scheduler;
+    this.#random = options.random;
   }
 
   post(request: DiskRequest): void {
     this.#queue.push(request);
     this.#disk.onPosted(request.kind);
-    this.#begin();
+    this.#scheduleStep();
   }
 
   onReply(callback: (reply: DiskReply) => void): void {
@@ -180,19 +181,19 @@ class DiskChannel implements DiskPort {
 
   /** Runs all pending requests immediately, without delivering their responses. */
   close(): Promise<void> {
-    if (!this.#isOver) {
-      this.#isOver = true;
+    if (!this.#isClosed) {
+      this.#isClosed = true;
       while (!this.#queue.isEmpty) this.#queue.runOne();
     }
     return Promise.resolve();
   }
 
   /** The process or the machine died in the middle of a request. */
-  cutShort(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+  interrupt(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     if (!this.#isBusy || this.#random.chance(0.3)) return;
-    this.#disk.fileSystem.crashAfterOperations(this.#random.below(CRASH_OPERATIONS_MAX));
+    this.#disk.fileSystem.crashAfterOperations(this.#random.below(SIM_CRASH_OPERATIONS_MAX));
     try {
       this.#queue.runOne();
     } catch (error) {
@@ -200,24 +201,24 @@ class DiskChannel implements DiskPort {
     }
   }
 
-  proceed(): void {
+  resume(): void {
     if (!this.#isWaiting) return;
     this.#isWaiting = false;
     this.#scheduler.after(0, () => this.#process.deliver(() => this.#step()));
   }
 
-  #begin(): void {
-    if (this.#isBusy || this.#isOver) return;
+  #scheduleStep(): void {
+    if (this.#isBusy || this.#isClosed) return;
     const hasRequests = !this.#queue.isEmpty;
     if (!hasRequests && !this.#mayHaveBackground) return;
     this.#isBusy = true;
     const { minMs, maxMs } = this.#disk.speed;
-    const delayMs = hasRequests ? this.#random.between(minMs, maxMs) : BACKGROUND_MS;
+    const delayMs = hasRequests ? this.#random.between(minMs, maxMs) : SIM_DISK_BACKGROUND_MS;
     this.#scheduler.after(delayMs, () => this.#process.deliver(() => this.#step()));
   }
 
   #step(): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     if (this.#disk.isHung) {
       this.#isWaiting = true;
       return;
@@ -227,7 +228,7 @@ class DiskChannel implements DiskPort {
       this.#mayHaveBackground = this.#queue.runOne() || this.#queue.runIdle();
     } catch (error) {
       if (!(error instanceof SimulatedCrash)) throw error;
-      this.#isOver = true;
+      this.#isClosed = true;
       this.#disk.powerLost();
       return;
     }
@@ -242,6 +243,6 @@ class DiskChannel implements DiskPort {
         });
       });
     }
-    this.#begin();
+    this.#scheduleStep();
   }
 }

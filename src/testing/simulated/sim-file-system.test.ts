@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { FileError } from "../../host/file-system.ts";
 import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
 
-function newDisk(seed = 1): SimFileSystem {
+function createDisk(seed = 1): SimFileSystem {
   let state = seed;
   const random = { uint32: (): number => (state = (Math.imul(state, 1664525) + 1013904223) >>> 0) >>> 4 };
   const disk = new SimFileSystem({ random });
@@ -14,7 +14,7 @@ function newDisk(seed = 1): SimFileSystem {
 const text = (disk: SimFileSystem, path: string): string => Buffer.from(disk.contents(path)).toString();
 
 test("synced data survives under its synced name", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("hello"), 0);
   file.dataSync();
@@ -24,18 +24,18 @@ test("synced data survives under its synced name", () => {
 });
 
 test("a synced file whose name was not synced may be lost", () => {
-  for (const kept of [true, false]) {
-    const disk = newDisk();
+  for (const survives of [true, false]) {
+    const disk = createDisk();
     const file = disk.open("/d/a", "create");
     file.write(Buffer.from("hello"), 0);
     file.dataSync();
-    disk.crash({ entry: () => kept });
-    assert.deepEqual(disk.paths(), kept ? ["/d/a"] : []);
+    disk.crash({ entry: () => survives });
+    assert.deepEqual(disk.paths(), survives ? ["/d/a"] : []);
   }
 });
 
 test("each unsynced sector independently becomes old, new or garbage", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   const file = disk.open("/d/a", "create");
   file.write(new Uint8Array(2048).fill(1), 0);
   file.dataSync();
@@ -51,7 +51,7 @@ test("each unsynced sector independently becomes old, new or garbage", () => {
 });
 
 test("a partial sector write preserves the rest of the sector", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("aaaaaaaaaa"), 508);
   file.write(Buffer.from("bb"), 511);
@@ -64,7 +64,7 @@ test("a partial sector write preserves the rest of the sector", () => {
 test("a rename is atomic", () => {
   const outcomes = new Set<string>();
   for (let seed = 0; seed < 40; seed++) {
-    const disk = newDisk(seed);
+    const disk = createDisk(seed);
     for (const [name, content] of [
       ["/d/a", "old"],
       ["/d/b", "new"],
@@ -87,7 +87,7 @@ test("a rename is atomic", () => {
 });
 
 test("after a failed sync, the new bytes are readable until power is lost, and a later sync does not persist them", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("old!"), 0);
   file.dataSync();
@@ -107,7 +107,7 @@ test("after a failed sync, the new bytes are readable until power is lost, and a
 });
 
 test("a scheduled fault hits the operation that it describes", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   disk.fail({ operation: "write", errno: "ENOSPC", after: 1, times: 2, pathPart: "b" });
   const a = disk.open("/d/a", "create");
   const b = disk.open("/d/b", "create");
@@ -120,7 +120,7 @@ test("a scheduled fault hits the operation that it describes", () => {
 });
 
 test("a scheduled crash falls between two operations, and nothing works until power is restored", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   disk.crashAfterOperations(2);
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("x"), 0);
@@ -134,7 +134,7 @@ test("a scheduled crash falls between two operations, and nothing works until po
 
 test("the same seed makes the same decisions", () => {
   const outcome = (seed: number): string => {
-    const disk = newDisk(seed);
+    const disk = createDisk(seed);
     const file = disk.open("/d/a", "create");
     disk.syncDirectory("/d");
     file.write(new Uint8Array(20_000).fill(9), 0);
@@ -146,7 +146,7 @@ test("the same seed makes the same decisions", () => {
 });
 
 test("a clone is an independent disk, and a durable copy has only synced data", () => {
-  const disk = newDisk();
+  const disk = createDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("one"), 0);
   file.dataSync();

@@ -26,14 +26,14 @@ export class SimulatedCrash extends Error {
 }
 
 /** Sector writes are atomic, so "garbage" is corruption, and happens only if a test chooses it. */
-export type SectorFate = "old" | "new" | "garbage";
+export type SectorOutcome = "old" | "new" | "garbage";
 
 export interface CrashChoices {
   /**
    * Decides the fate of one unsynced sector. `unsynced` numbers all of them in a fixed order.
    * Default: random.
    */
-  sector?(path: string, sector: number, unsynced: number): SectorFate;
+  sector?(path: string, sector: number, unsynced: number): SectorOutcome;
   /**
    * Decides whether an unsynced directory operation survives. They are numbered in call order.
    * Default: random.
@@ -77,7 +77,7 @@ type EntryOperation =
 interface PlannedFault {
   readonly fault: SimFault;
   skip: number;
-  left: number;
+  remaining: number;
 }
 
 const ZEROS = new Uint8Array(SIM_SECTOR_BYTES);
@@ -89,8 +89,8 @@ export class SimFileSystem implements FileSystem {
   #durableEntries = new Map<string, Inode>();
   #unsyncedOperations: EntryOperation[] = [];
   #faults: PlannedFault[] = [];
-  #operationsLeft = Infinity;
-  #off = false;
+  #operationsUntilCrash = Infinity;
+  #isPoweredOff = false;
   #boot = 0;
   /**
    * Disk capacity in sectors. A write beyond it fails with ENOSPC after writing the part that fits.
@@ -112,12 +112,12 @@ export class SimFileSystem implements FileSystem {
   }
   open(path: string, mode: "create" | "write" | "read"): FileHandle {
     if (mode !== "create") {
-      this.#begin("read", path);
+      this.#startOperation("read", path);
       const inode = this.#entries.get(path);
       if (inode === undefined) throw new FileError({ operation: "open", path, errno: "ENOENT" });
       return this.#handle(path, inode, mode);
     }
-    this.#begin("create", path);
+    this.#startOperation("create", path);
     if (this.#entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
     if (!this.#directories.has(parentOf(path))) throw new FileError({ operation: "open", path, errno: "ENOENT" });
     const inode: Inode = { durable: [], durableBytes: 0, bytes: 0, pending: new Map(), phantom: new Map() };
@@ -127,7 +127,7 @@ export class SimFileSystem implements FileSystem {
   }
 
   list(directory: string): readonly string[] {
-    this.#begin("read", directory);
+    this.#startOperation("read", directory);
     const names: string[] = [];
     const prefix = `${directory}/`;
     for (const path of this.#entries.keys()) {
@@ -139,17 +139,17 @@ export class SimFileSystem implements FileSystem {
   }
 
   exists(path: string): boolean {
-    this.#begin("read", path);
+    this.#startOperation("read", path);
     return this.#entries.has(path) || this.#directories.has(path);
   }
 
   makeDirectory(path: string): void {
-    this.#begin("read", path);
-    for (let at = path; at !== ""; at = parentOf(at)) this.#directories.add(at);
+    this.#startOperation("read", path);
+    for (let directory = path; directory !== ""; directory = parentOf(directory)) this.#directories.add(directory);
   }
 
   rename(from: string, to: string): void {
-    this.#begin("rename", to);
+    this.#startOperation("rename", to);
     if (this.#directories.has(from)) return this.#renameDirectory(from, to);
     const inode = this.#entries.get(from);
     if (inode === undefined) throw new FileError({ operation: "rename", path: from, errno: "ENOENT" });
@@ -160,23 +160,23 @@ export class SimFileSystem implements FileSystem {
 
   /** Immediately durable, like creating a directory. */
   #renameDirectory(from: string, to: string): void {
-    const moved = (path: string): string => (`${path}/`.startsWith(`${from}/`) ? to + path.slice(from.length) : path);
+    const renamePath = (path: string): string => (`${path}/`.startsWith(`${from}/`) ? to + path.slice(from.length) : path);
     const rekey = (entries: Map<string, Inode>): Map<string, Inode> =>
-      new Map([...entries].map(([path, inode]) => [moved(path), inode]));
+      new Map([...entries].map(([path, inode]) => [renamePath(path), inode]));
     this.#entries = rekey(this.#entries);
     this.#durableEntries = rekey(this.#durableEntries);
     this.#unsyncedOperations = this.#unsyncedOperations.map((operation) => ({
       ...operation,
-      path: moved(operation.path),
-      ...(operation.kind === "rename" ? { from: moved(operation.from) } : {}),
+      path: renamePath(operation.path),
+      ...(operation.kind === "rename" ? { from: renamePath(operation.from) } : {}),
     }));
     const directories = [...this.#directories];
     this.#directories.clear();
-    for (const directory of directories) this.#directories.add(moved(directory));
+    for (const directory of directories) this.#directories.add(renamePath(directory));
   }
 
   remove(path: string): void {
-    this.#begin("remove", path);
+    this.#startOperation("remove", path);
     if (this.#entries.delete(path)) this.#unsyncedOperations.push({ kind: "remove", path });
   }
 
@@ -185,32 +185,31 @@ export class SimFileSystem implements FileSystem {
    * does, so does its directory.
    */
   removeDirectory(path: string): void {
-    this.#begin("remove", path);
+    this.#startOperation("remove", path);
     const prefix = `${path}/`;
-    for (const inside of [...this.#entries.keys()]) {
-      if (!inside.startsWith(prefix)) continue;
-      this.#entries.delete(inside);
-      this.#unsyncedOperations.push({ kind: "remove", path: inside });
+    for (const child of [...this.#entries.keys()]) {
+      if (!child.startsWith(prefix)) continue;
+      this.#entries.delete(child);
+      this.#unsyncedOperations.push({ kind: "remove", path: child });
     }
-    for (const inside of [...this.#directories])
-      if (inside === path || inside.startsWith(prefix)) this.#directories.delete(inside);
+    for (const child of [...this.#directories]) if (child === path || child.startsWith(prefix)) this.#directories.delete(child);
   }
 
   syncDirectory(path: string): void {
-    this.#begin("syncDirectory", path);
-    const left: EntryOperation[] = [];
+    this.#startOperation("syncDirectory", path);
+    const remaining: EntryOperation[] = [];
     for (const operation of this.#unsyncedOperations) {
       if (parentOf(operation.path) === path) apply(this.#durableEntries, operation);
-      else left.push(operation);
+      else remaining.push(operation);
     }
-    this.#unsyncedOperations = left;
+    this.#unsyncedOperations = remaining;
   }
   /**
    * Schedules the calls described by `fault` to fail. Several faults may be scheduled, and each
    * keeps its own count.
    */
   fail(fault: SimFault): void {
-    this.#faults.push({ fault, skip: fault.after ?? 0, left: fault.times ?? 1 });
+    this.#faults.push({ fault, skip: fault.after ?? 0, remaining: fault.times ?? 1 });
   }
 
   /** Limits the disk to this many more bytes. Undefined removes the limit. */
@@ -222,7 +221,7 @@ export class SimFileSystem implements FileSystem {
   clearFaults(): void {
     this.#faults = [];
     this.#capacity = Infinity;
-    this.#operationsLeft = Infinity;
+    this.#operationsUntilCrash = Infinity;
   }
 
   /**
@@ -230,15 +229,15 @@ export class SimFileSystem implements FileSystem {
    * crash() afterward.
    */
   crashAfterOperations(count: number): void {
-    this.#operationsLeft = count;
+    this.#operationsUntilCrash = count;
   }
 
   /** Simulates a power cycle. Open handles become invalid, and scheduled faults are cleared. */
   crash(choices: CrashChoices = {}): void {
-    let counted = 0;
+    let operationIndex = 0;
     for (const operation of this.#unsyncedOperations) {
-      const done = choices.entry?.(operation.kind, operation.path, counted++) ?? (this.#random.uint32() & 1) === 1;
-      if (done) apply(this.#durableEntries, operation);
+      const survives = choices.entry?.(operation.kind, operation.path, operationIndex++) ?? (this.#random.uint32() & 1) === 1;
+      if (survives) apply(this.#durableEntries, operation);
     }
     this.#unsyncedOperations = [];
     let unsynced = 0;
@@ -247,10 +246,10 @@ export class SimFileSystem implements FileSystem {
     }
     this.#entries = new Map(this.#durableEntries);
     for (const path of this.#entries.keys())
-      for (let at = parentOf(path); at !== ""; at = parentOf(at)) this.#directories.add(at);
+      for (let directory = parentOf(path); directory !== ""; directory = parentOf(directory)) this.#directories.add(directory);
     this.#faults = [];
-    this.#operationsLeft = Infinity;
-    this.#off = false;
+    this.#operationsUntilCrash = Infinity;
+    this.#isPoweredOff = false;
     this.#boot++;
   }
 
@@ -259,8 +258,8 @@ export class SimFileSystem implements FileSystem {
    * stays readable.
    */
   endProcess(): void {
-    this.#off = false;
-    this.#operationsLeft = Infinity;
+    this.#isPoweredOff = false;
+    this.#operationsUntilCrash = Infinity;
     this.#boot++;
   }
 
@@ -296,9 +295,9 @@ export class SimFileSystem implements FileSystem {
     inode.pending.clear();
     inode.phantom.clear();
     inode.durable = [];
-    for (let at = 0; at < content.byteLength; at += SIM_SECTOR_BYTES) {
+    for (let offset = 0; offset < content.byteLength; offset += SIM_SECTOR_BYTES) {
       const sector = new Uint8Array(SIM_SECTOR_BYTES);
-      sector.set(content.subarray(at, at + SIM_SECTOR_BYTES));
+      sector.set(content.subarray(offset, offset + SIM_SECTOR_BYTES));
       inode.durable.push(sector);
     }
     inode.bytes = inode.durableBytes = content.byteLength;
@@ -347,8 +346,8 @@ export class SimFileSystem implements FileSystem {
 
   /** Returns the number of mutating calls so far. crashAfterOperations() counts from here. */
   get operations(): number {
-    const { read: _, ...changing } = this.#counts;
-    return Object.values(changing).reduce((sum, count) => sum + count, 0);
+    const { read: _, ...mutating } = this.#counts;
+    return Object.values(mutating).reduce((sum, count) => sum + count, 0);
   }
 
   /** Returns an independent copy of the disk, including unsynced writes but not faults. */
@@ -356,18 +355,18 @@ export class SimFileSystem implements FileSystem {
     const copy = new SimFileSystem({ random });
     const copies = new Map<Inode, Inode>();
     const inodeCopy = (inode: Inode): Inode => {
-      let made = copies.get(inode);
-      if (made === undefined) {
-        made = {
+      let cloned = copies.get(inode);
+      if (cloned === undefined) {
+        cloned = {
           durable: inode.durable.slice(),
           durableBytes: inode.durableBytes,
           bytes: inode.bytes,
           pending: new Map(inode.pending),
           phantom: new Map(inode.phantom),
         };
-        copies.set(inode, made);
+        copies.set(inode, cloned);
       }
-      return made;
+      return cloned;
     };
     for (const directory of this.#directories) copy.#directories.add(directory);
     for (const [path, inode] of this.#entries) copy.#entries.set(path, inodeCopy(inode));
@@ -390,33 +389,33 @@ export class SimFileSystem implements FileSystem {
     return inode;
   }
 
-  #begin(operation: SimOperation, path: string): void {
-    if (this.#off) throw new SimulatedCrash();
+  #startOperation(operation: SimOperation, path: string): void {
+    if (this.#isPoweredOff) throw new SimulatedCrash();
     this.#counts[operation]++;
-    if (operation !== "read" && this.#operationsLeft-- <= 0) {
-      this.#off = true;
+    if (operation !== "read" && this.#operationsUntilCrash-- <= 0) {
+      this.#isPoweredOff = true;
       throw new SimulatedCrash();
     }
-    if (this.#faults.length > 0) this.#meetFaults(operation, path);
+    if (this.#faults.length > 0) this.#injectFaults(operation, path);
   }
 
-  #meetFaults(operation: SimOperation, path: string): void {
+  #injectFaults(operation: SimOperation, path: string): void {
     for (const planned of this.#faults) {
       const { fault } = planned;
-      if (fault.operation !== operation || planned.left === 0) continue;
+      if (fault.operation !== operation || planned.remaining === 0) continue;
       if (fault.pathPart !== undefined && !path.includes(fault.pathPart)) continue;
       if (planned.skip > 0) {
         planned.skip--;
         continue;
       }
-      planned.left--;
+      planned.remaining--;
       throw new FileError({ operation, path, errno: fault.errno });
     }
   }
 
   #usedSectors(): number {
     let sectors = 0;
-    for (const inode of new Set(this.#entries.values())) sectors += sectorsOf(inode.bytes);
+    for (const inode of new Set(this.#entries.values())) sectors += sectorCount(inode.bytes);
     return sectors;
   }
 
@@ -424,10 +423,10 @@ export class SimFileSystem implements FileSystem {
    * Returns the prefix of the bytes that fits on the disk. Files have no holes, so everything
    * within a file's length is already allocated.
    */
-  #fitting(inode: Inode, bytes: Uint8Array, position: number): Uint8Array {
+  #fittingPrefix(inode: Inode, bytes: Uint8Array, position: number): Uint8Array {
     if (this.#capacity === Infinity) return bytes;
     const free = Math.max(0, this.#capacity - this.#usedSectors());
-    const end = (sectorsOf(inode.bytes) + free) * SIM_SECTOR_BYTES;
+    const end = (sectorCount(inode.bytes) + free) * SIM_SECTOR_BYTES;
     return position + bytes.byteLength <= end ? bytes : bytes.subarray(0, Math.max(0, end - position));
   }
 
@@ -437,7 +436,7 @@ export class SimFileSystem implements FileSystem {
     const check = (operation: SimOperation): void => {
       if (boot !== this.#boot) throw new SimulatedCrash();
       if (!open) throw new FileError({ operation, path, errno: "EBADF" });
-      this.#begin(operation, path);
+      this.#startOperation(operation, path);
     };
     return {
       path,
@@ -453,17 +452,17 @@ export class SimFileSystem implements FileSystem {
         // Power may be lost in the middle of a write. Apply it first, so that only some of its
         // sectors may be lost.
         if (mode === "read") throw new FileError({ operation: "write", path, errno: "EBADF" });
-        const losesPower = !this.#off && boot === this.#boot && open && this.#operationsLeft <= 0;
+        const losesPower = !this.#isPoweredOff && boot === this.#boot && open && this.#operationsUntilCrash <= 0;
         if (losesPower) writeInode(inode, bytes, position);
         check("write");
-        const fitting = this.#fitting(inode, bytes, position);
+        const fitting = this.#fittingPrefix(inode, bytes, position);
         if (fitting.byteLength > 0) writeInode(inode, fitting, position);
         if (fitting !== bytes) throw new FileError({ operation: "write", path, errno: "ENOSPC" });
       },
       truncate: (bytes) => {
         if (mode === "read") throw new FileError({ operation: "truncate", path, errno: "EBADF" });
         check("write");
-        cutInode(inode, bytes);
+        truncateInode(inode, bytes);
       },
       dataSync: () => {
         try {
@@ -492,31 +491,32 @@ export class SimFileSystem implements FileSystem {
     };
   }
 
-  #losePower(path: string, inode: Inode, counted: number, choices: CrashChoices): number {
-    let unsynced = counted;
-    let reach = inode.durableBytes;
+  #losePower(path: string, inode: Inode, firstUnsynced: number, choices: CrashChoices): number {
+    let unsynced = firstUnsynced;
+    let length = inode.durableBytes;
     for (const sector of [...inode.pending.keys()].sort((a, b) => a - b)) {
-      const fate = choices.sector?.(path, sector, unsynced++) ?? FATES[this.#random.uint32() % FATES.length]!;
-      if (fate === "old") continue;
-      inode.durable[sector] = fate === "new" ? inode.pending.get(sector)! : this.#garbage();
-      reach = Math.max(reach, Math.min(inode.bytes, (sector + 1) * SIM_SECTOR_BYTES));
+      const outcome =
+        choices.sector?.(path, sector, unsynced++) ?? SECTOR_OUTCOMES[this.#random.uint32() % SECTOR_OUTCOMES.length]!;
+      if (outcome === "old") continue;
+      inode.durable[sector] = outcome === "new" ? inode.pending.get(sector)! : this.#garbage();
+      length = Math.max(length, Math.min(inode.bytes, (sector + 1) * SIM_SECTOR_BYTES));
     }
     inode.pending.clear();
     inode.phantom.clear();
-    inode.bytes = inode.durableBytes = reach;
-    inode.durable.length = Math.min(inode.durable.length, Math.ceil(reach / SIM_SECTOR_BYTES));
+    inode.bytes = inode.durableBytes = length;
+    inode.durable.length = Math.min(inode.durable.length, Math.ceil(length / SIM_SECTOR_BYTES));
     return unsynced;
   }
 
   #garbage(): Uint8Array {
     const bytes = new Uint8Array(SIM_SECTOR_BYTES);
     const words = new Uint32Array(bytes.buffer);
-    for (let at = 0; at < words.length; at++) words[at] = this.#random.uint32();
+    for (let i = 0; i < words.length; i++) words[i] = this.#random.uint32();
     return bytes;
   }
 }
 
-const FATES: readonly SectorFate[] = ["old", "new"];
+const SECTOR_OUTCOMES: readonly SectorOutcome[] = ["old", "new"];
 
 function parentOf(path: string): string {
   const slash = path.lastIndexOf("/");
@@ -532,20 +532,23 @@ function apply(entries: Map<string, Inode>, operation: EntryOperation): void {
   entries.set(operation.path, operation.inode);
 }
 
-function sectorsOf(bytes: number): number {
+function sectorCount(bytes: number): number {
   return Math.ceil(bytes / SIM_SECTOR_BYTES);
 }
 
-function sectorOf(inode: Inode, sector: number): Uint8Array {
+function readSector(inode: Inode, sector: number): Uint8Array {
   return inode.pending.get(sector) ?? inode.phantom.get(sector) ?? inode.durable[sector] ?? ZEROS;
 }
 
 function readInode(inode: Inode, into: Uint8Array, position: number): number {
   const count = Math.max(0, Math.min(into.byteLength, inode.bytes - position));
   for (let done = 0; done < count;) {
-    const within = (position + done) % SIM_SECTOR_BYTES;
-    const part = Math.min(SIM_SECTOR_BYTES - within, count - done);
-    into.set(sectorOf(inode, Math.floor((position + done) / SIM_SECTOR_BYTES)).subarray(within, within + part), done);
+    const sectorOffset = (position + done) % SIM_SECTOR_BYTES;
+    const part = Math.min(SIM_SECTOR_BYTES - sectorOffset, count - done);
+    into.set(
+      readSector(inode, Math.floor((position + done) / SIM_SECTOR_BYTES)).subarray(sectorOffset, sectorOffset + part),
+      done,
+    );
     done += part;
   }
   return count;
@@ -554,15 +557,15 @@ function readInode(inode: Inode, into: Uint8Array, position: number): number {
 function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
   for (let done = 0; done < bytes.byteLength;) {
     const sector = Math.floor((position + done) / SIM_SECTOR_BYTES);
-    const within = (position + done) % SIM_SECTOR_BYTES;
-    const part = Math.min(SIM_SECTOR_BYTES - within, bytes.byteLength - done);
-    const piece = bytes.subarray(done, done + part);
-    const before = sectorOf(inode, sector);
-    if (before === ZEROS && isZero(piece)) {
+    const sectorOffset = (position + done) % SIM_SECTOR_BYTES;
+    const part = Math.min(SIM_SECTOR_BYTES - sectorOffset, bytes.byteLength - done);
+    const chunk = bytes.subarray(done, done + part);
+    const before = readSector(inode, sector);
+    if (before === ZEROS && isZero(chunk)) {
       inode.pending.set(sector, ZEROS);
     } else {
       const content = before.slice();
-      content.set(piece, within);
+      content.set(chunk, sectorOffset);
       inode.pending.set(sector, content);
     }
     done += part;
@@ -571,8 +574,8 @@ function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
 }
 
 /** Immediately durable. */
-function cutInode(inode: Inode, bytes: number): void {
-  const sectors = sectorsOf(bytes);
+function truncateInode(inode: Inode, bytes: number): void {
+  const sectors = sectorCount(bytes);
   for (const unsynced of [inode.pending, inode.phantom])
     for (const sector of [...unsynced.keys()]) if (sector >= sectors) unsynced.delete(sector);
   inode.durable.length = Math.min(inode.durable.length, sectors);

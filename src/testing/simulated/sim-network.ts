@@ -55,15 +55,15 @@ export interface NetworkCounts {
  * limits.
  */
 const PENDING_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };
-const REDIAL_MIN_MS = 50;
-const REDIAL_MAX_MS = 2_000;
-const REDIAL_REFUSED_MS = 5_000;
+const SIM_REDIAL_MIN_MS = 50;
+const SIM_REDIAL_MAX_MS = 2_000;
+const SIM_REDIAL_REJECTED_MS = 5_000;
 /** Delay before a sender learns that the other process is gone, or that its connection was reset. */
-const RESET_DELAY_MS = 5;
-/** Timeout for ask(). */
-const ASK_TIMEOUT_MS = 5_000;
+const SIM_RESET_DELAY_MS = 5;
+/** Timeout for sendRequest(). */
+const SIM_REQUEST_TIMEOUT_MS = 5_000;
 /** Delay before a sender learns that the other machine has vanished. */
-const SILENCE_MS = 10_000;
+const SIM_SILENCE_MS = 10_000;
 
 export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
@@ -74,7 +74,7 @@ export class SimNetwork {
   readonly #endpoints = new Map<string, SimEndpoint>();
   #faults: LinkFaults;
   readonly #linkFaults = new Map<string, LinkFaults>();
-  readonly #strangers = new Map<string, Stranger>();
+  readonly #impostors = new Map<string, Impostor>();
 
   constructor(options: { readonly scheduler: SimScheduler; readonly random: SimRandom; readonly faults?: LinkFaults }) {
     this.#scheduler = options.scheduler;
@@ -128,21 +128,21 @@ export class SimNetwork {
   heal(): void {
     this.#faults = HEALTHY_LINK;
     this.#linkFaults.clear();
-    this.#strangers.clear();
+    this.#impostors.clear();
   }
 
   /**
    * Makes an impostor respond at a member's address while its process is down. Undefined removes
    * the impostor.
    */
-  setStranger(address: string, stranger: Stranger | undefined): void {
-    if (stranger === undefined) this.#strangers.delete(address);
-    else this.#strangers.set(address, stranger);
+  setImpostor(address: string, impostor: Impostor | undefined): void {
+    if (impostor === undefined) this.#impostors.delete(address);
+    else this.#impostors.set(address, impostor);
   }
 
   /** @internal */
-  strangerAt(address: string): Stranger | undefined {
-    return this.#strangers.get(address);
+  impostorAt(address: string): Impostor | undefined {
+    return this.#impostors.get(address);
   }
 
   /**
@@ -162,21 +162,21 @@ export class SimNetwork {
 }
 
 /** An impostor that responds at the address of a member that is down. */
-export interface Stranger {
+export interface Impostor {
   /** The rejection reason that it gives to every dialer. */
-  readonly refusal: string;
+  readonly rejection: string;
   /** Its response to every request. */
-  readonly answer: Uint8Array;
+  readonly response: Uint8Array;
 }
 
-interface SimLink {
+interface SimPeerConnection {
   readonly peer: PeerAddress;
   state: "down" | "waiting" | "dialling" | "up";
   /** The connection's generation. Frames sent in an earlier generation never arrive. */
-  life: number;
+  generation: number;
   redialMs: number;
   /** The peer dialed us during this dial, so a rejection is retried soon. */
-  wasCalled: boolean;
+  wasDialedByPeer: boolean;
   remote: SimEndpoint | undefined;
   /** The boot ID of the remote process. */
   bootId: number;
@@ -195,9 +195,9 @@ export class SimEndpoint implements Transport {
   readonly #process: SimProcess;
   readonly #hello: () => Hello;
   readonly #events: TransportEvents;
-  #links = new Map<string, SimLink>();
+  #connections = new Map<string, SimPeerConnection>();
   /** Callbacks of the members that are connected to this endpoint. */
-  readonly #onGone: (() => void)[] = [];
+  readonly #exitListeners: (() => void)[] = [];
   #closed = false;
 
   constructor(
@@ -219,7 +219,7 @@ export class SimEndpoint implements Transport {
     this.#events = options.events;
     this.listening = options.address;
     this.machineName = options.process.machine.name;
-    this.#process.onKill(() => this.#tellGone());
+    this.#process.onKill(() => this.#notifyExit());
   }
 
   get isOpen(): boolean {
@@ -227,62 +227,62 @@ export class SimEndpoint implements Transport {
   }
 
   setPeers(peers: readonly PeerAddress[]): void {
-    const links = new Map<string, SimLink>();
+    const connections = new Map<string, SimPeerConnection>();
     for (const peer of peers) {
-      const kept = this.#links.get(peer.id);
-      if (kept !== undefined && kept.peer.address === peer.address) {
-        links.set(peer.id, kept);
+      const existing = this.#connections.get(peer.id);
+      if (existing !== undefined && existing.peer.address === peer.address) {
+        connections.set(peer.id, existing);
         continue;
       }
-      const link: SimLink = {
+      const connection: SimPeerConnection = {
         peer,
         state: "down",
-        life: 0,
-        redialMs: REDIAL_MIN_MS,
-        wasCalled: false,
+        generation: 0,
+        redialMs: SIM_REDIAL_MIN_MS,
+        wasDialedByPeer: false,
         remote: undefined,
         bootId: 0,
         pendingBytes: { urgent: 0, bulk: 0, snapshot: 0 },
         arrival: { urgent: 0, bulk: 0, snapshot: 0 },
       };
-      links.set(peer.id, link);
-      this.#dialAfter(link, 0);
+      connections.set(peer.id, connection);
+      this.#dialAfter(connection, 0);
     }
-    const dropped = [...this.#links.values()].filter((link) => links.get(link.peer.id) !== link);
-    this.#links = links;
-    for (const link of dropped) {
-      this.#take(link, "no longer a peer");
-      this.#network.endpointAt(link.peer.address)?.resetTo(this.machineName);
+    const dropped = [...this.#connections.values()].filter((connection) => connections.get(connection.peer.id) !== connection);
+    this.#connections = connections;
+    for (const connection of dropped) {
+      this.#disconnect(connection, "no longer a peer");
+      this.#network.endpointAt(connection.peer.address)?.resetTo(this.machineName);
     }
   }
 
   send(to: string, lane: Lane, frame: readonly Uint8Array[], written?: () => void): boolean {
-    const link = this.#links.get(to);
+    const connection = this.#connections.get(to);
     const copy = concatenate(frame);
-    const refused =
+    const isRejected =
       !this.isOpen ||
-      link === undefined ||
-      link.state !== "up" ||
-      link.pendingBytes[lane] + copy.byteLength > PENDING_BYTES_MAX[lane];
-    if (refused) {
-      if (written !== undefined) this.#later(0, written);
+      connection === undefined ||
+      connection.state !== "up" ||
+      connection.pendingBytes[lane] + copy.byteLength > PENDING_BYTES_MAX[lane];
+    if (isRejected) {
+      if (written !== undefined) this.#deliverAfter(0, written);
       return false;
     }
     this.#network.counts.sent++;
     this.#network.observe?.(this.#hello(), to, lane, copy);
     if (written !== undefined) {
-      this.#later(this.#random.fraction() * 0.3, () => {
+      this.#deliverAfter(this.#random.fraction() * 0.3, () => {
         assertUnchanged(frame, copy);
         written();
       });
     }
-    const remote = link.remote as SimEndpoint;
+    const remote = connection.remote as SimEndpoint;
     const faults = this.#network.linkFaults(this.machineName, remote.machineName);
-    link.pendingBytes[lane] += copy.byteLength;
-    this.#transmit(link, lane, copy, faults, true);
+    connection.pendingBytes[lane] += copy.byteLength;
+    this.#transmit(connection, lane, copy, faults, true);
     if (faults.duplicateRate > 0 && this.#random.chance(faults.duplicateRate)) {
       this.#network.counts.duplicated++;
-      this.#transmit(link, lane, copy.slice(), faults, false);
+      this.#transmit(connection, lane, copy.slice(), faults, false);
     }
     return true;
   }
@@ -290,22 +290,24 @@ export class SimEndpoint implements Transport {
   flush(): void {}
 
   /** The response arrives later, unless either side exits, the network is cut, or the connection breaks. */
-  ask(address: string, question: Uint8Array): Promise<Uint8Array> {
+  sendRequest(address: string, request: Uint8Array): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new EngineError("UNAVAILABLE", "no answer", { reason: "noEndpoint" }));
       const remote = this.#network.endpointAt(address);
-      const stranger = remote?.isOpen === true ? undefined : this.#network.strangerAt(address);
-      if (stranger !== undefined) return this.#later(this.#delay(), () => resolve(stranger.answer));
-      if (remote === undefined) return this.#later(this.#delay(), fail);
+      const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(address);
+      if (impostor !== undefined) return this.#deliverAfter(this.#delay(), () => resolve(impostor.response));
+      if (remote === undefined) return this.#deliverAfter(this.#delay(), fail);
       // The other process may be paused, or may exit before it responds.
-      this.#later(ASK_TIMEOUT_MS, fail);
-      const isThere = (): boolean => remote.isOpen && this.#passes(remote) && !this.#isBroken(remote);
-      this.#later(this.#delayOfQuestion(remote), () => {
-        if (!isThere()) return fail();
+      this.#deliverAfter(SIM_REQUEST_TIMEOUT_MS, fail);
+      const isReachable = (): boolean => remote.isOpen && this.#canReach(remote) && !this.#isBroken(remote);
+      this.#deliverAfter(this.#requestDelay(remote), () => {
+        if (!isReachable()) return fail();
         remote.#process.deliver(() => {
           if (!remote.isOpen) return;
-          const answer = remote.#events.onQuestion?.(question, true);
-          this.#later(this.#delayOfQuestion(remote), () => (answer !== undefined && isThere() ? resolve(answer) : fail()));
+          const response = remote.#events.onRequest?.(request, true);
+          this.#deliverAfter(this.#requestDelay(remote), () =>
+            response !== undefined && isReachable() ? resolve(response) : fail(),
+          );
         });
       });
     });
@@ -318,50 +320,50 @@ export class SimEndpoint implements Transport {
   }
 
   /** Each request has its own connection, so requests and responses can be reordered. */
-  #delayOfQuestion(remote: SimEndpoint): number {
+  #requestDelay(remote: SimEndpoint): number {
     const { delayMinMs, delayMaxMs, reorderRate, reorderMs } = this.#network.linkFaults(this.machineName, remote.machineName);
     const isLate = reorderRate > 0 && this.#random.chance(reorderRate);
     return this.#random.between(delayMinMs, delayMaxMs) + (isLate ? this.#random.fraction() * reorderMs : 0);
   }
 
   pendingBytes(to: string, lane: Lane): number {
-    return this.#links.get(to)?.pendingBytes[lane] ?? 0;
+    return this.#connections.get(to)?.pendingBytes[lane] ?? 0;
   }
 
   close(): Promise<void> {
     this.#closed = true;
-    for (const link of this.#links.values()) this.#take(link, "closed");
-    this.#links.clear();
-    this.#tellGone();
+    for (const connection of this.#connections.values()) this.#disconnect(connection, "closed");
+    this.#connections.clear();
+    this.#notifyExit();
     return Promise.resolve();
   }
 
   /** @internal */
   resetTo(machineName: string): void {
-    for (const link of this.#links.values()) {
-      if (link.state !== "up" || link.remote?.machineName !== machineName) continue;
+    for (const connection of this.#connections.values()) {
+      if (connection.state !== "up" || connection.remote?.machineName !== machineName) continue;
       this.#network.counts.resets++;
-      this.#loseAfter(link, RESET_DELAY_MS * this.#random.fraction(), "connection reset");
+      this.#dropAfter(connection, SIM_RESET_DELAY_MS * this.#random.fraction(), "connection reset");
     }
   }
 
-  #transmit(link: SimLink, lane: Lane, bytes: Uint8Array, faults: LinkFaults, isCounted: boolean): void {
-    const life = link.life;
-    const remote = link.remote as SimEndpoint;
+  #transmit(connection: SimPeerConnection, lane: Lane, bytes: Uint8Array, faults: LinkFaults, isCounted: boolean): void {
+    const generation = connection.generation;
+    const remote = connection.remote as SimEndpoint;
     const from = this.#hello().memberId;
     const delayMs = this.#random.between(faults.delayMinMs, faults.delayMaxMs);
-    let arrival = Math.max(this.#scheduler.now + delayMs, link.arrival[lane]);
+    let arrival = Math.max(this.#scheduler.now + delayMs, connection.arrival[lane]);
     if (faults.reorderRate > 0 && this.#random.chance(faults.reorderRate)) {
       this.#network.counts.reordered++;
       arrival += this.#random.fraction() * faults.reorderMs;
     } else {
-      link.arrival[lane] = arrival;
+      connection.arrival[lane] = arrival;
     }
     const isLost = faults.cut || (faults.lossRate > 0 && this.#random.chance(faults.lossRate));
     if (isLost) this.#network.counts.lost++;
     this.#scheduler.at(arrival, () => {
-      if (isCounted) link.pendingBytes[lane] -= bytes.byteLength;
-      if (isLost || link.life !== life || !remote.isOpen) return;
+      if (isCounted) connection.pendingBytes[lane] -= bytes.byteLength;
+      if (isLost || connection.generation !== generation || !remote.isOpen) return;
       // A cut that began while the frame was in flight drops it too.
       if (this.#network.linkFaults(this.machineName, remote.machineName).cut) {
         this.#network.counts.lost++;
@@ -378,127 +380,133 @@ export class SimEndpoint implements Transport {
     });
   }
 
-  #dialAfter(link: SimLink, delayMs: number): void {
-    const life = ++link.life;
-    link.state = "waiting";
-    link.remote = undefined;
+  #dialAfter(connection: SimPeerConnection, delayMs: number): void {
+    const generation = ++connection.generation;
+    connection.state = "waiting";
+    connection.remote = undefined;
     this.#scheduler.after(delayMs + this.#delay(), () => {
-      if (link.life === life && this.isOpen) this.#dial(link);
+      if (connection.generation === generation && this.isOpen) this.#dial(connection);
     });
   }
 
   /** The peer has dialed and was admitted. */
   #onAccepted({ memberId, bootId }: Hello): void {
-    const link = this.#links.get(memberId);
-    if (link === undefined) return;
-    const isStale = link.state === "up" && link.bootId !== bootId;
-    if (isStale || link.state === "waiting") this.#dialAfter(link, 0);
-    link.wasCalled = true;
+    const connection = this.#connections.get(memberId);
+    if (connection === undefined) return;
+    const isStale = connection.state === "up" && connection.bootId !== bootId;
+    if (isStale || connection.state === "waiting") this.#dialAfter(connection, 0);
+    connection.wasDialedByPeer = true;
     if (isStale) this.#events.onDown(memberId, "the peer restarted");
   }
 
   /** The peer's response takes another event, and requires its process to be running. */
-  #dial(link: SimLink): void {
-    const life = link.life;
-    link.state = "dialling";
-    link.wasCalled = false;
-    const remote = this.#network.endpointAt(link.peer.address);
-    const stranger = remote?.isOpen === true ? undefined : this.#network.strangerAt(link.peer.address);
-    if (stranger !== undefined) {
-      this.#dialAfter(link, REDIAL_REFUSED_MS);
-      this.#later(this.#delay(), () => this.#events.onRefused(link.peer.id, stranger.refusal));
+  #dial(connection: SimPeerConnection): void {
+    const generation = connection.generation;
+    connection.state = "dialling";
+    connection.wasDialedByPeer = false;
+    const remote = this.#network.endpointAt(connection.peer.address);
+    const impostor = remote?.isOpen === true ? undefined : this.#network.impostorAt(connection.peer.address);
+    if (impostor !== undefined) {
+      this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
+      this.#deliverAfter(this.#delay(), () => this.#events.onRejected(connection.peer.id, impostor.rejection));
       return;
     }
-    if (remote === undefined || !remote.isOpen || !this.#passes(remote)) {
-      this.#redial(link);
+    if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
+      this.#redial(connection);
       return;
     }
     const hello = this.#hello();
     remote.#process.deliver(() => {
       if (!remote.isOpen) return;
-      const refusal = remote.#events.judge(hello);
-      const answer = remote.#hello();
-      if (refusal === undefined) remote.#onAccepted(hello);
+      const rejection = remote.#events.admit(hello);
+      const remoteHello = remote.#hello();
+      if (rejection === undefined) remote.#onAccepted(hello);
       this.#scheduler.after(this.#delay(), () => {
         this.#process.deliver(() => {
-          if (link.life !== life || !this.isOpen) return;
-          if (!remote.isOpen || !this.#passes(remote)) this.#redial(link);
-          else this.#conclude(link, remote, answer, refusal);
+          if (connection.generation !== generation || !this.isOpen) return;
+          if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
+          else this.#finishHandshake(connection, remote, remoteHello, rejection);
         });
       });
     });
     // Without a response, for example because the other process is paused, the member times out and
     // redials.
     this.#scheduler.after(5_000, () => {
-      if (link.life === life && link.state === "dialling" && this.isOpen) this.#redial(link);
+      if (connection.generation === generation && connection.state === "dialling" && this.isOpen) this.#redial(connection);
     });
   }
 
-  #conclude(link: SimLink, remote: SimEndpoint, answer: Hello, refusal: string | undefined): void {
-    if (refusal !== undefined) {
-      this.#dialAfter(link, link.wasCalled ? REDIAL_MIN_MS : REDIAL_REFUSED_MS);
-      this.#events.onRefused(link.peer.id, refusal);
+  #finishHandshake(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello, rejection: string | undefined): void {
+    if (rejection !== undefined) {
+      this.#dialAfter(connection, connection.wasDialedByPeer ? SIM_REDIAL_MIN_MS : SIM_REDIAL_REJECTED_MS);
+      this.#events.onRejected(connection.peer.id, rejection);
       return;
     }
-    const ours =
-      answer.memberId === link.peer.id ? this.#events.judge(answer) : `this address belongs to member ${answer.memberId}`;
-    if (ours !== undefined) {
-      this.#dialAfter(link, REDIAL_REFUSED_MS);
+    const localRejection =
+      remoteHello.memberId === connection.peer.id
+        ? this.#events.admit(remoteHello)
+        : `this address belongs to member ${remoteHello.memberId}`;
+    if (localRejection !== undefined) {
+      this.#dialAfter(connection, SIM_REDIAL_REJECTED_MS);
       const from = this.#hello().memberId;
-      remote.#process.deliver(() => remote.#events.onRefused(from, ours));
+      remote.#process.deliver(() => remote.#events.onRejected(from, localRejection));
       return;
     }
-    link.state = "up";
-    link.remote = remote;
-    link.bootId = answer.bootId;
-    link.redialMs = REDIAL_MIN_MS;
-    for (const lane of ["urgent", "bulk", "snapshot"] as const) link.arrival[lane] = this.#scheduler.now;
-    this.#watchRemote(link);
-    this.#events.onUp(link.peer.id, answer);
+    connection.state = "up";
+    connection.remote = remote;
+    connection.bootId = remoteHello.bootId;
+    connection.redialMs = SIM_REDIAL_MIN_MS;
+    for (const lane of ["urgent", "bulk", "snapshot"] as const) connection.arrival[lane] = this.#scheduler.now;
+    this.#watchRemote(connection);
+    this.#events.onUp(connection.peer.id, remoteHello);
   }
 
   /**
    * Detects that the peer is gone: quickly if its machine still responds, and slowly if the machine
    * has vanished.
    */
-  #watchRemote(link: SimLink): void {
-    const life = link.life;
-    const remote = link.remote as SimEndpoint;
-    remote.#onGone.push(() => {
-      if (link.life === life)
-        this.#loseAfter(link, this.#random.chance(0.7) ? RESET_DELAY_MS * this.#random.fraction() : SILENCE_MS, "gone");
+  #watchRemote(connection: SimPeerConnection): void {
+    const generation = connection.generation;
+    const remote = connection.remote as SimEndpoint;
+    remote.#exitListeners.push(() => {
+      if (connection.generation === generation)
+        this.#dropAfter(
+          connection,
+          this.#random.chance(0.7) ? SIM_RESET_DELAY_MS * this.#random.fraction() : SIM_SILENCE_MS,
+          "gone",
+        );
     });
   }
 
-  #tellGone(): void {
-    for (const gone of this.#onGone.splice(0)) gone();
+  #notifyExit(): void {
+    for (const listener of this.#exitListeners.splice(0)) listener();
   }
 
-  #loseAfter(link: SimLink, delayMs: number, reason: string): void {
-    const life = link.life;
+  #dropAfter(connection: SimPeerConnection, delayMs: number, reason: string): void {
+    const generation = connection.generation;
     this.#scheduler.after(delayMs, () => {
-      if (link.life !== life || link.state !== "up" || !this.isOpen) return;
-      this.#dialAfter(link, link.redialMs);
+      if (connection.generation !== generation || connection.state !== "up" || !this.isOpen) return;
+      this.#dialAfter(connection, connection.redialMs);
       this.#process.deliver(() => {
-        if (!this.#closed) this.#events.onDown(link.peer.id, reason);
+        if (!this.#closed) this.#events.onDown(connection.peer.id, reason);
       });
     });
   }
 
-  #redial(link: SimLink): void {
-    const delayMs = link.redialMs * this.#random.between(0.5, 1);
-    link.redialMs = nextBackoff(link.redialMs, REDIAL_MIN_MS, REDIAL_MAX_MS);
-    this.#dialAfter(link, delayMs);
+  #redial(connection: SimPeerConnection): void {
+    const delayMs = connection.redialMs * this.#random.between(0.5, 1);
+    connection.redialMs = nextBackoff(connection.redialMs, SIM_REDIAL_MIN_MS, SIM_REDIAL_MAX_MS);
+    this.#dialAfter(connection, delayMs);
   }
 
-  #take(link: SimLink, reason: string): void {
-    const wasUp = link.state === "up";
-    link.life++;
-    link.state = "down";
-    if (wasUp && this.isOpen) this.#later(0, () => this.#events.onDown(link.peer.id, reason));
+  #disconnect(connection: SimPeerConnection, reason: string): void {
+    const wasUp = connection.state === "up";
+    connection.generation++;
+    connection.state = "down";
+    if (wasUp && this.isOpen) this.#deliverAfter(0, () => this.#events.onDown(connection.peer.id, reason));
   }
 
-  #passes(remote: SimEndpoint): boolean {
+  #canReach(remote: SimEndpoint): boolean {
     return (
       !this.#network.linkFaults(this.machineName, remote.machineName).cut &&
       !this.#network.linkFaults(remote.machineName, this.machineName).cut
@@ -509,7 +517,7 @@ export class SimEndpoint implements Transport {
     return this.#random.between(HEALTHY_LINK.delayMinMs, HEALTHY_LINK.delayMaxMs);
   }
 
-  #later(delayMs: number, run: () => void): void {
+  #deliverAfter(delayMs: number, run: () => void): void {
     this.#scheduler.after(delayMs, () => this.#process.deliver(run));
   }
 }
@@ -517,21 +525,21 @@ export class SimEndpoint implements Transport {
 function concatenate(parts: readonly Uint8Array[]): Uint8Array {
   let bytes = 0;
   for (const part of parts) bytes += part.byteLength;
-  const whole = new Uint8Array(bytes);
-  let at = 0;
+  const result = new Uint8Array(bytes);
+  let offset = 0;
   for (const part of parts) {
-    whole.set(part, at);
-    at += part.byteLength;
+    result.set(part, offset);
+    offset += part.byteLength;
   }
-  return whole;
+  return result;
 }
 
 function assertUnchanged(parts: readonly Uint8Array[], copy: Uint8Array): void {
-  let at = 0;
+  let offset = 0;
   for (const part of parts) {
-    if (Buffer.compare(part, copy.subarray(at, at + part.byteLength)) !== 0) {
+    if (Buffer.compare(part, copy.subarray(offset, offset + part.byteLength)) !== 0) {
       throw new Error("broken invariant: a sender changed the bytes of a frame before it was written");
     }
-    at += part.byteLength;
+    offset += part.byteLength;
   }
 }

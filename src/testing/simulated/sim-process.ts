@@ -26,7 +26,7 @@ export class SimMachine {
   /** Offset of the wall clock. Changing it makes the clock jump. */
   wallOffsetMs = 0;
   /** How many times the machine was suspended. */
-  sleeps = 0;
+  suspendCount = 0;
   #sleptMs = 0;
   #suspendedAt: number | undefined;
   readonly #originMs: number;
@@ -65,7 +65,7 @@ export class SimMachine {
 
   suspend(): void {
     if (this.#suspendedAt !== undefined) return;
-    this.sleeps++;
+    this.suspendCount++;
     this.#suspendedAt = this.scheduler.now;
   }
 
@@ -79,18 +79,18 @@ export class SimMachine {
 /**
  * The most events that a stopped process keeps for later. Beyond it new input is lost, as a
  * kernel's buffers would overflow. The backlog runs in one instant, so this must stay below the
- * scheduler's INSTANT_EVENTS_MAX.
+ * scheduler's SIM_INSTANT_EVENTS_MAX.
  */
-const HELD_MAX = 40_000;
+const SIM_BACKLOG_EVENTS_MAX = 40_000;
 
 /**
  * The kinds of events that can be queued for a process. Neither an event loop nor multiple threads
  * process different kinds in a fixed order.
  */
-type HeldKind = "input" | "timer" | "deferred" | "application";
-const HELD_KINDS: readonly HeldKind[] = ["input", "timer", "deferred", "application"];
+type BacklogKind = "input" | "timer" | "deferred" | "application";
+const BACKLOG_KINDS: readonly BacklogKind[] = ["input", "timer", "deferred", "application"];
 /** Maximum time spent per queued event while a process catches up in random order. */
-const CATCH_UP_MS_MAX = 0.2;
+const SIM_CATCH_UP_MS_MAX = 0.2;
 
 export class SimProcess {
   readonly machine: SimMachine;
@@ -105,9 +105,9 @@ export class SimProcess {
   #paused = false;
   #pausesAtDefer = false;
   /** In arrival order. While the process catches up in random order, it dequeues by kind. */
-  readonly #held: { readonly kind: HeldKind; readonly run: () => void }[] = [];
-  #order: { readonly random: SimRandom; readonly preferred: readonly HeldKind[] } | undefined;
-  readonly #killed: (() => void)[] = [];
+  readonly #backlog: { readonly kind: BacklogKind; readonly run: () => void }[] = [];
+  #order: { readonly random: SimRandom; readonly preferred: readonly BacklogKind[] } | undefined;
+  readonly #killListeners: (() => void)[] = [];
 
   constructor(machine: SimMachine) {
     this.machine = machine;
@@ -128,15 +128,15 @@ export class SimProcess {
    * Runs `run` in the process, now or when it resumes, and never if it is dead. Must be called from
    * within an event.
    */
-  deliver(run: () => void, kind: HeldKind = "input"): void {
+  deliver(run: () => void, kind: BacklogKind = "input"): void {
     if (!this.alive) return;
-    if (this.isRunning && this.#held.length === 0) {
+    if (this.isRunning && this.#backlog.length === 0) {
       run();
       return;
     }
     // Timers are always kept. Without them, the process would never run again.
-    if (this.#held.length >= HELD_MAX && kind === "input") return;
-    this.#held.push({ kind, run });
+    if (this.#backlog.length >= SIM_BACKLOG_EVENTS_MAX && kind === "input") return;
+    this.#backlog.push({ kind, run });
   }
 
   pause(): void {
@@ -175,38 +175,38 @@ export class SimProcess {
   kill(): void {
     if (!this.alive) return;
     this.alive = false;
-    this.#held.length = 0;
-    for (const killed of this.#killed.splice(0)) killed();
+    this.#backlog.length = 0;
+    for (const listener of this.#killListeners.splice(0)) listener();
   }
 
   /** Calls back when the process is killed. The callback runs outside the process. */
-  onKill(killed: () => void): void {
-    this.#killed.push(killed);
+  onKill(listener: () => void): void {
+    this.#killListeners.push(listener);
   }
 
   #catchUp(random: SimRandom | undefined): void {
-    if (!this.isRunning || this.#held.length === 0) return;
-    this.#order = random?.chance(0.7) === true ? { random, preferred: random.shuffle(HELD_KINDS) } : undefined;
-    this.machine.scheduler.after(0, () => this.#takeOne());
+    if (!this.isRunning || this.#backlog.length === 0) return;
+    this.#order = random?.chance(0.7) === true ? { random, preferred: random.shuffle(BACKLOG_KINDS) } : undefined;
+    this.machine.scheduler.after(0, () => this.#runNext());
   }
 
-  #takeOne(): void {
-    if (!this.isRunning || this.#held.length === 0) return;
-    const at = this.#next();
-    const [held] = at < 0 ? [] : this.#held.splice(at, 1);
-    const delayMs = this.#order === undefined ? 0 : this.#order.random.fraction() * CATCH_UP_MS_MAX;
-    if (this.#held.length > 0) this.machine.scheduler.after(delayMs, () => this.#takeOne());
+  #runNext(): void {
+    if (!this.isRunning || this.#backlog.length === 0) return;
+    const index = this.#nextIndex();
+    const [event] = index < 0 ? [] : this.#backlog.splice(index, 1);
+    const delayMs = this.#order === undefined ? 0 : this.#order.random.fraction() * SIM_CATCH_UP_MS_MAX;
+    if (this.#backlog.length > 0) this.machine.scheduler.after(delayMs, () => this.#runNext());
     else this.#order = undefined;
-    held?.run();
+    event?.run();
   }
 
   /** Returns the index of the next queued event to run, or -1 to let a moment pass first. */
-  #next(): number {
+  #nextIndex(): number {
     if (this.#order === undefined) return 0;
     const { random, preferred } = this.#order;
     for (const kind of preferred) {
-      const at = this.#held.findIndex((held) => held.kind === kind);
-      if (at >= 0) return at;
+      const index = this.#backlog.findIndex((event) => event.kind === kind);
+      if (index >= 0) return index;
       if (random.chance(0.3)) return -1;
     }
     return 0;
@@ -214,13 +214,13 @@ export class SimProcess {
 }
 
 /** How late a timer fires. Real timers are never early and never exact. */
-const TIMER_LATENESS_MS = 0.001;
+const SIM_TIMER_LATENESS_MS = 0.001;
 
 class ProcessClock implements Clock {
   readonly #process: SimProcess;
-  readonly #kinds: { readonly timer: HeldKind; readonly deferred: HeldKind };
+  readonly #kinds: { readonly timer: BacklogKind; readonly deferred: BacklogKind };
 
-  constructor(process: SimProcess, kinds: { readonly timer: HeldKind; readonly deferred: HeldKind }) {
+  constructor(process: SimProcess, kinds: { readonly timer: BacklogKind; readonly deferred: BacklogKind }) {
     this.#process = process;
     this.#kinds = kinds;
   }
@@ -252,13 +252,13 @@ class ProcessClock implements Clock {
 /** A timer on a machine's monotonic clock. It does not come due while that clock is stopped. */
 class ProcessTimer implements Timer {
   readonly #process: SimProcess;
-  readonly #kind: HeldKind;
+  readonly #kind: BacklogKind;
   readonly #deadline: number;
   readonly #run: () => void;
   #event: SimEvent | undefined;
   #cancelled = false;
 
-  constructor(process: SimProcess, kind: HeldKind, delayMs: number, run: () => void) {
+  constructor(process: SimProcess, kind: BacklogKind, delayMs: number, run: () => void) {
     this.#process = process;
     this.#kind = kind;
     // setTimeout never fires in the same event-loop tick, and treats NaN and negative delays as 0.
@@ -275,10 +275,10 @@ class ProcessTimer implements Timer {
   #arm(): void {
     const { machine } = this.#process;
     const remainingMs = (this.#deadline - machine.now()) / machine.rate;
-    this.#event = machine.scheduler.after((remainingMs > 0 ? remainingMs : 0) + TIMER_LATENESS_MS, () => this.#fall());
+    this.#event = machine.scheduler.after((remainingMs > 0 ? remainingMs : 0) + SIM_TIMER_LATENESS_MS, () => this.#onDue());
   }
 
-  #fall(): void {
+  #onDue(): void {
     const { machine } = this.#process;
     // The machine was or is suspended, so its clock is behind the scheduler's.
     const isEarly = machine.now() < this.#deadline;

@@ -8,7 +8,7 @@ import type { Random } from "../../host/random.ts";
 /** FNV-1a over a string's UTF-16 code units, starting from `basis`. */
 export function hashText(text: string, basis: number = 0x811c9dc5): number {
   let hash = basis;
-  for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
+  for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
   return hash >>> 0;
 }
 
@@ -48,8 +48,8 @@ export class SimRandom implements Random {
   }
 
   /** Returns an integer x with 0 <= x < bound. */
-  below(bound: number): number {
-    return Math.floor(this.fraction() * bound);
+  below(limit: number): number {
+    return Math.floor(this.fraction() * limit);
   }
 
   /** Returns a number x with low <= x < high. */
@@ -71,11 +71,11 @@ export class SimRandom implements Random {
   /** Returns a new array with the same items in a random order. */
   shuffle<T>(items: readonly T[]): T[] {
     const shuffled = [...items];
-    for (let at = shuffled.length - 1; at > 0; at--) {
-      const other = this.below(at + 1);
-      const kept = shuffled[at] as T;
-      shuffled[at] = shuffled[other] as T;
-      shuffled[other] = kept;
+    for (let i = shuffled.length - 1; i > 0; i--) {
+      const j = this.below(i + 1);
+      const swapped = shuffled[i] as T;
+      shuffled[i] = shuffled[j] as T;
+      shuffled[j] = swapped;
     }
     return shuffled;
   }

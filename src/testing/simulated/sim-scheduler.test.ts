@@ -10,12 +10,12 @@ test("events run in time order, with ties in insertion order", async () => {
   const scheduler = new SimScheduler();
   const random = new SimRandom(7);
   const times = Array.from({ length: 500 }, () => random.below(40));
-  const ran: { readonly time: number; readonly asked: number }[] = [];
-  for (const [asked, time] of times.entries()) scheduler.at(time, () => ran.push({ time: scheduler.now, asked }));
+  const ran: { readonly time: number; readonly sequence: number }[] = [];
+  for (const [sequence, time] of times.entries()) scheduler.at(time, () => ran.push({ time: scheduler.now, sequence }));
   await scheduler.run(never);
   const sorted = [...times.entries()]
-    .map(([asked, time]) => ({ time, asked }))
-    .sort((a, b) => a.time - b.time || a.asked - b.asked);
+    .map(([sequence, time]) => ({ time, sequence }))
+    .sort((a, b) => a.time - b.time || a.sequence - b.sequence);
   assert.deepEqual(ran, sorted);
 });
 
@@ -98,13 +98,13 @@ test("rounding never fires a timer early, so code that waits for a deadline does
   const scheduler = new SimScheduler();
   const process = new SimProcess(new SimMachine({ name: "m", scheduler, rate: 1.0000003, originMs: 12345.678 }));
   let rounds = 0;
-  const again = (deadline: number): void => {
+  const waitForDeadline = (deadline: number): void => {
     rounds++;
     const now = process.clock.now();
-    if (now < deadline) process.clock.setTimer(deadline - now, () => again(deadline));
-    else if (now < 100_000) process.clock.setTimer(7.3, () => again(now + 7.3));
+    if (now < deadline) process.clock.setTimer(deadline - now, () => waitForDeadline(deadline));
+    else if (now < 100_000) process.clock.setTimer(7.3, () => waitForDeadline(now + 7.3));
   };
-  again(0);
+  waitForDeadline(0);
   await scheduler.advance(10_000);
   assert.ok(rounds < 1_500, `${rounds} rounds`);
 });

@@ -38,10 +38,10 @@ class QueuedEvent implements SimEvent {
 }
 
 /** Maximum number of events at one instant. More indicate a livelock. */
-const INSTANT_EVENTS_MAX = 50_000;
+const SIM_INSTANT_EVENTS_MAX = 50_000;
 
 /** Events per batch. The real event loop runs between batches. */
-const BATCH_EVENTS = 64;
+const SIM_BATCH_EVENTS = 64;
 
 export class SimScheduler {
   /** Virtual milliseconds since the simulation started. */
@@ -84,7 +84,7 @@ export class SimScheduler {
 
   /** Adds a note to the trace. */
   note(text: string): void {
-    for (let at = 0; at < text.length; at++) this.#mix(text.charCodeAt(at));
+    for (let i = 0; i < text.length; i++) this.#mix(text.charCodeAt(i));
     this.onTrace?.(`${this.now.toFixed(3).padStart(12)}  ${text}`);
   }
 
@@ -96,10 +96,10 @@ export class SimScheduler {
     if (this.#running) return Promise.reject(new Error("the simulation is already running"));
     this.#running = true;
     return new Promise((resolve, reject) => {
-      let over = false;
+      let isDone = false;
       let settled = true;
-      const turn = (): void => {
-        if (over) return;
+      const step = (): void => {
+        if (isDone) return;
         try {
           // All microtasks from the previous event have run by now.
           if (!settled) {
@@ -108,14 +108,14 @@ export class SimScheduler {
           }
           const event = stop() ? undefined : this.#pop();
           if (event === undefined) {
-            over = true;
+            isDone = true;
             this.#running = false;
             resolve();
             return;
           }
           settled = false;
           this.#instantEvents = event.time === this.now ? this.#instantEvents + 1 : 0;
-          if (this.#instantEvents > INSTANT_EVENTS_MAX)
+          if (this.#instantEvents > SIM_INSTANT_EVENTS_MAX)
             throw new Error(`livelock at ${this.now} ms: events keep being scheduled without time advancing`);
           this.now = event.time;
           this.events++;
@@ -123,15 +123,15 @@ export class SimScheduler {
           this.#mix(event.label);
           (event.run as () => void)();
         } catch (error) {
-          over = true;
+          isDone = true;
           this.#running = false;
           reject(error as Error);
         }
       };
       const batch = (): void => {
-        for (let count = 0; count < BATCH_EVENTS; count++) setImmediate(turn);
+        for (let count = 0; count < SIM_BATCH_EVENTS; count++) setImmediate(step);
         setImmediate(() => {
-          if (!over) batch();
+          if (!isDone) batch();
         });
       };
       batch();
@@ -161,16 +161,16 @@ export class SimScheduler {
 
   #push(event: QueuedEvent): void {
     const heap = this.#heap;
-    let at = heap.length;
+    let index = heap.length;
     heap.push(event);
-    while (at > 0) {
-      const parentAt = (at - 1) >>> 1;
-      const parent = heap[parentAt] as QueuedEvent;
+    while (index > 0) {
+      const parentIndex = (index - 1) >>> 1;
+      const parent = heap[parentIndex] as QueuedEvent;
       if (!isBefore(event, parent)) break;
-      heap[at] = parent;
-      at = parentAt;
+      heap[index] = parent;
+      index = parentIndex;
     }
-    heap[at] = event;
+    heap[index] = event;
   }
 
   #removeFirst(): QueuedEvent {
@@ -179,21 +179,21 @@ export class SimScheduler {
     const last = heap.pop() as QueuedEvent;
     const size = heap.length;
     if (size > 0) {
-      let at = 0;
+      let index = 0;
       for (;;) {
-        let child = 2 * at + 1;
+        let child = 2 * index + 1;
         if (child >= size) break;
         if (child + 1 < size && isBefore(heap[child + 1] as QueuedEvent, heap[child] as QueuedEvent)) child++;
         if (!isBefore(heap[child] as QueuedEvent, last)) break;
-        heap[at] = heap[child] as QueuedEvent;
-        at = child;
+        heap[index] = heap[child] as QueuedEvent;
+        index = child;
       }
-      heap[at] = last;
+      heap[index] = last;
     }
     return first;
   }
 }
 
-function isBefore(one: QueuedEvent, other: QueuedEvent): boolean {
-  return one.time < other.time || (one.time === other.time && one.sequence < other.sequence);
+function isBefore(a: QueuedEvent, b: QueuedEvent): boolean {
+  return a.time < b.time || (a.time === b.time && a.sequence < b.sequence);
 }

@@ -10,49 +10,49 @@ import { setTimeout } from "node:timers";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
 /** With real time, the maximum sleep in milliseconds between checks for due events. */
-const NAP_MS_MAX = 20;
+const SIM_REAL_TIME_POLL_MS_MAX = 20;
 
 export class TimeDriver {
   readonly #scheduler: SimScheduler;
   readonly #isReal: boolean;
-  #waiting = 0;
+  #waiters = 0;
   #isRunning = false;
-  #isOver = false;
+  #isClosed = false;
   /** The value of performance.now() at virtual time zero. */
-  readonly #begunAt: number;
+  readonly #startedAt: number;
   /** The error that ended the simulation. All waiters reject with it. */
   #failure: Error | undefined;
-  readonly #onFailure = new Set<(error: Error) => void>();
+  readonly #failureListeners = new Set<(error: Error) => void>();
 
   constructor(scheduler: SimScheduler, time: "virtual" | "real") {
     this.#scheduler = scheduler;
     this.#isReal = time === "real";
-    this.#begunAt = performance.now() - scheduler.now;
+    this.#startedAt = performance.now() - scheduler.now;
     if (this.#isReal) this.#runReal().catch((error: unknown) => this.#fail(error as Error));
   }
 
   /**
-   * Awaits a promise while virtual time advances. `end` receives a function that rejects the result
+   * Awaits a promise while virtual time advances. `onAbort` receives a function that rejects the result
    * early, and returns a cleanup function that is called when the wait is over.
    */
-  wait<T>(promise: PromiseLike<T>, end?: (reject: (error: Error) => void) => () => void): Promise<T> {
+  wait<T>(promise: PromiseLike<T>, onAbort?: (reject: (error: Error) => void) => () => void): Promise<T> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
     return new Promise<T>((resolve, reject) => {
-      this.#waiting++;
+      this.#waiters++;
       let isDone = false;
       const done = (): boolean => {
         if (isDone) return false;
         isDone = true;
-        this.#waiting--;
-        this.#onFailure.delete(fail);
-        forget?.();
+        this.#waiters--;
+        this.#failureListeners.delete(fail);
+        cleanup?.();
         return true;
       };
       const fail = (error: Error): void => {
         if (done()) reject(error);
       };
-      const forget = end?.(fail);
-      this.#onFailure.add(fail);
+      const cleanup = onAbort?.(fail);
+      this.#failureListeners.add(fail);
       promise.then((value) => {
         if (done()) resolve(value);
       }, fail);
@@ -60,9 +60,9 @@ export class TimeDriver {
     });
   }
 
-  /** Waits until `holds` returns true, polling every millisecond. */
-  async until(holds: () => boolean): Promise<void> {
-    while (!holds()) {
+  /** Waits until `condition` returns true, polling every millisecond. */
+  async waitUntil(condition: () => boolean): Promise<void> {
+    while (!condition()) {
       // oxlint-disable-next-line no-await-in-loop -- time goes on event by event
       await this.sleep(1);
     }
@@ -85,44 +85,47 @@ export class TimeDriver {
   }
 
   close(): void {
-    this.#isOver = true;
+    this.#isClosed = true;
   }
 
   #run(): void {
-    if (this.#isRunning || this.#isReal || this.#isOver) return;
+    if (this.#isRunning || this.#isReal || this.#isClosed) return;
     this.#isRunning = true;
     this.#scheduler
-      .run(() => this.#waiting === 0 || this.#isOver)
+      .run(() => this.#waiters === 0 || this.#isClosed)
       .then(
         () => {
           this.#isRunning = false;
           // A caller may have started waiting during the last events. If no event is left, nothing
           // more can happen.
-          if (this.#waiting > 0 && this.#scheduler.nextTime !== undefined) this.#run();
+          if (this.#waiters > 0 && this.#scheduler.nextTime !== undefined) this.#run();
         },
         (error: unknown) => this.#fail(error as Error),
       );
   }
 
   #realNow(): number {
-    return Math.max(this.#scheduler.now, performance.now() - this.#begunAt);
+    return Math.max(this.#scheduler.now, performance.now() - this.#startedAt);
   }
 
   async #runReal(): Promise<void> {
-    while (!this.#isOver) {
+    while (!this.#isClosed) {
       const now = this.#realNow();
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
-      await this.#scheduler.run(() => this.#isOver || (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) > now);
+      await this.#scheduler.run(() => this.#isClosed || (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) > now);
       this.#scheduler.now = this.#realNow();
-      const napMs = Math.min(NAP_MS_MAX, (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) - this.#scheduler.now);
+      const sleepMs = Math.min(
+        SIM_REAL_TIME_POLL_MS_MAX,
+        (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) - this.#scheduler.now,
+      );
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
-      await new Promise<void>((resolve) => void setTimeout(resolve, Math.max(0, napMs)));
+      await new Promise<void>((resolve) => void setTimeout(resolve, Math.max(0, sleepMs)));
     }
   }
 
   #fail(error: Error): void {
     this.#isRunning = false;
     this.#failure = error;
-    for (const fail of [...this.#onFailure]) fail(error);
+    for (const fail of [...this.#failureListeners]) fail(error);
   }
 }

@@ -5,7 +5,7 @@
  */
 import type { TlsConfig } from "../peer-tls.ts";
 
-const AUTHORITY = `-----BEGIN CERTIFICATE-----
+const CA_CERT = `-----BEGIN CERTIFICATE-----
 MIIBnDCCAUGgAwIBAgIUV6DZRXAeMTFkHyU0e+sJHBUWntwwCgYIKoZIzj0EAwIw
 IjEgMB4GA1UEAwwXZC1lbmdpbmUgdGVzdCBhdXRob3JpdHkwIBcNMjYxMTIyMTEz
 MDI0WhgPMjEyNjEwMjkxMTMwMjRaMCIxIDAeBgNVBAMMF2QtZW5naW5lIHRlc3Qg
@@ -18,7 +18,7 @@ pwOTcg0P7zPNGHdot3Bu1iZlACAPMvyc7Vflg3GKffo=
 -----END CERTIFICATE-----
 `;
 
-const STRANGER_AUTHORITY = `-----BEGIN CERTIFICATE-----
+const UNTRUSTED_CA_CERT = `-----BEGIN CERTIFICATE-----
 MIIBrDCCAVOgAwIBAgIUbH1l2JIJ1M85J69hIDe8kD/khxwwCgYIKoZIzj0EAwIw
 KzEpMCcGA1UEAwwgZC1lbmdpbmUgdGVzdCBzdHJhbmdlci1hdXRob3JpdHkwIBcN
 MjYxMTIyMTEzMDI0WhgPMjEyNjEwMjkxMTMwMjRaMCsxKTAnBgNVBAMMIGQtZW5n
@@ -33,7 +33,7 @@ h+nHVdwbi1LmZb7kXHgCIDZv0JRN9vpr9QjJr/Ekg2K7H1SJKK2QG2EDXRbm16HE
 
 /** The certificate that any test member can use. */
 export const MEMBER_TLS: TlsConfig = {
-  ca: AUTHORITY,
+  ca: CA_CERT,
   cert: `-----BEGIN CERTIFICATE-----
 MIIBrjCCAVWgAwIBAgIBAjAKBggqhkjOPQQDAjAiMSAwHgYDVQQDDBdkLWVuZ2lu
 ZSB0ZXN0IGF1dGhvcml0eTAgFw0yNjExMjIxMTMwMjRaGA8yMTI2MTAyOTExMzAy
@@ -56,8 +56,8 @@ D9OMosN13ORQ9C/AV2MEvchzegeH8x/iUg321ICxPaFyWlzNrfHX9JnR
 };
 
 /** A certificate from the same CA for another host. */
-export const ELSEWHERE_TLS: TlsConfig = {
-  ca: AUTHORITY,
+export const OTHER_HOST_TLS: TlsConfig = {
+  ca: CA_CERT,
   cert: `-----BEGIN CERTIFICATE-----
 MIIBkDCCATWgAwIBAgIBAzAKBggqhkjOPQQDAjAiMSAwHgYDVQQDDBdkLWVuZ2lu
 ZSB0ZXN0IGF1dGhvcml0eTAgFw0yNjExMjIxMTMwMjRaGA8yMTI2MTAyOTExMzAy
@@ -79,8 +79,8 @@ UNuVu3RKFh968nOXUnO6WNXIPW6gcPATwVxoPX81SLh5hvMkYLHjX2Ey
 };
 
 /** A certificate from the other CA, which its holder trusts. */
-export const STRANGER_TLS: TlsConfig = {
-  ca: STRANGER_AUTHORITY,
+export const UNTRUSTED_TLS: TlsConfig = {
+  ca: UNTRUSTED_CA_CERT,
   cert: `-----BEGIN CERTIFICATE-----
 MIIBqjCCAVCgAwIBAgIBAjAKBggqhkjOPQQDAjArMSkwJwYDVQQDDCBkLWVuZ2lu
 ZSB0ZXN0IHN0cmFuZ2VyLWF1dGhvcml0eTAgFw0yNjExMjIxMTMwMjRaGA8yMTI2

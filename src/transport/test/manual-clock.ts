@@ -4,14 +4,14 @@
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 
-interface Entry {
+interface PendingTimer {
   readonly dueMs: number;
   readonly run: () => void;
 }
 
 export class ManualClock implements Clock {
   #nowMs = 1000;
-  readonly #timers = new Set<Entry>();
+  readonly #timers = new Set<PendingTimer>();
 
   now(): number {
     return this.#nowMs;
@@ -22,9 +22,9 @@ export class ManualClock implements Clock {
   }
 
   setTimer(delayMs: number, run: () => void): Timer {
-    const entry = { dueMs: this.#nowMs + delayMs, run };
-    this.#timers.add(entry);
-    return { cancel: () => this.#timers.delete(entry) };
+    const timer = { dueMs: this.#nowMs + delayMs, run };
+    this.#timers.add(timer);
+    return { cancel: () => this.#timers.delete(timer) };
   }
 
   defer(run: () => void): void {
@@ -32,12 +32,12 @@ export class ManualClock implements Clock {
   }
 
   /** Number of pending timers. */
-  get waiting(): number {
+  get pendingTimers(): number {
     return this.#timers.size;
   }
 
   /** Time until the next timer is due, or Infinity if there is none. */
-  get untilNextMs(): number {
+  get nextDueInMs(): number {
     let soonestMs = Number.POSITIVE_INFINITY;
     for (const { dueMs } of this.#timers) soonestMs = Math.min(soonestMs, dueMs - this.#nowMs);
     return soonestMs;
@@ -45,17 +45,17 @@ export class ManualClock implements Clock {
 
   /** Advances the clock, firing due timers in time order. */
   advance(byMs: number): void {
-    const untilMs = this.#nowMs + byMs;
+    const endMs = this.#nowMs + byMs;
     for (;;) {
-      let next: Entry | undefined;
-      for (const entry of this.#timers) {
-        if (entry.dueMs <= untilMs && (next === undefined || entry.dueMs < next.dueMs)) next = entry;
+      let next: PendingTimer | undefined;
+      for (const timer of this.#timers) {
+        if (timer.dueMs <= endMs && (next === undefined || timer.dueMs < next.dueMs)) next = timer;
       }
       if (next === undefined) break;
       this.#timers.delete(next);
       this.#nowMs = Math.max(this.#nowMs, next.dueMs);
       next.run();
     }
-    this.#nowMs = untilMs;
+    this.#nowMs = endMs;
   }
 }

@@ -11,20 +11,20 @@ export class Relay {
   #isCut = false;
   /** Number of incoming connections, including those made while cut. */
   dials = 0;
-  readonly #server: Server = createServer((near) => {
+  readonly #server: Server = createServer((inbound) => {
     this.dials += 1;
-    this.#keep(near);
+    this.#track(inbound);
     if (this.#isCut) {
-      near.destroy();
+      inbound.destroy();
       return;
     }
-    const far = connect({ host: "127.0.0.1", port: Number(this.#target.slice(this.#target.lastIndexOf(":") + 1)) });
-    this.#keep(far);
-    this.#toTarget.add(far);
-    near.pipe(far);
-    far.pipe(near);
-    near.on("close", () => far.destroy());
-    far.on("close", () => near.destroy());
+    const outbound = connect({ host: "127.0.0.1", port: Number(this.#target.slice(this.#target.lastIndexOf(":") + 1)) });
+    this.#track(outbound);
+    this.#toTarget.add(outbound);
+    inbound.pipe(outbound);
+    outbound.pipe(inbound);
+    inbound.on("close", () => outbound.destroy());
+    outbound.on("close", () => inbound.destroy());
   });
 
   constructor(target: string) {
@@ -36,13 +36,13 @@ export class Relay {
     return `127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
-  /** Breaks all connections, and every new one until mend(). */
+  /** Breaks all connections, and every new one until heal(). */
   cut(): void {
     this.#isCut = true;
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  mend(): void {
+  heal(): void {
     this.#isCut = false;
   }
 
@@ -55,7 +55,7 @@ export class Relay {
   }
 
   /** Keeps forwarding to the member on open connections, but drops its responses. */
-  dropAnswers(): void {
+  dropResponses(): void {
     for (const socket of this.#sockets) if (this.#toTarget.has(socket)) socket.unpipe().resume();
   }
 
@@ -64,7 +64,7 @@ export class Relay {
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
 
-  #keep(socket: Socket): void {
+  #track(socket: Socket): void {
     this.#sockets.add(socket);
     socket.on("error", () => {});
     socket.on("close", () => this.#sockets.delete(socket));

@@ -4,9 +4,9 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "../frame.ts";
-import { decodeControl, encodeHello, type ControlFrame, type LinkPurpose } from "../hello.ts";
+import { decodeControl, encodeHello, type ControlFrame, type ConnectionPurpose } from "../hello.ts";
 import { createTcpTransport, type TcpTransport, type TcpTransportOptions } from "../tcp-transport.ts";
-import type { Hello, Lane, PeerAddress, RefusedCaller } from "../transport.ts";
+import type { Hello, Lane, PeerAddress, RejectedConnection } from "../transport.ts";
 
 export interface Received {
   readonly from: string;
@@ -15,14 +15,14 @@ export interface Received {
 }
 
 /** Returns the ID of the test member with the given number. */
-export function idOf(number: number): string {
+export function testMemberId(number: number): string {
   return number.toString(16).padStart(16, "0");
 }
 
-export function helloOf(number: number, change: Partial<Hello> = {}): Hello {
+export function createTestHello(number: number, overrides: Partial<Hello> = {}): Hello {
   return {
     clusterId: "c".repeat(16),
-    memberId: idOf(number),
+    memberId: testMemberId(number),
     incarnation: "1".repeat(16),
     name: `n${number}`,
     bootId: 7,
@@ -31,14 +31,14 @@ export function helloOf(number: number, change: Partial<Hello> = {}): Hello {
     featureLevel: 1,
     peerAddress: "",
     electionTimeoutMs: 1000,
-    ...change,
+    ...overrides,
   };
 }
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-export function bytesOf(text: string): readonly Uint8Array[] {
+export function toFrameParts(text: string): readonly Uint8Array[] {
   return [encoder.encode(text)];
 }
 
@@ -47,17 +47,17 @@ export class TestMember {
   readonly received: Received[] = [];
   /** The reports in order: "up ID", "down ID" or "refused ID: REASON". */
   readonly reports: string[] = [];
-  readonly refusedCallers: RefusedCaller[] = [];
+  readonly rejectedCallers: RejectedConnection[] = [];
   /** Handshakes, by peer. */
   readonly hellos: Map<string, Hello> = new Map();
   hello: Hello;
-  judge: (hello: Hello) => string | undefined = () => undefined;
+  admit: (hello: Hello) => string | undefined = () => undefined;
   #transport: TcpTransport | undefined;
-  #waiting: (() => void)[] = [];
+  #waiters: (() => void)[] = [];
 
-  constructor(number: number, change: Partial<Hello> = {}) {
+  constructor(number: number, overrides: Partial<Hello> = {}) {
     this.number = number;
-    this.hello = helloOf(number, change);
+    this.hello = createTestHello(number, overrides);
   }
 
   get id(): string {
@@ -82,60 +82,60 @@ export class TestMember {
       random: createNodeRandom(),
       hello: () => this.hello,
       events: {
-        judge: (hello) => this.judge(hello),
-        onRefusedCaller: (caller) => this.#note(() => this.refusedCallers.push(caller)),
-        onFrame: (from, lane, frame) => this.#note(() => this.received.push({ from, lane, text: decoder.decode(frame) })),
+        admit: (hello) => this.admit(hello),
+        onRejectedConnection: (caller) => this.#record(() => this.rejectedCallers.push(caller)),
+        onFrame: (from, lane, frame) => this.#record(() => this.received.push({ from, lane, text: decoder.decode(frame) })),
         onUp: (peer, hello) =>
-          this.#note(() => {
+          this.#record(() => {
             this.hellos.set(peer, hello);
             this.reports.push(`up ${peer}`);
           }),
-        onDown: (peer) => this.#note(() => this.reports.push(`down ${peer}`)),
-        onRefused: (peer, reason) => this.#note(() => this.reports.push(`refused ${peer}: ${reason}`)),
+        onDown: (peer) => this.#record(() => this.reports.push(`down ${peer}`)),
+        onRejected: (peer, reason) => this.#record(() => this.reports.push(`refused ${peer}: ${reason}`)),
       },
       ...options,
     });
     return this;
   }
 
-  /** Resolves once `holds` returns true, checking after each report. */
-  async until(holds: () => boolean): Promise<void> {
-    while (!holds()) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+  /** Resolves once `condition` returns true, checking after each report. */
+  async waitUntil(condition: () => boolean): Promise<void> {
+    while (!condition()) await new Promise<void>((resolve) => this.#waiters.push(resolve));
   }
 
-  untilReport(pattern: RegExp | string): Promise<void> {
-    return this.until(() =>
+  waitForReport(pattern: RegExp | string): Promise<void> {
+    return this.waitUntil(() =>
       this.reports.some((report) => (typeof pattern === "string" ? report === pattern : pattern.test(report))),
     );
   }
 
   send(to: TestMember, lane: Lane, text: string): boolean {
-    return this.transport.send(to.id, lane, bytesOf(text));
+    return this.transport.send(to.id, lane, toFrameParts(text));
   }
 
   texts(from: TestMember): string[] {
     return this.received.filter((frame) => frame.from === from.id).map(({ text }) => text);
   }
 
-  #note(take: () => void): void {
-    take();
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const resume of waiting) resume();
+  #record(update: () => void): void {
+    update();
+    const waiters = this.#waiters;
+    this.#waiters = [];
+    for (const resume of waiters) resume();
   }
 }
 
 /** Waits for enough event-loop iterations for a round trip on loopback. */
-export async function turns(count = 20): Promise<void> {
+export async function waitIterations(count = 20): Promise<void> {
   for (let i = 0; i < count; i += 1) await new Promise<void>((resolve) => setImmediate(resolve));
 }
 
 /**
- * Resolves once `holds` returns true, checking after each event-loop iteration. Only the test's
+ * Resolves once `condition` returns true, checking after each event-loop iteration. Only the test's
  * timeout ends a wait that never succeeds.
  */
-export async function eventually(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise<void>((resolve) => setImmediate(resolve));
+export async function eventually(condition: () => boolean): Promise<void> {
+  while (!condition()) await new Promise<void>((resolve) => setImmediate(resolve));
 }
 
 /** The test-controlled end of a peer connection, which can send anything to a member. */
@@ -171,12 +171,12 @@ export class RawPeer {
     return this.frames.filter(({ lane }) => lane === "control").map(({ body }) => decodeControl(body));
   }
 
-  say(lane: FrameLane, body: Uint8Array): void {
+  send(lane: FrameLane, body: Uint8Array): void {
     this.socket.write(encodeFrame(lane, [body]));
   }
 
-  sayHello(hello: Hello, purpose: LinkPurpose = "consensus"): void {
-    this.say("control", encodeHello(hello, purpose));
+  sendHello(hello: Hello, purpose: ConnectionPurpose = "consensus"): void {
+    this.send("control", encodeHello(hello, purpose));
   }
 }
 

@@ -36,7 +36,7 @@ export async function persistedRequests(directory: string): Promise<string> {
           if (INTERNAL.has(reader.op)) continue;
           // A command that was proposed twice is applied once.
           const id = session === undefined ? `${entry.index}/${i}` : `${session.high}/${session.low}/${session.sequence + i}`;
-          if (!seen.has(id)) requests.push(requestOf(reader));
+          if (!seen.has(id)) requests.push(toRequest(reader));
           seen.add(id);
         }
       }
@@ -48,7 +48,7 @@ export async function persistedRequests(directory: string): Promise<string> {
   return JSON.stringify(requests).replaceAll(/"LeaseID":"(-?\d+)"/g, '"LeaseID":$1');
 }
 
-function requestOf(reader: command.CommandReader): object {
+function toRequest(reader: command.CommandReader): object {
   const single = (operation: object): object => ({ Type: "txn", Txn: { OperationsOnSuccess: [operation] } });
   const lease = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
   switch (reader.op) {
@@ -58,10 +58,10 @@ function requestOf(reader: command.CommandReader): object {
       return single(deletion(reader.key()));
     case command.OP_TXN: {
       const { compare, success, failure } = readTxn(reader.value()) as TxnCommand;
-      const Conditions = compare.map(conditionOf);
+      const Conditions = compare.map(toCondition);
       return {
         Type: "txn",
-        Txn: { Conditions, OperationsOnSuccess: success.flatMap(writeOf), OperationsOnFailure: failure.flatMap(writeOf) },
+        Txn: { Conditions, OperationsOnSuccess: success.flatMap(toWrites), OperationsOnFailure: failure.flatMap(toWrites) },
       };
     }
     case command.OP_COMPACT:
@@ -75,13 +75,13 @@ function requestOf(reader: command.CommandReader): object {
   }
 }
 
-function conditionOf({ where, target, result, number }: TxnCompare): object {
+function toCondition({ where, target, result, number }: TxnCompare): object {
   assert.ok(isOneKey(where) && result === "equal" && (target === "version" || target === "modRevision"));
   return { Key: text(where), [target === "version" ? "ExpectedVersion" : "ExpectedRevision"]: number };
 }
 
 /** Reads are omitted, because a replay needs only the state after each request. */
-function writeOf(op: TxnCommandOp): readonly object[] {
+function toWrites(op: TxnCommandOp): readonly object[] {
   if (op.kind === "get" || op.kind === "range") return [];
   if (op.kind === "put") return [put(op.key, op.value, op.lease)];
   assert.ok(op.kind === "delete" && isOneKey(op.where));

@@ -8,10 +8,10 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Program, temporaryDirectory } from "../../../src/cli/test/processes.ts";
+import { CliProcess, temporaryDirectory } from "../../../src/cli/test/processes.ts";
 import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import { Faults } from "../../chaos/faults.ts";
-import type { SeenMembers } from "../../chaos/member-orders.ts";
+import { Nemesis } from "../../chaos/faults.ts";
+import type { MembershipReport } from "../../chaos/member-orders.ts";
 import { ChaosMembers } from "../../chaos/members.ts";
 import { ProxyNetwork } from "../../chaos/proxy-network.ts";
 import { persistedRequests } from "./persisted-requests.ts";
@@ -56,13 +56,13 @@ interface Outcome {
 /** Replaces n2 or n3. n1 stays, because its log must be complete. */
 async function replace(members: ChaosMembers, random: SimRandom, isRemovedFirst: boolean): Promise<void> {
   const victim = random.pick(members.all.slice(1));
-  const roleOfVictim = async (): Promise<string | undefined> => {
-    const seen = await members.ask<SeenMembers>({ kind: "members" });
-    return seen === undefined ? "unknown" : seen.members.find(({ name }) => name === victim.name)?.role;
+  const victimRole = async (): Promise<string | undefined> => {
+    const membership = await members.ask<MembershipReport>({ kind: "members" });
+    return membership === undefined ? "unknown" : membership.members.find(({ name }) => name === victim.name)?.role;
   };
   if (isRemovedFirst) {
     victim.isWanted = false;
-    while ((await roleOfVictim()) !== undefined) {
+    while ((await victimRole()) !== undefined) {
       await members.ask({ kind: "change", change: { kind: "remove", name: victim.name } });
       await sleep(100);
     }
@@ -70,44 +70,44 @@ async function replace(members: ChaosMembers, random: SimRandom, isRemovedFirst:
     victim.isWanted = true;
   } else await victim.wipe();
   await victim.start();
-  while (victim.status?.isReady !== true || (await roleOfVictim()) !== "voter") await sleep(100);
+  while (victim.status?.isReady !== true || (await victimRole()) !== "voter") await sleep(100);
 }
 
 async function runRound(context: TestContext, round: number, workload: string, fault: string): Promise<Outcome> {
-  const findings: string[] = [];
-  const note = (): void => {};
+  const violations: string[] = [];
+  const log = (): void => {};
   // Registered before the directory, so that the members stop before it is removed.
   context.after(() => members.close());
   const members = new ChaosMembers({
     directory: temporaryDirectory(context),
     network: await ProxyNetwork.open(NAMES),
     names: NAMES,
-    founders: NAMES,
+    initialMembers: NAMES,
     keepsLog: true,
-    note,
-    onTold: () => {},
-    onFinding: (finding) => findings.push(finding),
+    log,
+    onNotification: () => {},
+    onViolation: (violation) => violations.push(violation),
   });
   await members.start();
   const flags = [`-traffic=${workload}`, `-mutants=${round === 0}`, ...members.all.map(({ clientAddress }) => clientAddress)];
-  const driver = new Program(context, flags, { command: [DRIVER!] });
-  await driver.said(/^running$/m);
+  const driver = new CliProcess(context, flags, { command: [DRIVER!] });
+  await driver.waitForOutput(/^running$/m);
 
   const random = new SimRandom(round);
   if (fault.includes("replacement")) await replace(members, random, fault === "member replacement");
   // The fault outlasts the election timeout.
-  else assert.ok(await new Faults(members, { random, note }).inject(fault, random.between(2_000, 3_500)));
+  else assert.ok(await new Nemesis(members, { random, log }).inject(fault, random.between(2_000, 3_500)));
   driver.child.stdin!.write("\n");
   // The driver has its own timeouts, which say what is missing.
   while (!driver.stdout.includes("recorded\n") && driver.child.exitCode === null)
     await sleep(100, undefined, { signal: context.signal });
-  await driver.said(/^recorded$/m);
+  await driver.waitForOutput(/^recorded$/m);
 
   await members.close();
-  assert.deepEqual(findings, []);
+  assert.deepEqual(violations, []);
   driver.child.stdin!.end(await persistedRequests(members.all[0]!.dataDir));
-  await driver.ended;
-  const outcome = JSON.parse((await driver.said(/^outcome (.*)\n/m))[1]!) as Outcome;
+  await driver.exited;
+  const outcome = JSON.parse((await driver.waitForOutput(/^outcome (.*)\n/m))[1]!) as Outcome;
   const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
   context.diagnostic(
     `${operations} operations, ${failed} failed, ${staleReads} stale reads, ${events} watch events; validated in ${validationMs} ms`,

@@ -1,6 +1,6 @@
 /** gRPC's interoperability test cases, for any client and server. */
 import assert from "node:assert/strict";
-import { InteropError, numberAt, numbers, type InteropClient } from "./peer.ts";
+import { InteropError, numberAt, encodeNumbers, type InteropClient } from "./peer.ts";
 
 /** A test case. `client` may compress its requests. */
 export interface InteropCase {
@@ -11,7 +11,7 @@ export interface InteropCase {
 const CANCELLED = 1;
 const DEADLINE_EXCEEDED = 4;
 
-async function cancellations(client: InteropClient): Promise<number> {
+async function getCancellationCount(client: InteropClient): Promise<number> {
   return numberAt(await client.unary("Cancellations", new Uint8Array(0)), 0);
 }
 
@@ -19,20 +19,20 @@ async function cancellations(client: InteropClient): Promise<number> {
  * Checks that the peer counts the cancellations that its handlers see. It may miss one that arrives
  * before the handler runs or while its iterator is ending, so one out of five attempts suffices.
  */
-async function cancellationIsSeen(client: InteropClient, cancelOne: () => Promise<void>): Promise<void> {
+async function assertCancellationObserved(client: InteropClient, cancelOne: () => Promise<void>): Promise<void> {
   for (let attempt = 0; attempt < 5; attempt++) {
-    const before = await cancellations(client);
+    const before = await getCancellationCount(client);
     await cancelOne();
-    const until = performance.now() + 1_000;
+    const deadline = performance.now() + 1_000;
     do {
-      if ((await cancellations(client)) > before) return;
+      if ((await getCancellationCount(client)) > before) return;
       await new Promise((resolve) => setImmediate(resolve));
-    } while (performance.now() < until);
+    } while (performance.now() < deadline);
   }
   assert.fail("the server observed none of five cancellations");
 }
 
-function isCode(code: number): (error: unknown) => boolean {
+function hasCode(code: number): (error: unknown) => boolean {
   return (error) => {
     assert.ok(error instanceof InteropError, String(error));
     assert.equal(error.code, code, error.message);
@@ -40,12 +40,12 @@ function isCode(code: number): (error: unknown) => boolean {
   };
 }
 
-function failing(code: number, message: string): Uint8Array {
+function encodeFailRequest(code: number, message: string): Uint8Array {
   return Buffer.concat([Buffer.from([code]), Buffer.from(message, "utf8")]);
 }
 
 /** The cases, in the order in which they run on one connection. */
-export const CASES: readonly InteropCase[] = [
+export const INTEROP_CASES: readonly InteropCase[] = [
   {
     name: "empty unary",
     run: async (client) => {
@@ -58,7 +58,7 @@ export const CASES: readonly InteropCase[] = [
       const request = Buffer.alloc(1_000_003);
       for (let i = 0; i < request.length; i++) request[i] = (i * 7) & 0xff;
       assert.deepEqual(Buffer.from(await client.unary("Unary", request)), request);
-      const response = await client.unary("Sized", numbers(3_000_000));
+      const response = await client.unary("Sized", encodeNumbers(3_000_000));
       assert.equal(response.length, 3_000_000);
       assert.ok(response.every((byte) => byte === 7));
     },
@@ -67,9 +67,9 @@ export const CASES: readonly InteropCase[] = [
     name: "many concurrent calls",
     run: async (client) => {
       const requests = Array.from({ length: 300 }, (_, i) => Buffer.from(`request ${i} ${"x".repeat(i)}`));
-      const answers = await Promise.all(requests.map((request) => client.unary("Unary", request)));
+      const responses = await Promise.all(requests.map((request) => client.unary("Unary", request)));
       assert.deepEqual(
-        answers.map((answer) => Buffer.from(answer).toString()),
+        responses.map((response) => Buffer.from(response).toString()),
         requests.map((request) => request.toString()),
       );
     },
@@ -83,7 +83,7 @@ export const CASES: readonly InteropCase[] = [
         [1000, 64],
         [20, 100_000],
       ] as const) {
-        const call = client.serverStream("ServerStream", numbers(count, size));
+        const call = client.serverStream("ServerStream", encodeNumbers(count, size));
         let received = 0;
         for (let message = await call.next(); message !== undefined; message = await call.next()) {
           assert.equal(message.length, size);
@@ -125,27 +125,27 @@ export const CASES: readonly InteropCase[] = [
   {
     name: "cancel after begin",
     run: async (client) => {
-      await cancellationIsSeen(client, async () => {
+      await assertCancellationObserved(client, async () => {
         const controller = new AbortController();
         const call = client.unary("Sleep", new Uint8Array(0), { signal: controller.signal });
         // A later call on the same connection got a response, so the first one has arrived.
-        await cancellations(client);
+        await getCancellationCount(client);
         controller.abort();
-        await assert.rejects(call, isCode(CANCELLED));
+        await assert.rejects(call, hasCode(CANCELLED));
       });
     },
   },
   {
     name: "cancel after first response",
     run: async (client) => {
-      await cancellationIsSeen(client, async () => {
+      await assertCancellationObserved(client, async () => {
         const call = client.bidi("Bidi");
         call.send(new Uint8Array(100));
         assert.equal((await call.next())?.length, 100);
         call.cancel();
         await assert.rejects(async () => {
           await call.next();
-        }, isCode(CANCELLED));
+        }, hasCode(CANCELLED));
       });
     },
   },
@@ -162,7 +162,7 @@ export const CASES: readonly InteropCase[] = [
     name: "status code and message",
     run: async (client) => {
       for (let code = 1; code <= 16; code++) {
-        await assert.rejects(client.unary("Fail", failing(code, "test status message")), (error) => {
+        await assert.rejects(client.unary("Fail", encodeFailRequest(code, "test status message")), (error) => {
           assert.ok(error instanceof InteropError, String(error));
           assert.deepEqual([error.code, error.message], [code, "test status message"]);
           return true;
@@ -174,7 +174,7 @@ export const CASES: readonly InteropCase[] = [
     name: "special status message",
     run: async (client) => {
       const message = "\t\ntest with whitespace\r\nand Unicode BMP ☺ and non-BMP \u{1F608} and 100%\t\n";
-      await assert.rejects(client.unary("Fail", failing(2, message)), { code: 2, message });
+      await assert.rejects(client.unary("Fail", encodeFailRequest(2, message)), { code: 2, message });
     },
   },
 ];

@@ -13,9 +13,9 @@ import { compressionGzip, connectNodeAdapter, createGrpcTransport, Http2SessionM
 import {
   InteropError,
   Mailbox,
-  METHODS,
+  INTEROP_METHODS,
   numberAt,
-  numbers,
+  encodeNumbers,
   type Implementation,
   type InteropDuplex,
   type InteropOptions,
@@ -23,7 +23,7 @@ import {
 
 const BYTES_VALUE = ".google.protobuf.BytesValue";
 
-function serviceOf(): DescService {
+function createService(): DescService {
   const file = create(FileDescriptorProtoSchema, {
     name: "interop.proto",
     package: "test",
@@ -32,7 +32,7 @@ function serviceOf(): DescService {
     service: [
       {
         name: "Interop",
-        method: Object.entries(METHODS).map(([name, kind]) => ({
+        method: Object.entries(INTEROP_METHODS).map(([name, kind]) => ({
           name,
           inputType: BYTES_VALUE,
           outputType: BYTES_VALUE,
@@ -48,13 +48,13 @@ function serviceOf(): DescService {
   return registry.getService("test.Interop")!;
 }
 
-const service = serviceOf();
+const service = createService();
 
-function message(value: Uint8Array): BytesValue {
+function toBytesValue(value: Uint8Array): BytesValue {
   return create(BytesValueSchema, { value });
 }
 
-function handlers(): Partial<ServiceImpl<DescService>> {
+function createHandlers(): Partial<ServiceImpl<DescService>> {
   let cancellations = 0;
   const table = {
     unary: (request: BytesValue, context: HandlerContext) => {
@@ -62,9 +62,9 @@ function handlers(): Partial<ServiceImpl<DescService>> {
         metadata.set("x-text", "any");
         metadata.set("x-bytes-bin", encodeBinaryHeader(Uint8Array.of(0xab, 0, 0xff)));
       }
-      return message(request.value);
+      return toBytesValue(request.value);
     },
-    sized: (request: BytesValue) => message(new Uint8Array(numberAt(request.value, 0)).fill(7)),
+    sized: (request: BytesValue) => toBytesValue(new Uint8Array(numberAt(request.value, 0)).fill(7)),
     fail: (request: BytesValue) => {
       throw new ConnectError(Buffer.from(request.value.subarray(1)).toString("utf8"), request.value[0]! as Code);
     },
@@ -75,20 +75,20 @@ function handlers(): Partial<ServiceImpl<DescService>> {
           reject(new ConnectError("cancelled", Code.Canceled));
         });
       }),
-    slow: (request: BytesValue) => new Promise((resolve) => setTimeout(() => resolve(message(request.value)), 30)),
-    cancellations: () => message(numbers(cancellations)),
+    slow: (request: BytesValue) => new Promise((resolve) => setTimeout(() => resolve(toBytesValue(request.value)), 30)),
+    cancellations: () => toBytesValue(encodeNumbers(cancellations)),
     serverStream: async function* (request: BytesValue) {
       const [count, size] = [numberAt(request.value, 0), numberAt(request.value, 1)];
-      for (let i = 0; i < count; i++) yield message(new Uint8Array(size).fill(i & 0xff));
+      for (let i = 0; i < count; i++) yield toBytesValue(new Uint8Array(size).fill(i & 0xff));
     },
     clientStream: async (requests: AsyncIterable<BytesValue>) => {
       let bytes = 0;
       for await (const request of requests) bytes += request.value.length;
-      return message(numbers(bytes));
+      return toBytesValue(encodeNumbers(bytes));
     },
     bidi: async function* (requests: AsyncIterable<BytesValue>, context: HandlerContext) {
       context.signal.addEventListener("abort", () => cancellations++);
-      for await (const request of requests) yield message(request.value);
+      for await (const request of requests) yield toBytesValue(request.value);
     },
   };
   return table as unknown as Partial<ServiceImpl<DescService>>;
@@ -100,7 +100,7 @@ interface CallSettings {
   headers?: Record<string, string>;
 }
 
-function settingsOf(options: InteropOptions | undefined): CallSettings {
+function toCallSettings(options: InteropOptions | undefined): CallSettings {
   return {
     headers: { ...options?.metadata },
     ...(options?.timeoutMs === undefined ? {} : { timeoutMs: options.timeoutMs }),
@@ -108,9 +108,9 @@ function settingsOf(options: InteropOptions | undefined): CallSettings {
   };
 }
 
-function asInterop(error: unknown): InteropError {
-  const found = ConnectError.from(error);
-  return new InteropError(found.code, found.rawMessage);
+function toInteropError(error: unknown): InteropError {
+  const connectError = ConnectError.from(error);
+  return new InteropError(connectError.code, connectError.rawMessage);
 }
 
 function localName(method: string): string {
@@ -123,7 +123,7 @@ export const connectNode: Implementation = {
   startServer: async () => {
     const server: Http2Server = createServer(
       connectNodeAdapter({
-        routes: (router) => void router.service(service, handlers()),
+        routes: (router) => void router.service(service, createHandlers()),
         acceptCompression: [compressionGzip],
         compressMinBytes: 0,
       }),
@@ -161,30 +161,30 @@ export const connectNode: Implementation = {
       string,
       (request: unknown, settings: CallSettings) => unknown
     >;
-    const stream = (responses: AsyncIterable<BytesValue>, mailbox: Mailbox): void => {
+    const pipeToMailbox = (responses: AsyncIterable<BytesValue>, mailbox: Mailbox): void => {
       void (async () => {
         try {
           for await (const response of responses) mailbox.put(response.value);
           mailbox.put(undefined);
         } catch (error) {
-          mailbox.put(asInterop(error));
+          mailbox.put(toInteropError(error));
         }
       })();
     };
     return {
       unary: async (method, request, options) => {
         try {
-          return ((await client[localName(method)]!(message(request), settingsOf(options))) as BytesValue).value;
+          return ((await client[localName(method)]!(toBytesValue(request), toCallSettings(options))) as BytesValue).value;
         } catch (error) {
-          throw asInterop(error);
+          throw toInteropError(error);
         }
       },
       serverStream: (method, request, options) => {
         const controller = new AbortController();
         const mailbox = new Mailbox();
-        stream(
-          client[localName(method)]!(message(request), {
-            ...settingsOf(options),
+        pipeToMailbox(
+          client[localName(method)]!(toBytesValue(request), {
+            ...toCallSettings(options),
             signal: controller.signal,
           }) as AsyncIterable<BytesValue>,
           mailbox,
@@ -193,12 +193,12 @@ export const connectNode: Implementation = {
       },
       clientStream: async (method, requests, options) => {
         const generate = async function* (): AsyncGenerator<BytesValue> {
-          for (const request of requests) yield message(request);
+          for (const request of requests) yield toBytesValue(request);
         };
         try {
-          return ((await client[localName(method)]!(generate(), settingsOf(options))) as BytesValue).value;
+          return ((await client[localName(method)]!(generate(), toCallSettings(options))) as BytesValue).value;
         } catch (error) {
-          throw asInterop(error);
+          throw toInteropError(error);
         }
       },
       bidi: (method, options): InteropDuplex => {
@@ -206,17 +206,17 @@ export const connectNode: Implementation = {
         const outgoing = new Mailbox();
         const incoming = new Mailbox();
         const generate = async function* (): AsyncGenerator<BytesValue> {
-          for (let next = await outgoing.next(); next !== undefined; next = await outgoing.next()) yield message(next);
+          for (let next = await outgoing.next(); next !== undefined; next = await outgoing.next()) yield toBytesValue(next);
         };
-        stream(
+        pipeToMailbox(
           client[localName(method)]!(generate(), {
-            ...settingsOf(options),
+            ...toCallSettings(options),
             signal: controller.signal,
           }) as AsyncIterable<BytesValue>,
           incoming,
         );
         return {
-          send: (one) => outgoing.put(one),
+          send: (request) => outgoing.put(request),
           end: () => outgoing.put(undefined),
           cancel: () => controller.abort(),
           next: () => incoming.next(),

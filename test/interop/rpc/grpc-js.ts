@@ -4,9 +4,9 @@ import { decodeBytesValue, encodeBytesValue } from "../../../src/rpc/test/method
 import {
   InteropError,
   Mailbox,
-  METHODS,
+  INTEROP_METHODS,
   numberAt,
-  numbers,
+  encodeNumbers,
   type Implementation,
   type InteropDuplex,
   type InteropOptions,
@@ -15,9 +15,9 @@ import {
 const encode = (message: Uint8Array): Buffer => Buffer.from(encodeBytesValue(message));
 const decode = (bytes: Buffer): Uint8Array => decodeBytesValue(bytes);
 
-function definition(): grpc.ServiceDefinition {
+function serviceDefinition(): grpc.ServiceDefinition {
   return Object.fromEntries(
-    Object.entries(METHODS).map(([name, kind]) => [
+    Object.entries(INTEROP_METHODS).map(([name, kind]) => [
       name,
       {
         path: `/test.Interop/${name}`,
@@ -48,7 +48,7 @@ function grpcJsHandlers(): grpc.UntypedServiceImplementation {
     callback({ code: call.request[0]!, details: Buffer.from(call.request.subarray(1)).toString("utf8") });
   const sleep: Unary = (call) => void call.on("cancelled", () => cancellations++);
   const slow: Unary = (call, callback) => void setTimeout(() => callback(null, call.request), 30);
-  const count: Unary = (_call, callback) => callback(null, numbers(cancellations));
+  const count: Unary = (_call, callback) => callback(null, encodeNumbers(cancellations));
   const serverStream: grpc.handleServerStreamingCall<Uint8Array, Uint8Array> = (call) => {
     const [messages, size] = [numberAt(call.request, 0), numberAt(call.request, 1)];
     let i = 0;
@@ -66,7 +66,7 @@ function grpcJsHandlers(): grpc.UntypedServiceImplementation {
   const clientStream: grpc.handleClientStreamingCall<Uint8Array, Uint8Array> = (call, callback) => {
     let bytes = 0;
     call.on("data", (message: Uint8Array) => (bytes += message.length));
-    call.on("end", () => callback(null, numbers(bytes)));
+    call.on("end", () => callback(null, encodeNumbers(bytes)));
   };
   const bidi: grpc.handleBidiStreamingCall<Uint8Array, Uint8Array> = (call) => {
     call.on("cancelled", () => cancellations++);
@@ -86,17 +86,17 @@ function grpcJsHandlers(): grpc.UntypedServiceImplementation {
   };
 }
 
-function metadataOf(options: InteropOptions | undefined): grpc.Metadata {
+function toMetadata(options: InteropOptions | undefined): grpc.Metadata {
   const metadata = new grpc.Metadata();
   for (const [name, value] of Object.entries(options?.metadata ?? {})) metadata.set(name, value);
   return metadata;
 }
 
-function callOptionsOf(options: InteropOptions | undefined): grpc.CallOptions {
+function toCallOptions(options: InteropOptions | undefined): grpc.CallOptions {
   return options?.timeoutMs === undefined ? {} : { deadline: Date.now() + options.timeoutMs };
 }
 
-function asInterop(error: grpc.ServiceError): InteropError {
+function toInteropError(error: grpc.ServiceError): InteropError {
   return new InteropError(error.code, error.details);
 }
 
@@ -110,11 +110,11 @@ interface Readable {
   end?: () => unknown;
 }
 
-function duplexOf(call: Readable): InteropDuplex {
+function toDuplex(call: Readable): InteropDuplex {
   const mailbox = new Mailbox();
   call.on("data", (message: Uint8Array) => mailbox.put(message));
   call.on("end", () => mailbox.put(undefined));
-  call.on("error", (error: grpc.ServiceError) => mailbox.put(asInterop(error)));
+  call.on("error", (error: grpc.ServiceError) => mailbox.put(toInteropError(error)));
   return {
     send: (message) => void call.write?.(message),
     end: () => void call.end?.(),
@@ -128,10 +128,10 @@ export const grpcJs: Implementation = {
   name: "@grpc/grpc-js",
   startServer: async () => {
     const server = new grpc.Server({ "grpc.max_receive_message_length": -1, "grpc.default_compression_algorithm": 2 });
-    server.addService(definition(), grpcJsHandlers());
+    server.addService(serviceDefinition(), grpcJsHandlers());
     const port = await new Promise<number>((resolve, reject) => {
-      server.bindAsync("127.0.0.1:0", grpc.ServerCredentials.createInsecure(), (error, found) =>
-        error === null ? resolve(found) : reject(error),
+      server.bindAsync("127.0.0.1:0", grpc.ServerCredentials.createInsecure(), (error, boundPort) =>
+        error === null ? resolve(boundPort) : reject(error),
       );
     });
     return {
@@ -154,18 +154,18 @@ export const grpcJs: Implementation = {
             encode,
             decode,
             request,
-            metadataOf(options),
-            callOptionsOf(options),
+            toMetadata(options),
+            toCallOptions(options),
             (error, value) => {
-              if (error !== null) reject(asInterop(error));
+              if (error !== null) reject(toInteropError(error));
               else resolve(value!);
             },
           );
           options?.signal?.addEventListener("abort", () => call.cancel());
         }),
       serverStream: (method, request, options) =>
-        duplexOf(
-          client.makeServerStreamRequest(path(method), encode, decode, request, metadataOf(options), callOptionsOf(options)),
+        toDuplex(
+          client.makeServerStreamRequest(path(method), encode, decode, request, toMetadata(options), toCallOptions(options)),
         ),
       clientStream: (method, requests, options) =>
         new Promise((resolve, reject) => {
@@ -173,10 +173,10 @@ export const grpcJs: Implementation = {
             path(method),
             encode,
             decode,
-            metadataOf(options),
-            callOptionsOf(options),
+            toMetadata(options),
+            toCallOptions(options),
             (error, value) => {
-              if (error !== null) reject(asInterop(error));
+              if (error !== null) reject(toInteropError(error));
               else resolve(value!);
             },
           );
@@ -184,7 +184,7 @@ export const grpcJs: Implementation = {
           call.end();
         }),
       bidi: (method, options) =>
-        duplexOf(client.makeBidiStreamRequest(path(method), encode, decode, metadataOf(options), callOptionsOf(options))),
+        toDuplex(client.makeBidiStreamRequest(path(method), encode, decode, toMetadata(options), toCallOptions(options))),
       close: async () => client.close(),
     };
   },

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { connect as connectHttp2 } from "node:http2";
 import { test } from "node:test";
 import { RpcClient } from "../../../src/rpc/grpc/client.ts";
-import { CASES } from "./cases.ts";
+import { INTEROP_CASES } from "./cases.ts";
 import { connectNode } from "./connect-node.ts";
 import { grpcJs } from "./grpc-js.ts";
 import { nodeHttp2 } from "./node-http2.ts";
@@ -24,25 +24,25 @@ const PAIRS: readonly (readonly [client: Implementation, server: Implementation]
   [nodeHttp2, ours],
 ];
 
-for (const [clientOf, serverOf] of PAIRS) {
-  for (const compress of clientOf === ours ? [false] : [false, true]) {
-    void test(`${clientOf.name} calls ${serverOf.name}${compress ? ", compressed" : ""}`, async (context) => {
-      const server = await serverOf.startServer!();
+for (const [clientImplementation, serverImplementation] of PAIRS) {
+  for (const compress of clientImplementation === ours ? [false] : [false, true]) {
+    void test(`${clientImplementation.name} calls ${serverImplementation.name}${compress ? ", compressed" : ""}`, async (context) => {
+      const server = await serverImplementation.startServer!();
       context.after(() => server.close());
-      const client = clientOf.startClient!(server.port, { compress });
+      const client = clientImplementation.startClient!(server.port, { compress });
       context.after(() => client.close());
 
-      for (const { name, run } of CASES) await context.test(name, { timeout: 10_000 }, () => run(client));
+      for (const { name, run } of INTEROP_CASES) await context.test(name, { timeout: 10_000 }, () => run(client));
 
       await context.test("GOAWAY under load loses no call", { timeout: 10_000 }, async () => {
         const calls = Array.from({ length: 100 }, (_, i) => client.unary("Slow", Buffer.from(String(i))));
         // The first response shows that the calls have arrived. The server starts closing while one
         // is still open.
         await calls[0];
-        const more = client.unary("Slow", new Uint8Array(5));
+        const lateCall = client.unary("Slow", new Uint8Array(5));
         await client.unary("Unary", new Uint8Array(0));
         const drained = server.drain();
-        assert.equal((await more).length, 5);
+        assert.equal((await lateCall).length, 5);
         assert.equal((await Promise.all(calls)).length, 100);
         await client.close();
         await drained;
@@ -57,8 +57,8 @@ void test("a handler reads the metadata that other clients send", async (context
   for (const implementation of [grpcJs, connectNode, nodeHttp2]) {
     const client = implementation.startClient!(server.port, { compress: false });
     context.after(() => client.close());
-    const found = await client.unary("Header", new Uint8Array(0), { metadata: { "x-text": "test_value", "x-other": "none" } });
-    assert.equal(Buffer.from(found).toString(), "test_value", implementation.name);
+    const response = await client.unary("Header", new Uint8Array(0), { metadata: { "x-text": "test_value", "x-other": "none" } });
+    assert.equal(Buffer.from(response).toString(), "test_value", implementation.name);
   }
 });
 
@@ -83,13 +83,15 @@ void test("a non-gRPC request gets 415", async (context) => {
   context.after(() => server.close());
   const session = connectHttp2(`http://127.0.0.1:${server.port}`);
   context.after(() => session.destroy());
-  for (const head of [
+  for (const requestHeaders of [
     { ":method": "POST", "content-type": "application/json" },
     { ":method": "GET" },
     { ":method": "POST", "content-type": "application/grpc-web" },
   ]) {
-    const stream = session.request({ ":path": "/test.Interop/Unary", ...head });
-    const status = await new Promise((resolve) => stream.on("response", (found) => resolve(found[":status"])));
+    const stream = session.request({ ":path": "/test.Interop/Unary", ...requestHeaders });
+    const status = await new Promise((resolve) =>
+      stream.on("response", (responseHeaders) => resolve(responseHeaders[":status"])),
+    );
     assert.equal(status, 415);
     stream.resume();
   }

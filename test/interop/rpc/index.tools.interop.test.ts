@@ -12,7 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { CERTIFICATE, KEY } from "../../../src/rpc/test/certificate.ts";
-import { CASES } from "./cases.ts";
+import { INTEROP_CASES } from "./cases.ts";
 import { ours } from "./ours.ts";
 import { grpcMessage } from "../../../src/rpc/test/raw-peer.ts";
 import { ListeningServer } from "../../../src/rpc/test/listening-server.ts";
@@ -21,7 +21,7 @@ import { repoPath } from "../../support/paths.ts";
 
 const PYTHON_PEER = repoPath("test/interop/peers/python/peer.py");
 
-function works(command: string, ...args: string[]): boolean {
+function commandSucceeds(command: string, ...args: string[]): boolean {
   return spawnSync(command, args, { stdio: "ignore" }).status === 0;
 }
 
@@ -30,16 +30,16 @@ const goPeer = process.env["RPC_GO_PEER"];
 const h2spec = process.env["RPC_H2SPEC"] ?? "h2spec";
 
 /** Returns the reason to skip a test, or false. */
-function missing(isThere: boolean, what: string): string | false {
-  return isThere ? false : `${what} is not available`;
+function skipUnless(isInstalled: boolean, tool: string): string | false {
+  return isInstalled ? false : `${tool} is not available`;
 }
 
 const skips = {
-  curl: missing(works("curl", "--version"), "curl"),
-  h2load: missing(works("h2load", "--version"), "h2load"),
-  h2spec: missing(works(h2spec, "--version"), "h2spec"),
-  python: missing(works(python, "-c", "import grpc"), "grpcio"),
-  go: missing(goPeer !== undefined, "RPC_GO_PEER"),
+  curl: skipUnless(commandSucceeds("curl", "--version"), "curl"),
+  h2load: skipUnless(commandSucceeds("h2load", "--version"), "h2load"),
+  h2spec: skipUnless(commandSucceeds(h2spec, "--version"), "h2spec"),
+  python: skipUnless(commandSucceeds(python, "-c", "import grpc"), "grpcio"),
+  go: skipUnless(goPeer !== undefined, "RPC_GO_PEER"),
 };
 
 function run(command: string, args: readonly string[]): Promise<{ readonly output: string; readonly code: number }> {
@@ -151,15 +151,15 @@ for (const [name, skip, command, args] of [
     context.after(() => child.kill("SIGKILL"));
     const port = Number(await firstLine(child));
     const client = ours.startClient!(port, { compress: false });
-    for (const one of CASES) await context.test(one.name, { timeout: 10_000 }, () => one.run(client));
+    for (const testCase of INTEROP_CASES) await context.test(testCase.name, { timeout: 10_000 }, () => testCase.run(client));
     await client.close();
   });
 
   test(`${name} calls ours`, { skip }, async (context) => {
     const server = await ours.startServer!();
     context.after(() => server.close());
-    for (const more of [[], ["gzip"]]) {
-      const { output, code } = await run(command, [...args, "call", String(server.port), ...more]);
+    for (const extraArgs of [[], ["gzip"]]) {
+      const { output, code } = await run(command, [...args, "call", String(server.port), ...extraArgs]);
       assert.equal(code, 0, output);
       const lines = output.trim().split("\n");
       assert.deepEqual(

@@ -6,43 +6,43 @@ import { decodeBytesValue, encodeBytesValue } from "../../../src/rpc/test/method
 import {
   InteropError,
   Mailbox,
-  METHODS,
+  INTEROP_METHODS,
   numberAt,
-  numbers,
+  encodeNumbers,
   type Implementation,
   type InteropDuplex,
   type InteropOptions,
 } from "./peer.ts";
 
-function wrap(message: Uint8Array, compress: boolean): Buffer {
+function frameMessage(message: Uint8Array, compress: boolean): Buffer {
   const bytes = compress ? gzipSync(encodeBytesValue(message)) : encodeBytesValue(message);
-  const head = Buffer.alloc(5);
-  head[0] = compress ? 1 : 0;
-  head.writeUInt32BE(bytes.length, 1);
-  return Buffer.concat([head, bytes]);
+  const prefix = Buffer.alloc(5);
+  prefix[0] = compress ? 1 : 0;
+  prefix.writeUInt32BE(bytes.length, 1);
+  return Buffer.concat([prefix, bytes]);
 }
 
 /** Calls `onMessage` with each message of a stream. */
 function readMessages(stream: http2.Http2Stream, onMessage: (message: Uint8Array) => void): void {
-  let held: Buffer = Buffer.alloc(0);
+  let buffered: Buffer = Buffer.alloc(0);
   stream.on("data", (chunk: Buffer) => {
-    held = Buffer.concat([held, chunk]);
-    while (held.length >= 5 && held.length >= 5 + held.readUInt32BE(1)) {
-      const bytes = held.subarray(5, 5 + held.readUInt32BE(1));
-      onMessage(decodeBytesValue(held[0] === 1 ? gunzipSync(bytes) : bytes));
-      held = held.subarray(5 + bytes.length);
+    buffered = Buffer.concat([buffered, chunk]);
+    while (buffered.length >= 5 && buffered.length >= 5 + buffered.readUInt32BE(1)) {
+      const bytes = buffered.subarray(5, 5 + buffered.readUInt32BE(1));
+      onMessage(decodeBytesValue(buffered[0] === 1 ? gunzipSync(bytes) : bytes));
+      buffered = buffered.subarray(5 + bytes.length);
     }
   });
 }
 
-function text(value: string | readonly string[] | undefined): string | undefined {
+function firstValue(value: string | readonly string[] | undefined): string | undefined {
   return typeof value === "string" ? value : value?.[0];
 }
 
 /** Added to all response headers and trailers. */
 const METADATA = { "x-text": "any", "x-bytes-bin": "qwD/" };
 
-class Handling {
+class Http2ServerCall {
   readonly #stream: http2.ServerHttp2Stream;
   #isCancelled = false;
   onCancel: (() => void) | undefined;
@@ -56,12 +56,12 @@ class Handling {
     });
   }
 
-  head(): void {
+  sendHeaders(): void {
     this.#stream.respond({ ":status": 200, "content-type": "application/grpc", ...METADATA }, { waitForTrailers: true });
   }
 
   send(message: Uint8Array): void {
-    this.#stream.write(wrap(message, false));
+    this.#stream.write(frameMessage(message, false));
   }
 
   end(): void {
@@ -95,47 +95,47 @@ export const nodeHttp2: Implementation = {
       sessions.add(session);
       session.on("close", () => sessions.delete(session));
     });
-    server.on("stream", (stream: http2.ServerHttp2Stream, requestHead: http2.IncomingHttpHeaders) => {
-      const handling = new Handling(stream);
-      const method = (requestHead[":path"] ?? "").slice("/test.Interop/".length);
+    server.on("stream", (stream: http2.ServerHttp2Stream, requestHeaders: http2.IncomingHttpHeaders) => {
+      const call = new Http2ServerCall(stream);
+      const method = (requestHeaders[":path"] ?? "").slice("/test.Interop/".length);
       const requests: Uint8Array[] = [];
       if (method === "Bidi") {
-        handling.onCancel = () => cancellations++;
-        handling.head();
-        readMessages(stream, (message) => handling.send(message));
-        stream.on("end", () => handling.end());
+        call.onCancel = () => cancellations++;
+        call.sendHeaders();
+        readMessages(stream, (message) => call.send(message));
+        stream.on("end", () => call.end());
         return;
       }
       readMessages(stream, (message) => requests.push(message));
       stream.on("end", () => {
         const request = requests[0] ?? new Uint8Array(0);
-        const answer = (response: Uint8Array): void => {
-          handling.head();
-          handling.send(response);
-          handling.end();
+        const respond = (response: Uint8Array): void => {
+          call.sendHeaders();
+          call.send(response);
+          call.end();
         };
         switch (method) {
           case "Unary":
-            return answer(request);
+            return respond(request);
           case "Sized":
-            return answer(new Uint8Array(numberAt(request, 0)).fill(7));
+            return respond(new Uint8Array(numberAt(request, 0)).fill(7));
           case "Fail":
-            return handling.fail(request[0]!, Buffer.from(request.subarray(1)).toString("utf8"));
+            return call.fail(request[0]!, Buffer.from(request.subarray(1)).toString("utf8"));
           case "Sleep":
-            handling.onCancel = () => cancellations++;
+            call.onCancel = () => cancellations++;
             return;
           case "Slow":
-            return void setTimeout(() => answer(request), 30);
+            return void setTimeout(() => respond(request), 30);
           case "Cancellations":
-            return answer(numbers(cancellations));
+            return respond(encodeNumbers(cancellations));
           case "ServerStream":
-            handling.head();
-            for (let i = 0; i < numberAt(request, 0); i++) handling.send(new Uint8Array(numberAt(request, 1)).fill(i & 0xff));
-            return handling.end();
+            call.sendHeaders();
+            for (let i = 0; i < numberAt(request, 0); i++) call.send(new Uint8Array(numberAt(request, 1)).fill(i & 0xff));
+            return call.end();
           case "ClientStream":
-            return answer(numbers(requests.reduce((bytes, one) => bytes + one.length, 0)));
+            return respond(encodeNumbers(requests.reduce((bytes, message) => bytes + message.length, 0)));
           default:
-            return handling.fail(12, METHODS[method] === undefined ? "unknown method" : "");
+            return call.fail(12, INTEROP_METHODS[method] === undefined ? "unknown method" : "");
         }
       });
     });
@@ -155,24 +155,24 @@ export const nodeHttp2: Implementation = {
     const session = http2.connect(`http://127.0.0.1:${port}`);
     session.on("error", () => {});
     const open = (method: string, options: InteropOptions | undefined): InteropDuplex => {
-      const head: http2.OutgoingHttpHeaders = {
+      const headers: http2.OutgoingHttpHeaders = {
         ":method": "POST",
         ":path": `/test.Interop/${method}`,
         "content-type": "application/grpc",
         te: "trailers",
         "grpc-accept-encoding": "gzip",
       };
-      if (compress) head["grpc-encoding"] = "gzip";
-      if (options?.timeoutMs !== undefined) head["grpc-timeout"] = `${options.timeoutMs}m`;
-      const stream = session.request({ ...head, ...options?.metadata });
+      if (compress) headers["grpc-encoding"] = "gzip";
+      if (options?.timeoutMs !== undefined) headers["grpc-timeout"] = `${options.timeoutMs}m`;
+      const stream = session.request({ ...headers, ...options?.metadata });
       const mailbox = new Mailbox();
       let status: InteropError | undefined | null = null;
-      const onTrailers = (found: http2.IncomingHttpHeaders): void => {
-        const code = Number(found["grpc-status"] ?? 2);
-        status = code === 0 ? undefined : new InteropError(code, decodeURIComponent(text(found["grpc-message"]) ?? ""));
+      const onTrailers = (fields: http2.IncomingHttpHeaders): void => {
+        const code = Number(fields["grpc-status"] ?? 2);
+        status = code === 0 ? undefined : new InteropError(code, decodeURIComponent(firstValue(fields["grpc-message"]) ?? ""));
       };
-      stream.on("response", (found) => {
-        if (found["grpc-status"] !== undefined) onTrailers(found);
+      stream.on("response", (fields) => {
+        if (fields["grpc-status"] !== undefined) onTrailers(fields);
       });
       stream.on("trailers", onTrailers);
       stream.on("error", () => {});
@@ -183,7 +183,7 @@ export const nodeHttp2: Implementation = {
       const cancel = (): void => stream.close(http2.constants.NGHTTP2_CANCEL);
       options?.signal?.addEventListener("abort", cancel);
       return {
-        send: (message) => void stream.write(wrap(message, compress)),
+        send: (message) => void stream.write(frameMessage(message, compress)),
         end: () => void stream.end(),
         next: () => mailbox.next(),
         cancel,

@@ -6,20 +6,20 @@ import { RpcError } from "../../../src/rpc/grpc/status.ts";
 import { ListeningServer } from "../../../src/rpc/test/listening-server.ts";
 import { interopMethod } from "../../../src/rpc/test/methods.ts";
 import { onlyResponse } from "../../../src/rpc/test/streams.ts";
-import { InteropError, numberAt, numbers, type Implementation, type InteropDuplex, type InteropOptions } from "./peer.ts";
+import { InteropError, numberAt, encodeNumbers, type Implementation, type InteropDuplex, type InteropOptions } from "./peer.ts";
 
-function optionsOf(options: InteropOptions | undefined): RpcCallOptions {
+function toCallOptions(options: InteropOptions | undefined): RpcCallOptions {
   return {
     ...(options?.timeoutMs === undefined ? {} : { timeoutMs: options.timeoutMs }),
     ...(options?.signal === undefined ? {} : { signal: options.signal }),
   };
 }
 
-function asInterop(error: unknown): unknown {
+function toInteropError(error: unknown): unknown {
   return RpcError.is(error) ? new InteropError(error.code, error.message) : error;
 }
 
-function duplex(call: ClientCall<Uint8Array, Uint8Array>): InteropDuplex {
+function toDuplex(call: ClientCall<Uint8Array, Uint8Array>): InteropDuplex {
   const iterator = call[Symbol.asyncIterator]();
   return {
     send: (message) => call.send(message),
@@ -30,7 +30,7 @@ function duplex(call: ClientCall<Uint8Array, Uint8Array>): InteropDuplex {
         const result = await iterator.next();
         return result.done === true ? undefined : result.value;
       } catch (error) {
-        throw asInterop(error);
+        throw toInteropError(error);
       }
     },
   };
@@ -57,7 +57,7 @@ export const ours: Implementation = {
       );
     });
     server.add(interopMethod("Slow", "unary"), (request) => new Promise((resolve) => setTimeout(() => resolve(request), 30)));
-    server.add(interopMethod("Cancellations", "unary"), () => numbers(cancellations));
+    server.add(interopMethod("Cancellations", "unary"), () => encodeNumbers(cancellations));
     server.add(interopMethod("ServerStream", "serverStream"), async (request, call) => {
       const [count, size] = [numberAt(request, 0), numberAt(request, 1)];
       for (let i = 0; i < count; i++) if (!call.send(new Uint8Array(size).fill(i & 0xff))) await call.writable();
@@ -66,7 +66,7 @@ export const ours: Implementation = {
     server.add(interopMethod("ClientStream", "bidi"), async (call) => {
       let bytes = 0;
       for await (const message of call) bytes += message.length;
-      call.send(numbers(bytes));
+      call.send(encodeNumbers(bytes));
     });
     server.add(interopMethod("Bidi", "bidi"), async (call) => {
       call.onCancel(() => cancellations++);
@@ -79,20 +79,20 @@ export const ours: Implementation = {
     return {
       unary: async (method, request, options) => {
         try {
-          return await client.unary(interopMethod(method, "unary"), request, optionsOf(options));
+          return await client.unary(interopMethod(method, "unary"), request, toCallOptions(options));
         } catch (error) {
-          throw asInterop(error);
+          throw toInteropError(error);
         }
       },
       serverStream: (method, request, options) =>
-        duplex(client.serverStream(interopMethod(method, "serverStream"), request, optionsOf(options))),
+        toDuplex(client.serverStream(interopMethod(method, "serverStream"), request, toCallOptions(options))),
       clientStream: async (method, requests, options) => {
-        const call = client.stream(interopMethod(method, "bidi"), optionsOf(options));
+        const call = client.stream(interopMethod(method, "bidi"), toCallOptions(options));
         for (const request of requests) call.send(request);
         call.end();
-        return onlyResponse(call).catch((error: unknown) => Promise.reject(asInterop(error)));
+        return onlyResponse(call).catch((error: unknown) => Promise.reject(toInteropError(error)));
       },
-      bidi: (method, options) => duplex(client.stream(interopMethod(method, "bidi"), optionsOf(options))),
+      bidi: (method, options) => toDuplex(client.stream(interopMethod(method, "bidi"), toCallOptions(options))),
       close: () => client.close(),
     };
   },

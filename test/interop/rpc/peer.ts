@@ -5,7 +5,7 @@
 import type { MethodKind } from "../../../src/rpc/grpc/method.ts";
 
 /** The methods of the test.Interop service. */
-export const METHODS: Readonly<Record<string, MethodKind | "clientStream">> = {
+export const INTEROP_METHODS: Readonly<Record<string, MethodKind | "clientStream">> = {
   /** Echoes the request. Other implementations add metadata to the headers and trailers. */
   Unary: "unary",
   /** Returns the request's `x-text` metadata. Only our server implements it. */
@@ -81,7 +81,7 @@ export class InteropError extends Error {
 }
 
 /** Encodes numbers as a request. */
-export function numbers(...values: number[]): Uint8Array {
+export function encodeNumbers(...values: number[]): Uint8Array {
   const bytes = Buffer.alloc(values.length * 4);
   for (const [i, value] of values.entries()) bytes.writeUInt32BE(value, i * 4);
   return bytes;

@@ -5,34 +5,34 @@
 import type { MemberId } from "../../../src/core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../../src/core/raft/message.ts";
 import type { Role } from "../../../src/core/raft/ready.ts";
-import type { NodeInside } from "../../../src/node/context/environment.ts";
+import type { NodeInternals } from "../../../src/node/context/environment.ts";
 import { decodeIdentity } from "../../../src/node/members/identity.ts";
 import type { LogWrite, Recovered } from "../../../src/storage/storage.ts";
 import { decodeRaftMessage, MESSAGE_TYPE_MAX } from "../../../src/transport/message-codec.ts";
 import { DataModel } from "./history.ts";
-import { AddressesAlone } from "../invariants/addresses-alone.ts";
+import { AddressOnlyChange } from "../invariants/addresses-alone.ts";
 import { CommitOwnTerm } from "../invariants/commit-own-term.ts";
 import { CommitDurability } from "../invariants/commit-durability.ts";
 import { CommittedEntries } from "../invariants/committed-entries.ts";
 import { DurableFirst } from "../invariants/durable-first.ts";
 import { ElectedByQuorum } from "../invariants/elected-by-quorum.ts";
 import { ElectionSafety } from "../invariants/election-safety.ts";
-import { IndexesRise } from "../invariants/indexes-rise.ts";
-import { HistoryKept } from "../invariants/history-kept.ts";
+import { MonotonicIndexes } from "../invariants/indexes-rise.ts";
+import { HistoryRetentionInvariant } from "../invariants/history-kept.ts";
 import type { Invariant, MachineView, MemberView, RaftView } from "../invariants/invariant.ts";
 import { LeaderAppendOnly } from "../invariants/leader-append-only.ts";
 import { LeaderCompleteness } from "../invariants/leader-completeness.ts";
 import { LeaseSafety } from "../invariants/lease-safety.ts";
 import { LogMatching } from "../invariants/log-matching.ts";
 import { MemberLog } from "../invariants/member-log.ts";
-import { OneFounding } from "../invariants/one-founding.ts";
+import { SingleBootstrap } from "../invariants/one-founding.ts";
 import { OneConfigurationAtATime } from "../invariants/one-configuration-at-a-time.ts";
 import { OneVote } from "../invariants/one-vote.ts";
 import { ReplicasEqual } from "../invariants/replicas-equal.ts";
 import { SnapshotConfiguration } from "../invariants/snapshot-configuration.ts";
 import { StoreBehindLog } from "../invariants/store-behind-log.ts";
 import { StateMachineSafety } from "../invariants/state-machine-safety.ts";
-import type { StorageOnlooker } from "./observed-storage.ts";
+import type { StorageObserver } from "./observed-storage.ts";
 import type { SimMachine } from "../../../src/testing/simulated/sim-process.ts";
 
 /** The member on one machine, across restarts. */
@@ -44,7 +44,7 @@ class ObservedMember implements MemberView {
   boot = 0;
   log = new MemberLog();
   readonly lostLogs: { readonly id: MemberId; readonly log: MemberLog }[] = [];
-  look: (() => NodeInside) | undefined;
+  inspect: (() => NodeInternals) | undefined;
   role: Role | undefined;
   term = 0;
   commitIndex = 0;
@@ -66,23 +66,23 @@ class ObservedMember implements MemberView {
   }
 
   get hasSlept(): boolean {
-    return this.#machine.sleeps > this.#sleepsBefore;
+    return this.#machine.suspendCount > this.#sleepsBefore;
   }
 
-  begin(): void {
+  onBoot(): void {
     this.boot++;
-    this.look = undefined;
+    this.inspect = undefined;
     this.role = undefined;
     this.lastMachine = undefined;
-    this.#sleepsBefore = this.#machine.sleeps;
+    this.#sleepsBefore = this.#machine.suspendCount;
   }
 
   get raft(): RaftView | undefined {
-    return this.look?.().raft;
+    return this.inspect?.().raft;
   }
 
   get machine(): MachineView | undefined {
-    return this.look?.().machine;
+    return this.inspect?.().machine;
   }
 }
 
@@ -91,11 +91,11 @@ export class ClusterObserver {
   readonly #members = new Map<string, ObservedMember>();
   readonly #invariants: readonly Invariant[];
   readonly #replicasEqual: ReplicasEqual;
-  readonly history: HistoryKept;
+  readonly history: HistoryRetentionInvariant;
   /** The IDs of all clusters whose bootstrap reached a disk. */
   readonly clusters: Set<string> = new Set();
   /** Called the first time that a member's disk holds an identity, or the start of a log. */
-  onBeginning: ((name: string, what: "identity" | "log") => void) | undefined;
+  onFirstWrite: ((name: string, kind: "identity" | "log") => void) | undefined;
   /** Called with the ID on a member's disk. */
   onMember: ((name: string, id: MemberId) => void) | undefined;
   /**
@@ -106,7 +106,7 @@ export class ClusterObserver {
 
   constructor() {
     const committed = new CommittedEntries();
-    this.history = new HistoryKept(() => this.model.now());
+    this.history = new HistoryRetentionInvariant(() => this.model.now());
     this.#replicasEqual = new ReplicasEqual(this.model);
     // The invariant that records committed entries must come after all that read them.
     this.#invariants = [
@@ -118,12 +118,12 @@ export class ClusterObserver {
       new LeaderCompleteness(committed),
       new CommitOwnTerm(),
       new CommitDurability(committed, () => this.#members.values()),
-      new IndexesRise(),
+      new MonotonicIndexes(),
       new OneVote(),
       new DurableFirst(),
       new OneConfigurationAtATime(),
-      new OneFounding(),
-      new AddressesAlone(),
+      new SingleBootstrap(),
+      new AddressOnlyChange(),
       new SnapshotConfiguration(),
       new StoreBehindLog(),
       new StateMachineSafety(committed),
@@ -136,24 +136,24 @@ export class ClusterObserver {
   open(
     machine: SimMachine,
     id: MemberId,
-  ): StorageOnlooker & {
-    readonly observe: (look: () => NodeInside) => void;
+  ): StorageObserver & {
+    readonly observe: (inspect: () => NodeInternals) => void;
     readonly onRecovered: (recovered: Recovered) => void;
   } {
     const { name } = machine;
     const member = this.#members.get(name) ?? new ObservedMember(name, id, machine);
     this.#members.set(name, member);
-    member.begin();
+    member.onBoot();
     const boot = member.boot;
     const isCurrent = (): boolean => member.boot === boot;
     return {
-      observe: (look) => {
-        if (isCurrent()) member.look = look;
+      observe: (inspect) => {
+        if (isCurrent()) member.inspect = inspect;
       },
       onRecovered: (recovered) => {
         if (!isCurrent()) return;
         this.#check((invariant) => invariant.onRecovered?.(member, recovered));
-        if (recovered.identity !== undefined) this.#identity(member, recovered.identity);
+        if (recovered.identity !== undefined) this.#recordIdentity(member, recovered.identity);
         if (recovered.log !== undefined) member.log.recover(recovered.log);
       },
       onWrite: (write: LogWrite) => {
@@ -169,39 +169,39 @@ export class ClusterObserver {
       },
       onIdentity: (bytes: Uint8Array) => {
         if (!isCurrent()) return;
-        this.#identity(member, bytes);
-        this.onBeginning?.(name, "identity");
+        this.#recordIdentity(member, bytes);
+        this.onFirstWrite?.(name, "identity");
       },
-      onFounded: (meta: SnapshotMeta) => {
+      onBootstrapped: (meta: SnapshotMeta) => {
         if (!isCurrent()) return;
-        member.log.found(meta);
-        this.onBeginning?.(name, "log");
+        member.log.bootstrap(meta);
+        this.onFirstWrite?.(name, "log");
       },
-      onSnapshotBegins: (meta: SnapshotMeta, resetLog: boolean) => {
+      onSnapshotStart: (meta: SnapshotMeta, resetLog: boolean) => {
         if (!isCurrent()) return;
         this.#check((invariant) => invariant.onSnapshot?.(member, meta, resetLog));
-        member.log.snapshotBegins(meta, resetLog);
+        member.log.onSnapshotStart(meta, resetLog);
       },
       onStored: (meta: SnapshotMeta) => {
         if (isCurrent()) this.#check((invariant) => invariant.onStored?.(member, meta));
       },
       onSnapshotDone: (meta: SnapshotMeta, resetLog: boolean) => {
-        if (isCurrent()) member.log.snapshotDone(meta, resetLog);
+        if (isCurrent()) member.log.onSnapshotDone(meta, resetLog);
       },
     };
   }
 
-  #identity(member: ObservedMember, bytes: Uint8Array): void {
+  #recordIdentity(member: ObservedMember, bytes: Uint8Array): void {
     const identity = decodeIdentity(bytes);
     member.id = identity.memberId;
-    if (identity.founding !== undefined) this.clusters.add(identity.clusterId);
+    if (identity.initialBase !== undefined) this.clusters.add(identity.clusterId);
     this.onMember?.(member.name, member.id);
     this.#check((invariant) => invariant.onIdentity?.(member, identity));
   }
 
   /** Returns whether this many members have the bootstrap configuration as their log's base. */
-  isFounded(count: number): boolean {
-    return [...this.#members.values()].filter((member) => member.log.isFounded).length >= count;
+  isBootstrapped(count: number): boolean {
+    return [...this.#members.values()].filter((member) => member.log.isBootstrapped).length >= count;
   }
 
   /** Records that the machine's disk was wiped, which voids its member's promises. */
@@ -216,7 +216,7 @@ export class ClusterObserver {
   /** Records that the machine's process has exited. */
   closed(name: string): void {
     const member = this.#members.get(name);
-    if (member !== undefined) member.look = undefined;
+    if (member !== undefined) member.inspect = undefined;
   }
 
   onFrame(name: string, to: MemberId, frame: Uint8Array): void {
@@ -230,24 +230,24 @@ export class ClusterObserver {
     this.#check((invariant) => invariant.onSend?.(member, message));
   }
 
-  #check(ask: (invariant: Invariant) => void): void {
+  #check(notify: (invariant: Invariant) => void): void {
     try {
-      for (const invariant of this.#invariants) ask(invariant);
+      for (const invariant of this.#invariants) notify(invariant);
     } catch (error) {
       this.#failure ??= error as Error;
     }
   }
 
   /** Runs after each event. Throws if an invariant was violated. */
-  look(): void {
+  checkInvariants(): void {
     for (const member of this.#members.values()) {
-      if (member.look === undefined) continue;
-      const { raft } = member.look();
+      if (member.inspect === undefined) continue;
+      const { raft } = member.inspect();
       if (raft !== undefined && (raft.role !== member.role || raft.term !== member.term)) this.#roleChanged(member, raft);
     }
     for (const member of this.#members.values()) {
-      if (member.look === undefined) continue;
-      const { raft, machine } = member.look();
+      if (member.inspect === undefined) continue;
+      const { raft, machine } = member.inspect();
       if (raft !== undefined && raft.commitIndex !== member.commitIndex) {
         this.#check((invariant) => invariant.onCommit?.(member, raft, member.commitIndex));
         member.commitIndex = raft.commitIndex;

@@ -35,8 +35,8 @@ export type OpAnswer =
   | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
   | { readonly kind: "increment"; readonly counter: number }
   | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
-  | { readonly kind: "range"; readonly revision: number; readonly found: RangeValues }
-  | { readonly kind: "txn"; readonly answer: TxnAnswer };
+  | { readonly kind: "range"; readonly revision: number; readonly result: RangeValues }
+  | { readonly kind: "txn"; readonly response: TxnAnswer };
 
 export interface TxnAnswer {
   readonly succeeded: boolean;
@@ -83,19 +83,23 @@ export type OperationBody =
   /** A range, a count or a scan, with every option. */
   | {
       readonly kind: "query";
-      readonly how: "range" | "count" | "scan";
+      readonly method: "range" | "count" | "scan";
       readonly prefix: string;
-      readonly wish: RangeWish;
+      readonly options: RangeWish;
       readonly at?: number;
-      found?: Partial<RangeValues>;
+      result?: Partial<RangeValues>;
     }
   /** All of its keys have the prefix. The replacement values that it puts are unique. */
-  | { readonly kind: "txn"; readonly prefix: string; readonly txn: Txn; readonly puts: readonly string[]; answer?: TxnAnswer }
+  | { readonly kind: "txn"; readonly prefix: string; readonly txn: Txn; readonly puts: readonly string[]; result?: TxnAnswer }
   /**
    * Each attempt records the value to put and the key revision that it observed. Only the last
    * attempt may have been applied.
    */
-  | { readonly kind: "update"; readonly key: string; readonly tries: { readonly value: string; readonly modRevision: number }[] }
+  | {
+      readonly kind: "update";
+      readonly key: string;
+      readonly attempts: { readonly value: string; readonly modRevision: number }[];
+    }
   /** Each increment has a unique amount, which identifies its change. */
   | { readonly kind: "increment"; readonly key: string; readonly by: number; counter?: number }
   | { readonly kind: "compact"; readonly revision: number };
@@ -112,7 +116,7 @@ export interface Operation {
    * "ok": the call succeeded. "refused": an error guaranteed that nothing changed. "unknown": there
    * was no response, or an indeterminate one.
    */
-  outcome: "ok" | "refused" | "unknown";
+  outcome: "ok" | "rejected" | "unknown";
   /** When the response arrived, or Infinity if it never did. */
   end: number;
   /** The revision of the response or the change. Undefined if the response does not include it. */
@@ -124,7 +128,7 @@ export interface Operation {
   /** The error code, if the call failed. */
   error?: string;
   /** The revision reported by a rejected historical read: where history starts or ends. */
-  told?: { readonly code: "COMPACTED" | "FUTURE_REVISION"; readonly revision: number };
+  reported?: { readonly code: "COMPACTED" | "FUTURE_REVISION"; readonly revision: number };
 }
 
 /** Returns whether an operation can change data. */
@@ -133,7 +137,7 @@ export function isWrite(body: OperationBody): boolean {
 }
 
 /** Returns the unique values that the operation may have put. */
-export function valuesOf(body: OperationBody): readonly string[] {
+export function getWrittenValues(body: OperationBody): readonly string[] {
   switch (body.kind) {
     case "put":
     case "compareAndSwap":
@@ -141,7 +145,7 @@ export function valuesOf(body: OperationBody): readonly string[] {
     case "txn":
       return body.puts;
     case "update":
-      return body.tries.map(({ value }) => value);
+      return body.attempts.map(({ value }) => value);
     default:
       return [];
   }
@@ -236,15 +240,15 @@ export class DataModel {
   /** Returns the key as of a revision. A missing key has an undefined value and zeros. */
   at(key: string, revision: number): ReadValue {
     const versions = this.#keys.get(key) ?? [];
-    const version = versions[lastAt(versions, revision)];
+    const version = versions[findVersionIndex(versions, revision)];
     return version === undefined || version.value === undefined ? missing(key) : { key, ...version };
   }
 
   /** Returns the first revision at or after `from` at which `accept` is true for the key, or undefined. */
   firstWhere(key: string, from: number, accept: (value: ReadValue) => boolean): number | undefined {
     const versions = this.#keys.get(key) ?? [];
-    for (let at = lastAt(versions, from); at < versions.length; at++) {
-      const version = versions[at];
+    for (let position = findVersionIndex(versions, from); position < versions.length; position++) {
+      const version = versions[position];
       const value = version === undefined || version.value === undefined ? missing(key) : { key, ...version };
       if (accept(value)) return Math.max(from, version?.modRevision ?? 1);
     }
@@ -269,7 +273,7 @@ function missing(key: string): ReadValue {
 }
 
 /** Returns the position of the version that was current at `revision`, or -1. */
-function lastAt(versions: readonly KeyVersion[], revision: number): number {
+function findVersionIndex(versions: readonly KeyVersion[], revision: number): number {
   let low = 0;
   let high = versions.length;
   while (low < high) {

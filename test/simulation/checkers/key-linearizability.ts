@@ -39,27 +39,27 @@ export function checkKeys(
     list.push(operation);
   };
   for (const operation of operations) {
-    if (operation.outcome === "refused") continue;
+    if (operation.outcome === "rejected") continue;
     if (!isWrite(operation.body) && (operation.outcome !== "ok" || operation.consistency === "eventual")) continue;
-    for (const [key, step] of stepsOf(operation)) {
+    for (const [key, step] of getSteps(operation)) {
       if (!options.skip(key))
         add(key, { operation, call: operation.call, end: operation.end, isOptional: operation.outcome === "unknown", step });
     }
   }
-  let decided = true;
+  let isConclusive = true;
   for (const [key, list] of keys) {
-    const found = findOrder(list, options.stepsMax);
-    if (found === false)
+    const isLinearizable = findOrder(list, options.stepsMax);
+    if (isLinearizable === false)
       throw new CheckFailure(
         "key linearizability",
         `the operations on ${key} have no valid order:\n  ${list.map((item) => JSON.stringify(item.operation)).join("\n  ")}`,
       );
-    if (found === undefined) decided = false;
+    if (isLinearizable === undefined) isConclusive = false;
   }
-  return decided;
+  return isConclusive;
 }
 
-function stepsOf(operation: Operation): readonly (readonly [key: string, step: KeyOperation["step"]])[] {
+function getSteps(operation: Operation): readonly (readonly [key: string, step: KeyOperation["step"]])[] {
   const { body } = operation;
   const isKnown = operation.outcome === "ok";
   switch (body.kind) {
@@ -80,7 +80,7 @@ function stepsOf(operation: Operation): readonly (readonly [key: string, step: K
       ];
     case "get":
       if (body.at !== undefined) return [];
-      return body.keys.map((key, at) => [key, (value) => (body.values?.[at]?.value === value ? value : false)] as const);
+      return body.keys.map((key, i) => [key, (value) => (body.values?.[i]?.value === value ? value : false)] as const);
     // The revision-based check covers transactions and historical reads.
     default:
       return [];
@@ -89,14 +89,14 @@ function stepsOf(operation: Operation): readonly (readonly [key: string, step: K
 
 /** Returns whether there is a valid order, or undefined if the search was abandoned. */
 function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | undefined {
-  const operations = [...list].sort((one, other) => one.call - other.call);
-  const taken = new Uint8Array(operations.length);
-  const seen = new Set<string>();
+  const operations = [...list].sort((a, b) => a.call - b.call);
+  const linearized = new Uint8Array(operations.length);
+  const visited = new Set<string>();
   let required = operations.filter((item) => !item.isOptional).length;
   let value: string | undefined;
   // All operations before `first` are already linearized. Some later ones may be too.
   let first = 0;
-  const path: { readonly at: number; readonly value: string | undefined; readonly first: number }[] = [];
+  const path: { readonly index: number; readonly value: string | undefined; readonly first: number }[] = [];
   let from = 0;
   for (let steps = 0; ; steps++) {
     if (required === 0) return true;
@@ -106,49 +106,49 @@ function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | u
     // An operation can come next only if it was called before the earliest response among the
     // operations not yet linearized.
     let deadline = Number.POSITIVE_INFINITY;
-    for (let at = first; at < operations.length; at++) {
-      const item = operations[at] as KeyOperation;
+    for (let i = first; i < operations.length; i++) {
+      const item = operations[i] as KeyOperation;
       if (item.call > deadline) break;
-      if (taken[at] === 0 && item.end < deadline) deadline = item.end;
+      if (linearized[i] === 0 && item.end < deadline) deadline = item.end;
     }
-    for (let at = Math.max(first, from); at < operations.length; at++) {
-      const item = operations[at] as KeyOperation;
+    for (let i = Math.max(first, from); i < operations.length; i++) {
+      const item = operations[i] as KeyOperation;
       if (item.call > deadline) break;
-      if (taken[at] === 1) continue;
+      if (linearized[i] === 1) continue;
       const after = item.step(value);
       if (after === false) continue;
-      taken[at] = 1;
-      const state = stateName(taken, first, after);
-      if (seen.has(state)) {
-        taken[at] = 0;
+      linearized[i] = 1;
+      const state = stateKey(linearized, first, after);
+      if (visited.has(state)) {
+        linearized[i] = 0;
         continue;
       }
-      seen.add(state);
-      next = at;
+      visited.add(state);
+      next = i;
       nextValue = after;
       break;
     }
     if (next < 0) {
       const last = path.pop();
       if (last === undefined) return false;
-      taken[last.at] = 0;
-      if (!(operations[last.at] as KeyOperation).isOptional) required++;
+      linearized[last.index] = 0;
+      if (!(operations[last.index] as KeyOperation).isOptional) required++;
       value = last.value;
       first = last.first;
-      from = last.at + 1;
+      from = last.index + 1;
       continue;
     }
-    path.push({ at: next, value, first });
+    path.push({ index: next, value, first });
     if (!(operations[next] as KeyOperation).isOptional) required--;
     value = nextValue;
-    while (taken[first] === 1) first++;
+    while (linearized[first] === 1) first++;
     from = 0;
   }
 }
 
-function stateName(taken: Uint8Array, first: number, value: string | undefined): string {
+function stateKey(linearized: Uint8Array, first: number, value: string | undefined): string {
   let low = first;
-  while (low < taken.length && taken[low] === 1) low++;
-  const last = taken.lastIndexOf(1);
-  return `${low}:${last < low ? "" : taken.subarray(low, last + 1).join("")}:${value ?? "\u0000"}`;
+  while (low < linearized.length && linearized[low] === 1) low++;
+  const last = linearized.lastIndexOf(1);
+  return `${low}:${last < low ? "" : linearized.subarray(low, last + 1).join("")}:${value ?? "\u0000"}`;
 }

@@ -18,16 +18,16 @@ export const LEASE_PREFIX = "lease/";
 export interface LeaseRecord {
   readonly label: string;
   readonly ttlMs: number;
-  readonly isKept: boolean;
+  readonly isKeptAlive: boolean;
   readonly process: SimProcess;
   /** When the grant was called and when it returned. */
   readonly calledAt: number;
-  answeredAt: number | undefined;
-  held: Lease | undefined;
+  respondedAt: number | undefined;
+  lease: Lease | undefined;
   /** Call times of successful manual renewals. */
   readonly renewals: number[];
   /** Whether a renewal got no response, which leaves the lease's lifetime unknown. */
-  isRenewedPerhaps: boolean;
+  hasIndeterminateRenewal: boolean;
   revokeCalledAt: number | undefined;
   /** When the first put of one of its keys was acknowledged. */
   attachedAt: number | undefined;
@@ -36,11 +36,11 @@ export interface LeaseRecord {
 }
 
 /** The lease guarantees, beyond safety, that a fault plan leaves intact. */
-export interface LeasePromises {
+export interface LeaseGuarantees {
   /** How long an unrenewed lease may outlive its TTL. */
   readonly lateMsMax: number | undefined;
   /** Whether a kept-alive lease must never expire. */
-  readonly keptLive: boolean;
+  readonly keepAliveHolds: boolean;
 }
 
 /** Clocks are rounded to whole milliseconds in two places. */
@@ -52,13 +52,13 @@ export class LeaseHistory {
   readonly #model: DataModel;
   /** The maximum relative difference between the rates of any two clocks. */
   readonly #drift: number;
-  readonly #promises: LeasePromises;
+  readonly #guarantees: LeaseGuarantees;
 
-  constructor(options: { readonly model: DataModel; readonly clockDrift: number; readonly promises: LeasePromises }) {
+  constructor(options: { readonly model: DataModel; readonly clockDrift: number; readonly guarantees: LeaseGuarantees }) {
     this.#model = options.model;
     // Both clocks can be off by `clockDrift`, in opposite directions.
     this.#drift = 2 * options.clockDrift + options.clockDrift ** 2;
-    this.#promises = options.promises;
+    this.#guarantees = options.guarantees;
   }
 
   add(record: LeaseRecord): void {
@@ -70,7 +70,7 @@ export class LeaseHistory {
   onChange(change: DataChange, now: number): void {
     for (const event of change.events) {
       if (event.kind !== "delete" || event.cause === "request" || !event.key.startsWith(LEASE_PREFIX)) continue;
-      const record = this.#byLabel.get(labelOf(event.key));
+      const record = this.#byLabel.get(parseLabel(event.key));
       if (record === undefined || record.endedAt === now) continue;
       if (record.endedAt !== undefined) this.#fail(record, `ended twice, at ${record.endedAt} and at ${now}`);
       record.endedAt = now;
@@ -79,28 +79,28 @@ export class LeaseHistory {
   }
 
   #onEnd(record: LeaseRecord, cause: "expiry" | "revocation" | undefined, revision: number): void {
-    const left = this.#model.range(`${record.label}/`, revision);
-    if (left.length > 0) this.#fail(record, `ended at revision ${revision}, but ${left[0]?.key} still exists`);
+    const remaining = this.#model.range(`${record.label}/`, revision);
+    if (remaining.length > 0) this.#fail(record, `ended at revision ${revision}, but ${remaining[0]?.key} still exists`);
     if (cause === "revocation") {
       if (record.revokeCalledAt === undefined) this.#fail(record, `was revoked at revision ${revision} without a revoke request`);
     } else {
       this.#checkNotEarly(record);
       const isHeld =
-        record.held !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
-      if (this.#promises.keptLive && record.isKept && isHeld)
+        record.lease !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
+      if (this.#guarantees.keepAliveHolds && record.isKeptAlive && isHeld)
         this.#fail(record, `expired at revision ${revision} although it was kept alive`);
     }
-    const { held, process } = record;
-    if (held === undefined || !process.alive) return;
-    const remainingMs = held.remainingMs();
+    const { lease, process } = record;
+    if (lease === undefined || !process.alive) return;
+    const remainingMs = lease.remainingMs();
     if (remainingMs > 0)
       this.#fail(record, `ended at revision ${revision} while its holder relied on it for another ${remainingMs} ms`);
   }
 
   #checkNotEarly(record: LeaseRecord): void {
-    const { endedAt, revokeCalledAt, ttlMs, calledAt, answeredAt, renewals } = record;
+    const { endedAt, revokeCalledAt, ttlMs, calledAt, respondedAt, renewals } = record;
     if (endedAt === undefined || revokeCalledAt !== undefined) return;
-    const calls = answeredAt === undefined ? renewals : [calledAt, ...renewals];
+    const calls = respondedAt === undefined ? renewals : [calledAt, ...renewals];
     for (const call of calls) {
       const earliest = call + ttlMs / (1 + this.#drift) - ROUNDING_MS;
       if (endedAt < earliest)
@@ -120,11 +120,11 @@ export class LeaseHistory {
   }
 
   #checkNotLate(record: LeaseRecord, now: number): void {
-    const { lateMsMax } = this.#promises;
-    const { answeredAt, attachedAt, isKept, revokeCalledAt, renewals, isRenewedPerhaps, ttlMs } = record;
-    if (lateMsMax === undefined || isKept || isRenewedPerhaps) return;
-    if (answeredAt === undefined || attachedAt === undefined || revokeCalledAt !== undefined) return;
-    const last = Math.max(answeredAt, ...renewals.map((call) => call + lateMsMax));
+    const { lateMsMax } = this.#guarantees;
+    const { respondedAt, attachedAt, isKeptAlive, revokeCalledAt, renewals, hasIndeterminateRenewal, ttlMs } = record;
+    if (lateMsMax === undefined || isKeptAlive || hasIndeterminateRenewal) return;
+    if (respondedAt === undefined || attachedAt === undefined || revokeCalledAt !== undefined) return;
+    const last = Math.max(respondedAt, ...renewals.map((call) => call + lateMsMax));
     const latest = last + ttlMs * (1 + this.#drift) + lateMsMax;
     const endedAt = record.endedAt ?? now;
     if (endedAt > latest)
@@ -132,14 +132,14 @@ export class LeaseHistory {
   }
 
   #fail(record: LeaseRecord, finding: string): never {
-    const { held, process, ...told } = record;
+    const { lease, process, ...details } = record;
     throw new CheckFailure(
       "leases",
-      `${record.label} (${held?.id ?? "no id"} on ${process.machine.name}) ${finding}\n  ${JSON.stringify(told)}`,
+      `${record.label} (${lease?.id ?? "no id"} on ${process.machine.name}) ${finding}\n  ${JSON.stringify(details)}`,
     );
   }
 }
 
-function labelOf(key: string): string {
+function parseLabel(key: string): string {
   return key.slice(0, key.lastIndexOf("/"));
 }

@@ -5,53 +5,53 @@ import { checkKeys } from "./key-linearizability.ts";
 import { checkLinearizability } from "./linearizability.ts";
 
 const model = (changes: readonly (readonly [key: string, value: string | undefined])[]): DataModel => {
-  const made = new DataModel();
+  const dataModel = new DataModel();
   for (const [key, value] of changes) {
     const event =
       value === undefined
         ? ({ kind: "delete", key, value: "", cause: "request" } as const)
         : ({ kind: "put", key, value, cause: undefined } as const);
-    made.apply({ revision: made.revision + 1, events: [event] });
+    dataModel.apply({ revision: dataModel.revision + 1, events: [event] });
   }
-  return made;
+  return dataModel;
 };
 
-interface Shape {
+interface OperationOverrides {
   readonly revision?: number;
   readonly outcome?: Operation["outcome"];
   readonly consistency?: Operation["consistency"];
   readonly node?: string;
 }
 
-const operation = (call: number, end: number, body: OperationBody, shape: Shape = {}): Operation => ({
+const operation = (call: number, end: number, body: OperationBody, overrides: OperationOverrides = {}): Operation => ({
   client: "c",
-  node: shape.node ?? "n1#1",
+  node: overrides.node ?? "n1#1",
   call,
-  end: shape.outcome === "unknown" ? Number.POSITIVE_INFINITY : end,
+  end: overrides.outcome === "unknown" ? Number.POSITIVE_INFINITY : end,
   body,
-  consistency: shape.consistency ?? "linearizable",
-  outcome: shape.outcome ?? "ok",
-  revision: shape.revision,
+  consistency: overrides.consistency ?? "linearizable",
+  outcome: overrides.outcome ?? "ok",
+  revision: overrides.revision,
 });
 
-const put = (call: number, end: number, key: string, value: string, shape: Shape): Operation =>
-  operation(call, end, { kind: "put", key, value, ttlMs: undefined }, shape);
+const put = (call: number, end: number, key: string, value: string, overrides: OperationOverrides): Operation =>
+  operation(call, end, { kind: "put", key, value, ttlMs: undefined }, overrides);
 const swap = (call: number, end: number, key: string, expected: string | undefined, value: string, swapped: boolean): Operation =>
   operation(call, end, { kind: "compareAndSwap", key, expected, value, swapped });
-const get = (call: number, end: number, values: readonly ReadValue[], shape: Shape = {}): Operation =>
-  operation(call, end, { kind: "get", keys: values.map((value) => value.key), values }, shape);
+const get = (call: number, end: number, values: readonly ReadValue[], overrides: OperationOverrides = {}): Operation =>
+  operation(call, end, { kind: "get", keys: values.map((value) => value.key), values }, overrides);
 
-const both = (operations: readonly Operation[], data: DataModel): void => {
+const assertBothAccept = (operations: readonly Operation[], data: DataModel): void => {
   checkLinearizability(operations, data);
   assert.equal(checkKeys(operations, { skip: () => false, stepsMax: 10_000 }), true);
 };
-const rejectedByRevision = (operations: readonly Operation[], data: DataModel, finding: RegExp): void => {
+const assertRevisionCheckFails = (operations: readonly Operation[], data: DataModel, finding: RegExp): void => {
   assert.throws(
     () => checkLinearizability(operations, data),
     (error) => error instanceof CheckFailure && finding.test(error.message),
   );
 };
-const rejectedByKey = (operations: readonly Operation[]): void => {
+const assertKeyCheckFails = (operations: readonly Operation[]): void => {
   assert.throws(() => checkKeys(operations, { skip: () => false, stepsMax: 10_000 }), CheckFailure);
 };
 
@@ -62,7 +62,7 @@ test("a history whose responses are all consistent with the revisions is accepte
     ["a", "3"],
     ["b", undefined],
   ]);
-  both(
+  assertBothAccept(
     [
       put(0, 1, "a", "1", { revision: 2 }),
       put(1.5, 4, "b", "2", { revision: 3 }),
@@ -84,8 +84,8 @@ test("a read that misses a previously acknowledged write is rejected", () => {
     ["a", "2"],
   ]);
   const history = [put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 }), get(4, 5, [data.at("a", 2)])];
-  rejectedByRevision(history, data, /older than one that came before/);
-  rejectedByKey(history);
+  assertRevisionCheckFails(history, data, /older than one that came before/);
+  assertKeyCheckFails(history);
 });
 
 test("reading a new value and then an old one is rejected, even if the write is still in flight", () => {
@@ -99,8 +99,8 @@ test("reading a new value and then an old one is rejected, even if the write is 
     get(3, 4, [data.at("a", 3)]),
     get(5, 6, [data.at("a", 2)]),
   ];
-  rejectedByRevision(history, data, /older/);
-  rejectedByKey(history);
+  assertRevisionCheckFails(history, data, /older/);
+  assertKeyCheckFails(history);
 });
 
 test("a multi-key read that mixes two revisions is rejected", () => {
@@ -109,7 +109,7 @@ test("a multi-key read that mixes two revisions is rejected", () => {
     ["b", "2"],
     ["a", "3"],
   ]);
-  rejectedByRevision(
+  assertRevisionCheckFails(
     [
       put(0, 9, "a", "1", { revision: 2 }),
       put(0, 9, "b", "2", { revision: 3 }),
@@ -123,8 +123,8 @@ test("a multi-key read that mixes two revisions is rejected", () => {
 
 test("an acknowledged write that is missing or has another write's revision is rejected", () => {
   const data = model([["a", "1"]]);
-  rejectedByRevision([put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })], data, /does not exist/);
-  rejectedByRevision(
+  assertRevisionCheckFails([put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })], data, /does not exist/);
+  assertRevisionCheckFails(
     [put(0, 1, "a", "1", { revision: 2 }), put(0, 3, "a", "2", { revision: 2 })],
     data,
     /not what revision 2 changed/,
@@ -133,8 +133,8 @@ test("an acknowledged write that is missing or has another write's revision is r
 
 test("a write that was applied despite being rejected, or was never requested, is rejected", () => {
   const data = model([["a", "1"]]);
-  rejectedByRevision([put(0, 1, "a", "1", { outcome: "refused" })], data, /a refused write is there/);
-  rejectedByRevision([], data, /nobody asked for/);
+  assertRevisionCheckFails([put(0, 1, "a", "1", { outcome: "rejected" })], data, /a refused write is there/);
+  assertRevisionCheckFails([], data, /nobody asked for/);
 });
 
 test("a write with an unknown outcome may take effect much later or never", () => {
@@ -149,7 +149,7 @@ test("a write with an unknown outcome may take effect much later or never", () =
     get(4, 5, [data.at("a", 2)]),
     get(6, 7, [data.at("a", 3)]),
   ];
-  both(history, data);
+  assertBothAccept(history, data);
 });
 
 test("a write applied twice is rejected", () => {
@@ -158,7 +158,7 @@ test("a write applied twice is rejected", () => {
     ["a", "2"],
     ["a", "1"],
   ]);
-  rejectedByRevision([put(0, 9, "a", "1", { revision: 2 }), put(0, 9, "a", "2", { revision: 3 })], data, /a second time/);
+  assertRevisionCheckFails([put(0, 9, "a", "1", { revision: 2 }), put(0, 9, "a", "2", { revision: 3 })], data, /a second time/);
 });
 
 test("the result of compareAndSwap must be consistent with the previous value", () => {
@@ -167,13 +167,13 @@ test("the result of compareAndSwap must be consistent with the previous value", 
     ["a", "2"],
   ]);
   const first = put(0, 1, "a", "1", { revision: 2 });
-  both([first, swap(2, 3, "a", "1", "2", true)], data);
+  assertBothAccept([first, swap(2, 3, "a", "1", "2", true)], data);
   const wrong = [first, swap(2, 3, "a", undefined, "2", true)];
-  rejectedByRevision(wrong, data, /value before was another/);
-  rejectedByKey(wrong);
-  const refusedWrongly = [first, swap(2, 3, "a", "1", "2", false)];
-  rejectedByKey(refusedWrongly);
-  rejectedByRevision([first, swap(2, 3, "a", "1", "3", false), put(4, 5, "a", "2", { revision: 3 })], data, /older/);
+  assertRevisionCheckFails(wrong, data, /value before was another/);
+  assertKeyCheckFails(wrong);
+  const wronglyFailed = [first, swap(2, 3, "a", "1", "2", false)];
+  assertKeyCheckFails(wronglyFailed);
+  assertRevisionCheckFails([first, swap(2, 3, "a", "1", "3", false), put(4, 5, "a", "2", { revision: 3 })], data, /older/);
 });
 
 test("an eventual read may be stale, but not older than its node's earlier responses, and its value must have existed", () => {
@@ -182,10 +182,10 @@ test("an eventual read may be stale, but not older than its node's earlier respo
     ["a", "2"],
   ]);
   const writes = [put(0, 1, "a", "1", { revision: 2, node: "n2#1" }), put(2, 3, "a", "2", { revision: 3, node: "n2#1" })];
-  both([...writes, get(4, 5, [data.at("a", 2)], { consistency: "eventual" })], data);
-  rejectedByRevision([...writes, get(4, 5, [data.at("a", 2)], { consistency: "eventual", node: "n2#1" })], data, /older/);
+  assertBothAccept([...writes, get(4, 5, [data.at("a", 2)], { consistency: "eventual" })], data);
+  assertRevisionCheckFails([...writes, get(4, 5, [data.at("a", 2)], { consistency: "eventual", node: "n2#1" })], data, /older/);
   const never = { ...data.at("a", 3), value: "x" };
-  rejectedByRevision([...writes, get(4, 5, [never], { consistency: "eventual" })], data, /never existed/);
+  assertRevisionCheckFails([...writes, get(4, 5, [never], { consistency: "eventual" })], data, /never existed/);
 });
 
 test("an expiry is accepted only for a key that was put with a TTL", () => {
@@ -194,10 +194,15 @@ test("an expiry is accepted only for a key that was put with a TTL", () => {
   data.apply({ revision: 3, events: [{ kind: "delete", key: "a", value: "", cause: "expiry" }] });
   const withTtl = operation(0, 1, { kind: "put", key: "a", value: "1", ttlMs: 5 }, { revision: 2 });
   checkLinearizability([withTtl], data);
-  rejectedByRevision([put(0, 1, "a", "1", { revision: 2 })], data, /no lease for that/);
+  assertRevisionCheckFails([put(0, 1, "a", "1", { revision: 2 })], data, /no lease for that/);
 });
 
-const transfer = (call: number, values: readonly [string, string], shape: Shape, answered = true): Operation =>
+const transfer = (
+  call: number,
+  values: readonly [string, string],
+  overrides: OperationOverrides,
+  hasResponse = true,
+): Operation =>
   operation(
     call,
     call + 1,
@@ -212,95 +217,95 @@ const transfer = (call: number, values: readonly [string, string], shape: Shape,
         ],
       },
       puts: values,
-      ...(answered && shape.revision !== undefined
+      ...(hasResponse && overrides.revision !== undefined
         ? {
-            answer: {
+            result: {
               succeeded: true,
-              revision: shape.revision,
-              results: [0, 1].map(() => ({ kind: "put", before: undefined, revision: shape.revision as number }) as const),
+              revision: overrides.revision,
+              results: [0, 1].map(() => ({ kind: "put", before: undefined, revision: overrides.revision as number }) as const),
             },
           }
         : {}),
     },
-    shape,
+    overrides,
   );
 const puts = (revision: number, values: Readonly<Record<string, string>>): DataChange => ({
   revision,
   events: Object.entries(values).map(([key, value]) => ({ kind: "put", key, value, cause: undefined })),
 });
-const dataOf = (...changes: readonly DataChange[]): DataModel => {
-  const made = new DataModel();
-  for (const change of changes) made.apply(change);
-  return made;
+const createModel = (...changes: readonly DataChange[]): DataModel => {
+  const dataModel = new DataModel();
+  for (const change of changes) dataModel.apply(change);
+  return dataModel;
 };
 
 test("a transaction must do what the model does at its revision exactly once, whether or not its response arrived", () => {
   const first = put(0, 1, "a", "1", { revision: 2 });
   const known = transfer(2, ["2", "3"], { revision: 3 });
   const unknown = transfer(2, ["2", "3"], { outcome: "unknown" });
-  const whole = dataOf(puts(2, { a: "1" }), puts(3, { a: "2", b: "3" }));
-  checkLinearizability([first, known], whole);
-  checkLinearizability([first, unknown], whole);
-  const half = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
-  rejectedByRevision([first, known], half, /revision 3 changed/);
-  rejectedByRevision([first, unknown], half, /revision 3 changed/);
-  const twice = dataOf(puts(2, { a: "1" }), puts(3, { a: "2", b: "3" }), puts(4, { a: "2", b: "3" }));
-  rejectedByRevision([first, unknown], twice, /second time/);
-  rejectedByRevision([first, transfer(2, ["2", "3"], { outcome: "refused" })], whole, /refused write is there/);
+  const complete = createModel(puts(2, { a: "1" }), puts(3, { a: "2", b: "3" }));
+  checkLinearizability([first, known], complete);
+  checkLinearizability([first, unknown], complete);
+  const partial = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
+  assertRevisionCheckFails([first, known], partial, /revision 3 changed/);
+  assertRevisionCheckFails([first, unknown], partial, /revision 3 changed/);
+  const twice = createModel(puts(2, { a: "1" }), puts(3, { a: "2", b: "3" }), puts(4, { a: "2", b: "3" }));
+  assertRevisionCheckFails([first, unknown], twice, /second time/);
+  assertRevisionCheckFails([first, transfer(2, ["2", "3"], { outcome: "rejected" })], complete, /refused write is there/);
   // This transaction's comparison fails on this data.
-  rejectedByRevision(
+  assertRevisionCheckFails(
     [transfer(0, ["2", "3"], { outcome: "unknown" })],
-    dataOf(puts(2, { a: "2", b: "3" })),
+    createModel(puts(2, { a: "2", b: "3" })),
     /revision 2 changed/,
   );
 });
 
 test("an update may replace only the value that its last attempt saw", () => {
-  const update = (...tries: readonly { readonly value: string; readonly modRevision: number }[]): Operation =>
-    operation(2, 3, { kind: "update", key: "a", tries: [...tries] }, { revision: 3 });
+  const update = (...attempts: readonly { readonly value: string; readonly modRevision: number }[]): Operation =>
+    operation(2, 3, { kind: "update", key: "a", attempts: [...attempts] }, { revision: 3 });
   const first = put(0, 1, "a", "1", { revision: 2 });
-  const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
+  const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   checkLinearizability([first, update({ value: "x", modRevision: 0 }, { value: "2", modRevision: 2 })], history);
-  rejectedByRevision([first, update({ value: "2", modRevision: 0 })], history, /had seen 0/);
+  assertRevisionCheckFails([first, update({ value: "2", modRevision: 0 })], history, /had seen 0/);
 });
 
-const query = (call: number, value: ReadValue, parts: Partial<Operation>, at?: number): Operation => ({
+const query = (call: number, value: ReadValue, overrides: Partial<Operation>, at?: number): Operation => ({
   ...operation(call, call + 1, {
     kind: "query",
-    how: "range",
+    method: "range",
     prefix: "a",
-    wish: {},
-    found: { values: [value], count: 1, more: false },
+    options: {},
+    result: { values: [value], count: 1, more: false },
     ...(at === undefined ? {} : { at }),
   }),
-  ...parts,
+  ...overrides,
 });
 
 test("a historical read must return the old data, and may be rejected only if that data is gone", () => {
-  const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
+  const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const writes = [put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })];
   checkLinearizability([...writes, query(4, history.at("a", 2), {}, 2)], history);
-  rejectedByRevision([...writes, query(4, history.at("a", 3), {}, 2)], history, /a range as of 2/);
-  const refused = (code: "COMPACTED" | "FUTURE_REVISION", at: number, revision: number): Operation =>
-    query(4, history.at("a", 2), { outcome: "refused", told: { code, revision } }, at);
-  checkLinearizability([...writes, refused("COMPACTED", 2, 3), refused("FUTURE_REVISION", 4, 3)], history);
+  assertRevisionCheckFails([...writes, query(4, history.at("a", 3), {}, 2)], history, /a range as of 2/);
+  const rejectedRead = (code: "COMPACTED" | "FUTURE_REVISION", at: number, revision: number): Operation =>
+    query(4, history.at("a", 2), { outcome: "rejected", reported: { code, revision } }, at);
+  checkLinearizability([...writes, rejectedRead("COMPACTED", 2, 3), rejectedRead("FUTURE_REVISION", 4, 3)], history);
   const compact = operation(4, 5, { kind: "compact", revision: 3 });
   checkLinearizability([...writes, compact, query(6, history.at("a", 3), {}, 3)], history);
-  rejectedByRevision([...writes, compact, query(6, history.at("a", 2), {}, 2)], history, /after its compaction/);
-  rejectedByRevision([...writes, refused("COMPACTED", 3, 3)], history, /which is wrong/);
-  rejectedByRevision([...writes, refused("FUTURE_REVISION", 3, 2)], history, /older/);
+  assertRevisionCheckFails([...writes, compact, query(6, history.at("a", 2), {}, 2)], history, /after its compaction/);
+  assertRevisionCheckFails([...writes, rejectedRead("COMPACTED", 3, 3)], history, /which is wrong/);
+  assertRevisionCheckFails([...writes, rejectedRead("FUTURE_REVISION", 3, 2)], history, /older/);
 });
 
 test("a scan at the current revision may end with COMPACTED only if a snapshot replaced its member's state meanwhile", () => {
   let now = 0;
-  const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
+  const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   history.now = () => now;
   const writes = [put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })];
   const scan: Operation = {
-    ...operation(4, 6, { kind: "query", how: "scan", prefix: "a", wish: {} }),
+    ...operation(4, 6, { kind: "query", method: "scan", prefix: "a", options: {} }),
     node: "n2#1",
-    outcome: "refused",
-    told: { code: "COMPACTED", revision: 3 },
+    outcome: "rejected",
+    reported: { code: "COMPACTED", revision: 3 },
   };
   for (const [time, member] of [
     [3, "n2"],
@@ -309,7 +314,7 @@ test("a scan at the current revision may end with COMPACTED only if a snapshot r
   ] as const) {
     now = time;
     history.stateReplaced(member);
-    rejectedByRevision([...writes, scan], history, /which is wrong/);
+    assertRevisionCheckFails([...writes, scan], history, /which is wrong/);
   }
   now = 5;
   history.stateReplaced("n2");
@@ -317,23 +322,23 @@ test("a scan at the current revision may end with COMPACTED only if a snapshot r
 });
 
 test("an eventual read must respect its staleness limit and minimum revision, and cannot be ahead of all members", () => {
-  const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
+  const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const node = "n2#1";
   const writes = [put(0, 1, "a", "1", { revision: 2, node }), put(2, 3, "a", "2", { revision: 3, node })];
-  const old = (parts: Partial<Operation>): Operation =>
-    query(10, history.at("a", 2), { consistency: "eventual", revision: 2, ...parts });
-  checkLinearizability([...writes, old({}), old({ staleMsMax: 8 })], history);
-  rejectedByRevision([...writes, old({ staleMsMax: 6 })], history, /older/);
-  rejectedByRevision([...writes, old({ minRevision: 3 })], history, /behind the revision/);
+  const staleRead = (overrides: Partial<Operation>): Operation =>
+    query(10, history.at("a", 2), { consistency: "eventual", revision: 2, ...overrides });
+  checkLinearizability([...writes, staleRead({}), staleRead({ staleMsMax: 8 })], history);
+  assertRevisionCheckFails([...writes, staleRead({ staleMsMax: 6 })], history, /older/);
+  assertRevisionCheckFails([...writes, staleRead({ minRevision: 3 })], history, /behind the revision/);
   const late = new DataModel();
   late.now = () => 100;
   for (const change of [puts(2, { a: "1" }), puts(3, { a: "2" })]) late.apply(change);
-  rejectedByRevision([query(10, history.at("a", 2), { revision: 2 })], late, /before anybody had applied it/);
+  assertRevisionCheckFails([query(10, history.at("a", 2), { revision: 2 })], late, /before anybody had applied it/);
 });
 
 test("the per-key check aborts and returns false if the search is too long", () => {
   const data = model([["a", "1"]]);
-  const many = Array.from({ length: 30 }, (_, at) => put(0, 1, "a", `u${at}`, { outcome: "unknown" }));
+  const many = Array.from({ length: 30 }, (_, i) => put(0, 1, "a", `u${i}`, { outcome: "unknown" }));
   const history = [...many, get(2, 3, [data.at("a", 1)]), swap(4, 5, "a", undefined, "x", true), get(6, 7, [data.at("a", 2)])];
   assert.equal(checkKeys(history, { skip: () => false, stepsMax: 50 }), false);
 });

@@ -18,7 +18,7 @@
 import {
   CheckFailure,
   isWrite,
-  valuesOf,
+  getWrittenValues,
   type DataChange,
   type DataEvent,
   type DataModel,
@@ -27,7 +27,7 @@ import {
   type ReadValue,
 } from "./history.ts";
 import type { Txn } from "../../../src/client/transaction.ts";
-import { dataAt, hasChanged, rangeOf, runTxn } from "./txn-model.ts";
+import { dataAt, hasChanged, evaluateRange, runTxn } from "./txn-model.ts";
 
 const CHECK = "linearizability";
 
@@ -35,12 +35,12 @@ const CHECK = "linearizability";
 export function checkLinearizability(operations: readonly Operation[], model: DataModel): void {
   const claimed = new Map<number, Operation>();
   for (const operation of operations) {
-    if (operation.outcome === "refused") checkRefused(operation, model);
-    checkTold(operation, model);
-    if (operation.outcome === "ok") checkAnswer(operation, model, claimed);
+    if (operation.outcome === "rejected") checkRejected(operation, model);
+    checkReportedRevision(operation, model);
+    if (operation.outcome === "ok") checkResponse(operation, model, claimed);
     if (operation.outcome === "unknown") checkUnknown(operation, model);
   }
-  checkEveryChangeWasAsked(operations, model, claimed);
+  checkEveryChangeWasRequested(operations, model, claimed);
   checkOrder(operations, model);
   checkCompacted(operations);
 }
@@ -49,8 +49,8 @@ function fail(finding: string, ...operations: readonly Operation[]): never {
   throw new CheckFailure(CHECK, [finding, ...operations.map((operation) => JSON.stringify(operation))].join("\n  "));
 }
 
-function checkRefused(operation: Operation, model: DataModel): void {
-  for (const value of valuesOf(operation.body)) {
+function checkRejected(operation: Operation, model: DataModel): void {
+  for (const value of getWrittenValues(operation.body)) {
     const revision = model.putAt(value);
     if (revision !== undefined) fail(`a refused write is there, at revision ${revision}`, operation);
   }
@@ -63,29 +63,29 @@ function checkRefused(operation: Operation, model: DataModel): void {
  * A scan without an explicit revision pins the history that it reads. It may fail with COMPACTED
  * only if its member installed a snapshot in the meantime, which discards that history.
  */
-function checkTold(operation: Operation, model: DataModel): void {
-  const { told, body } = operation;
-  if (told === undefined) return;
-  const asked = pastOf(body);
-  if (told.revision > model.revision)
+function checkReportedRevision(operation: Operation, model: DataModel): void {
+  const { reported, body } = operation;
+  if (reported === undefined) return;
+  const requested = getHistoricalRevisions(body);
+  if (reported.revision > model.revision)
     fail(`the error reports a revision that does not exist (the latest is ${model.revision})`, operation);
   // The first revision of history is still readable, but compacting to it again is rejected.
-  const isSo = asked.some((revision) =>
-    told.code === "FUTURE_REVISION"
-      ? revision > told.revision
+  const isJustified = requested.some((revision) =>
+    reported.code === "FUTURE_REVISION"
+      ? revision > reported.revision
       : body.kind === "compact"
-        ? revision <= told.revision
-        : revision < told.revision,
+        ? revision <= reported.revision
+        : revision < reported.revision,
   );
   const isReplaced =
-    told.code === "COMPACTED" &&
+    reported.code === "COMPACTED" &&
     body.kind === "query" &&
-    body.how === "scan" &&
+    body.method === "scan" &&
     body.at === undefined &&
     model.wasReplaced(operation.node.split("#", 1)[0]!, operation.call, operation.end);
-  if (!isSo && !isReplaced) fail(`rejected with ${told.code}, which is wrong`, operation);
-  if (model.appliedAt(told.revision) > operation.end)
-    fail(`the error reports revision ${told.revision} before anybody had applied it`, operation);
+  if (!isJustified && !isReplaced) fail(`rejected with ${reported.code}, which is wrong`, operation);
+  if (model.appliedAt(reported.revision) > operation.end)
+    fail(`the error reports revision ${reported.revision} before anybody had applied it`, operation);
 }
 
 /** Checks that no revision is read after its compaction was acknowledged. Eventual reads are exempt. */
@@ -94,16 +94,16 @@ function checkCompacted(operations: readonly Operation[]): void {
   const revisionOf = ({ body }: Operation): number => (body.kind === "compact" ? body.revision : 0);
   for (const operation of operations) {
     if (operation.outcome !== "ok" || isEventual(operation) || operation.body.kind === "compact") continue;
-    const pasts = operation.body.kind === "txn" ? [] : pastOf(operation.body);
-    if (pasts.length === 0) continue;
-    const lowest = Math.min(...pasts);
-    const compaction = compactions.find((one) => one.end < operation.call && revisionOf(one) > lowest);
+    const requested = operation.body.kind === "txn" ? [] : getHistoricalRevisions(operation.body);
+    if (requested.length === 0) continue;
+    const lowest = Math.min(...requested);
+    const compaction = compactions.find((candidate) => candidate.end < operation.call && revisionOf(candidate) > lowest);
     if (compaction !== undefined) fail(`revision ${lowest} was read after its compaction`, compaction, operation);
   }
 }
 
 /** Returns the historical revisions that an operation requests. */
-function pastOf(body: OperationBody): readonly number[] {
+function getHistoricalRevisions(body: OperationBody): readonly number[] {
   switch (body.kind) {
     case "get":
     case "query":
@@ -111,15 +111,15 @@ function pastOf(body: OperationBody): readonly number[] {
     case "compact":
       return [body.revision];
     case "txn":
-      return pastsOf(body.txn);
+      return getTxnHistoricalRevisions(body.txn);
     default:
       return [];
   }
 }
 
-function pastsOf({ success = [], failure = [] }: Txn): readonly number[] {
+function getTxnHistoricalRevisions({ success = [], failure = [] }: Txn): readonly number[] {
   return [...success, ...failure].flatMap((op) => {
-    if ("txn" in op) return pastsOf(op.txn);
+    if ("txn" in op) return getTxnHistoricalRevisions(op.txn);
     return "range" in op && op.revision !== undefined ? [op.revision] : [];
   });
 }
@@ -133,7 +133,7 @@ function checkUnknown(operation: Operation, model: DataModel): void {
   }
 }
 
-function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number, Operation>): void {
+function checkResponse(operation: Operation, model: DataModel, claimed: Map<number, Operation>): void {
   const { body, revision } = operation;
   if (revision !== undefined && revision > model.revision)
     fail(`the response has a revision that does not exist (the latest is ${model.revision})`, operation);
@@ -156,22 +156,23 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
       }
       break;
     case "compareAndSwap": {
-      const made = model.putAt(body.value);
+      const putRevision = model.putAt(body.value);
       if (body.swapped === false) {
-        if (made !== undefined) fail(`reported no swap, but swapped at revision ${made}`, operation);
+        if (putRevision !== undefined) fail(`reported no swap, but swapped at revision ${putRevision}`, operation);
       } else {
-        if (made === undefined) fail("reported a swap, but the value was never written", operation);
-        operation.revision ??= made;
-        claim(operation, made, { kind: "put", key: body.key, value: body.value, cause: undefined }, model, claimed);
-        if (model.at(body.key, made - 1).value !== body.expected) fail("swapped though the value before was another", operation);
+        if (putRevision === undefined) fail("reported a swap, but the value was never written", operation);
+        operation.revision ??= putRevision;
+        claim(operation, putRevision, { kind: "put", key: body.key, value: body.value, cause: undefined }, model, claimed);
+        if (model.at(body.key, putRevision - 1).value !== body.expected)
+          fail("swapped though the value before was another", operation);
       }
       break;
     }
     case "get":
-      for (const [at, value] of (body.values ?? []).entries()) {
-        checkValue(operation, value, body.keys[at] as string, model);
+      for (const [i, value] of (body.values ?? []).entries()) {
+        checkValue(operation, value, body.keys[i] as string, model);
         if (body.at === undefined) continue;
-        const expected = model.at(body.keys[at] as string, body.at);
+        const expected = model.at(body.keys[i] as string, body.at);
         if (!sameValue(value, expected))
           fail(`a historical read differs from the model, which has ${JSON.stringify(expected)}`, operation);
       }
@@ -186,7 +187,7 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
       checkTxn(operation, body, model, claimed);
       break;
     case "update": {
-      const last = body.tries.at(-1);
+      const last = body.attempts.at(-1);
       if (revision === undefined || last === undefined) fail("an update without a revision", operation);
       claim(operation, revision, { kind: "put", key: body.key, value: last.value, cause: undefined }, model, claimed);
       break;
@@ -196,7 +197,7 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
       operation.revision = model.firstWhere(body.key, 1, (kv) => kv.value === value);
       if (operation.revision === undefined) fail("an increment returned a value that its key never had", operation);
       claim(operation, operation.revision, { kind: "put", key: body.key, value, cause: undefined }, model, claimed);
-      if (stepAt(body.key, operation.revision, model) !== body.by) fail("an increment added the wrong amount", operation);
+      if (incrementAt(body.key, operation.revision, model) !== body.by) fail("an increment added the wrong amount", operation);
       break;
     }
     case "compact":
@@ -210,15 +211,15 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
  */
 function checkTxn(
   operation: Operation,
-  { prefix, txn, answer }: OperationBody & { readonly kind: "txn" },
+  { prefix, txn, result }: OperationBody & { readonly kind: "txn" },
   model: DataModel,
   claimed: Map<number, Operation>,
 ): void {
   const { revision } = operation;
-  if (revision === undefined || answer === undefined) fail("a transaction without a revision", operation);
-  const changed = hasChanged(answer);
+  if (revision === undefined || result === undefined) fail("a transaction without a revision", operation);
+  const changed = hasChanged(result);
   const expected = runTxn(model, prefix, changed ? revision - 1 : revision, txn);
-  if (!isSame(answer, expected.answer))
+  if (!isSame(result, expected.answer))
     fail(`a transaction's response differs from the model, which has ${JSON.stringify(expected.answer)}`, operation);
   if (changed) claimTxn(operation, revision, expected.events, model, claimed);
 }
@@ -233,9 +234,11 @@ function claimTxn(
   const change = model.change(revision);
   const same =
     change?.events.length === events.length &&
-    events.every((event, at) => {
-      const found = change.events[at] as DataEvent;
-      return found.kind === event.kind && found.key === event.key && found.value === event.value && found.cause === event.cause;
+    events.every((event, i) => {
+      const actual = change.events[i] as DataEvent;
+      return (
+        actual.kind === event.kind && actual.key === event.key && actual.value === event.value && actual.cause === event.cause
+      );
     });
   if (!same)
     fail(
@@ -246,19 +249,19 @@ function claimTxn(
 }
 
 function checkQuery(operation: Operation, body: OperationBody & { readonly kind: "query" }, model: DataModel): void {
-  const { prefix, wish, at, found = {}, how } = body;
+  const { prefix, options, at, result = {}, method } = body;
   const asOf = at ?? operation.revision;
   if (asOf === undefined) {
-    if (how !== "count") fail("a range without a revision", operation);
+    if (method !== "count") fail("a range without a revision", operation);
     return;
   }
-  const expected = rangeOf(dataAt(model, prefix, asOf), { prefix }, wish);
+  const expected = evaluateRange(dataAt(model, prefix, asOf), { prefix }, options);
   const isSame =
-    (found.count === undefined || found.count === expected.count) &&
-    (found.more === undefined || found.more === expected.more) &&
-    (found.values === undefined ||
-      (found.values.length === expected.values.length &&
-        found.values.every((value, i) => sameValue(value, expected.values[i] as ReadValue))));
+    (result.count === undefined || result.count === expected.count) &&
+    (result.more === undefined || result.more === expected.more) &&
+    (result.values === undefined ||
+      (result.values.length === expected.values.length &&
+        result.values.every((value, i) => sameValue(value, expected.values[i] as ReadValue))));
   if (!isSame) fail(`a range as of ${asOf} differs from the model, which has ${JSON.stringify(expected)}`, operation);
 }
 
@@ -274,13 +277,13 @@ function claim(
   claimed: Map<number, Operation>,
 ): void {
   const change = model.change(revision);
-  const found = change?.events[0];
+  const actual = change?.events[0];
   const fits =
     change?.events.length === 1 &&
-    found !== undefined &&
-    found.kind === event.kind &&
-    found.key === event.key &&
-    found.value === event.value;
+    actual !== undefined &&
+    actual.kind === event.kind &&
+    actual.key === event.key &&
+    actual.value === event.value;
   if (!fits) fail(`an acknowledged write is not what revision ${revision} changed: ${JSON.stringify(change)}`, operation);
   claimRevision(operation, revision, claimed);
 }
@@ -292,19 +295,19 @@ function claimRevision(operation: Operation, revision: number, claimed: Map<numb
 }
 
 /** Returns whether two responses are equal, treating undefined properties as missing. */
-function isSame(one: unknown, other: unknown): boolean {
-  if (typeof one !== "object" || typeof other !== "object" || one === null || other === null) return one === other;
-  const names = new Set([...Object.keys(one), ...Object.keys(other)]);
-  return [...names].every((name) => isSame(Reflect.get(one, name), Reflect.get(other, name)));
+function isSame(a: unknown, b: unknown): boolean {
+  if (typeof a !== "object" || typeof b !== "object" || a === null || b === null) return a === b;
+  const names = new Set([...Object.keys(a), ...Object.keys(b)]);
+  return [...names].every((name) => isSame(Reflect.get(a, name), Reflect.get(b, name)));
 }
 
-function sameValue(one: ReadValue, other: ReadValue): boolean {
+function sameValue(a: ReadValue, b: ReadValue): boolean {
   return (
-    one.key === other.key &&
-    one.value === other.value &&
-    one.modRevision === other.modRevision &&
-    one.createRevision === other.createRevision &&
-    one.version === other.version
+    a.key === b.key &&
+    a.value === b.value &&
+    a.modRevision === b.modRevision &&
+    a.createRevision === b.createRevision &&
+    a.version === b.version
   );
 }
 
@@ -319,10 +322,11 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
   const { revision } = operation;
   if (revision === undefined) fail("a range without a revision", operation);
   const expected = model.range(body.prefix, revision);
-  const wanted = body.limit === 0 ? expected : expected.slice(0, body.limit);
+  const expectedValues = body.limit === 0 ? expected : expected.slice(0, body.limit);
   const values = body.values ?? [];
-  const same = values.length === wanted.length && values.every((value, at) => sameValue(value, wanted[at] as ReadValue));
-  if (!same) fail(`a range returned ${JSON.stringify(values)}, but the model has ${JSON.stringify(wanted)}`, operation);
+  const same =
+    values.length === expectedValues.length && values.every((value, i) => sameValue(value, expectedValues[i] as ReadValue));
+  if (!same) fail(`a range returned ${JSON.stringify(values)}, but the model has ${JSON.stringify(expectedValues)}`, operation);
   if (body.count !== undefined && body.count !== expected.length)
     fail(`a range returned count ${body.count}, expected ${expected.length}`, operation);
 }
@@ -331,25 +335,25 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
  * Checks that every change was requested by a client, and that each write was applied only once. An
  * expiry is valid only for a key with a lease or a TTL.
  */
-function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataModel, claimed: Map<number, Operation>): void {
+function checkEveryChangeWasRequested(operations: readonly Operation[], model: DataModel, claimed: Map<number, Operation>): void {
   const writers = new Map<string, Operation>();
   const openIncrements = new Set<string>();
   const openDeletes = new Map<string, number>();
   for (const operation of operations) {
     const { body } = operation;
-    for (const value of valuesOf(body)) writers.set(value, operation);
-    if (body.kind === "increment" && operation.outcome !== "refused") openIncrements.add(`${body.key} ${body.by}`);
+    for (const value of getWrittenValues(body)) writers.set(value, operation);
+    if (body.kind === "increment" && operation.outcome !== "rejected") openIncrements.add(`${body.key} ${body.by}`);
     if (body.kind === "delete" && operation.outcome === "unknown")
       openDeletes.set(body.key, (openDeletes.get(body.key) ?? 0) + 1);
   }
-  const done = new Map<Operation, number>();
+  const appliedTxns = new Map<Operation, number>();
   for (let revision = 2; revision <= model.revision; revision++) {
     const change = model.change(revision);
-    const transaction = change === undefined ? undefined : transactionOf(change, writers, model);
+    const transaction = change === undefined ? undefined : findTransaction(change, writers, model);
     if (transaction !== undefined) {
-      const other = done.get(transaction);
+      const other = appliedTxns.get(transaction);
       if (other !== undefined) fail(`a transaction was applied twice, at revisions ${other} and ${revision}`, transaction);
-      done.set(transaction, revision);
+      appliedTxns.set(transaction, revision);
       if (claimed.get(revision) === transaction) continue;
       const { prefix, txn } = transaction.body as OperationBody & { readonly kind: "txn" };
       claimTxn(transaction, revision, runTxn(model, prefix, revision - 1, txn).events, model, claimed);
@@ -359,7 +363,7 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
     for (const event of change?.events ?? []) {
       if (event.kind === "put") {
         const writer = writers.get(event.value);
-        if (writer === undefined && openIncrements.delete(`${event.key} ${stepAt(event.key, revision, model)}`)) continue;
+        if (writer === undefined && openIncrements.delete(`${event.key} ${incrementAt(event.key, revision, model)}`)) continue;
         if (writer !== undefined && model.putAt(event.value) !== revision)
           fail(`revision ${revision} puts a value a second time`, writer);
         if (writer?.body.kind === "update") checkUpdate(writer, writer.body, event.value, revision, model);
@@ -376,15 +380,15 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
         const writer = before === undefined ? undefined : writers.get(before);
         const { body } = writer ?? {};
         const hasLease = (body?.kind === "put" || body?.kind === "compareAndSwap") && body.lease !== undefined;
-        const mayEnd = hasLease || (body?.kind === "put" && body.ttlMs !== undefined && event.cause === "expiry");
-        if (!mayEnd) fail(`revision ${revision} ends ${event.key} by ${event.cause}, which had no lease for that`);
+        const mayBeDeleted = hasLease || (body?.kind === "put" && body.ttlMs !== undefined && event.cause === "expiry");
+        if (!mayBeDeleted) fail(`revision ${revision} ends ${event.key} by ${event.cause}, which had no lease for that`);
       }
     }
   }
 }
 
 /** Returns the amount that a revision added to a counter. */
-function stepAt(key: string, revision: number, model: DataModel): number {
+function incrementAt(key: string, revision: number, model: DataModel): number {
   return Number(model.at(key, revision).value) - Number(model.at(key, revision - 1).value ?? 0);
 }
 
@@ -392,7 +396,7 @@ function stepAt(key: string, revision: number, model: DataModel): number {
  * Returns the transaction that made a change, identified by a unique value that was put for the
  * first time. A change with only deletions can be identified only by the transaction's response.
  */
-function transactionOf(change: DataChange, writers: ReadonlyMap<string, Operation>, model: DataModel): Operation | undefined {
+function findTransaction(change: DataChange, writers: ReadonlyMap<string, Operation>, model: DataModel): Operation | undefined {
   for (const { kind, value } of change.events) {
     const writer = kind === "put" && model.putAt(value) === change.revision ? writers.get(value) : undefined;
     if (writer?.body.kind === "txn") return writer;
@@ -406,12 +410,12 @@ function transactionOf(change: DataChange, writers: ReadonlyMap<string, Operatio
  */
 function checkUpdate(
   operation: Operation,
-  { key, tries }: OperationBody & { readonly kind: "update" },
+  { key, attempts }: OperationBody & { readonly kind: "update" },
   value: string,
   revision: number,
   model: DataModel,
 ): void {
-  const last = tries.at(-1);
+  const last = attempts.at(-1);
   if (last?.value !== value) fail(`revision ${revision} applied an update attempt that was later retried`, operation);
   const before = model.at(key, revision - 1).modRevision;
   if (before !== last.modRevision)
@@ -424,9 +428,9 @@ function checkUpdate(
  * later revision, because operations impose only lower bounds.
  */
 function checkOrder(operations: readonly Operation[], model: DataModel): void {
-  const answered = operations.filter(({ outcome, told }) => outcome === "ok" || told?.code === "FUTURE_REVISION");
-  const byCall = [...answered].sort((one, other) => one.call - other.call);
-  const byEnd = [...answered].sort((one, other) => one.end - other.end);
+  const completed = operations.filter(({ outcome, reported }) => outcome === "ok" || reported?.code === "FUTURE_REVISION");
+  const byCall = [...completed].sort((a, b) => a.call - b.call);
+  const byEnd = [...completed].sort((a, b) => a.end - b.end);
   const revisions = new Map<Operation, number>();
   let floor: Operation | undefined;
   const floors = new Map<string, Operation>();
@@ -434,7 +438,7 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
    * The operations that raised the floor, in order. A bounded-staleness read is constrained only by
    * those that ended long enough before it.
    */
-  const rises: Operation[] = [];
+  const floorHistory: Operation[] = [];
   const revisionOf = (operation: Operation | undefined): number =>
     operation === undefined ? 1 : (revisions.get(operation) as number);
   let ended = 0;
@@ -442,29 +446,29 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
     for (let before = byEnd[ended]; before !== undefined && before.end < operation.call; before = byEnd[++ended]) {
       if (!isEventual(before) && revisionOf(before) > revisionOf(floor)) {
         floor = before;
-        rises.push(before);
+        floorHistory.push(before);
       }
       if (revisionOf(before) > revisionOf(floors.get(memberOf(before)))) floors.set(memberOf(before), before);
     }
-    let bound = isEventual(operation) ? floors.get(memberOf(operation)) : floor;
+    let predecessor = isEventual(operation) ? floors.get(memberOf(operation)) : floor;
     const { staleMsMax } = operation;
     if (isEventual(operation) && staleMsMax !== undefined) {
-      const old = rises.findLast((before) => before.end < operation.call - staleMsMax);
-      if (revisionOf(old) > revisionOf(bound)) bound = old;
+      const old = floorHistory.findLast((before) => before.end < operation.call - staleMsMax);
+      if (revisionOf(old) > revisionOf(predecessor)) predecessor = old;
     }
-    const revision = firstFit(operation, Math.max(revisionOf(bound), operation.minRevision ?? 0), model);
+    const revision = firstFit(operation, Math.max(revisionOf(predecessor), operation.minRevision ?? 0), model);
     // A response without a revision gets the first one that fits, which must have been applied
     // before the response arrived.
     if (revision !== undefined && model.appliedAt(revision) > operation.end)
       fail(
-        `a response matches no revision from ${revisionOf(bound)} on that had been applied when it arrived`,
-        ...(bound === undefined ? [] : [bound]),
+        `a response matches no revision from ${revisionOf(predecessor)} on that had been applied when it arrived`,
+        ...(predecessor === undefined ? [] : [predecessor]),
         operation,
       );
     if (revision === undefined) {
       fail(
-        `a response is older than one that came before its call, at revision ${revisionOf(bound)}`,
-        ...(bound === undefined ? [] : [bound]),
+        `a response is older than one that came before its call, at revision ${revisionOf(predecessor)}`,
+        ...(predecessor === undefined ? [] : [predecessor]),
         operation,
       );
     }
@@ -482,9 +486,9 @@ function isEventual(operation: Operation): boolean {
 
 /** Returns the first revision at or above `floor` at which the response is correct. */
 function firstFit(operation: Operation, floor: number, model: DataModel): number | undefined {
-  const { body, revision, told } = operation;
-  if (told !== undefined) return told.revision >= floor ? told.revision : undefined;
-  if (changes(body)) return (revision as number) > floor ? revision : undefined;
+  const { body, revision, reported } = operation;
+  if (reported !== undefined) return reported.revision >= floor ? reported.revision : undefined;
+  if (isMutation(body)) return (revision as number) > floor ? revision : undefined;
   if (revision !== undefined) return revision >= floor ? revision : undefined;
   if (body.kind === "compareAndSwap") return model.firstWhere(body.key, floor, (value) => value.value !== body.expected);
   // A historical revision is immutable, but the responding node must have applied it.
@@ -495,9 +499,9 @@ function firstFit(operation: Operation, floor: number, model: DataModel): number
   let fit = floor;
   for (let settled = 0; settled < body.keys.length;) {
     settled = 0;
-    for (const [at, key] of body.keys.entries()) {
-      const wanted = body.values?.[at] as ReadValue;
-      const first = model.firstWhere(key, fit, (value) => sameValue(value, wanted));
+    for (const [i, key] of body.keys.entries()) {
+      const observed = body.values?.[i] as ReadValue;
+      const first = model.firstWhere(key, fit, (value) => sameValue(value, observed));
       if (first === undefined) return undefined;
       if (first === fit) settled++;
       fit = first;
@@ -508,19 +512,19 @@ function firstFit(operation: Operation, floor: number, model: DataModel): number
 
 /** Returns the first revision with this count, since a count response has no revision. */
 function firstCount(
-  { prefix, found }: OperationBody & { readonly kind: "query" },
+  { prefix, result }: OperationBody & { readonly kind: "query" },
   floor: number,
   model: DataModel,
 ): number | undefined {
   for (let revision = floor; revision <= model.revision; revision++) {
-    if (model.range(prefix, revision).length === found?.count) return revision;
+    if (model.range(prefix, revision).length === result?.count) return revision;
   }
   return undefined;
 }
 
-function changes(body: OperationBody): boolean {
+function isMutation(body: OperationBody): boolean {
   if (body.kind === "put" || body.kind === "update" || body.kind === "increment") return true;
-  if (body.kind === "txn") return body.answer !== undefined && hasChanged(body.answer);
+  if (body.kind === "txn") return body.result !== undefined && hasChanged(body.result);
   if (body.kind === "delete") return body.deleted !== 0;
   return body.kind === "compareAndSwap" && body.swapped !== false;
 }

@@ -7,13 +7,13 @@ import type { EngineError } from "../../../src/errors.ts";
 import type { LogWrite, Recovered, StateStore, Storage } from "../../../src/storage/storage.ts";
 import type { Entry } from "../../../src/core/raft/entry.ts";
 
-export interface StorageOnlooker {
+export interface StorageObserver {
   onWrite(write: LogWrite): void;
   onPersisted(write: LogWrite): void;
   /** The identity is durable. */
   onIdentity(bytes: Uint8Array): void;
-  onFounded(meta: SnapshotMeta): void;
-  onSnapshotBegins(meta: SnapshotMeta, resetLog: boolean): void;
+  onBootstrapped(meta: SnapshotMeta): void;
+  onSnapshotStart(meta: SnapshotMeta, resetLog: boolean): void;
   onSnapshotDone(meta: SnapshotMeta, resetLog: boolean): void;
   /** A batch is about to advance the record store to the state after this entry. */
   onStored(meta: SnapshotMeta): void;
@@ -21,11 +21,11 @@ export interface StorageOnlooker {
 
 export class ObservedStorage implements Storage {
   readonly #storage: Storage;
-  readonly #onlooker: StorageOnlooker;
+  readonly #observer: StorageObserver;
 
-  constructor(storage: Storage, onlooker: StorageOnlooker) {
+  constructor(storage: Storage, observer: StorageObserver) {
     this.#storage = storage;
-    this.#onlooker = onlooker;
+    this.#observer = observer;
   }
 
   get recovered(): Recovered {
@@ -68,12 +68,12 @@ export class ObservedStorage implements Storage {
     this.#storage.onFullChange(listener);
   }
 
-  makeRoom(): Promise<boolean> {
-    return this.#storage.makeRoom();
+  restoreReserve(): Promise<boolean> {
+    return this.#storage.restoreReserve();
   }
 
-  giveRoom(): Promise<void> {
-    return this.#storage.giveRoom();
+  releaseReserveAndRoll(): Promise<void> {
+    return this.#storage.releaseReserveAndRoll();
   }
 
   get failed(): Promise<EngineError> {
@@ -82,17 +82,17 @@ export class ObservedStorage implements Storage {
 
   async append(write: LogWrite): Promise<void> {
     // The caller may change its array later, but never the entries.
-    const kept: LogWrite = { vote: write.vote, entries: [...write.entries] };
-    this.#onlooker.onWrite(kept);
+    const copy: LogWrite = { vote: write.vote, entries: [...write.entries] };
+    this.#observer.onWrite(copy);
     await this.#storage.append(write);
-    this.#onlooker.onPersisted(kept);
+    this.#observer.onPersisted(copy);
   }
 
-  appendAtOnce(entries: readonly Entry[]): boolean {
-    if (this.#storage.appendAtOnce?.(entries) !== true) return false;
-    const kept: LogWrite = { vote: undefined, entries: [...entries] };
-    this.#onlooker.onWrite(kept);
-    this.#onlooker.onPersisted(kept);
+  appendInline(entries: readonly Entry[]): boolean {
+    if (this.#storage.appendInline?.(entries) !== true) return false;
+    const copy: LogWrite = { vote: undefined, entries: [...entries] };
+    this.#observer.onWrite(copy);
+    this.#observer.onPersisted(copy);
     return true;
   }
 
@@ -106,27 +106,27 @@ export class ObservedStorage implements Storage {
 
   get store(): StateStore | undefined {
     const { store } = this.#storage;
-    return store === undefined ? undefined : this.#observed(store);
+    return store === undefined ? undefined : this.#observeStore(store);
   }
 
   async createStore(): Promise<StateStore> {
-    return this.#observed(await this.#storage.createStore());
+    return this.#observeStore(await this.#storage.createStore());
   }
 
-  #observed(store: StateStore): StateStore {
-    const onlooker = this.#onlooker;
-    let isNamed = store === this.#storage.store;
+  #observeStore(store: StateStore): StateStore {
+    const observer = this.#observer;
+    let isActive = store === this.#storage.store;
     return {
-      name: async (options) => {
-        isNamed = true;
+      activate: async (options) => {
+        isActive = true;
         const { meta } = store.header!;
-        onlooker.onSnapshotBegins(meta, options.resetLog);
-        await store.name(options);
-        onlooker.onSnapshotDone(meta, options.resetLog);
+        observer.onSnapshotStart(meta, options.resetLog);
+        await store.activate(options);
+        observer.onSnapshotDone(meta, options.resetLog);
       },
       write: (part, batch) => {
         // A store that will replace the log may be ahead of it.
-        if (batch.header !== undefined && isNamed) onlooker.onStored(batch.header.meta);
+        if (batch.header !== undefined && isActive) observer.onStored(batch.header.meta);
         return store.write(part, batch);
       },
       read: (range) => store.read(range),
@@ -140,19 +140,19 @@ export class ObservedStorage implements Storage {
     };
   }
 
-  async found(meta: SnapshotMeta): Promise<void> {
-    await this.#storage.found(meta);
-    this.#onlooker.onFounded(meta);
+  async bootstrap(meta: SnapshotMeta): Promise<void> {
+    await this.#storage.bootstrap(meta);
+    this.#observer.onBootstrapped(meta);
   }
 
   async saveIdentity(bytes: Uint8Array): Promise<void> {
     await this.#storage.saveIdentity(bytes);
-    this.#onlooker.onIdentity(bytes);
+    this.#observer.onIdentity(bytes);
   }
 
-  async setAside(name: string, identity: Uint8Array): Promise<void> {
-    await this.#storage.setAside!(name, identity);
-    this.#onlooker.onIdentity(identity);
+  async archiveCorrupt(name: string, identity: Uint8Array): Promise<void> {
+    await this.#storage.archiveCorrupt!(name, identity);
+    this.#observer.onIdentity(identity);
   }
 
   close(): Promise<void> {

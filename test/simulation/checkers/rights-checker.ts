@@ -4,20 +4,20 @@
  * wrong verdict.
  *
  *   - A call that starts after the revocation was acknowledged is not served. Only eventual reads
- *     and watches may be, for up to STALE_MS_MAX.
+ *     and watches may be, for up to AUTH_CACHE_STALE_MS_MAX.
  *   - No write is applied after the revocation, and nothing written after it is disclosed.
  *   - A watch has ended by the time its member responds to a call that required a quorum after the
  *     revocation.
  *   - No call is denied between the grant and the revocation.
  */
-import { STALE_MS_MAX } from "../../../src/client/auth/gate.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../../src/client/auth/gate.ts";
 import { CheckFailure, type DataModel } from "./history.ts";
 
 /** All keys that users read and write have this prefix. */
-export const RIGHTS_PREFIX = "right/";
+export const PERMISSION_KEY_PREFIX = "right/";
 
 /** One user's permission to read and write one key. Times are virtual, and Infinity means never. */
-export interface Right {
+export interface PermissionGrant {
   readonly user: string;
   readonly key: string;
   revokeCalledAt: number;
@@ -26,11 +26,11 @@ export interface Right {
   /** All later revisions were written after the revocation. */
   lastRevision: number;
   /** All of these started after the grant was acknowledged. */
-  readonly uses: RightUse[];
+  readonly uses: PermissionUse[];
 }
 
 /** A call or watch that requires a permission. */
-export interface RightUse {
+export interface PermissionUse {
   /** "branch" is a transaction that needs the permission only in the branch that it does not take. */
   readonly kind: "put" | "branch" | "linearizable" | "lease" | "eventual" | "watch";
   /** The boot of the node that was called. A connect() client chooses the node itself. */
@@ -54,7 +54,7 @@ export interface RightUse {
   end: number;
 }
 
-export interface RightsPromises {
+export interface PermissionGuarantees {
   readonly clockDrift: number;
   /**
    * Each watch must end within this time of losing its permission. Faults may rule out any such
@@ -64,34 +64,44 @@ export interface RightsPromises {
 }
 
 /** Throws CheckFailure with the first offending use. May be called while calls are in flight. */
-export function checkRights(rights: readonly Right[], model: DataModel, promises: RightsPromises): void {
-  const confirmed = rights.flatMap(({ uses }) => uses.filter((use) => use.isServed && !mayBeStale(use)));
-  for (const right of rights) {
-    for (const use of right.uses) {
-      const soFar = { ...use, end: Math.min(use.end, model.now()) };
-      const finding = findLeak(right, use, model, promises) ?? findLateEnd(right, soFar, confirmed, promises);
+export function checkPermissionHistory(
+  grants: readonly PermissionGrant[],
+  model: DataModel,
+  guarantees: PermissionGuarantees,
+): void {
+  const confirmed = grants.flatMap(({ uses }) => uses.filter((use) => use.isServed && !mayBeStale(use)));
+  for (const grant of grants) {
+    for (const use of grant.uses) {
+      const useUntilNow = { ...use, end: Math.min(use.end, model.now()) };
+      const finding = findLeak(grant, use, model, guarantees) ?? findLateEnd(grant, useUntilNow, confirmed, guarantees);
       if (finding !== undefined)
         throw new CheckFailure(
           "rights",
-          [finding, JSON.stringify({ ...right, uses: undefined }), JSON.stringify(use)].join("\n  "),
+          [finding, JSON.stringify({ ...grant, uses: undefined }), JSON.stringify(use)].join("\n  "),
         );
     }
   }
 }
 
-function mayBeStale({ kind }: RightUse): boolean {
+function mayBeStale({ kind }: PermissionUse): boolean {
   return kind === "eventual" || kind === "watch";
 }
 
-function findLeak(right: Right, use: RightUse, model: DataModel, { clockDrift }: RightsPromises): string | undefined {
-  const written = use.value === undefined ? undefined : model.putAt(use.value);
-  const isServed = use.isServed || written !== undefined;
+function findLeak(
+  grant: PermissionGrant,
+  use: PermissionUse,
+  model: DataModel,
+  { clockDrift }: PermissionGuarantees,
+): string | undefined {
+  const writtenRevision = use.value === undefined ? undefined : model.putAt(use.value);
+  const isServed = use.isServed || writtenRevision !== undefined;
   if (use.isForeign) return isServed ? `a call was served with a permission that was never granted (${use.kind})` : undefined;
-  if (use.isDenied && use.end < right.revokeCalledAt) return `a call was denied despite a valid permission (${use.kind})`;
-  if ((written ?? 0) > right.lastRevision) return `revision ${written} was written with a revoked permission (${use.kind})`;
-  if (use.seenRevision > right.lastRevision) return `a user saw data written after the revocation (${use.kind})`;
-  const graceMs = !mayBeStale(use) ? 0 : use.isClockLost ? Infinity : STALE_MS_MAX / (1 - clockDrift);
-  const lateMs = use.call - right.revokedAt;
+  if (use.isDenied && use.end < grant.revokeCalledAt) return `a call was denied despite a valid permission (${use.kind})`;
+  if ((writtenRevision ?? 0) > grant.lastRevision)
+    return `revision ${writtenRevision} was written with a revoked permission (${use.kind})`;
+  if (use.seenRevision > grant.lastRevision) return `a user saw data written after the revocation (${use.kind})`;
+  const graceMs = !mayBeStale(use) ? 0 : use.isClockLost ? Infinity : AUTH_CACHE_STALE_MS_MAX / (1 - clockDrift);
+  const lateMs = use.call - grant.revokedAt;
   return isServed && lateMs > graceMs
     ? `a call was served ${Math.round(lateMs)} ms after its permission was revoked (${use.kind})`
     : undefined;
@@ -99,15 +109,15 @@ function findLeak(right: Right, use: RightUse, model: DataModel, { clockDrift }:
 
 /** `confirmed` lists the served calls that required a quorum. */
 function findLateEnd(
-  right: Right,
-  watch: RightUse,
-  confirmed: readonly RightUse[],
-  promises: RightsPromises,
+  grant: PermissionGrant,
+  watch: PermissionUse,
+  confirmed: readonly PermissionUse[],
+  guarantees: PermissionGuarantees,
 ): string | undefined {
   if (watch.kind !== "watch" || !watch.isServed) return undefined;
-  const from = Math.max(right.revokedAt, watch.call);
-  if (watch.end - from > (promises.watchEndsMsMax ?? Infinity))
-    return `a watch outlived its permission by more than ${promises.watchEndsMsMax} ms`;
+  const from = Math.max(grant.revokedAt, watch.call);
+  if (watch.end - from > (guarantees.watchEndsMsMax ?? Infinity))
+    return `a watch outlived its permission by more than ${guarantees.watchEndsMsMax} ms`;
   const proof = confirmed.find(
     ({ node, call, end }) => node !== undefined && node === watch.node && call > from && end < watch.end,
   );

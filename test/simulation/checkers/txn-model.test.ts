@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Txn } from "../../../src/client/transaction.ts";
 import { DataModel } from "./history.ts";
-import { dataAt, hasChanged, rangeOf, runTxn } from "./txn-model.ts";
+import { dataAt, hasChanged, evaluateRange, runTxn } from "./txn-model.ts";
 
 /** Returns a model in which `a` was put at revision 2, `b` at 3, and `a` again at 4. */
-function filled(): DataModel {
+function createModel(): DataModel {
   const model = new DataModel();
   for (const [key, value] of [
     ["a", "1"],
@@ -29,7 +29,7 @@ test("operations see earlier operations' writes, and all comparisons see the dat
       { range: { prefix: "" }, revision: 3, keysOnly: true, order: "descending" },
     ],
   };
-  const { answer, events } = runTxn(filled(), "", 4, txn);
+  const { answer, events } = runTxn(createModel(), "", 4, txn);
   const c = { key: "c", value: "4", modRevision: 5, createRevision: 5, version: 1 };
   const a = { key: "a", value: "3", modRevision: 4, createRevision: 2, version: 2 };
   const b = { key: "b", value: "2", modRevision: 3, createRevision: 3, version: 1 };
@@ -41,7 +41,7 @@ test("operations see earlier operations' writes, and all comparisons see the dat
       { kind: "delete", deleted: 2, before: [a, b], revision: 5 },
       {
         kind: "txn",
-        answer: {
+        response: {
           succeeded: true,
           revision: 5,
           results: [{ kind: "range", found: { values: [c], count: 1, more: false }, revision: 5 }],
@@ -49,7 +49,7 @@ test("operations see earlier operations' writes, and all comparisons see the dat
       },
       {
         kind: "range",
-        found: {
+        result: {
           values: [
             { ...b, value: "" },
             { ...a, value: "", modRevision: 2, version: 1 },
@@ -70,7 +70,7 @@ test("operations see earlier operations' writes, and all comparisons see the dat
 
 test("a missing key compares as zeros and fails every value comparison", () => {
   const holds = (compare: NonNullable<Txn["compare"]>[number]): boolean =>
-    runTxn(filled(), "", 4, { compare: [compare] }).answer.succeeded;
+    runTxn(createModel(), "", 4, { compare: [compare] }).answer.succeeded;
   assert.deepEqual(
     [
       holds({ key: "x", version: 0 }),
@@ -84,9 +84,9 @@ test("a missing key compares as zeros and fails every value comparison", () => {
 });
 
 test("a range is filtered, sorted and limited, and its count includes all keys", () => {
-  const data = dataAt(filled(), "", 4);
-  const keys = (wish: Parameters<typeof rangeOf>[2]): string => {
-    const { values, count, more } = rangeOf(data, { prefix: "" }, wish);
+  const data = dataAt(createModel(), "", 4);
+  const keys = (options: Parameters<typeof evaluateRange>[2]): string => {
+    const { values, count, more } = evaluateRange(data, { prefix: "" }, options);
     return `${values.map(({ key }) => key).join("")} ${count} ${more}`;
   };
   assert.equal(keys({}), "ab 2 false");

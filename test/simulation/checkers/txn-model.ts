@@ -31,33 +31,33 @@ function covers(range: KeyRange, key: string): boolean {
   return key >= (range.start as string) && (range.end === undefined || key < (range.end as string));
 }
 
-function inside(range: KeyRange, data: ReadonlyMap<string, ReadValue>): ReadValue[] {
-  return [...data.values()].filter(({ key }) => covers(range, key)).sort((one, other) => (one.key < other.key ? -1 : 1));
+function selectRange(range: KeyRange, data: ReadonlyMap<string, ReadValue>): ReadValue[] {
+  return [...data.values()].filter(({ key }) => covers(range, key)).sort((a, b) => (a.key < b.key ? -1 : 1));
 }
 
 /** Returns the expected result of a range over this data. */
-export function rangeOf(data: ReadonlyMap<string, ReadValue>, range: KeyRange, wish: RangeWish): RangeValues {
-  const all = inside(range, data);
+export function evaluateRange(data: ReadonlyMap<string, ReadValue>, range: KeyRange, options: RangeWish): RangeValues {
+  const all = selectRange(range, data);
   const matching = all.filter(
     ({ modRevision, createRevision }) =>
-      modRevision >= (wish.minModRevision ?? 0) &&
-      modRevision <= (wish.maxModRevision ?? Number.POSITIVE_INFINITY) &&
-      createRevision >= (wish.minCreateRevision ?? 0) &&
-      createRevision <= (wish.maxCreateRevision ?? Number.POSITIVE_INFINITY),
+      modRevision >= (options.minModRevision ?? 0) &&
+      modRevision <= (options.maxModRevision ?? Number.POSITIVE_INFINITY) &&
+      createRevision >= (options.minCreateRevision ?? 0) &&
+      createRevision <= (options.maxCreateRevision ?? Number.POSITIVE_INFINITY),
   );
-  const sortBy = wish.sortBy ?? "key";
-  const sign = wish.order === "descending" ? -1 : 1;
+  const sortBy = options.sortBy ?? "key";
+  const sign = options.order === "descending" ? -1 : 1;
   // The sort is stable, so ties stay in ascending key order regardless of direction.
-  matching.sort((one, other) => {
-    const left = one[sortBy]!;
-    const right = other[sortBy]!;
+  matching.sort((a, b) => {
+    const left = a[sortBy]!;
+    const right = b[sortBy]!;
     return left === right ? 0 : sign * (left < right ? -1 : 1);
   });
-  const kept = wish.limit === undefined || wish.limit === 0 ? matching : matching.slice(0, wish.limit);
+  const page = options.limit === undefined || options.limit === 0 ? matching : matching.slice(0, options.limit);
   return {
-    values: kept.map((kv) => (wish.keysOnly === true ? { ...kv, value: "" } : kv)),
+    values: page.map((kv) => (options.keysOnly === true ? { ...kv, value: "" } : kv)),
     count: all.length,
-    more: kept.length < matching.length,
+    more: page.length < matching.length,
   };
 }
 
@@ -68,7 +68,7 @@ export function dataAt(model: DataModel, prefix: string, revision: number): Map<
 
 /** Runs a transaction on the data at `revision`. All of its keys must have the prefix. */
 export function runTxn(model: DataModel, prefix: string, revision: number, txn: Txn): TxnOutcome {
-  return new Run(model, prefix, revision).run(txn);
+  return new TxnEvaluator(model, prefix, revision).run(txn);
 }
 
 /** Returns whether the response reports any change. */
@@ -78,11 +78,11 @@ export function hasChanged(answer: TxnAnswer): boolean {
       result.kind === "put" ||
       result.kind === "increment" ||
       (result.kind === "delete" && result.deleted > 0) ||
-      (result.kind === "txn" && hasChanged(result.answer)),
+      (result.kind === "txn" && hasChanged(result.response)),
   );
 }
 
-class Run {
+class TxnEvaluator {
   readonly #model: DataModel;
   readonly #prefix: string;
   readonly #revision: number;
@@ -103,19 +103,19 @@ class Run {
     return { answer: this.#txn(txn), events: this.#events };
   }
 
-  get #now(): number {
+  get #currentRevision(): number {
     return this.#revision + (this.#events.length > 0 ? 1 : 0);
   }
 
   #txn(txn: Txn): TxnAnswer {
     const succeeded = (txn.compare ?? []).every((compare) => this.#holds(compare));
     const results = ((succeeded ? txn.success : txn.failure) ?? []).map((op) => this.#op(op));
-    return { succeeded, revision: this.#now, results };
+    return { succeeded, revision: this.#currentRevision, results };
   }
 
   #holds(compare: Comparison): boolean {
     const { exists, version, createRevision, modRevision, value } = compare;
-    const found = "key" in compare ? this.#found(compare.key as string) : inside(compare.range, this.#before);
+    const found = "key" in compare ? this.#lookup(compare.key as string) : selectRange(compare.range, this.#before);
     if (exists !== undefined && exists !== found.length > 0) return false;
     const missing = { key: "", value: undefined, version: 0, createRevision: 0, modRevision: 0 };
     return (found.length === 0 ? [missing] : found).every(
@@ -127,23 +127,31 @@ class Run {
     );
   }
 
-  #found(key: string): readonly ReadValue[] {
+  #lookup(key: string): readonly ReadValue[] {
     const kv = this.#before.get(key);
     return kv === undefined ? [] : [kv];
   }
 
   #op(op: Op): OpAnswer {
     if ("get" in op) return { kind: "get", value: this.#data.get(op.get as string) };
-    if ("txn" in op) return { kind: "txn", answer: this.#txn(op.txn) };
+    if ("txn" in op) return { kind: "txn", response: this.#txn(op.txn) };
     if ("range" in op) {
       const data = op.revision === undefined ? this.#data : dataAt(this.#model, this.#prefix, op.revision);
-      return { kind: "range", found: rangeOf(data, op.range, op), revision: this.#now };
+      return { kind: "range", result: evaluateRange(data, op.range, op), revision: this.#currentRevision };
     }
     if ("delete" in op) {
       const target = op.delete;
-      const gone = inside(typeof target === "string" ? { start: target, end: `${target}\0` } : (target as KeyRange), this.#data);
-      for (const { key } of gone) this.#delete(key);
-      return { kind: "delete", deleted: gone.length, before: op.prevKv === true ? gone : [], revision: this.#now };
+      const deleted = selectRange(
+        typeof target === "string" ? { start: target, end: `${target}\0` } : (target as KeyRange),
+        this.#data,
+      );
+      for (const { key } of deleted) this.#delete(key);
+      return {
+        kind: "delete",
+        deleted: deleted.length,
+        before: op.prevKv === true ? deleted : [],
+        revision: this.#currentRevision,
+      };
     }
     if ("increment" in op) {
       const counter = Number(this.#data.get(op.increment as string)?.value ?? 0) + (op.by ?? 1);
@@ -156,7 +164,7 @@ class Run {
     if (value === undefined)
       throw new CheckFailure("transactions", `a put kept the value of ${key}, which did not exist at revision ${this.#revision}`);
     this.#put(key, value);
-    return { kind: "put", before: op.prevKv === true ? before : undefined, revision: this.#now };
+    return { kind: "put", before: op.prevKv === true ? before : undefined, revision: this.#currentRevision };
   }
 
   #put(key: string, value: string): void {

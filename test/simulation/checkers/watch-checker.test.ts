@@ -31,9 +31,9 @@ const part = (revision: number, ...list: readonly WatchedEvent[]): WatchedBatch 
 });
 const FIRST = events(2, put("a/1", "v1", true));
 const SECOND = events(4, put("a/1", "v3", false, "v1"));
-const GONE = events(5, { kind: "delete", key: "a/1", value: "", created: false, cause: "expiry", prevValue: "v3" });
+const EXPIRY = events(5, { kind: "delete", key: "a/1", value: "", created: false, cause: "expiry", prevValue: "v3" });
 
-const watch = (batches: readonly WatchedBatch[], changes: Partial<WatchRecord> = {}): WatchRecord => ({
+const watch = (batches: readonly WatchedBatch[], overrides: Partial<WatchRecord> = {}): WatchRecord => ({
   watcher: "w",
   node: "n1#1",
   prefix: "a/",
@@ -45,9 +45,9 @@ const watch = (batches: readonly WatchedBatch[], changes: Partial<WatchRecord> =
   batches: [...batches],
   compactRevision: undefined,
   isLive: true,
-  ...changes,
+  ...overrides,
 });
-const rejected = (record: WatchRecord, finding: RegExp): void => {
+const assertCheckFails = (record: WatchRecord, finding: RegExp): void => {
   assert.throws(
     () => checkWatch(record, data),
     (error) => error instanceof CheckFailure && finding.test(error.message),
@@ -55,26 +55,26 @@ const rejected = (record: WatchRecord, finding: RegExp): void => {
 };
 
 test("a complete watch is accepted from the start or the middle, with a filter, or ended early by its reader", () => {
-  checkWatch(watch([FIRST, SECOND, GONE]), data);
-  checkWatch(watch([SECOND, GONE], { fromRevision: 3 }), data);
-  checkWatch(watch([GONE], { only: "deletes" }), data);
+  checkWatch(watch([FIRST, SECOND, EXPIRY]), data);
+  checkWatch(watch([SECOND, EXPIRY], { fromRevision: 3 }), data);
+  checkWatch(watch([EXPIRY], { only: "deletes" }), data);
   checkWatch(watch([FIRST], { isLive: false }), data);
-  checkWatch(watch([FIRST, { kind: "progress", revision: 3 }, SECOND, GONE, { kind: "progress", revision: 5 }]), data);
+  checkWatch(watch([FIRST, { kind: "progress", revision: 3 }, SECOND, EXPIRY, { kind: "progress", revision: 5 }]), data);
 });
 
 test("a lost, duplicated, reordered or misplaced batch is rejected", () => {
-  rejected(watch([FIRST, GONE]), /the watch missed revision 4/);
-  rejected(watch([FIRST, SECOND]), /the watch missed revision 5/);
-  rejected(watch([FIRST, FIRST, SECOND, GONE]), /again or too late/);
-  rejected(watch([SECOND, FIRST, GONE]), /the watch missed revision 2/);
-  rejected(watch([FIRST, { kind: "progress", revision: 4 }]), /the watch missed revision 4/);
+  assertCheckFails(watch([FIRST, EXPIRY]), /the watch missed revision 4/);
+  assertCheckFails(watch([FIRST, SECOND]), /the watch missed revision 5/);
+  assertCheckFails(watch([FIRST, FIRST, SECOND, EXPIRY]), /again or too late/);
+  assertCheckFails(watch([SECOND, FIRST, EXPIRY]), /the watch missed revision 2/);
+  assertCheckFails(watch([FIRST, { kind: "progress", revision: 4 }]), /the watch missed revision 4/);
 });
 
 test("an event with the wrong value, previous value, cause or creation is rejected", () => {
-  rejected(watch([events(2, put("a/1", "v9", true))]), /not what happened/);
-  rejected(watch([FIRST, events(4, put("a/1", "v3", false, "v2"))]), /not what happened/);
-  rejected(watch([events(2, put("a/1", "v1", false))]), /not what happened/);
-  rejected(
+  assertCheckFails(watch([events(2, put("a/1", "v9", true))]), /not what happened/);
+  assertCheckFails(watch([FIRST, events(4, put("a/1", "v3", false, "v2"))]), /not what happened/);
+  assertCheckFails(watch([events(2, put("a/1", "v1", false))]), /not what happened/);
+  assertCheckFails(
     watch([
       FIRST,
       SECOND,
@@ -86,15 +86,15 @@ test("an event with the wrong value, previous value, cause or creation is reject
 
 test("a watch may get a reset with the current data, or an error, instead of compacted events", () => {
   const reset: WatchedBatch = { kind: "reset", revision: 4, values: [data.at("a/1", 4)], reason: "compacted" };
-  checkWatch(watch([reset, GONE], { onGap: "reset" }), data);
-  rejected(watch([reset, GONE]), /nobody asked for/);
-  rejected(watch([GONE], { initial: true, fromRevision: 5 }), /must come first/);
-  rejected(watch([{ ...reset, reason: "initial" }, GONE], { onGap: "reset" }), /must come first/);
-  checkWatch(watch([{ ...reset, reason: "initial" }, GONE], { initial: true, fromRevision: 4 }), data);
-  rejected(watch([{ ...reset, values: [] }], { onGap: "reset" }), /other data/);
+  checkWatch(watch([reset, EXPIRY], { onGap: "reset" }), data);
+  assertCheckFails(watch([reset, EXPIRY]), /nobody asked for/);
+  assertCheckFails(watch([EXPIRY], { initial: true, fromRevision: 5 }), /must come first/);
+  assertCheckFails(watch([{ ...reset, reason: "initial" }, EXPIRY], { onGap: "reset" }), /must come first/);
+  checkWatch(watch([{ ...reset, reason: "initial" }, EXPIRY], { initial: true, fromRevision: 4 }), data);
+  assertCheckFails(watch([{ ...reset, values: [] }], { onGap: "reset" }), /other data/);
   checkWatch(watch([], { compactRevision: 4 }), data);
-  rejected(watch([], { compactRevision: 1 }), /still there/);
-  rejected(watch([FIRST, SECOND], { compactRevision: 5 }), /5 was still there/);
+  assertCheckFails(watch([], { compactRevision: 1 }), /still there/);
+  assertCheckFails(watch([FIRST, SECOND], { compactRevision: 5 }), /5 was still there/);
 });
 
 test("a revision split across batches must be complete, ordered and contiguous", () => {
@@ -105,7 +105,7 @@ test("a revision split across batches must be complete, ordered and contiguous",
   const [one, two, three] = keys.map((key) => put(key, `v ${key}`, true)) as [WatchedEvent, WatchedEvent, WatchedEvent];
   const next = events(3, put("a/1", "w", false, "v a/1"));
   const check = (...batches: readonly WatchedBatch[]): void => checkWatch(watch(batches, { onGap: "reset" }), model);
-  const isRejected = (finding: RegExp, ...batches: readonly WatchedBatch[]): void => {
+  const assertBatchesFail = (finding: RegExp, ...batches: readonly WatchedBatch[]): void => {
     assert.throws(
       () => check(...batches),
       (error) => error instanceof CheckFailure && finding.test(error.message),
@@ -118,12 +118,12 @@ test("a revision split across batches must be complete, ordered and contiguous",
   // A mid-revision reset supersedes the earlier parts.
   const reset: WatchedBatch = { kind: "reset", revision: 2, values: keys.map((key) => model.at(key, 2)), reason: "compacted" };
   check(part(2, one), reset, next);
-  isRejected(/the watch missed revision 2/, part(2, one));
-  isRejected(/not what happened/, part(2, one), events(2, three, two), next);
-  isRejected(/of which 1 had come before/, part(2, one), events(2, three), next);
-  isRejected(/of which 1 had come before/, part(2, one), part(2, two, three), next);
-  isRejected(/not what happened/, part(2, one), part(2, one), events(2, three), next);
-  isRejected(/is not complete yet/, part(2, one), next);
-  isRejected(/is not complete yet/, part(2, one), { kind: "progress", revision: 2 });
-  isRejected(/of which 0 had come before/, part(2), events(2, one, two, three), next);
+  assertBatchesFail(/the watch missed revision 2/, part(2, one));
+  assertBatchesFail(/not what happened/, part(2, one), events(2, three, two), next);
+  assertBatchesFail(/of which 1 had come before/, part(2, one), events(2, three), next);
+  assertBatchesFail(/of which 1 had come before/, part(2, one), part(2, two, three), next);
+  assertBatchesFail(/not what happened/, part(2, one), part(2, one), events(2, three), next);
+  assertBatchesFail(/is not complete yet/, part(2, one), next);
+  assertBatchesFail(/is not complete yet/, part(2, one), { kind: "progress", revision: 2 });
+  assertBatchesFail(/of which 0 had come before/, part(2), events(2, one, two, three), next);
 });

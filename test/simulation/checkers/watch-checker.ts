@@ -48,10 +48,10 @@ export interface WatchRecord {
 /** Throws CheckFailure with the first incorrect batch. */
 export function checkWatch(watch: WatchRecord, model: DataModel): void {
   const fail = (finding: string, batch?: WatchedBatch): never => {
-    const shown = { ...watch, batches: watch.batches.length };
+    const summary = { ...watch, batches: watch.batches.length };
     throw new CheckFailure(
       "watch",
-      [finding, JSON.stringify(shown), ...(batch === undefined ? [] : [JSON.stringify(batch)])].join("\n  "),
+      [finding, JSON.stringify(summary), ...(batch === undefined ? [] : [JSON.stringify(batch)])].join("\n  "),
     );
   };
   if (watch.fromRevision === 0) {
@@ -61,15 +61,15 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
   // The watch has received all matching events before revision `next`.
   let next = watch.fromRevision;
   // Events of revision `next` received so far, if that revision spans several batches.
-  let toldOfNext = 0;
+  let receivedOfNext = 0;
   const expectNothingBefore = (revision: number, batch?: WatchedBatch): void => {
     for (; next < revision; next++) {
-      if (matching(watch, model, next).length > 0) fail(`the watch missed revision ${next}`, batch);
+      if (matchingEvents(watch, model, next).length > 0) fail(`the watch missed revision ${next}`, batch);
     }
   };
-  for (const [at, batch] of watch.batches.entries()) {
+  for (const [i, batch] of watch.batches.entries()) {
     const isInitial = batch.kind === "reset" && batch.reason === "initial";
-    if (isInitial !== (watch.initial && at === 0))
+    if (isInitial !== (watch.initial && i === 0))
       fail("the initial data must come first, exactly once, and only if the watch requested it", batch);
     if (batch.kind === "reset" && !isInitial && watch.onGap !== "reset") fail("a reset that nobody asked for", batch);
     if (batch.revision > model.revision) fail(`a batch has a revision that does not exist`, batch);
@@ -79,17 +79,17 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
       const same =
         expected.length === batch.values.length &&
         expected.every(
-          (value, at) =>
-            batch.values[at]?.key === value.key &&
-            batch.values[at]?.value === value.value &&
-            batch.values[at]?.modRevision === value.modRevision,
+          (value, j) =>
+            batch.values[j]?.key === value.key &&
+            batch.values[j]?.value === value.value &&
+            batch.values[j]?.modRevision === value.modRevision,
         );
       if (!same) fail(`a reset holds other data than ${JSON.stringify(expected)}`, batch);
       next = batch.revision + 1;
-      toldOfNext = 0;
+      receivedOfNext = 0;
       continue;
     }
-    if (toldOfNext > 0 && (batch.kind === "progress" || batch.revision !== next))
+    if (receivedOfNext > 0 && (batch.kind === "progress" || batch.revision !== next))
       fail(`revision ${next} is not complete yet`, batch);
     if (batch.kind === "progress") {
       expectNothingBefore(batch.revision + 1, batch);
@@ -97,24 +97,27 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     }
     if (batch.revision < next) fail(`a batch comes again or too late: revision ${next} is expected`, batch);
     expectNothingBefore(batch.revision, batch);
-    const expected = matching(watch, model, batch.revision);
-    const told = toldOfNext + batch.events.length;
-    if (batch.events.length === 0 || (batch.more ? told >= expected.length : told !== expected.length))
-      fail(`revision ${batch.revision} has ${expected.length} matching events, of which ${toldOfNext} had come before`, batch);
-    for (const [at, event] of batch.events.entries()) {
-      const wanted = expected[toldOfNext + at] as DataEvent;
-      const before = model.at(wanted.key, batch.revision - 1).value;
-      const isRight =
-        event.kind === wanted.kind &&
-        event.key === wanted.key &&
-        event.value === wanted.value &&
-        event.cause === wanted.cause &&
+    const expected = matchingEvents(watch, model, batch.revision);
+    const received = receivedOfNext + batch.events.length;
+    if (batch.events.length === 0 || (batch.more ? received >= expected.length : received !== expected.length))
+      fail(
+        `revision ${batch.revision} has ${expected.length} matching events, of which ${receivedOfNext} had come before`,
+        batch,
+      );
+    for (const [j, event] of batch.events.entries()) {
+      const expectedEvent = expected[receivedOfNext + j] as DataEvent;
+      const before = model.at(expectedEvent.key, batch.revision - 1).value;
+      const isCorrect =
+        event.kind === expectedEvent.kind &&
+        event.key === expectedEvent.key &&
+        event.value === expectedEvent.value &&
+        event.cause === expectedEvent.cause &&
         (event.kind === "delete" || event.created === (before === undefined)) &&
         event.prevValue === (watch.prevKv ? before : undefined);
-      if (!isRight) fail(`an event is not what happened: ${JSON.stringify({ ...wanted, before })}`, batch);
+      if (!isCorrect) fail(`an event is not what happened: ${JSON.stringify({ ...expectedEvent, before })}`, batch);
     }
     next = batch.more ? batch.revision : batch.revision + 1;
-    toldOfNext = batch.more ? told : 0;
+    receivedOfNext = batch.more ? received : 0;
   }
   if (watch.compactRevision !== undefined) {
     if (watch.onGap === "reset") fail("ended with COMPACTED although the watch requested a reset");
@@ -124,7 +127,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
   if (watch.isLive) expectNothingBefore(model.revision + 1);
 }
 
-function matching(watch: WatchRecord, model: DataModel, revision: number): readonly DataEvent[] {
+function matchingEvents(watch: WatchRecord, model: DataModel, revision: number): readonly DataEvent[] {
   return (model.change(revision)?.events ?? []).filter(
     (event) =>
       event.key.startsWith(watch.prefix) &&

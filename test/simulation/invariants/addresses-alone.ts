@@ -9,7 +9,7 @@ import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView } from "./invariant.ts";
 import { configurationInLog } from "./member-log.ts";
 
-export class AddressesAlone implements Invariant {
+export class AddressOnlyChange implements Invariant {
   onWrite(member: MemberView, write: LogWrite): void {
     const [first] = write.entries;
     if (first === undefined) return;
@@ -17,7 +17,7 @@ export class AddressesAlone implements Invariant {
     for (const entry of write.entries) {
       const next = configurationInLog(entry);
       if (next === undefined) continue;
-      if (before !== undefined && hasOtherAddresses(before, next) && withoutAddresses(before) !== withoutAddresses(next)) {
+      if (before !== undefined && hasAddressChange(before, next) && withoutAddresses(before) !== withoutAddresses(next)) {
         throw new CheckFailure(
           "address-only change",
           `entry ${entry.index} on ${member.name} changes more than addresses:\n  ${withoutAddresses(before)}\n  ${withoutAddresses(next)}`,
@@ -28,7 +28,7 @@ export class AddressesAlone implements Invariant {
   }
 }
 
-function hasOtherAddresses(before: Configuration, next: Configuration): boolean {
+function hasAddressChange(before: Configuration, next: Configuration): boolean {
   const addressesOf = ({ peerAddress, clientAddresses }: MemberRecord): string => JSON.stringify([peerAddress, clientAddresses]);
   return next.members.some((record) => {
     const known = before.members.find(({ id }) => id === record.id);

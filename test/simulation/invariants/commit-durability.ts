@@ -24,7 +24,8 @@ export class CommitDurability implements Invariant {
     const holders = new Set<string>();
     for (const other of this.#members()) {
       // An acknowledgment can be counted after its sender's disk was wiped.
-      for (const { id, log } of [other, ...other.lostLogs]) if (log.isFounded && log.durable.holds(index, term)) holders.add(id);
+      for (const { id, log } of [other, ...other.lostLogs])
+        if (log.isBootstrapped && log.durable.has(index, term)) holders.add(id);
     }
     // A leader may commit and then append a configuration within one event. That configuration did
     // not apply to the commit.

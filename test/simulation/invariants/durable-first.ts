@@ -13,8 +13,8 @@ export class DurableFirst implements Invariant {
     const { durable, durableVote } = member.log;
     if (message.kind === "AppendEntriesReply" && message.success) {
       const term = member.raft?.termAt(message.index);
-      const isKnown = term !== undefined ? durable.holds(message.index, term) : message.index <= durable.lastIndex;
-      if (!isKnown) {
+      const isDurable = term !== undefined ? durable.has(message.index, term) : message.index <= durable.lastIndex;
+      if (!isDurable) {
         throw new CheckFailure(
           "durable first",
           `${member.name} acknowledged index ${message.index} of term ${term}, but its last durable index is ${durable.lastIndex}`,
@@ -40,7 +40,7 @@ export class DurableFirst implements Invariant {
   onPersisted(member: MemberView, raft: RaftView): void {
     const { durable } = member.log;
     const term = raft.termAt(raft.persistedIndex);
-    if (term === undefined || durable.holds(raft.persistedIndex, term)) return;
+    if (term === undefined || durable.has(raft.persistedIndex, term)) return;
     throw new CheckFailure(
       "durable first",
       `${member.name} considers index ${raft.persistedIndex} of term ${term} persisted, but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
@@ -48,28 +48,30 @@ export class DurableFirst implements Invariant {
   }
 
   onRecovered(member: MemberView, recovered: Recovered): void {
-    const { durable, durableVote, isFounded, resettingTo } = member.log;
+    const { durable, durableVote, isBootstrapped, resettingTo } = member.log;
     const { log } = recovered;
-    if (!isFounded) return;
+    if (!isBootstrapped) return;
     if (log === undefined) throw new CheckFailure("durable first", `${member.name} lost its log`);
-    const found = new TermList();
-    found.restore(log);
-    const foundVote = log.vote;
+    const recoveredTerms = new TermList();
+    recoveredTerms.restore(log);
+    const recoveredVote = log.vote;
     if (
-      foundVote.term < durableVote.term ||
-      (foundVote.term === durableVote.term && durableVote.votedFor !== undefined && foundVote.votedFor !== durableVote.votedFor)
+      recoveredVote.term < durableVote.term ||
+      (recoveredVote.term === durableVote.term &&
+        durableVote.votedFor !== undefined &&
+        recoveredVote.votedFor !== durableVote.votedFor)
     ) {
       throw new CheckFailure(
         "durable first",
-        `${member.name} had ${JSON.stringify(durableVote)} on disk but recovered ${JSON.stringify(foundVote)}`,
+        `${member.name} had ${JSON.stringify(durableVote)} on disk but recovered ${JSON.stringify(recoveredVote)}`,
       );
     }
     if (resettingTo !== undefined && log.base.lastIncludedIndex >= resettingTo) return;
-    for (let index = Math.max(found.baseIndex, durable.baseIndex) + 1; index <= durable.lastIndex; index++) {
-      if (found.termAt(index) !== durable.termAt(index)) {
+    for (let index = Math.max(recoveredTerms.baseIndex, durable.baseIndex) + 1; index <= durable.lastIndex; index++) {
+      if (recoveredTerms.termAt(index) !== durable.termAt(index)) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} had index ${index} of term ${durable.termAt(index)} on disk but recovered ${found.termAt(index) ?? "nothing"}`,
+          `${member.name} had index ${index} of term ${durable.termAt(index)} on disk but recovered ${recoveredTerms.termAt(index) ?? "nothing"}`,
         );
       }
     }

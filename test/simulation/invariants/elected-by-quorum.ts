@@ -13,9 +13,9 @@ export class ElectedByQuorum implements Invariant {
 
   onSend(member: MemberView, message: Message): void {
     // A candidate's request also carries its own vote.
-    if (message.kind === "RequestVote" && !message.preVote) this.#note(message.term, member.id, member.id);
+    if (message.kind === "RequestVote" && !message.preVote) this.#recordVote(message.term, member.id, member.id);
     if (message.kind === "RequestVoteReply" && !message.preVote && message.granted)
-      this.#note(message.term, message.to, member.id);
+      this.#recordVote(message.term, message.to, member.id);
   }
 
   onRole(member: MemberView, raft: RaftView): void {
@@ -32,10 +32,10 @@ export class ElectedByQuorum implements Invariant {
     );
   }
 
-  #note(term: number, candidate: string, voter: string): void {
-    const name = `${term} ${candidate}`;
-    const votes = this.#votes.get(name) ?? new Set<string>();
-    this.#votes.set(name, votes);
+  #recordVote(term: number, candidate: string, voter: string): void {
+    const key = `${term} ${candidate}`;
+    const votes = this.#votes.get(key) ?? new Set<string>();
+    this.#votes.set(key, votes);
     votes.add(voter);
   }
 }

@@ -11,9 +11,9 @@ export interface HistoryRulesView {
   readonly revisionsMin: number;
   readonly revisionsMax: number;
   /** Byte limits may remove any part of history. */
-  readonly isBoundByBytes: boolean;
+  readonly hasByteLimit: boolean;
   /** Returns whether a compaction to this revision was requested. */
-  isAsked(revision: number): boolean;
+  isRequested(revision: number): boolean;
   /**
    * Returns whether any member's disk has been full. Such a member may have removed any part of
    * history, possibly only now.
@@ -21,7 +21,7 @@ export interface HistoryRulesView {
   wasDiskFull(): boolean;
 }
 
-export class HistoryKept implements Invariant {
+export class HistoryRetentionInvariant implements Invariant {
   /** Undefined until it is known what may be removed. */
   rules: HistoryRulesView | undefined;
   readonly #compacted: { readonly at: number; readonly through: number }[] = [];
@@ -37,7 +37,7 @@ export class HistoryKept implements Invariant {
 
   /** Returns the first revision that some member could still read at that time. */
   readableFrom(at: number): number {
-    return (this.#compacted.findLast((one) => one.at <= at)?.through ?? 0) + 1;
+    return (this.#compacted.findLast((compaction) => compaction.at <= at)?.through ?? 0) + 1;
   }
 
   onApplied(_: MemberView, machine: MachineView): void {
@@ -52,10 +52,10 @@ export class HistoryKept implements Invariant {
 
   #check({ revision, clockMs }: MachineView, through: number): void {
     const { rules } = this;
-    if (rules === undefined || rules.isBoundByBytes) return;
+    if (rules === undefined || rules.hasByteLimit) return;
     // Revisions are removed with the next entry, which may itself have created some.
     if (through <= revision - rules.revisionsMax) return;
-    if (rules.isAsked(through + 1) || rules.wasDiskFull()) return;
+    if (rules.isRequested(through + 1) || rules.wasDiskFull()) return;
     const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.revisionsMin;
     if (!isOld)
       throw new CheckFailure(

@@ -7,28 +7,29 @@ import type { Recovered } from "../../../src/storage/storage.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView, RaftView } from "./invariant.ts";
 
-export class IndexesRise implements Invariant {
+export class MonotonicIndexes implements Invariant {
   /** The highest term in which each member has promised something, by name. */
-  readonly #toldTerms = new Map<string, number>();
+  readonly #promisedTerms = new Map<string, number>();
 
   onSend(member: MemberView, message: Message): void {
     const isPromise =
       (message.kind === "RequestVoteReply" && message.granted && !message.preVote) ||
       (message.kind === "AppendEntriesReply" && message.success);
-    if (isPromise && message.term > (this.#toldTerms.get(member.name) ?? 0)) this.#toldTerms.set(member.name, message.term);
+    if (isPromise && message.term > (this.#promisedTerms.get(member.name) ?? 0))
+      this.#promisedTerms.set(member.name, message.term);
   }
 
   onRecovered(member: MemberView, recovered: Recovered): void {
     if (recovered.log === undefined) {
       // A new directory: the old one was wiped, so this is a different member.
-      this.#toldTerms.delete(member.name);
+      this.#promisedTerms.delete(member.name);
       return;
     }
-    const told = this.#toldTerms.get(member.name) ?? 0;
-    if (recovered.log.vote.term < told)
+    const promisedTerm = this.#promisedTerms.get(member.name) ?? 0;
+    if (recovered.log.vote.term < promisedTerm)
       throw new CheckFailure(
         "term monotonic",
-        `${member.name} restarted in term ${recovered.log.vote.term} after making a promise in term ${told}`,
+        `${member.name} restarted in term ${recovered.log.vote.term} after making a promise in term ${promisedTerm}`,
       );
   }
 

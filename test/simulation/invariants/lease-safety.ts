@@ -18,11 +18,11 @@ export class LeaseSafety implements Invariant {
       const { raft: otherRaft } = other;
       // A machine that was suspended notices at its next clock read, before it serves anything.
       if (other === member || otherRaft === undefined || otherRaft.role !== "leader" || other.hasSlept) continue;
-      const left = otherRaft.leaseUntil() - other.now();
-      if (left > 0) {
+      const remainingMs = otherRaft.leaseUntil() - other.now();
+      if (remainingMs > 0) {
         throw new CheckFailure(
           "lease safety",
-          `${member.name} is elected in term ${raft.term} while ${other.name} holds the lease of term ${otherRaft.term} for another ${left} ms`,
+          `${member.name} is elected in term ${raft.term} while ${other.name} holds the lease of term ${otherRaft.term} for another ${remainingMs} ms`,
         );
       }
     }

@@ -7,14 +7,14 @@ import type { LogWrite } from "../../../src/storage/storage.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView } from "./invariant.ts";
 
-interface Known {
+interface EntryFingerprint {
   readonly checksum: number;
   readonly prevTerm: number | undefined;
   readonly writer: string;
 }
 
 export class LogMatching implements Invariant {
-  readonly #entries = new Map<number, Map<number, Known>>();
+  readonly #entries = new Map<number, Map<number, EntryFingerprint>>();
 
   onWrite(member: MemberView, write: LogWrite): void {
     const [first] = write.entries;
@@ -25,13 +25,13 @@ export class LogMatching implements Invariant {
     }
     let prevTerm = written.termAt(first.index - 1);
     for (const entry of write.entries) {
-      const known: Known = { checksum: checksumOf(entry.record), prevTerm, writer: member.name };
-      const terms = this.#entries.get(entry.index) ?? new Map<number, Known>();
+      const fingerprint: EntryFingerprint = { checksum: checksumOf(entry.record), prevTerm, writer: member.name };
+      const terms = this.#entries.get(entry.index) ?? new Map<number, EntryFingerprint>();
       this.#entries.set(entry.index, terms);
       const other = terms.get(entry.term);
-      if (other === undefined) terms.set(entry.term, known);
+      if (other === undefined) terms.set(entry.term, fingerprint);
       else if (
-        other.checksum !== known.checksum ||
+        other.checksum !== fingerprint.checksum ||
         (prevTerm !== undefined && other.prevTerm !== undefined && other.prevTerm !== prevTerm)
       ) {
         throw new CheckFailure(
@@ -47,6 +47,6 @@ export class LogMatching implements Invariant {
 /** FNV-1a. */
 function checksumOf(bytes: Uint8Array): number {
   let hash = 0x811c9dc5;
-  for (let at = 0; at < bytes.byteLength; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
+  for (let i = 0; i < bytes.byteLength; i++) hash = Math.imul(hash ^ (bytes[i] as number), 0x01000193);
   return hash >>> 0;
 }

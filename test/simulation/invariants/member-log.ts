@@ -29,7 +29,7 @@ export class TermList {
    * Returns whether the list has an entry with this index and term. Everything before the base
    * counts as present.
    */
-  holds(index: number, term: number): boolean {
+  has(index: number, term: number): boolean {
     return index < this.baseIndex || this.termAt(index) === term;
   }
 
@@ -40,9 +40,9 @@ export class TermList {
 
   /** Removes the entry at `from` and all that follow. */
   truncate(from: number): void {
-    const kept = from - this.baseIndex - 1;
-    if (kept < 0) throw new RangeError(`index ${from} precedes the base ${this.baseIndex}`);
-    if (kept < this.#terms.length) this.#terms.length = kept;
+    const length = from - this.baseIndex - 1;
+    if (length < 0) throw new RangeError(`index ${from} precedes the base ${this.baseIndex}`);
+    if (length < this.#terms.length) this.#terms.length = length;
   }
 
   reset(baseIndex: number, baseTerm: number): void {
@@ -71,10 +71,10 @@ export class MemberLog {
   durableVote: Vote = { term: 0, votedFor: undefined };
   /** The configurations that were written, in index order, starting with that of the base. */
   configurations: { readonly index: number; readonly configuration: Configuration }[] = [];
-  isFounded = false;
+  isBootstrapped = false;
 
-  found(meta: SnapshotMeta): void {
-    this.isFounded = true;
+  bootstrap(meta: SnapshotMeta): void {
+    this.isBootstrapped = true;
     this.resettingTo = undefined;
     this.written.reset(meta.lastIncludedIndex, meta.lastIncludedTerm);
     this.durable.reset(meta.lastIncludedIndex, meta.lastIncludedTerm);
@@ -110,16 +110,16 @@ export class MemberLog {
    */
   resettingTo: number | undefined;
 
-  snapshotBegins(meta: SnapshotMeta, resetLog: boolean): void {
+  onSnapshotStart(meta: SnapshotMeta, resetLog: boolean): void {
     if (resetLog) this.resettingTo = meta.lastIncludedIndex;
   }
 
-  snapshotDone(meta: SnapshotMeta, resetLog: boolean): void {
-    if (resetLog) this.found(meta);
+  onSnapshotDone(meta: SnapshotMeta, resetLog: boolean): void {
+    if (resetLog) this.bootstrap(meta);
   }
 
   recover(log: RecoveredLog): void {
-    this.isFounded = true;
+    this.isBootstrapped = true;
     this.resettingTo = undefined;
     this.written.restore(log);
     this.durable.restore(log);

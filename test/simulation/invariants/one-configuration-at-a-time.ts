@@ -42,8 +42,7 @@ function voters({ incoming, outgoing }: Configuration): object {
 }
 
 function mayFollow(before: Configuration, next: Configuration): boolean {
-  const same = (one: readonly string[], other: readonly string[]): boolean =>
-    one.length === other.length && one.every((id) => other.includes(id));
+  const same = (a: readonly string[], b: readonly string[]): boolean => a.length === b.length && a.every((id) => b.includes(id));
   // The log of a joining member starts without voters.
   if (before.incoming.length === 0) return true;
   if (before.outgoing.length > 0) return next.outgoing.length === 0 && same(next.incoming, before.incoming);

@@ -14,45 +14,46 @@ import type { Identity } from "../../../src/node/context/node-context.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView, RaftView } from "./invariant.ts";
 
-export class OneFounding implements Invariant {
+export class SingleBootstrap implements Invariant {
   /** For each bootstrap, the members whose disks have held it. */
   readonly #holders = new Map<string, Set<string>>();
   /** The bootstrap through which each member is active. */
   readonly #active = new Map<string, string>();
   /** What each initial member's log starts with. */
-  readonly #begins = new Map<string, { readonly index: number; readonly disks: string }>();
+  readonly #logStarts = new Map<string, { readonly index: number; readonly disks: string }>();
   /** The highest index that any member knows to be committed. */
   #commitIndex = 0;
   /** The bootstrap under which leaders were elected. */
-  #led: string | undefined;
+  #leaderBootstrap: string | undefined;
 
   /** The disks listed in each cluster's bootstrap. */
   readonly #disks = new Map<string, string>();
 
-  onIdentity(member: MemberView, { clusterId, founding, phase, joinedIndex }: Identity): void {
-    if (founding === undefined) return;
+  onIdentity(member: MemberView, { clusterId, initialBase, phase, joinedIndex }: Identity): void {
+    if (initialBase === undefined) return;
     if (joinedIndex !== undefined) {
       // A member that joined participates under the bootstrap of the members that admitted it.
-      const [theirs] = this.#active.values();
-      if (theirs === undefined) throw new CheckFailure("single bootstrap", `${member.name} joined while no member is active`);
+      const [activeBootstrap] = this.#active.values();
+      if (activeBootstrap === undefined)
+        throw new CheckFailure("single bootstrap", `${member.name} joined while no member is active`);
       if (joinedIndex > this.#commitIndex)
         throw new CheckFailure(
           "single bootstrap",
           `${member.name} joined at entry ${joinedIndex}, but the commit index is ${this.#commitIndex}`,
         );
-      if (!theirs.startsWith(clusterId))
+      if (!activeBootstrap.startsWith(clusterId))
         throw new CheckFailure(
           "single bootstrap",
-          `${member.name} joined ${clusterId}, but the other members belong to ${theirs}`,
+          `${member.name} joined ${clusterId}, but the other members belong to ${activeBootstrap}`,
         );
-      this.#active.set(member.id, theirs);
+      this.#active.set(member.id, activeBootstrap);
       return;
     }
-    const { members } = founding.configuration;
-    const disks = disksOf(founding.configuration);
-    const named = this.#disks.get(clusterId) ?? disks;
-    if (named !== disks)
-      throw new CheckFailure("single bootstrap", `cluster ID ${clusterId} was assigned to both ${named} and ${disks}`);
+    const { members } = initialBase.configuration;
+    const disks = formatDisks(initialBase.configuration);
+    const knownDisks = this.#disks.get(clusterId) ?? disks;
+    if (knownDisks !== disks)
+      throw new CheckFailure("single bootstrap", `cluster ID ${clusterId} was assigned to both ${knownDisks} and ${disks}`);
     this.#disks.set(clusterId, disks);
     const name = `${clusterId} of ${disks}`;
     const holders = this.#holders.get(name) ?? new Set<string>();
@@ -65,15 +66,15 @@ export class OneFounding implements Invariant {
         "single bootstrap",
         `${member.name} is active, but the bootstrap never reached the disk of ${missing[0]?.name}`,
       );
-    for (const [other, theirs] of this.#active) {
-      if (other !== member.id && theirs !== name)
+    for (const [other, activeBootstrap] of this.#active) {
+      if (other !== member.id && activeBootstrap !== name)
         throw new CheckFailure(
           "single bootstrap",
-          `${member.name} is active under bootstrap ${name}, but ${other} under ${theirs}`,
+          `${member.name} is active under bootstrap ${name}, but ${other} under ${activeBootstrap}`,
         );
     }
     this.#active.set(member.id, name);
-    this.#begins.set(member.id, { index: founding.lastIncludedIndex, disks });
+    this.#logStarts.set(member.id, { index: initialBase.lastIncludedIndex, disks });
   }
 
   onCommit(_member: MemberView, { commitIndex }: RaftView): void {
@@ -90,25 +91,25 @@ export class OneFounding implements Invariant {
   }
 
   onRole(member: MemberView, raft: RaftView): void {
-    const founding = this.#active.get(member.id);
-    if (founding === undefined) throw new CheckFailure("single bootstrap", `${member.name} participates in Raft while inactive`);
-    const begins = this.#begins.get(member.id);
-    const disks = disksOf(raft.configuration);
-    if (begins?.index === raft.lastIndex && begins.disks !== disks)
+    const bootstrap = this.#active.get(member.id);
+    if (bootstrap === undefined) throw new CheckFailure("single bootstrap", `${member.name} participates in Raft while inactive`);
+    const logStart = this.#logStarts.get(member.id);
+    const disks = formatDisks(raft.configuration);
+    if (logStart?.index === raft.lastIndex && logStart.disks !== disks)
       throw new CheckFailure(
         "single bootstrap",
-        `the log of ${member.name} starts with ${disks}, but its bootstrap lists ${begins.disks}`,
+        `the log of ${member.name} starts with ${disks}, but its bootstrap lists ${logStart.disks}`,
       );
     if (raft.role !== "leader") return;
-    this.#led ??= founding;
-    if (this.#led !== founding)
+    this.#leaderBootstrap ??= bootstrap;
+    if (this.#leaderBootstrap !== bootstrap)
       throw new CheckFailure(
         "single bootstrap",
-        `the leader of term ${raft.term} has bootstrap ${founding}, but earlier leaders had ${this.#led}`,
+        `the leader of term ${raft.term} has bootstrap ${bootstrap}, but earlier leaders had ${this.#leaderBootstrap}`,
       );
   }
 }
 
-function disksOf({ members }: Configuration): string {
+function formatDisks({ members }: Configuration): string {
   return members.map(({ id, incarnation }) => `${id}:${incarnation}`).join(" ");
 }

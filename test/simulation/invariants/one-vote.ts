@@ -20,10 +20,10 @@ export class OneVote implements Invariant {
   }
 
   #vote(member: MemberView, term: number, candidate: string): void {
-    const name = `${member.id}@${term}`;
-    const other = this.#votes.get(name) ?? candidate;
+    const key = `${member.id}@${term}`;
+    const other = this.#votes.get(key) ?? candidate;
     if (other !== candidate)
       throw new CheckFailure("one vote", `${member.name} votes in term ${term} for ${other} and for ${candidate}`);
-    this.#votes.set(name, candidate);
+    this.#votes.set(key, candidate);
   }
 }

@@ -45,14 +45,15 @@ export class ReplicasEqual implements Invariant {
     const { table } = machine;
     const from = Math.max(this.#seen.get(machine) ?? 0, machine.compactRevision) + 1;
     // Compare only complete revisions, as indicated by the state machine's own revision.
-    let at = table.seekEvent(from);
+    let position = table.seekEvent(from);
     let revision = from;
     const fail = (finding: string): never => {
       throw new CheckFailure("replicas equal", `${member.name}: ${finding}`);
     };
     for (; revision <= machine.revision; revision++) {
       const events: DataEvent[] = [];
-      for (; at < table.endEvent && table.revision(table.event(at)) === revision; at++) events.push(eventOf(table, at));
+      for (; position < table.endEvent && table.revision(table.event(position)) === revision; position++)
+        events.push(readEvent(table, position));
       if (revision === 1) continue;
       const known = this.#model.change(revision);
       const change: DataChange = { revision, events };
@@ -70,8 +71,8 @@ export class ReplicasEqual implements Invariant {
 
 const decoder = new TextDecoder();
 
-function eventOf(table: MachineView["table"], at: number): DataEvent {
-  const ref = table.event(at);
+function readEvent(table: MachineView["table"], position: number): DataEvent {
+  const ref = table.event(position);
   const key = text(table.key(ref));
   const cause = table.deletionCause(ref);
   return cause === undefined
@@ -84,11 +85,11 @@ function text(bytes: Uint8Array): string {
   return decoder.decode(bytes.slice());
 }
 
-function sameEvents(one: readonly DataEvent[], other: readonly DataEvent[]): boolean {
+function sameEvents(a: readonly DataEvent[], b: readonly DataEvent[]): boolean {
   return (
-    one.length === other.length &&
-    one.every((event, at) => {
-      const match = other[at] as DataEvent;
+    a.length === b.length &&
+    a.every((event, i) => {
+      const match = b[i] as DataEvent;
       return event.kind === match.kind && event.key === match.key && event.value === match.value && event.cause === match.cause;
     })
   );

@@ -12,15 +12,15 @@ export class SnapshotConfiguration implements Invariant {
 
   onSnapshot(member: MemberView, meta: SnapshotMeta, resetLog: boolean): void {
     const { lastIncludedIndex: index, configuration } = meta;
-    const found = describe(configuration);
+    const actual = describe(configuration);
     // A snapshot from the leader is not in this member's own log.
-    const inForce = resetLog ? undefined : member.log.configurations.filter((item) => item.index <= index).at(-1);
-    const expected = inForce === undefined ? (this.#known.get(index) ?? found) : describe(inForce.configuration);
+    const effective = resetLog ? undefined : member.log.configurations.filter((item) => item.index <= index).at(-1);
+    const expected = effective === undefined ? (this.#known.get(index) ?? actual) : describe(effective.configuration);
     this.#known.set(index, expected);
-    if (found !== expected)
+    if (actual !== expected)
       throw new CheckFailure(
         "snapshot configuration",
-        `${member.name} took a snapshot at index ${index} with configuration ${found}, expected ${expected}`,
+        `${member.name} took a snapshot at index ${index} with configuration ${actual}, expected ${expected}`,
       );
   }
 }

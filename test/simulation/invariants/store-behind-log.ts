@@ -10,7 +10,7 @@ import type { Invariant, MemberView } from "./invariant.ts";
 export class StoreBehindLog implements Invariant {
   onStored(member: MemberView, { lastIncludedIndex: index, lastIncludedTerm: term }: SnapshotMeta): void {
     const { durable } = member.log;
-    if (index <= durable.baseIndex || durable.holds(index, term)) return;
+    if (index <= durable.baseIndex || durable.has(index, term)) return;
     throw new CheckFailure(
       "store behind log",
       `${member.name} stored the state after index ${index} of term ${term}, but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,

@@ -4,36 +4,36 @@
  */
 import type { SwarmProfile } from "../fault-plan.ts";
 import {
-  ALONE,
+  SINGLE_MEMBER,
   CORRUPTIONS,
   CROWDED,
   DISKS,
   ELECTIONS,
   FAILOVERS,
   FORGETFUL,
-  FOUNDINGS,
+  BOOTSTRAPS,
   FULL_DISKS,
   FULL_MAJORITIES,
-  HANDOVERS,
-  HOLDERS,
+  LATE_TRANSFERS,
+  LEASE_HOLDERS,
   JOINS,
-  LATE_ANSWERS,
+  LATE_RESPONSES,
   LOSSY,
   LOST_DISKS,
   MEMBERSHIP,
   OPERATED,
-  PARTS,
+  SPLIT_WATCH_BATCHES,
   REMOVALS,
   RESTARTS,
   STORES,
   STRANDED,
-  STRANGERS,
+  IMPOSTORS,
   WATCHES,
 } from "../profiles.ts";
 import type { Edit } from "./canary-bundle.ts";
-import { TXN_CANARIES } from "./txn-canaries.ts";
+import { TXN_MUTANTS } from "./txn-canaries.ts";
 
-export interface Canary {
+export interface SimulatorMutant {
   /** A sentence that describes the bug. */
   readonly name: string;
   readonly edits: readonly Edit[];
@@ -48,7 +48,7 @@ const raft = (file: string, find: string, replace: string): Edit => ({ file: `co
 const kv = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/${file}`, find, replace });
 
 /** Source text for the voters that the last change removed from the cluster. */
-const REMOVED =
+const REMOVED_VOTERS =
   "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
 
 /** Makes a candidate request and count votes from non-voters too. `ids` is source text. */
@@ -62,7 +62,7 @@ const countedInElections = (ids: string): readonly Edit[] => [
   ),
 ];
 
-export const CANARIES: readonly Canary[] = [
+export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   {
     name: "a vote is sent before it is on disk",
     edits: [
@@ -111,7 +111,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a commit needs only the new half of a joint configuration",
-    edits: [raft("quorum.ts", "return Math.min(incoming, agreedInHalf(configuration.outgoing, valueOf));", "return incoming;")],
+    edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, valueOf));", "return incoming;")],
     profile: MEMBERSHIP,
     seedsMax: 20,
     likelySeed: 4,
@@ -147,7 +147,7 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/members/admission.ts",
-        find: "if (recorded === undefined) return this.#judgeOutsider(hello, raft);",
+        find: "if (recorded === undefined) return this.#admitUnknownPeer(hello, raft);",
         replace: "if (recorded === undefined) return `unknown: ${hello.name} is not a member`;",
       },
     ],
@@ -198,7 +198,7 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       raft(
         "quorum.ts",
-        `const outgoing = configuration.outgoing.length === 0 ? "won" : tallyHalf(configuration.outgoing, voteOf);`,
+        `const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, voteOf);`,
         `const outgoing: Tally = "won";`,
       ),
     ],
@@ -207,7 +207,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a removed member's vote counts in an election",
-    edits: countedInElections(REMOVED),
+    edits: countedInElections(REMOVED_VOTERS),
     // Elections must fall within the short window in which the removed member is still connected.
     profile: {
       ...REMOVALS,
@@ -223,8 +223,8 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       raft(
         "quorum.ts",
-        "agreedInHalf(configuration.incoming, valueOf)",
-        "agreedInHalf([...configuration.incoming, ...configuration.learners], valueOf)",
+        "majorityValue(configuration.incoming, valueOf)",
+        "majorityValue([...configuration.incoming, ...configuration.learners], valueOf)",
       ),
     ],
     profile: MEMBERSHIP,
@@ -259,8 +259,8 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "storage/records/store-format.ts",
-        find: "PART_BYTES_MAX: number = 256 * 1024;",
-        replace: "PART_BYTES_MAX: number = 200;",
+        find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "BATCH_PART_BYTES_MAX: number = 200;",
       },
       {
         file: "node/stored/store-writer.ts",
@@ -376,7 +376,7 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a lone member acknowledges an inline append without syncing it",
     edits: [{ file: "storage/log/lent-tail.ts", find: "loan.file.dataSync();", replace: "" }],
-    profile: { ...ALONE, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
+    profile: { ...SINGLE_MEMBER, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
     seedsMax: 5,
   },
   {
@@ -459,7 +459,7 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a leader reacquires its lease after sending TimeoutNow",
     edits: [raft("leader-lease.ts", "  state.lease.forfeitedTerm = state.term;\n", "")],
-    profile: HANDOVERS,
+    profile: LATE_TRANSFERS,
     seedsMax: 20,
   },
   {
@@ -479,21 +479,21 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/node.ts",
-        find: "    this.#environment.clock.defer(this.#runTurn);\n",
+        find: "    this.#environment.clock.defer(this.#runIteration);\n",
         replace: `const { clock } = this.#environment;
-          clock.defer(this.#runTurn.bind(this, clock.now(), clock.wallNow()));`,
+          clock.defer(this.#runIteration.bind(this, clock.now(), clock.wallNow()));`,
       },
       {
         file: "node/node.ts",
-        find: "#runTurn = (): void => {",
-        replace: "#runTurn = (early: number, earlyWall: number): void => {",
+        find: "#runIteration = (): void => {",
+        replace: "#runIteration = (early: number, earlyWall: number): void => {",
       },
       { file: "node/node.ts", find: "      this.#turn();\n", replace: "      this.#turn(early, earlyWall);\n" },
       { file: "node/node.ts", find: "  #turn(): void {", replace: "  #turn(now: number, wallNow: number): void {" },
       {
         file: "node/node.ts",
-        find: "    const now = this.#environment.clock.now();\n    this.#turnNow = now;",
-        replace: "    this.#turnNow = now;",
+        find: "    const now = this.#environment.clock.now();\n    this.#iterationNow = now;",
+        replace: "    this.#iterationNow = now;",
       },
       {
         file: "node/node.ts",
@@ -523,7 +523,7 @@ export const CANARIES: readonly Canary[] = [
           'if (holds === clusterId) return { kind: "active", clusterId };\n  if (identity.founding) return { kind: "propose", clusterId, founding: identity.founding };',
       },
     ],
-    profile: FOUNDINGS,
+    profile: BOOTSTRAPS,
     seedsMax: 10,
   },
   {
@@ -535,7 +535,7 @@ export const CANARIES: readonly Canary[] = [
         replace: "if (lost > 0) ",
       },
     ],
-    profile: { ...STRANGERS, isEarly: true },
+    profile: { ...IMPOSTORS, hasEarlyFaults: true },
     seedsMax: 5,
   },
   {
@@ -593,11 +593,11 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       kv(
         "watches/cohort.ts",
-        "Math.max(0, member.from - this.#underWayFrom)",
-        "Math.max(0, member.from > this.#underWayFrom ? member.from + 1 - this.#underWayFrom : 0)",
+        "Math.max(0, member.from - this.#activeRevisionStart)",
+        "Math.max(0, member.from > this.#activeRevisionStart ? member.from + 1 - this.#activeRevisionStart : 0)",
       ),
     ],
-    profile: PARTS,
+    profile: SPLIT_WATCH_BATCHES,
     seedsMax: 5,
   },
   {
@@ -606,10 +606,10 @@ export const CANARIES: readonly Canary[] = [
       kv(
         "watches/cohort.ts",
         "this.#outlet.tell(member, {",
-        "if (!more || member.from <= this.#underWayFrom) this.#outlet.tell(member, {",
+        "if (!more || member.from <= this.#activeRevisionStart) this.#outlet.tell(member, {",
       ),
     ],
-    profile: PARTS,
+    profile: SPLIT_WATCH_BATCHES,
     seedsMax: 5,
   },
   {
@@ -669,7 +669,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "lease time stands still between a member's last write and its next start",
     edits: [
-      { file: "core/raft/state.ts", find: "if (reading !== undefined) this.leaseClock.onHeard(reading, now);", replace: "" },
+      {
+        file: "core/raft/state.ts",
+        find: "if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);",
+        replace: "",
+      },
     ],
     profile: RESTARTS,
     seedsMax: 5,
@@ -688,7 +692,7 @@ export const CANARIES: readonly Canary[] = [
         replace: "here.now - mark.now",
       },
     ],
-    profile: { ...HOLDERS, faults: { crashAll: 3, kill: 1 } },
+    profile: { ...LEASE_HOLDERS, faults: { crashAll: 3, kill: 1 } },
     seedsMax: 20,
   },
   {
@@ -701,7 +705,7 @@ export const CANARIES: readonly Canary[] = [
           "if (id !== undefined && !this.#data.leases.has(id)) this.#data.leases.add({ id, ttlMs: 500, dueMs: clockMs + 500, kind: 0 });\n      const ttlMs = id === undefined ||",
       },
     ],
-    profile: HOLDERS,
+    profile: LEASE_HOLDERS,
     seedsMax: 10,
   },
   {
@@ -713,7 +717,7 @@ export const CANARIES: readonly Canary[] = [
         replace: "clockMs: this.#options.raft.leaseClock(),",
       },
     ],
-    profile: HOLDERS,
+    profile: LEASE_HOLDERS,
     seedsMax: 10,
   },
   {
@@ -725,7 +729,7 @@ export const CANARIES: readonly Canary[] = [
         replace: "return -SUSPENSION_MS - ttlMs / 10;",
       },
     ],
-    profile: HOLDERS,
+    profile: LEASE_HOLDERS,
     seedsMax: 10,
   },
   {
@@ -734,10 +738,10 @@ export const CANARIES: readonly Canary[] = [
       {
         file: "node/data/lease-keeper.ts",
         find: "kept.slot.raise(sent, ttlMs);",
-        replace: "kept.slot.raise(momentOf(this.#options.clock), ttlMs);",
+        replace: "kept.slot.raise(readClocks(this.#options.clock), ttlMs);",
       },
     ],
-    profile: LATE_ANSWERS,
+    profile: LATE_RESPONSES,
     seedsMax: 40,
   },
   {
@@ -760,5 +764,5 @@ export const CANARIES: readonly Canary[] = [
     profile: RESTARTS,
     seedsMax: 5,
   },
-  ...TXN_CANARIES,
+  ...TXN_MUTANTS,
 ];

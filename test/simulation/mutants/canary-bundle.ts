@@ -48,11 +48,11 @@ export async function buildEdited(
   edits: readonly Edit[],
   source: string,
 ): Promise<{ readonly file: string; close(): Promise<void> }> {
-  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-canary-"));
+  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-mutant-"));
   const close = (): Promise<void> => rm(directory, { recursive: true, force: true });
   try {
     const file = path.join(directory, "edited.mjs");
-    const left = new Set(edits);
+    const unapplied = new Set(edits);
     await build({
       entryPoints: [repoPath(source)],
       outfile: file,
@@ -69,13 +69,13 @@ export async function buildEdited(
           setup: ({ onLoad }) => {
             // Let esbuild read all other files itself, which is much faster.
             const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
-            onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: at }) => {
-              const here = edits.filter((edit) => path.join(SOURCES, edit.file) === at);
-              if (here.length === 0) return undefined;
-              let contents = await readFile(at, "utf8");
-              for (const edit of here) {
+            onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: filePath }) => {
+              const fileEdits = edits.filter((edit) => path.join(SOURCES, edit.file) === filePath);
+              if (fileEdits.length === 0) return undefined;
+              let contents = await readFile(filePath, "utf8");
+              for (const edit of fileEdits) {
                 contents = replaceOnce(contents, edit);
-                left.delete(edit);
+                unapplied.delete(edit);
               }
               return { contents, loader: "ts" };
             });
@@ -83,7 +83,7 @@ export async function buildEdited(
         },
       ],
     });
-    for (const edit of left) throw new Error(`${edit.file} does not exist or is not imported by ${source}`);
+    for (const edit of unapplied) throw new Error(`${edit.file} does not exist or is not imported by ${source}`);
     return { file, close };
   } catch (error) {
     await close();

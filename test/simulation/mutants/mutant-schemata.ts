@@ -59,16 +59,16 @@ export interface MutantSchemata {
 /** Builds the simulator with these mutants. One that edits anything but function bodies gets its own bundle when it is used. */
 export async function buildSchemata(mutants: readonly Mutant[]): Promise<MutantSchemata> {
   const files = new Map([...new Set(mutants.flat().map(({ file }) => file))].map((file) => [file, parse(file)]));
-  const bodyOf = ({ file, find }: Edit): Body | undefined => {
+  const findBody = ({ file, find }: Edit): Body | undefined => {
     const { text, bodies } = files.get(file)!;
-    const at = text.indexOf(find);
-    if (at !== text.lastIndexOf(find)) return undefined;
-    return bodies.find(({ start, end }) => start <= at && at + find.length <= end);
+    const offset = text.indexOf(find);
+    if (offset !== text.lastIndexOf(find)) return undefined;
+    return bodies.find(({ start, end }) => start <= offset && offset + find.length <= end);
   };
-  const shared = mutants.filter((edits) => edits.every((edit) => bodyOf(edit) !== undefined));
+  const shared = mutants.filter((edits) => edits.every((edit) => findBody(edit) !== undefined));
   for (const [index, edits] of shared.entries()) {
     for (const edit of edits) {
-      const { start, end, variants } = bodyOf(edit)!;
+      const { start, end, variants } = findBody(edit)!;
       variants.set(index, replaceOnce(variants.get(index) ?? files.get(edit.file)!.text.slice(start, end), edit));
     }
   }
@@ -79,11 +79,11 @@ export async function buildSchemata(mutants: readonly Mutant[]): Promise<MutantS
     async with(mutant, run) {
       switches.activeMutant = shared.indexOf(mutant);
       if (mutant.length === 0 || shared.includes(mutant)) return run(bundle.simulate);
-      const own = await buildSimulator(mutant);
+      const ownBundle = await buildSimulator(mutant);
       try {
-        return await run(own.simulate);
+        return await run(ownBundle.simulate);
       } finally {
-        await own.close();
+        await ownBundle.close();
       }
     },
     close: bundle.close,

@@ -1,35 +1,39 @@
 /** Mutants of the authorization logic. */
-import { CALM_RIGHTS, RIGHTS, STALE_RIGHTS } from "../profiles.ts";
-import type { Canary } from "./canaries.ts";
+import { CALM_PERMISSIONS, PERMISSION_CHANGES, STALE_PERMISSIONS } from "../profiles.ts";
+import type { SimulatorMutant } from "./canaries.ts";
 import type { Edit } from "./canary-bundle.ts";
 
-const gate = (find: string, replace: string): Edit => ({ file: "client/auth/gate.ts", find, replace });
+const authCache = (find: string, replace: string): Edit => ({ file: "client/auth/gate.ts", find, replace });
 const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth/user-calls.ts", find, replace });
 
-export interface RightsCanary extends Canary {
+export interface AuthMutant extends SimulatorMutant {
   /** The seed to start from, which saves time for rare bugs. Default: 1. */
   readonly firstSeed?: number;
 }
 
-export const RIGHTS_CANARIES: readonly RightsCanary[] = [
+export const AUTH_MUTANTS: readonly AuthMutant[] = [
   {
     name: "the untaken branch of a transaction is not authorized",
     edits: [
-      { file: "core/kv/commands/command-needs.ts", find: "for (const op of txn.failure) addNeeds(op, needs);", replace: "" },
+      {
+        file: "core/kv/commands/command-needs.ts",
+        find: "for (const op of txn.failure) addOpPermissions(op, needs);",
+        replace: "",
+      },
     ],
-    profile: CALM_RIGHTS,
+    profile: CALM_PERMISSIONS,
     seedsMax: 2,
   },
   {
     name: "a watch outlives its permission",
-    edits: [gate("if (!HARMLESS.has(change.kind)) this.#noteChange();", "")],
-    profile: CALM_RIGHTS,
+    edits: [authCache("if (!HARMLESS.has(change.kind)) this.#scheduleReauthorize();", "")],
+    profile: CALM_PERMISSIONS,
     seedsMax: 2,
   },
   {
     name: "a watch outlives a permission whose revocation arrived in a snapshot",
-    edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
-    profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
+    edits: [authCache("this.#doubt ??= news.doubt;\n      this.#scheduleReauthorize();", "this.#doubt ??= news.doubt;")],
+    profile: { ...PERMISSION_CHANGES, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
     seedsMax: 10,
   },
@@ -45,7 +49,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
           return`,
       },
     ],
-    profile: CALM_RIGHTS,
+    profile: CALM_PERMISSIONS,
     seedsMax: 2,
   },
   {
@@ -53,7 +57,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     edits: [
       userCalls(
         "export class UserCalls",
-        `import { needsOfCommand as needsAtDoor } from "../../../src/core/kv/commands/command-needs.ts";
+        `import { commandPermissions as needsAtDoor } from "../../../src/core/kv/commands/command-needs.ts";
           import { CommandReader as DoorReader } from "../../../src/core/kv/commands/command.ts";
           export class UserCalls`,
       ),
@@ -67,7 +71,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
           }`,
       ),
     ],
-    profile: RIGHTS,
+    profile: PERMISSION_CHANGES,
     seedsMax: 10,
   },
   {
@@ -76,29 +80,32 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
       userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
       userCalls("if (denied === undefined) return answer;", "return answer;"),
     ],
-    profile: RIGHTS,
+    profile: PERMISSION_CHANGES,
     firstSeed: 2,
     seedsMax: 10,
   },
   {
     name: "a member denies a permission that it has not learned of yet",
     edits: [
-      gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
+      authCache(
+        "if (mustCatchUp || !this.allows(caller, needs)) await",
+        "if (mustCatchUp || this.#ageMs() > AUTH_CACHE_STALE_MS_MAX) await",
+      ),
     ],
-    profile: RIGHTS,
+    profile: PERMISSION_CHANGES,
     seedsMax: 12,
   },
   {
     name: "a member without a quorum keeps serving reads",
-    edits: [gate("this.#ageMs() <= STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
-    profile: STALE_RIGHTS,
+    edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
+    profile: STALE_PERMISSIONS,
     firstSeed: 3,
     seedsMax: 10,
   },
   {
     name: "a member without a quorum keeps its watches open",
-    edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
-    profile: STALE_RIGHTS,
+    edits: [authCache("if (remainingMs() <= 0) this.#cancelTracked(", "if (false) this.#cancelTracked(")],
+    profile: STALE_PERMISSIONS,
     firstSeed: 3,
     seedsMax: 10,
   },

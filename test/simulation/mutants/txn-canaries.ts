@@ -1,8 +1,8 @@
 /** Mutants of transactions, historical reads, bounded-staleness reads and compaction. */
-import { INCREMENTS, PASTS, STALE, TRANSACTIONS } from "../profiles.ts";
-import type { Canary } from "./canaries.ts";
+import { INCREMENTS, HISTORICAL_READS, STALE, TRANSACTIONS } from "../profiles.ts";
+import type { SimulatorMutant } from "./canaries.ts";
 
-export const TXN_CANARIES: readonly Canary[] = [
+export const TXN_MUTANTS: readonly SimulatorMutant[] = [
   {
     name: "a transaction is applied twice after a failover",
     edits: [
@@ -47,8 +47,8 @@ export const TXN_CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "storage/records/store-format.ts",
-        find: "PART_BYTES_MAX: number = 256 * 1024;",
-        replace: "PART_BYTES_MAX: number = 100;",
+        find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "BATCH_PART_BYTES_MAX: number = 100;",
       },
       {
         file: "node/stored/store-writer.ts",
@@ -68,7 +68,7 @@ export const TXN_CANARIES: readonly Canary[] = [
         replace: "return this.table.compact(Math.min(this.#freed + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
       },
     ],
-    profile: PASTS,
+    profile: HISTORICAL_READS,
     seedsMax: 10,
   },
   {
@@ -80,7 +80,7 @@ export const TXN_CANARIES: readonly Canary[] = [
         replace: "if (revision > 0) return undefined;",
       },
     ],
-    profile: PASTS,
+    profile: HISTORICAL_READS,
     seedsMax: 5,
   },
   {
@@ -92,7 +92,7 @@ export const TXN_CANARIES: readonly Canary[] = [
         replace: "if (sample.clockMs <= clockMs - ms / 4) old = sample.revision;",
       },
     ],
-    profile: PASTS,
+    profile: HISTORICAL_READS,
     seedsMax: 5,
   },
   {
@@ -181,7 +181,7 @@ export const TXN_CANARIES: readonly Canary[] = [
         replace: `return { refused: "compacted", revision: this.#context.revision };`,
       },
     ],
-    profile: PASTS,
+    profile: HISTORICAL_READS,
     seedsMax: 5,
   },
   {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ACCOUNTS, balance, checkAccounts, checkWatchedAccounts, COUNTERS } from "./accounts.ts";
+import { BANK_ACCOUNT_PREFIX, balance, checkBankAccounts, checkWatchedBankAccounts, COUNTER_PREFIX } from "./accounts.ts";
 import { CheckFailure, DataModel, type DataEvent } from "../checkers/history.ts";
 import type { WatchedBatch, WatchRecord } from "../checkers/watch-checker.ts";
 
@@ -18,22 +18,22 @@ function history(...changes: readonly (readonly DataEvent[])[]): DataModel {
   return model;
 }
 
-const one = `${ACCOUNTS}1`;
-const two = `${ACCOUNTS}2`;
+const one = `${BANK_ACCOUNT_PREFIX}1`;
+const two = `${BANK_ACCOUNT_PREFIX}2`;
 
 test("transfers within one change preserve the sum, and a transfer split across two does not", () => {
   const opened = [put(one, 100), put(two, 100)];
-  checkAccounts(
+  checkBankAccounts(
     history(opened, [put(one, 50), put(two, 150)], [{ kind: "delete", key: one, value: "", cause: "request" }, put(two, 200)]),
     200,
   );
-  assert.throws(() => checkAccounts(history(opened, [put(one, 50)], [put(two, 150)]), 200), CheckFailure);
+  assert.throws(() => checkBankAccounts(history(opened, [put(one, 50)], [put(two, 150)]), 200), CheckFailure);
 });
 
 test("a counter must grow by one", () => {
-  const counter = `${COUNTERS}0`;
-  checkAccounts(history([put(counter, 1)], [put(counter, 2)]), 0);
-  assert.throws(() => checkAccounts(history([put(counter, 1)], [put(counter, 1)]), 0), CheckFailure);
+  const counter = `${COUNTER_PREFIX}0`;
+  checkBankAccounts(history([put(counter, 1)], [put(counter, 2)]), 0);
+  assert.throws(() => checkBankAccounts(history([put(counter, 1)], [put(counter, 1)]), 0), CheckFailure);
 });
 
 test("a watch that receives only half of a transfer is rejected", () => {
@@ -52,7 +52,7 @@ test("a watch that receives only half of a transfer is rejected", () => {
   const watch = (...events: readonly ReturnType<typeof event>[]): WatchRecord => ({
     watcher: "w",
     node: "n1#1",
-    prefix: ACCOUNTS,
+    prefix: BANK_ACCOUNT_PREFIX,
     fromRevision: 2,
     prevKv: true,
     only: undefined,
@@ -62,6 +62,6 @@ test("a watch that receives only half of a transfer is rejected", () => {
     compactRevision: undefined,
     isLive: true,
   });
-  checkWatchedAccounts(watch(event(one, "40#a", "50#b"), event(two, "60#c", "50#d")), 100);
-  assert.throws(() => checkWatchedAccounts(watch(event(one, "40#a", "50#b")), 100), CheckFailure);
+  checkWatchedBankAccounts(watch(event(one, "40#a", "50#b"), event(two, "60#c", "50#d")), 100);
+  assert.throws(() => checkWatchedBankAccounts(watch(event(one, "40#a", "50#b")), 100), CheckFailure);
 });

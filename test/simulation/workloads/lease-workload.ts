@@ -17,7 +17,7 @@ export interface LeasePlan {
   readonly ttlMsMin: number;
   readonly ttlMsMax: number;
   /** Fraction of leases that the node keeps alive automatically. */
-  readonly keptShare: number;
+  readonly keepAliveShare: number;
   /** Fractions of the other leases that are renewed manually for a while, or revoked. The rest expire. */
   readonly renewedShare: number;
   readonly revokedShare: number;
@@ -51,28 +51,28 @@ export class LeaseWorkload {
 
   /** Starts holders in a node's process. They run as long as it lives. */
   attach(node: HolderNode): void {
-    for (let count = 0; count < this.#plan.holdersPerNode; count++) this.#goOn(node);
+    for (let count = 0; count < this.#plan.holdersPerNode; count++) this.#scheduleNext(node);
   }
 
   /** Stops all renewals, so that all leases expire. */
   stop(): void {
     for (const record of this.#history.records) {
       record.isAbandoned = true;
-      if (record.process.alive) record.held?.abandon();
+      if (record.process.alive) record.lease?.abandon();
     }
   }
 
-  #goOn(node: HolderNode): void {
+  #scheduleNext(node: HolderNode): void {
     const pauseMs = 20 + this.#random.below(300);
     node.process.applicationClock.setTimer(pauseMs, () => {
       if (this.#workload.isStopped) return;
       this.#hold(node).then(
-        () => this.#goOn(node),
+        () => this.#scheduleNext(node),
         (error: unknown) => {
           // Faults are expected to fail calls, but a correct engine never returns these codes.
           if (!EngineError.is(error) || error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL")
             this.#workload.unexpected.push(error as Error);
-          this.#goOn(node);
+          this.#scheduleNext(node);
         },
       );
     });
@@ -80,48 +80,48 @@ export class LeaseWorkload {
 
   async #hold(node: HolderNode): Promise<void> {
     const random = this.#random;
-    const { ttlMsMin, ttlMsMax, keptShare, renewedShare, revokedShare } = this.#plan;
+    const { ttlMsMin, ttlMsMax, keepAliveShare, renewedShare, revokedShare } = this.#plan;
     const { process, client } = node;
     const ttlMs = ttlMsMin + random.below(ttlMsMax - ttlMsMin + 1);
     const record: LeaseRecord = {
       label: `${LEASE_PREFIX}l${++this.#labels}`,
       ttlMs,
-      isKept: random.chance(keptShare),
+      isKeptAlive: random.chance(keepAliveShare),
       process,
       calledAt: this.#workload.now(),
-      answeredAt: undefined,
-      held: undefined,
+      respondedAt: undefined,
+      lease: undefined,
       renewals: [],
-      isRenewedPerhaps: false,
+      hasIndeterminateRenewal: false,
       revokeCalledAt: undefined,
       attachedAt: undefined,
       isAbandoned: false,
       endedAt: undefined,
     };
     const { timeoutMs } = this.#workload.options;
-    const draw = random.fraction();
+    const roll = random.fraction();
     const keys = 1 + random.below(3);
     this.#history.add(record);
-    record.held = await client.lease({ ttlMs, keepAlive: record.isKept, timeoutMs });
-    record.answeredAt = this.#workload.now();
+    record.lease = await client.lease({ ttlMs, keepAlive: record.isKeptAlive, timeoutMs });
+    record.respondedAt = this.#workload.now();
     await Promise.all(Array.from({ length: keys }, (_, key) => this.#put(node, record, key)));
-    if (record.isKept) {
+    if (record.isKeptAlive) {
       await this.#sleep(node, random.below(4 * ttlMs));
       if (this.#workload.isStopped) return;
       if (random.chance(0.3)) {
         record.isAbandoned = true;
-        record.held.abandon();
+        record.lease.abandon();
       } else await this.#revoke(record);
       return;
     }
-    if (draw < renewedShare) {
+    if (roll < renewedShare) {
       for (let times = 1 + random.below(4); times > 0; times--) {
         // oxlint-disable-next-line no-await-in-loop -- one renewal after the other
         await this.#sleep(node, random.below(ttlMs));
         // oxlint-disable-next-line no-await-in-loop
         if (!(await this.#renew(record, client))) break;
       }
-    } else if (draw < renewedShare + revokedShare) {
+    } else if (roll < renewedShare + revokedShare) {
       await this.#sleep(node, random.below(ttlMs));
       await this.#revoke(record);
     } else if (random.chance(0.5)) {
@@ -132,21 +132,21 @@ export class LeaseWorkload {
   }
 
   #put(node: HolderNode, record: LeaseRecord, number: number): Promise<void> {
-    const { held, label } = record;
+    const { lease, label } = record;
     const key = `${label}/${number}`;
     const value = this.#workload.uniqueValue(`holder@${node.name}`);
     const operation: Operation = {
       client: `holder@${node.name}`,
       node: `${node.name}#${node.boot}`,
       call: this.#workload.now(),
-      body: { kind: "put", key, value, ttlMs: undefined, lease: held!.id },
+      body: { kind: "put", key, value, ttlMs: undefined, lease: lease!.id },
       consistency: "linearizable",
       outcome: "unknown",
       end: Number.POSITIVE_INFINITY,
       revision: undefined,
     };
     return this.#workload.record(operation, async () => {
-      const { revision } = await node.client.put(key, value, { lease: held!, timeoutMs: this.#workload.options.timeoutMs });
+      const { revision } = await node.client.put(key, value, { lease: lease!, timeoutMs: this.#workload.options.timeoutMs });
       record.attachedAt ??= this.#workload.now();
       return revision;
     });
@@ -155,19 +155,19 @@ export class LeaseWorkload {
   async #renew(record: LeaseRecord, client: Client): Promise<boolean> {
     const calledAt = this.#workload.now();
     try {
-      await client.leases.renew(record.held!.id, { timeoutMs: this.#workload.options.timeoutMs });
+      await client.leases.renew(record.lease!.id, { timeoutMs: this.#workload.options.timeoutMs });
       record.renewals.push(calledAt);
       return true;
     } catch (error) {
       if (EngineError.is(error, "NOT_FOUND")) return false;
-      record.isRenewedPerhaps = true;
+      record.hasIndeterminateRenewal = true;
       throw error;
     }
   }
 
   async #revoke(record: LeaseRecord): Promise<void> {
     record.revokeCalledAt = this.#workload.now();
-    await record.held!.revoke({ timeoutMs: this.#workload.options.timeoutMs });
+    await record.lease!.revoke({ timeoutMs: this.#workload.options.timeoutMs });
   }
 
   #sleep(node: HolderNode, ms: number): Promise<void> {

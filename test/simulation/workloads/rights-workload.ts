@@ -7,18 +7,23 @@
 import type { Client } from "../../../src/client/client.ts";
 import type { Engine } from "../../../src/client/engine.ts";
 import { internalsOf } from "../../../src/client/opening/engine-internals.ts";
-import type { AccountChange } from "../../../src/core/kv/accounts/account-change.ts";
+import type { AuthChange } from "../../../src/core/kv/accounts/account-change.ts";
 import { createCaller } from "../../../src/core/kv/accounts/caller.ts";
 import { EngineError } from "../../../src/errors.ts";
 import type { Operation } from "../checkers/history.ts";
-import { checkRights, RIGHTS_PREFIX, type Right, type RightUse } from "../checkers/rights-checker.ts";
+import {
+  checkPermissionHistory,
+  PERMISSION_KEY_PREFIX,
+  type PermissionGrant,
+  type PermissionUse,
+} from "../checkers/rights-checker.ts";
 import { SimClients } from "../../../src/testing/simulated/sim-clients.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
 import type { SimNode } from "../../../src/testing/simulated/sim-cluster.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
 
-export interface RightsPlan {
+export interface PermissionPlan {
   /** Mean interval between grants. */
   readonly changeEveryMs: number;
   /** Mean interval between user calls on one node. */
@@ -31,28 +36,37 @@ export interface RightsPlan {
 }
 
 /** Every user may write this key, for as long as the user exists. */
-const COMMON_KEY = `${RIGHTS_PREFIX}common`;
+const COMMON_KEY = `${PERMISSION_KEY_PREFIX}common`;
 /** Once this many permissions are active, one of them is revoked. */
-const HELD_MAX = 3;
+const ACTIVE_GRANTS_MAX = 3;
 const CHANGE_TIMEOUT_MS = 500;
-const KINDS: readonly RightUse["kind"][] = ["put", "put", "branch", "linearizable", "lease", "eventual", "eventual", "watch"];
+const KINDS: readonly PermissionUse["kind"][] = [
+  "put",
+  "put",
+  "branch",
+  "linearizable",
+  "lease",
+  "eventual",
+  "eventual",
+  "watch",
+];
 
-export class RightsWorkload {
-  readonly counts = { rightRevoked: 0, userServed: 0, userDenied: 0 };
-  readonly #rights: Right[] = [];
+export class PermissionWorkload {
+  readonly counts = { permissionRevoked: 0, userServed: 0, userDenied: 0 };
+  readonly #grants: PermissionGrant[] = [];
   readonly #clockDrift: number;
   readonly #cluster: ObservedCluster;
   readonly #workload: Workload;
-  readonly #plan: RightsPlan;
+  readonly #plan: PermissionPlan;
   readonly #random: SimRandom;
   readonly #clients: SimClients;
-  readonly #remote = new Map<Right, Client>();
-  #names = 0;
+  readonly #remote = new Map<PermissionGrant, Client>();
+  #nextId = 0;
 
   constructor(options: {
     readonly cluster: ObservedCluster;
     readonly workload: Workload;
-    readonly plan: RightsPlan;
+    readonly plan: PermissionPlan;
     readonly clockDrift: number;
   }) {
     this.#clockDrift = options.clockDrift;
@@ -60,76 +74,76 @@ export class RightsWorkload {
     this.#workload = options.workload;
     this.#plan = options.plan;
     this.#random = options.cluster.random.split("rights");
-    this.#clients = new SimClients(options.cluster, { announces: false });
+    this.#clients = new SimClients(options.cluster, { advertises: false });
   }
 
   /** Starts the administrator, which runs until the workload stops. */
-  begin(): void {
-    this.#watchOver(this.#administer());
+  start(): void {
+    this.#spawn(this.#administer());
   }
 
   /** Throws CheckFailure if there has been a violation so far. */
   check(): void {
-    const promises = { clockDrift: this.#clockDrift, watchEndsMsMax: this.#plan.watchEndsMsMax };
-    checkRights(this.#rights, this.#cluster.observer.model, promises);
+    const guarantees = { clockDrift: this.#clockDrift, watchEndsMsMax: this.#plan.watchEndsMsMax };
+    checkPermissionHistory(this.#grants, this.#cluster.observer.model, guarantees);
   }
 
   /** Starts user calls in a node's process. They continue as long as it lives. */
   attach(node: SimNode, engine: Engine): void {
     const process = node.process!;
-    const opening = `${node.name}#${node.boot}`;
+    const nodeBoot = `${node.name}#${node.boot}`;
     const random = this.#random;
     process.onKill(() => {
-      for (const { uses } of this.#rights)
-        for (const use of uses) if (use.node === opening) use.end = Math.min(use.end, this.#workload.now());
+      for (const { uses } of this.#grants)
+        for (const use of uses) if (use.node === nodeBoot) use.end = Math.min(use.end, this.#workload.now());
     });
     // Calls do not wait for one another, so a member without a quorum gets as many as the others.
-    const goOn = (): void => {
+    const scheduleNext = (): void => {
       if (this.#workload.isStopped) return;
-      process.applicationClock.setTimer(random.fraction() * 2 * this.#plan.thinkMs, goOn);
-      if (this.#rights.length === 0) return;
-      const right = random.pick(random.chance(0.6) ? this.#rights.slice(-2 * HELD_MAX) : this.#rights);
-      const remote = random.chance(0.5) ? this.#remote.get(right) : undefined;
-      const isClockLost = node.machine.sleeps > 0 && node.machine.wallOffsetMs !== 0;
-      this.#watchOver(this.#use(right, remote ?? engine.as(right.user), { node: remote ? undefined : opening, isClockLost }));
+      process.applicationClock.setTimer(random.fraction() * 2 * this.#plan.thinkMs, scheduleNext);
+      if (this.#grants.length === 0) return;
+      const grant = random.pick(random.chance(0.6) ? this.#grants.slice(-2 * ACTIVE_GRANTS_MAX) : this.#grants);
+      const remote = random.chance(0.5) ? this.#remote.get(grant) : undefined;
+      const isClockLost = node.machine.suspendCount > 0 && node.machine.wallOffsetMs !== 0;
+      this.#spawn(this.#use(grant, remote ?? engine.as(grant.user), { node: remote ? undefined : nodeBoot, isClockLost }));
     };
-    goOn();
+    scheduleNext();
   }
 
-  #watchOver(work: Promise<unknown>): void {
-    work.catch((error: unknown) => this.#noteError(error));
+  #spawn(work: Promise<unknown>): void {
+    work.catch((error: unknown) => this.#recordError(error));
   }
 
   /** Faults are expected to fail calls, but a correct engine never returns certain errors. */
-  #noteError(error: unknown): void {
+  #recordError(error: unknown): void {
     if (!EngineError.is(error) || error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL")
       this.#workload.unexpected.push(error as Error);
   }
 
-  async #use(right: Right, client: Client, where: Pick<RightUse, "node" | "isClockLost">): Promise<void> {
+  async #use(grant: PermissionGrant, client: Client, origin: Pick<PermissionUse, "node" | "isClockLost">): Promise<void> {
     const random = this.#random;
     const kind = random.pick(KINDS);
-    const key = random.chance(0.1) ? random.pick(this.#rights).key : right.key;
-    const value = kind === "put" || kind === "branch" ? `${right.user}-${++this.#names}` : undefined;
+    const key = random.chance(0.1) ? random.pick(this.#grants).key : grant.key;
+    const value = kind === "put" || kind === "branch" ? `${grant.user}-${++this.#nextId}` : undefined;
     const call = this.#workload.now();
-    const open = { isServed: false, isDenied: false, seenRevision: 0, end: Infinity };
-    const use: RightUse = { kind, ...where, call, isForeign: key !== right.key, value, ...open };
-    right.uses.push(use);
+    const initial = { isServed: false, isDenied: false, seenRevision: 0, end: Infinity };
+    const use: PermissionUse = { kind, ...origin, call, isForeign: key !== grant.key, value, ...initial };
+    grant.uses.push(use);
     try {
-      if (kind === "watch") await this.#follow(use, client, key);
+      if (kind === "watch") await this.#watch(use, client, key);
       else use.seenRevision = await this.#call(use, client, key);
       use.isServed = true;
       this.counts.userServed++;
     } catch (error) {
       use.isDenied = EngineError.is(error, "PERMISSION_DENIED") || EngineError.is(error, "UNAUTHENTICATED");
       if (use.isDenied) this.counts.userDenied++;
-      this.#noteError(error);
+      this.#recordError(error);
     }
     use.end = Math.min(use.end, this.#workload.now());
   }
 
   /** Resolves with the newest revision whose data appears in the response. */
-  async #call({ kind, value = "", node = "remote" }: RightUse, client: Client, key: string): Promise<number> {
+  async #call({ kind, value = "", node = "remote" }: PermissionUse, client: Client, key: string): Promise<number> {
     const { timeoutMs } = this.#workload.options;
     if (kind === "put" || kind === "watch") return this.#write(node, key, value, () => client.put(key, value, { timeoutMs }));
     if (kind === "branch") {
@@ -164,7 +178,7 @@ export class RightsWorkload {
     return 0;
   }
 
-  async #follow(use: RightUse, client: Client, key: string): Promise<void> {
+  async #watch(use: PermissionUse, client: Client, key: string): Promise<void> {
     const watch = client.watch({ prefix: key }, { initial: this.#random.chance(0.3), onGap: "reset", progressMs: 0 });
     await watch.ready();
     use.isServed = true;
@@ -174,40 +188,40 @@ export class RightsWorkload {
   /* oxlint-disable no-await-in-loop -- the administrator makes one change after the other */
   async #administer(): Promise<void> {
     const { changeEveryMs, enablesAuth } = this.#plan;
-    await this.#insist({ kind: "addRole", role: "common", grants: [["readwrite", COMMON_KEY, ""]] });
+    await this.#retryUntilApplied({ kind: "addRole", role: "common", grants: [["readwrite", COMMON_KEY, ""]] });
     if (enablesAuth) {
-      await this.#insist({ kind: "addUser", user: "root", hash: undefined, roles: ["root"] });
-      await this.#insist({ kind: "enable", secret: "5".repeat(32) });
+      await this.#retryUntilApplied({ kind: "addUser", user: "root", hash: undefined, roles: ["root"] });
+      await this.#retryUntilApplied({ kind: "enable", secret: "5".repeat(32) });
     }
     while (!this.#workload.isStopped) {
       // End a failing run early.
       this.check();
       await this.#grant();
       await this.#sleep(this.#random.fraction() * 2 * changeEveryMs);
-      const held = this.#rights.filter(({ revokeCalledAt }) => revokeCalledAt === Infinity);
-      if (held.length >= HELD_MAX && !this.#workload.isStopped) await this.#revoke(this.#random.pick(held));
+      const active = this.#grants.filter(({ revokeCalledAt }) => revokeCalledAt === Infinity);
+      if (active.length >= ACTIVE_GRANTS_MAX && !this.#workload.isStopped) await this.#revoke(this.#random.pick(active));
     }
   }
 
   /**
    * Retries a change until it is known to be applied, and resolves with a revision reached by then.
-   * That is the exact revision, unless an earlier attempt was applied without a response. `beside`
+   * That is the exact revision, unless an earlier attempt was applied without a response. `onAttempt`
    * runs in the same event-loop tick as each attempt. Resolves with Infinity if the workload stops
    * first.
    */
-  async #insist(change: AccountChange, beside?: (node: SimNode, engine: Engine) => void): Promise<number> {
+  async #retryUntilApplied(change: AuthChange, onAttempt?: (node: SimNode, engine: Engine) => void): Promise<number> {
     while (!this.#workload.isStopped) {
-      const revision = await this.#anywhere((node, engine) => {
+      const revision = await this.#callOnAnyNode((node, engine) => {
         const { context } = internalsOf(engine)!;
         const call = { signal: undefined, timeoutMs: CHANGE_TIMEOUT_MS };
         const changed = context.command(
           call,
-          (batch) => batch.changeAccounts(change),
+          (batch) => batch.changeAuth(change),
           (result) => result.revision,
         );
-        beside?.(node, engine);
+        onAttempt?.(node, engine);
         return changed.catch((error: unknown) => {
-          const isDone = EngineError.is(error) && ["ALREADY_EXISTS", "NOT_FOUND", "REFUSED"].includes(error.code);
+          const isDone = EngineError.is(error) && ["ALREADY_EXISTS", "NOT_FOUND", "REJECTED"].includes(error.code);
           if (isDone) return this.#cluster.observer.model.revision;
           throw error;
         });
@@ -221,10 +235,10 @@ export class RightsWorkload {
 
   /** A failed grant is abandoned, because a retry might be overtaken by the first attempt. */
   async #grant(): Promise<void> {
-    const user = `u${++this.#names}`;
-    const key = `${RIGHTS_PREFIX}${user}/`;
+    const user = `u${++this.#nextId}`;
+    const key = `${PERMISSION_KEY_PREFIX}${user}/`;
     const options = { timeoutMs: CHANGE_TIMEOUT_MS };
-    const isGranted = await this.#anywhere(async (_, { auth }) => {
+    const isGranted = await this.#callOnAnyNode(async (_, { auth }) => {
       await Promise.all([
         auth.addRole({ name: user, permissions: [{ access: "readwrite", target: { prefix: key } }] }, options),
         auth.addUser({ name: user, roles: ["common"] }, options),
@@ -233,35 +247,35 @@ export class RightsWorkload {
       return true;
     });
     if (isGranted !== true) return;
-    const right: Right = { user, key, revokeCalledAt: Infinity, revokedAt: Infinity, lastRevision: Infinity, uses: [] };
-    this.#rights.push(right);
+    const grant: PermissionGrant = { user, key, revokeCalledAt: Infinity, revokedAt: Infinity, lastRevision: Infinity, uses: [] };
+    this.#grants.push(grant);
     if (!this.#random.chance(this.#plan.remoteShare)) return;
-    this.#watchOver(this.#clients.connect({}, createCaller({ user })).then((client) => this.#remote.set(right, client)));
+    this.#spawn(this.#clients.connect({}, createCaller({ user })).then((client) => this.#remote.set(grant, client)));
   }
 
-  async #revoke(right: Right): Promise<void> {
-    const { user, key } = right;
+  async #revoke(grant: PermissionGrant): Promise<void> {
+    const { user, key } = grant;
     const end = `${key.slice(0, -1)}0`;
-    const change = this.#random.pick<AccountChange>([
+    const change = this.#random.pick<AuthChange>([
       { kind: "deleteUser", user },
       { kind: "deleteRole", role: user },
       { kind: "revokeRole", user, role: user },
       { kind: "revokePermission", role: user, key, end },
     ]);
-    right.revokeCalledAt = this.#workload.now();
+    grant.revokeCalledAt = this.#workload.now();
     // The application writes the key immediately after the revocation. The user must not see that
     // write.
-    right.lastRevision = await this.#insist(change, ({ name, boot }, engine) => {
-      const value = `secret-${++this.#names}`;
-      this.#watchOver(this.#write(`${name}#${boot}`, key, value, () => engine.put(key, value, { timeoutMs: CHANGE_TIMEOUT_MS })));
+    grant.lastRevision = await this.#retryUntilApplied(change, ({ name, boot }, engine) => {
+      const value = `secret-${++this.#nextId}`;
+      this.#spawn(this.#write(`${name}#${boot}`, key, value, () => engine.put(key, value, { timeoutMs: CHANGE_TIMEOUT_MS })));
     });
-    if (right.lastRevision === Infinity) return;
-    right.revokedAt = this.#workload.now();
-    this.counts.rightRevoked++;
+    if (grant.lastRevision === Infinity) return;
+    grant.revokedAt = this.#workload.now();
+    this.counts.permissionRevoked++;
   }
 
   /** Makes a call on any running node. Resolves with undefined if it fails or its process exits. */
-  #anywhere<T>(call: (node: SimNode, engine: Engine) => Promise<T>): Promise<T | undefined> {
+  #callOnAnyNode<T>(call: (node: SimNode, engine: Engine) => Promise<T>): Promise<T | undefined> {
     const nodes = this.#cluster.nodes.filter(({ process, engine }) => process?.isRunning === true && engine !== undefined);
     if (nodes.length === 0) return Promise.resolve(undefined);
     const node = this.#random.pick(nodes);
@@ -269,7 +283,7 @@ export class RightsWorkload {
     return new Promise((resolve) => {
       this.#cluster.scheduler.after(2 * CHANGE_TIMEOUT_MS, () => resolve(undefined));
       node.process!.deliver(() =>
-        this.#watchOver(
+        this.#spawn(
           call(node, engine)
             .then(resolve)
             .finally(() => resolve(undefined)),

@@ -17,8 +17,8 @@ import {
   type TxnAnswer,
 } from "../checkers/history.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import { ACCOUNTS, amountOf, balance, COUNTERS, sumOf, TXN_PREFIX } from "./accounts.ts";
-import { TXN_KEYS, OLD_KEYS, TxnDraw } from "./txn-draw.ts";
+import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, sumBalances, TXN_PREFIX } from "./accounts.ts";
+import { TXN_KEYS, OLD_KEYS, TxnGenerator } from "./txn-draw.ts";
 import { readValue, type Workload, type WorkloadNode } from "./workload.ts";
 
 export interface TxnPlan {
@@ -42,7 +42,7 @@ export interface TxnPlan {
 }
 
 /** The opening balance of each account. */
-const OPENED_WITH = 100;
+const OPENING_BALANCE = 100;
 /** Clocks are rounded to whole milliseconds in several places. */
 const ROUNDING_MS = 3;
 const COUNTER_KEYS = 2;
@@ -51,7 +51,7 @@ export class TxnWorkload {
   readonly #workload: Workload;
   readonly #plan: TxnPlan;
   readonly #random: SimRandom;
-  readonly #draw: TxnDraw;
+  readonly #generator: TxnGenerator;
   readonly #drift: number;
   /**
    * The requested compaction revisions, and when they were requested. History before them may be
@@ -75,27 +75,33 @@ export class TxnWorkload {
     this.#revision = options.revision;
     const { random, revision, workload, plan } = options;
     const { keys, accounts } = plan;
-    this.#draw = new TxnDraw({ random, revision, keys, accounts, uniqueValue: (client) => workload.uniqueValue(client) });
+    this.#generator = new TxnGenerator({
+      random,
+      revision,
+      keys,
+      accounts,
+      uniqueValue: (client) => workload.uniqueValue(client),
+    });
     this.#drift = options.clockDrift;
   }
 
   /** The sum of all accounts, once they are open. */
   get total(): number {
-    return this.#plan.accounts * OPENED_WITH;
+    return this.#plan.accounts * OPENING_BALANCE;
   }
 
   attach(node: WorkloadNode): void {
-    for (let count = 0; count < this.#plan.clientsPerNode; count++) this.#goOn(node, `t${++this.#clients}@${node.name}`);
+    for (let count = 0; count < this.#plan.clientsPerNode; count++) this.#scheduleNext(node, `t${++this.#clients}@${node.name}`);
     for (let count = 0; count < this.#plan.watchesPerNode; count++)
-      this.#workload.watch(node, this.#random, [TXN_PREFIX, ACCOUNTS, ACCOUNTS, COUNTERS]);
+      this.#workload.watch(node, this.#random, [TXN_PREFIX, BANK_ACCOUNT_PREFIX, BANK_ACCOUNT_PREFIX, COUNTER_PREFIX]);
   }
 
-  #goOn(node: WorkloadNode, client: string): void {
+  #scheduleNext(node: WorkloadNode, client: string): void {
     const pauseMs = -Math.log(1 - this.#random.fraction()) * this.#plan.thinkMs;
     node.process.applicationClock.setTimer(pauseMs, () => {
       if (this.#workload.isStopped) return;
       this.#call(new Caller(this.#workload, node, client)).then(
-        () => this.#goOn(node, client),
+        () => this.#scheduleNext(node, client),
         (error: unknown) => this.#workload.unexpected.push(error as Error),
       );
     });
@@ -103,13 +109,13 @@ export class TxnWorkload {
 
   #call(caller: Caller): Promise<void> {
     const { transferShare, txnShare, updateShare, incrementShare = 0, plainShare, compactShare } = this.#plan;
-    let draw = this.#random.fraction();
-    if ((draw -= transferShare) < 0) return this.#transfer(caller);
-    if ((draw -= txnShare) < 0) return this.#txn(caller, this.#draw.txn(caller.name));
-    if ((draw -= updateShare) < 0) return this.#update(caller);
-    if ((draw -= incrementShare) < 0) return this.#increment(caller);
-    if ((draw -= plainShare) < 0) return this.#write(caller);
-    if ((draw -= compactShare) < 0) return this.#compact(caller);
+    let roll = this.#random.fraction();
+    if ((roll -= transferShare) < 0) return this.#transfer(caller);
+    if ((roll -= txnShare) < 0) return this.#txn(caller, this.#generator.txn(caller.name));
+    if ((roll -= updateShare) < 0) return this.#update(caller);
+    if ((roll -= incrementShare) < 0) return this.#increment(caller);
+    if ((roll -= plainShare) < 0) return this.#write(caller);
+    if ((roll -= compactShare) < 0) return this.#compact(caller);
     return this.#read(caller);
   }
   #write(caller: Caller): Promise<void> {
@@ -135,18 +141,18 @@ export class TxnWorkload {
 
   /** Adds one to a counter. The value starts with the count. */
   #update(caller: Caller): Promise<void> {
-    const key = `${COUNTERS}${this.#random.below(COUNTER_KEYS)}`;
+    const key = `${COUNTER_PREFIX}${this.#random.below(COUNTER_KEYS)}`;
     const { client, timeoutMs } = caller;
-    const body: OperationBody & { readonly kind: "update" } = { kind: "update", key, tries: [] };
+    const body: OperationBody & { readonly kind: "update" } = { kind: "update", key, attempts: [] };
     return caller.record(body, {}, async () => {
       const result = await client.update(
         key,
         (current) => {
           const value = balance(
-            (current === undefined ? 0 : amountOf(current.text())) + 1,
+            (current === undefined ? 0 : parseAmount(current.text())) + 1,
             this.#workload.uniqueValue(caller.name),
           );
-          body.tries.push({ value, modRevision: current?.modRevision ?? 0 });
+          body.attempts.push({ value, modRevision: current?.modRevision ?? 0 });
           return value;
         },
         { timeoutMs },
@@ -162,7 +168,7 @@ export class TxnWorkload {
     if (this.#random.chance(0.4)) {
       const value = this.#workload.uniqueValue(caller.name);
       const success = [{ increment: key, by }, { get: key }, { put: `${TXN_PREFIX}mark/${caller.name}/1`, value }];
-      return this.#txn(caller, { txn: { compare: [this.#draw.comparison()], success }, puts: [value] });
+      return this.#txn(caller, { txn: { compare: [this.#generator.comparison()], success }, puts: [value] });
     }
     const body: OperationBody & { readonly kind: "increment" } = { kind: "increment", key, by };
     return caller.record(body, {}, async () => {
@@ -174,7 +180,7 @@ export class TxnWorkload {
   #compact(caller: Caller): Promise<void> {
     // A compaction to a future revision could be applied in the same event as the revisions that it
     // removes, which the checks would then never see.
-    const revision = Math.max(1, Math.min(this.#draw.pastRevision(), this.#revision()));
+    const revision = Math.max(1, Math.min(this.#generator.pastRevision(), this.#revision()));
     this.compactions.push({ revision, at: this.#workload.now() });
     return caller.record({ kind: "compact", revision }, {}, async () => {
       await caller.client.maintenance.compact(revision, { timeoutMs: caller.timeoutMs });
@@ -188,7 +194,7 @@ export class TxnWorkload {
    */
   async #transfer(caller: Caller): Promise<void> {
     const random = this.#random;
-    const names = random.shuffle(Array.from({ length: this.#plan.accounts }, (_, at) => `${ACCOUNTS}${at}`));
+    const names = random.shuffle(Array.from({ length: this.#plan.accounts }, (_, i) => `${BANK_ACCOUNT_PREFIX}${i}`));
     const [from, to] = names;
     if (from === undefined || to === undefined) return;
     const get: OperationBody & { readonly kind: "get" } = { kind: "get", keys: [from, to] };
@@ -206,26 +212,26 @@ export class TxnWorkload {
       puts.push(unique);
       return unique;
     };
-    const all: Op = { range: { prefix: ACCOUNTS } };
+    const all: Op = { range: { prefix: BANK_ACCOUNT_PREFIX } };
     if (source.value === undefined && target.value === undefined) {
-      const success = names.map((put): Op => ({ put, value: value(OPENED_WITH) }));
+      const success = names.map((put): Op => ({ put, value: value(OPENING_BALANCE) }));
       await this.#txn(caller, {
-        txn: { compare: [{ range: { prefix: ACCOUNTS }, exists: false }], success, failure: [all] },
+        txn: { compare: [{ range: { prefix: BANK_ACCOUNT_PREFIX }, exists: false }], success, failure: [all] },
         puts,
       });
       return;
     }
     if (source.value === undefined) return;
-    const has = amountOf(source.value);
-    const moved = random.chance(0.2) ? has : random.below(has + 1);
-    const isEmptied = moved === has && random.chance(0.5);
-    const given: Op = isEmptied ? { delete: from, prevKv: true } : { put: from, value: value(has - moved) };
-    const taken: Op = {
+    const sourceAmount = parseAmount(source.value);
+    const moved = random.chance(0.2) ? sourceAmount : random.below(sourceAmount + 1);
+    const isEmptied = moved === sourceAmount && random.chance(0.5);
+    const debit: Op = isEmptied ? { delete: from, prevKv: true } : { put: from, value: value(sourceAmount - moved) };
+    const credit: Op = {
       put: to,
-      value: value((target.value === undefined ? 0 : amountOf(target.value)) + moved),
+      value: value((target.value === undefined ? 0 : parseAmount(target.value)) + moved),
       prevKv: random.chance(0.5),
     };
-    const ops = random.shuffle([given, taken]);
+    const ops = random.shuffle([debit, credit]);
     const success = random.chance(0.3) ? ops.map((op): Op => ({ txn: { success: [op] } })) : ops;
     const compare = [source, target].map(({ key, modRevision }) => ({ key, modRevision }));
     await this.#txn(caller, {
@@ -238,9 +244,9 @@ export class TxnWorkload {
     const body: OperationBody & { readonly kind: "txn" } = { kind: "txn", prefix: TXN_PREFIX, txn, puts };
     return caller.record(body, {}, async () => {
       const result = (await caller.client.txn(txn, { timeoutMs: caller.timeoutMs })) as TxnResult;
-      const answer = answerOf(txn, result);
-      body.answer = answer;
-      this.#checkAnswer(txn, answer);
+      const modelResult = toReferenceTxnResult(txn, result);
+      body.result = modelResult;
+      this.#checkTxnResult(txn, modelResult);
       return result.revision;
     });
   }
@@ -248,11 +254,11 @@ export class TxnWorkload {
     const random = this.#random;
     const { client, timeoutMs, node } = caller;
     const { pastShare, eventualShare, leaseShare } = this.#plan;
-    const draw = random.fraction();
+    const roll = random.fraction();
     const consistency: Consistency =
-      draw < eventualShare ? "eventual" : draw < eventualShare + leaseShare ? "lease" : "linearizable";
-    const at = random.chance(pastShare) ? Math.max(1, this.#draw.pastRevision()) : undefined;
-    const minRevision = at === undefined && random.chance(0.2) ? Math.max(0, this.#draw.pastRevision()) : undefined;
+      roll < eventualShare ? "eventual" : roll < eventualShare + leaseShare ? "lease" : "linearizable";
+    const at = random.chance(pastShare) ? Math.max(1, this.#generator.pastRevision()) : undefined;
+    const minRevision = at === undefined && random.chance(0.2) ? Math.max(0, this.#generator.pastRevision()) : undefined;
     const stalenessMsMax = consistency === "eventual" && random.chance(0.7) ? random.pick([0, 20, 200, 1_000]) : undefined;
     const options = {
       consistency,
@@ -267,12 +273,12 @@ export class TxnWorkload {
       ...(minRevision === undefined ? {} : { minRevision }),
       // A machine that was suspended and had its wall clock changed cannot know how much time has
       // passed, so staleness is not checked.
-      ...(stalenessMsMax === undefined || (machine.sleeps > 0 && machine.wallOffsetMs !== 0)
+      ...(stalenessMsMax === undefined || (machine.suspendCount > 0 && machine.wallOffsetMs !== 0)
         ? {}
         : { staleMsMax: stalenessMsMax / (1 - this.#drift) + ROUNDING_MS }),
     };
     if (random.chance(0.3)) {
-      const keys = Array.from({ length: 1 + random.below(3) }, () => this.#draw.key());
+      const keys = Array.from({ length: 1 + random.below(3) }, () => this.#generator.key());
       const body: OperationBody & { readonly kind: "get" } = { kind: "get", keys, ...(at === undefined ? {} : { at }) };
       return caller.record(body, operation, async () => {
         const [first] = keys;
@@ -282,60 +288,60 @@ export class TxnWorkload {
         return undefined;
       });
     }
-    const prefix = random.pick([TXN_PREFIX, ACCOUNTS, ACCOUNTS, TXN_KEYS]);
-    const how = random.pick(["range", "range", "scan", "count"] as const);
-    const { sortBy, ...wish } = how === "count" ? {} : this.#draw.wish();
+    const prefix = random.pick([TXN_PREFIX, BANK_ACCOUNT_PREFIX, BANK_ACCOUNT_PREFIX, TXN_KEYS]);
+    const method = random.pick(["range", "range", "scan", "count"] as const);
+    const { sortBy, ...rangeOptions } = method === "count" ? {} : this.#generator.rangeOptions();
     const body: OperationBody & { readonly kind: "query" } = {
       kind: "query",
-      how,
+      method,
       prefix,
-      wish: how === "range" && sortBy !== undefined ? { ...wish, sortBy } : wish,
+      options: method === "range" && sortBy !== undefined ? { ...rangeOptions, sortBy } : rangeOptions,
       ...(at === undefined ? {} : { at }),
     };
     return caller.record(body, operation, async () => {
-      if (how === "count") {
-        body.found = { count: await client.count({ prefix }, options) };
+      if (method === "count") {
+        body.result = { count: await client.count({ prefix }, options) };
         return undefined;
       }
-      if (how === "scan") {
-        const scan = client.scan({ prefix }, { ...wish, ...options });
+      if (method === "scan") {
+        const scan = client.scan({ prefix }, { ...rangeOptions, ...options });
         const values: ReadValue[] = [];
         for await (const kv of scan) {
-          values.push(valueOf(kv, wish.keysOnly === true));
+          values.push(toReadValue(kv, rangeOptions.keysOnly === true));
           if (random.chance(0.1)) await caller.sleep(random.below(20));
         }
         const { revision } = await scan.ready();
-        body.found = { values };
-        this.#checkSum(prefix, wish, values, revision);
+        body.result = { values };
+        this.#checkSum(prefix, rangeOptions, values, revision);
         return at === undefined ? revision : undefined;
       }
-      const result: RangeResult = await client.range({ prefix }, { ...body.wish, ...options });
+      const result: RangeResult = await client.range({ prefix }, { ...body.options, ...options });
       const { more, count, revision } = result;
-      const values = result.kvs.map((kv) => valueOf(kv, wish.keysOnly === true));
-      body.found = { values, more, count };
-      this.#checkSum(prefix, body.wish, values, revision);
+      const values = result.kvs.map((kv) => toReadValue(kv, rangeOptions.keysOnly === true));
+      body.result = { values, more, count };
+      this.#checkSum(prefix, body.options, values, revision);
       if (at !== undefined && revision !== at)
         throw new CheckFailure("past", `a range at revision ${at} reported revision ${revision}`);
       return at === undefined ? revision : undefined;
     });
   }
-  #checkAnswer({ success = [], failure = [] }: Txn, { succeeded, results, revision }: TxnAnswer): void {
-    for (const [at, op] of (succeeded ? success : failure).entries()) {
-      const result = results[at];
+  #checkTxnResult({ success = [], failure = [] }: Txn, { succeeded, results, revision }: TxnAnswer): void {
+    for (const [i, op] of (succeeded ? success : failure).entries()) {
+      const result = results[i];
       if ("range" in op && result?.kind === "range" && "prefix" in op.range)
-        this.#checkSum(op.range.prefix as string, op, result.found.values, revision);
+        this.#checkSum(op.range.prefix as string, op, result.result.values, revision);
     }
   }
 
   /** Checks the account total if the response includes all accounts. */
-  #checkSum(prefix: string, wish: RangeWish, values: readonly ReadValue[], revision: number): void {
-    const { limit = 0, keysOnly, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = wish;
-    const isWhole =
+  #checkSum(prefix: string, rangeOptions: RangeWish, values: readonly ReadValue[], revision: number): void {
+    const { limit = 0, keysOnly, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = rangeOptions;
+    const isComplete =
       limit === 0 &&
       keysOnly !== true &&
-      [minModRevision, maxModRevision, minCreateRevision, maxCreateRevision].every((bound) => bound === undefined);
-    if (!isWhole || !ACCOUNTS.startsWith(prefix)) return;
-    const sum = sumOf(values);
+      [minModRevision, maxModRevision, minCreateRevision, maxCreateRevision].every((filter) => filter === undefined);
+    if (!isComplete || !BANK_ACCOUNT_PREFIX.startsWith(prefix)) return;
+    const sum = sumBalances(values);
     if (sum !== undefined && sum !== this.total)
       throw new CheckFailure(
         "accounts",
@@ -364,7 +370,7 @@ class Caller {
     return this.#workload.options.timeoutMs;
   }
 
-  record(body: OperationBody, parts: Partial<Operation>, answer: () => Promise<number | undefined>): Promise<void> {
+  record(body: OperationBody, overrides: Partial<Operation>, call: () => Promise<number | undefined>): Promise<void> {
     const operation: Operation = {
       client: this.name,
       node: `${this.node.name}#${this.node.boot}`,
@@ -374,9 +380,9 @@ class Caller {
       outcome: "unknown",
       end: Number.POSITIVE_INFINITY,
       revision: undefined,
-      ...parts,
+      ...overrides,
     };
-    return this.#workload.record(operation, answer);
+    return this.#workload.record(operation, call);
   }
 
   sleep(ms: number): Promise<void> {
@@ -384,27 +390,27 @@ class Caller {
   }
 }
 
-function valueOf(kv: KeyMeta, keysOnly: boolean): ReadValue {
+function toReadValue(kv: KeyMeta, keysOnly: boolean): ReadValue {
   if (!keysOnly) return readValue(kv.key, kv as KeyValue);
   const { key, modRevision, createRevision, version } = kv;
   return { key, value: "", modRevision, createRevision, version };
 }
 
 /** Converts a response to the model's representation. */
-export function answerOf(txn: Txn, { succeeded, revision, results }: TxnResult): TxnAnswer {
+export function toReferenceTxnResult(txn: Txn, { succeeded, revision, results }: TxnResult): TxnAnswer {
   const ops = (succeeded ? txn.success : txn.failure) ?? [];
   const all: readonly unknown[] = results;
-  return { succeeded, revision, results: ops.map((op, at) => opAnswerOf(op, all[at])) };
+  return { succeeded, revision, results: ops.map((op, i) => toReferenceOpResult(op, all[i])) };
 }
 
-function opAnswerOf(op: Op, result: unknown): OpAnswer {
+function toReferenceOpResult(op: Op, result: unknown): OpAnswer {
   const value = (kv: KeyValue | undefined): ReadValue | undefined => (kv === undefined ? undefined : readValue(kv.key, kv));
   if ("get" in op) return { kind: "get", value: value(result as KeyValue | undefined) };
   if ("increment" in op) return { kind: "increment", counter: result as number };
-  if ("txn" in op) return { kind: "txn", answer: answerOf(op.txn, result as TxnResult) };
+  if ("txn" in op) return { kind: "txn", response: toReferenceTxnResult(op.txn, result as TxnResult) };
   if ("range" in op) {
     const { kvs, count, more, revision } = result as RangeResult;
-    return { kind: "range", found: { values: kvs.map((kv) => valueOf(kv, op.keysOnly === true)), count, more }, revision };
+    return { kind: "range", result: { values: kvs.map((kv) => toReadValue(kv, op.keysOnly === true)), count, more }, revision };
   }
   if ("delete" in op) {
     const { deleted, prevKvs, revision } = result as { deleted: number; prevKvs: readonly KeyValue[]; revision: number };

@@ -33,7 +33,7 @@ export interface WorkloadOptions {
 /** The prefix of keys that can expire. The per-key linearizability check skips them. */
 export const TTL_PREFIX = "ttl/";
 const KEY_PREFIX = "key/";
-const WATCHED: readonly string[] = [KEY_PREFIX, KEY_PREFIX, TTL_PREFIX, `${KEY_PREFIX}1`];
+const WATCHED_PREFIXES: readonly string[] = [KEY_PREFIX, KEY_PREFIX, TTL_PREFIX, `${KEY_PREFIX}1`];
 
 /** The node with which clients are colocated. */
 export interface WorkloadNode {
@@ -45,16 +45,16 @@ export interface WorkloadNode {
 
 export interface WorkloadCounts {
   calls: number;
-  answered: number;
+  succeeded: number;
   unknown: number;
-  refused: number;
+  rejected: number;
   watched: number;
 }
 
 export class Workload {
   readonly operations: Operation[] = [];
   readonly watches: WatchRecord[] = [];
-  readonly counts: WorkloadCounts = { calls: 0, answered: 0, unknown: 0, refused: 0, watched: 0 };
+  readonly counts: WorkloadCounts = { calls: 0, succeeded: 0, unknown: 0, rejected: 0, watched: 0 };
   /** Errors that no client should ever see. The first one ends the simulation. */
   readonly unexpected: Error[] = [];
   readonly #scheduler: SimScheduler;
@@ -81,7 +81,7 @@ export class Workload {
   attach(node: WorkloadNode): void {
     for (let count = 0; count < this.#options.clientsPerNode; count++)
       new WorkloadClient(this, node, `c${++this.#clients}`).start();
-    for (let count = 0; count < this.#options.watchesPerNode; count++) this.watch(node, this.#random, WATCHED);
+    for (let count = 0; count < this.#options.watchesPerNode; count++) this.watch(node, this.#random, WATCHED_PREFIXES);
   }
 
   /** Stops new calls. Calls in flight continue. */
@@ -112,15 +112,15 @@ export class Workload {
   }
 
   /** Records a call and, when it arrives, its response. */
-  async record(operation: Operation, answer: () => Promise<number | undefined>): Promise<void> {
+  async record(operation: Operation, call: () => Promise<number | undefined>): Promise<void> {
     this.counts.calls++;
     this.operations.push(operation);
     try {
-      const revision = await answer();
+      const revision = await call();
       operation.revision = revision;
       operation.outcome = "ok";
       operation.end = this.#scheduler.now;
-      this.counts.answered++;
+      this.counts.succeeded++;
     } catch (error) {
       operation.error = EngineError.is(error) ? error.code : String(error);
       if (!EngineError.is(error)) {
@@ -128,12 +128,13 @@ export class Workload {
       } else if (error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL") {
         this.unexpected.push(error);
       } else if (!error.mayHaveApplied) {
-        if (EngineError.is(error, "COMPACTED")) operation.told = { code: error.code, revision: error.details.compactRevision };
+        if (EngineError.is(error, "COMPACTED"))
+          operation.reported = { code: error.code, revision: error.details.compactRevision };
         if (EngineError.is(error, "FUTURE_REVISION"))
-          operation.told = { code: error.code, revision: error.details.currentRevision };
-        operation.outcome = "refused";
+          operation.reported = { code: error.code, revision: error.details.currentRevision };
+        operation.outcome = "rejected";
         operation.end = this.#scheduler.now;
-        this.counts.refused++;
+        this.counts.rejected++;
         return;
       }
       this.counts.unknown++;
@@ -142,8 +143,8 @@ export class Workload {
 
   /** Watches one of the prefixes until the process exits. */
   watch(node: WorkloadNode, random: SimRandom, prefixes: readonly string[]): void {
-    const wantsPast = random.chance(0.5);
-    const past = 2 + random.below(Math.max(1, this.#revision()));
+    const startsInPast = random.chance(0.5);
+    const fromRevision = 2 + random.below(Math.max(1, this.#revision()));
     const record: WatchRecord = {
       watcher: `w${this.watches.length + 1}`,
       node: `${node.name}#${node.boot}`,
@@ -152,7 +153,7 @@ export class Workload {
       prevKv: random.chance(0.5),
       only: random.chance(0.2) ? random.pick(["puts", "deletes"] as const) : undefined,
       onGap: random.chance(0.5) ? "reset" : "throw",
-      initial: !wantsPast && random.chance(0.3),
+      initial: !startsInPast && random.chance(0.3),
       batches: [],
       compactRevision: undefined,
       isLive: true,
@@ -162,7 +163,7 @@ export class Workload {
     const watch = node.client.watch(
       { prefix: record.prefix },
       {
-        ...(wantsPast ? { fromRevision: past } : {}),
+        ...(startsInPast ? { fromRevision } : {}),
         ...(initial ? { initial } : {}),
         ...(record.only === undefined ? {} : { only: record.only }),
         prevKv: record.prevKv,
@@ -175,7 +176,7 @@ export class Workload {
     });
     // Some readers are slow, to put backpressure on the node.
     const slowMs = random.chance(0.3) ? random.below(200) : 0;
-    this.#follow(record, watch, wantsPast ? past : undefined, slowMs, node.process).catch((error: unknown) => {
+    this.#consume(record, watch, startsInPast ? fromRevision : undefined, slowMs, node.process).catch((error: unknown) => {
       record.isLive = false;
       if (EngineError.is(error, "COMPACTED")) record.compactRevision = error.details.compactRevision;
       else if (!EngineError.is(error) || error.code === "INTERNAL" || error.code === "INVALID_ARGUMENT")
@@ -183,9 +184,15 @@ export class Workload {
     });
   }
 
-  async #follow(record: WatchRecord, watch: Watch, past: number | undefined, slowMs: number, process: SimProcess): Promise<void> {
+  async #consume(
+    record: WatchRecord,
+    watch: Watch,
+    fromRevision: number | undefined,
+    slowMs: number,
+    process: SimProcess,
+  ): Promise<void> {
     const ready = await watch.ready();
-    record.fromRevision = past ?? ready.revision + 1;
+    record.fromRevision = fromRevision ?? ready.revision + 1;
     for await (const batch of watch) {
       this.counts.watched++;
       record.batches.push(watchedBatch(batch));
@@ -324,11 +331,11 @@ class WorkloadClient {
   #read(): Promise<void> {
     const { random, options } = this.#workload;
     const { timeoutMs } = options;
-    const draw = random.fraction();
+    const roll = random.fraction();
     const consistency =
-      draw < options.leaseReadShare
+      roll < options.leaseReadShare
         ? "lease"
-        : draw < options.leaseReadShare + options.eventualReadShare
+        : roll < options.leaseReadShare + options.eventualReadShare
           ? "eventual"
           : "linearizable";
     const choice = random.fraction();
@@ -346,9 +353,9 @@ class WorkloadClient {
         return result.revision;
       });
     }
-    const wanted = choice < 0.3 ? 2 + random.below(3) : 1;
+    const keyCount = choice < 0.3 ? 2 + random.below(3) : 1;
     const keys = Array.from(
-      { length: wanted },
+      { length: keyCount },
       () => (random.chance(0.1) ? TTL_PREFIX : KEY_PREFIX) + String(random.below(options.keys)),
     );
     const body: OperationBody & { readonly kind: "get" } = { kind: "get", keys };
@@ -358,8 +365,8 @@ class WorkloadClient {
         keys.length === 1 && first !== undefined
           ? [await this.#client.get(first, { consistency, timeoutMs })]
           : await this.#client.getMany(keys, { consistency, timeoutMs });
-      body.values = keys.map((key, at) => readValue(key, kvs[at]));
-      for (const [at, key] of keys.entries()) this.#lastSeen.set(key, kvs[at]?.text());
+      body.values = keys.map((key, i) => readValue(key, kvs[i]));
+      for (const [i, key] of keys.entries()) this.#lastSeen.set(key, kvs[i]?.text());
       return undefined;
     });
   }

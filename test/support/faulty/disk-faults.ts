@@ -17,43 +17,43 @@ import { syncBuiltinESMExports } from "node:module";
 const pause = new Int32Array(new SharedArrayBuffer(4));
 const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeSync } = fs;
 
-function fault(order: string): readonly [kind: string, ms: number] {
-  if (!existsSync(order)) return ["", 0];
+function readFault(faultFile: string): readonly [kind: string, ms: number] {
+  if (!existsSync(faultFile)) return ["", 0];
   try {
-    const [kind = "", ms = "0"] = readFileSync(order, "utf8").split(" ");
+    const [kind = "", ms = "0"] = readFileSync(faultFile, "utf8").split(" ");
     return [kind, Number(ms)];
   } catch {
     return ["", 0]; // The fault was just removed.
   }
 }
 
-const failure = (code: string): Error => Object.assign(new Error(`${code}: injected by the test`), { code });
+const injectedError = (code: string): Error => Object.assign(new Error(`${code}: injected by the test`), { code });
 
 function crash(): never {
-  throw failure("CRASH");
+  throw injectedError("CRASH");
 }
 
-function refuseGrowth(order: string, file: number, bytes: number): void {
-  if (fault(order)[0] === "full" && bytes > fstatSync(file).size) throw failure("ENOSPC");
+function failIfFull(faultFile: string, file: number, bytes: number): void {
+  if (readFault(faultFile)[0] === "full" && bytes > fstatSync(file).size) throw injectedError("ENOSPC");
 }
 
-export function addDiskFaults(directory: string): void {
-  const order = `${directory}.fault`;
+export function installDiskFaults(directory: string): void {
+  const faultFile = `${directory}.fault`;
   fs.fdatasyncSync = (file) => {
-    const [kind, ms] = fault(order);
-    if (kind === "stall" || kind === "crash") rmSync(order, { force: true });
+    const [kind, ms] = readFault(faultFile);
+    if (kind === "stall" || kind === "crash") rmSync(faultFile, { force: true });
     if (kind === "crash" && ms === 1) process.once("uncaughtException", () => {});
     if (kind === "crash") process.nextTick(crash);
     if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
-    if (kind === "failing") throw failure("EIO");
+    if (kind === "failing") throw injectedError("EIO");
     fdatasyncSync(file);
   };
   fs.ftruncateSync = (file, bytes) => {
-    refuseGrowth(order, file, bytes ?? 0);
+    failIfFull(faultFile, file, bytes ?? 0);
     ftruncateSync(file, bytes);
   };
   fs.writeSync = ((file: number, bytes: Uint8Array, offset: number, length: number, position: number) => {
-    refuseGrowth(order, file, position + length);
+    failIfFull(faultFile, file, position + length);
     return writeSync(file, bytes, offset, length, position);
   }) as typeof writeSync;
   syncBuiltinESMExports();

@@ -1,7 +1,7 @@
 /** The engine's real disk worker, with on-demand disk fault injection. */
 import { workerData } from "node:worker_threads";
-import { addDiskFaults } from "./disk-faults.ts";
+import { installDiskFaults } from "./disk-faults.ts";
 
-addDiskFaults((workerData as { readonly directory: string }).directory);
+installDiskFaults((workerData as { readonly directory: string }).directory);
 
 await import("d-engine/disk-worker");

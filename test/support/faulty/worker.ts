@@ -9,7 +9,7 @@ import net, { type NetConnectOpts } from "node:net";
 import { getEnvironmentData, workerData } from "node:worker_threads";
 import type { NodeOptions } from "../../../src/node/context/node-options.ts";
 import type { WorkerStart } from "../../../src/node/threads/worker.ts";
-import { addDiskFaults } from "./disk-faults.ts";
+import { installDiskFaults } from "./disk-faults.ts";
 
 export interface FaultySetup {
   /** Maps each member's listen port to the proxy port that forwards to it. */
@@ -23,7 +23,7 @@ const shortLog: Partial<NodeOptions> = { snapshotLogBytesMin: logBytes, logSegme
 if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
 
 const { directory } = (workerData as WorkerStart).options;
-if (directory !== undefined) addDiskFaults(directory);
+if (directory !== undefined) installDiskFaults(directory);
 
 const { connect } = net;
 net.connect = ((options: NetConnectOpts, onReady?: () => void) =>

@@ -1,5 +1,5 @@
 /** Encodes and applies the commands of generated requests. */
-import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../../core/batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../../core/batch.ts";
 import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { ResultReader } from "../../../core/kv/results/result.ts";
@@ -12,7 +12,7 @@ export function packCommands(add: AddCommands): { commands: Uint8Array; count: n
   add(batch);
   const { count } = batch;
   const record = batch.finish();
-  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
   return { commands: record.subarray(BATCH_PREFIX_BYTES), count, callers };
 }
 
@@ -25,5 +25,5 @@ export function applyCommands(machine: KvMachine, add: AddCommands, slice = 1_00
   while (!machine.step(slice));
   const results = new ResultReader(machine.results());
   results.next();
-  return results.refusal?.code;
+  return results.rejection?.code;
 }

@@ -3,10 +3,10 @@
  * that the real code derives after an encoding round trip, and the accesses that docs/auth.md
  * specifies, as input for simple-accounts.ts.
  */
-import { needsOfCall } from "../../../client/auth/call-needs.ts";
-import { ByteWriter, bytesOfMapKey, type KeyInterval } from "../../../core/bytes.ts";
-import type { Need } from "../../../core/kv/accounts/judge.ts";
-import { needsOfCommand } from "../../../core/kv/commands/command-needs.ts";
+import { permissionsForCall } from "../../../client/auth/call-needs.ts";
+import { ByteWriter, mapKeyToBytes, type KeyInterval } from "../../../core/bytes.ts";
+import type { RequiredPermission } from "../../../core/kv/accounts/judge.ts";
+import { commandPermissions } from "../../../core/kv/commands/command-needs.ts";
 import { CommandReader, type CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { RangeRequest } from "../../../core/kv/commands/range-request.ts";
 import { writeTxn } from "../../../core/kv/commands/txn-codec.ts";
@@ -21,99 +21,99 @@ import { SERVICES } from "../../schema/tables.ts";
 import type { Rule } from "../rule.ts";
 import { RULES } from "../rules.ts";
 import { packCommands } from "./batches.ts";
-import { isIn, NAMED_KEYS, UNIVERSE, type Wish } from "./simple-accounts.ts";
+import { isInRange, NAMED_KEYS, UNIVERSE, type ModelAccess } from "./simple-accounts.ts";
 
 export const USER_NAMES: readonly string[] = ["root", "ann", "bob", "\u00E9\u{1F600}"];
 export const ROLE_NAMES: readonly string[] = ["root", "r1", "r2", "r3", "ann"];
 
-export interface DrawnRequest {
-  readonly needs: readonly Need[];
-  readonly wishes: readonly Wish[];
+export interface GeneratedRequest {
+  readonly required: readonly RequiredPermission[];
+  readonly accesses: readonly ModelAccess[];
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 const KV = "etcdserverpb.KV";
 const ENGINE = "d_engine.client.RaftClientService";
 const ELECTION = "v3electionpb.Election";
 const READ = ["read"] as const;
 const WRITE = ["write"] as const;
 const BOTH = ["read", "write"] as const;
-const ASKED = { call: 1, timeoutMs: 1, consistency: "linearizable", minRevision: 0 } as const;
+const CALL_FIELDS = { call: 1, timeoutMs: 1, consistency: "linearizable", minRevision: 0 } as const;
 
-type Accesses = readonly ("read" | "write")[];
+type AccessModes = readonly ("read" | "write")[];
 
 /** Generates one request. Each method records the accesses required by the part that it generates. */
-export class RequestDraw {
+export class RequestGenerator {
   readonly #random: SimRandom;
-  readonly #wishes: Wish[] = [];
+  readonly #accesses: ModelAccess[] = [];
 
   constructor(random: SimRandom) {
     this.#random = random;
   }
 
-  draw(): DrawnRequest {
-    const way = this.#random.below(3);
-    const needs = way === 0 ? this.#command() : way === 1 ? this.#call() : this.#method();
-    return { needs, wishes: this.#wishes };
+  generate(): GeneratedRequest {
+    const entryPoint = this.#random.below(3);
+    const required = entryPoint === 0 ? this.#command() : entryPoint === 1 ? this.#call() : this.#method();
+    return { required, accesses: this.#accesses };
   }
 
-  #wish(accesses: Accesses, keys: readonly string[]): void {
-    for (const access of accesses) this.#wishes.push({ access, keys });
+  #record(accesses: AccessModes, keys: readonly string[]): void {
+    for (const access of accesses) this.#accesses.push({ access, keys });
   }
 
-  #is<T>(access: "user" | "admin", result: T): T {
-    this.#wishes.push({ access });
+  #withAccess<T>(access: "user" | "admin", result: T): T {
+    this.#accesses.push({ access });
     return result;
   }
 
-  #key(accesses: Accesses): Uint8Array {
+  #key(accesses: AccessModes): Uint8Array {
     const key = this.#random.pick(NAMED_KEYS);
-    this.#wish(accesses, [key]);
-    return bytesOfMapKey(key);
+    this.#record(accesses, [key]);
+    return mapKeyToBytes(key);
   }
 
   /** The interval may be empty, reversed, or unbounded at either end. */
-  #interval(accesses: Accesses): KeyInterval {
+  #interval(accesses: AccessModes): KeyInterval {
     const random = this.#random;
     const start = random.chance(0.1) ? "" : random.pick(NAMED_KEYS);
     const end = random.chance(0.2) ? undefined : random.chance(0.02) ? "" : random.pick(NAMED_KEYS);
-    this.#wish(
+    this.#record(
       accesses,
       UNIVERSE.filter((key) => key >= start && (end === undefined || key < end)),
     );
-    return { start: bytesOfMapKey(start), end: end === undefined ? undefined : bytesOfMapKey(end) };
+    return { start: mapKeyToBytes(start), end: end === undefined ? undefined : mapKeyToBytes(end) };
   }
 
-  #where(accesses: Accesses): Uint8Array | KeyInterval {
+  #target(accesses: AccessModes): Uint8Array | KeyInterval {
     return this.#random.chance(0.6) ? this.#key(accesses) : this.#interval(accesses);
   }
 
-  #etcdKeys(accesses: Accesses): { readonly key: Uint8Array; readonly range_end: Uint8Array } {
+  #etcdKeys(accesses: AccessModes): { readonly key: Uint8Array; readonly range_end: Uint8Array } {
     const from = this.#random.pick(NAMED_KEYS);
     const end = this.#random.chance(0.5) ? "" : this.#random.pick(NAMED_KEYS);
-    this.#wish(
+    this.#record(
       accesses,
-      UNIVERSE.filter((key) => isIn(key, from, end)),
+      UNIVERSE.filter((key) => isInRange(key, from, end)),
     );
-    return { key: bytesOfMapKey(from), range_end: bytesOfMapKey(end) };
+    return { key: mapKeyToBytes(from), range_end: mapKeyToBytes(end) };
   }
 
-  /** Picks a name and records an access to all keys prefixed with that name plus `behind`. */
-  #prefix(accesses: Accesses, behind: string): Uint8Array {
+  /** Picks a name and records an access to all keys prefixed with that name plus `suffix`. */
+  #prefix(accesses: AccessModes, suffix: string): Uint8Array {
     const name = this.#random.chance(0.1) ? "" : this.#random.pick(NAMED_KEYS);
-    this.#wish(
+    this.#record(
       accesses,
-      UNIVERSE.filter((key) => key.startsWith(name + behind)),
+      UNIVERSE.filter((key) => key.startsWith(name + suffix)),
     );
-    return bytesOfMapKey(name);
+    return mapKeyToBytes(name);
   }
 
-  #some<T>(draw: () => T): T[] {
-    return Array.from({ length: this.#random.pick([0, 0, 1, 1, 2]) }, draw);
+  #listOf<T>(generate: () => T): T[] {
+    return Array.from({ length: this.#random.pick([0, 0, 1, 1, 2]) }, generate);
   }
 
-  #one<T>(...draws: (() => T)[]): T {
-    return this.#random.pick(draws)();
+  #oneOf<T>(...generators: (() => T)[]): T {
+    return this.#random.pick(generators)();
   }
 
   #range(): RangeRequest {
@@ -126,30 +126,30 @@ export class RequestDraw {
     const op = (): TxnCommandOp => {
       const prevKv = this.#random.chance(0.3);
       const written = prevKv ? BOTH : WRITE;
-      const forever = { lease: undefined, ttlMs: undefined };
+      const noExpiry = { lease: undefined, ttlMs: undefined };
       const kinds: (() => TxnCommandOp)[] = [
         () => ({ kind: "get", key: this.#key(READ) }),
         () => ({ kind: "range", request: this.#range() }),
         () => ({
           kind: "put",
           key: this.#key(written),
-          value: NOTHING,
-          ...forever,
+          value: EMPTY,
+          ...noExpiry,
           ignoreValue: false,
           ignoreLease: false,
           prevKv,
         }),
-        () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...forever }),
-        () => ({ kind: "delete", where: this.#where(written), prevKv }),
-        () => this.#is("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
+        () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...noExpiry }),
+        () => ({ kind: "delete", where: this.#target(written), prevKv }),
+        () => this.#withAccess("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
       ];
-      return this.#one(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 6 : 5));
+      return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 6 : 5));
     };
-    const equal = { target: "version", result: "equal", number: 0, value: NOTHING, lease: undefined } as const;
+    const equal = { target: "version", result: "equal", number: 0, value: EMPTY, lease: undefined } as const;
     return {
-      compare: this.#some(() => ({ ...equal, where: this.#where(READ) })),
-      success: this.#some(op),
-      failure: this.#some(op),
+      compare: this.#listOf(() => ({ ...equal, where: this.#target(READ) })),
+      success: this.#listOf(op),
+      failure: this.#listOf(op),
     };
   }
 
@@ -160,26 +160,26 @@ export class RequestDraw {
   }
 
   /** Generates a log command. */
-  #command(): readonly Need[] {
+  #command(): readonly RequiredPermission[] {
     const prevKv = this.#random.chance(0.3);
     const written = prevKv ? BOTH : WRITE;
     const txn = (batch: CommandBatch): void => batch.txn(this.#packedTxn(false));
     const rare = this.#random.pick<(batch: CommandBatch) => void>([
-      (batch) => this.#is("admin", batch).compact(1),
-      (batch) => this.#is("admin", batch).freeHistory(1),
-      (batch) => this.#is("admin", batch).limitHistory({ revisionsMax: 1, bytesMax: 1 }),
-      (batch) => this.#is("admin", batch).changeAccounts({ kind: "grantRole", user: "ann", role: "root" }),
-      (batch) => this.#is("admin", batch).txn(Uint8Array.of(1, 2, 3)),
-      (batch) => this.#is("user", batch).changeAccounts({ kind: "logIn", digest: "" }),
-      (batch) => this.#is("user", batch).grantLease("0000000000000001", 1_000),
-      (batch) => this.#is("user", batch).openSession({ window: 1, lifeMs: 1_000 }),
+      (batch) => this.#withAccess("admin", batch).compact(1),
+      (batch) => this.#withAccess("admin", batch).freeHistory(1),
+      (batch) => this.#withAccess("admin", batch).limitHistory({ revisionsMax: 1, bytesMax: 1 }),
+      (batch) => this.#withAccess("admin", batch).changeAuth({ kind: "grantRole", user: "ann", role: "root" }),
+      (batch) => this.#withAccess("admin", batch).txn(Uint8Array.of(1, 2, 3)),
+      (batch) => this.#withAccess("user", batch).changeAuth({ kind: "logIn", digest: "" }),
+      (batch) => this.#withAccess("user", batch).grantLease("0000000000000001", 1_000),
+      (batch) => this.#withAccess("user", batch).openSession({ window: 1, lifeMs: 1_000 }),
     ]);
     const { commands } = packCommands(
       this.#random.pick([
-        (batch) => batch.put(this.#key(written), NOTHING, { prevKv }),
+        (batch) => batch.put(this.#key(written), EMPTY, { prevKv }),
         (batch) => batch.deleteKey(this.#key(written), { prevKv }),
         (batch) => batch.deleteRange(this.#interval(written), { prevKv }),
-        (batch) => batch.compareAndSwap(this.#key(BOTH), undefined, NOTHING),
+        (batch) => batch.compareAndSwap(this.#key(BOTH), undefined, EMPTY),
         (batch) => batch.increment(this.#key(BOTH), 1),
         txn,
         txn,
@@ -191,34 +191,36 @@ export class RequestDraw {
     reader.open(commands, FEATURE_LEVEL);
     const fault = reader.next();
     if (fault !== undefined) throw new Error(`failed to decode a generated command: ${fault}`);
-    return needsOfCommand(reader);
+    return commandPermissions(reader);
   }
 
   /** Generates a node call, as issued by engine.as() and connect(). */
-  #call(): readonly Need[] {
+  #call(): readonly RequiredPermission[] {
     const reads = (): object => {
-      const batch = this.#is("user", new ReadBatch());
-      this.#some(() => batch.get(this.#key(READ)));
+      const batch = this.#withAccess("user", new ReadBatch());
+      this.#listOf(() => batch.get(this.#key(READ)));
       return { kind: "read", count: batch.count, reads: batch.finish() };
     };
-    const call = this.#one<object>(
+    const call = this.#oneOf<object>(
       reads,
-      () => this.#is("user", { kind: "readTxn", txn: this.#packedTxn(true) }),
+      () => this.#withAccess("user", { kind: "readTxn", txn: this.#packedTxn(true) }),
       () => ({ kind: "range", request: this.#range() }),
       () => ({ kind: "watch", interval: this.#interval(READ) }),
       () =>
-        this.#one<object>(
-          () => this.#is("user", { kind: this.#random.pick(["write", "lease", "members", "inspect"]) }),
-          () => this.#is("user", { kind: "accounts", list: "none" }),
-          () => this.#is("admin", { kind: "accounts", list: this.#random.pick(["users", "roles"]) }),
+        this.#oneOf<object>(
+          () => this.#withAccess("user", { kind: this.#random.pick(["write", "lease", "members", "inspect"]) }),
+          () => this.#withAccess("user", { kind: "authInfo", list: "none" }),
+          () => this.#withAccess("admin", { kind: "authInfo", list: this.#random.pick(["users", "roles"]) }),
           () =>
-            this.#is("admin", { kind: this.#random.pick(["hash", "backup", "moveLeader", "changeMember", "followAccounts"]) }),
+            this.#withAccess("admin", {
+              kind: this.#random.pick(["hash", "backup", "moveLeader", "changeMember", "subscribeAuth"]),
+            }),
         ),
     );
-    return needsOfCall({ ...ASKED, ...call } as ToNode);
+    return permissionsForCall({ ...CALL_FIELDS, ...call } as ToNode);
   }
 
-  #etcdWrite(): { readonly prev_kv: boolean; readonly accesses: Accesses } {
+  #etcdWrite(): { readonly prev_kv: boolean; readonly accesses: AccessModes } {
     return this.#random.chance(0.3) ? { prev_kv: true, accesses: BOTH } : { prev_kv: false, accesses: WRITE };
   }
 
@@ -237,43 +239,46 @@ export class RequestDraw {
       () => ({ request_range: this.#etcdKeys(READ) }),
       () => ({ request_put: this.#etcdPut() }),
       () => ({ request_delete_range: this.#etcdDelete() }),
-      () => this.#is("user", { request_txn: this.#etcdTxn(depth + 1) }),
+      () => this.#withAccess("user", { request_txn: this.#etcdTxn(depth + 1) }),
     ];
-    const op = (): MessageInit<"etcdserverpb.RequestOp"> => this.#one(...kinds.slice(0, depth < 3 ? 4 : 3));
-    return { compare: this.#some(() => this.#etcdKeys(READ)), success: this.#some(op), failure: this.#some(op) };
+    const op = (): MessageInit<"etcdserverpb.RequestOp"> => this.#oneOf(...kinds.slice(0, depth < 3 ? 4 : 3));
+    return { compare: this.#listOf(() => this.#etcdKeys(READ)), success: this.#listOf(op), failure: this.#listOf(op) };
   }
 
   #named(access: "self" | "role"): string {
     const name = this.#random.pick(access === "self" ? USER_NAMES : ROLE_NAMES);
-    this.#wishes.push({ access, name });
+    this.#accesses.push({ access, name });
     return name;
   }
 
   /** Generates a gRPC request. */
-  #method(): readonly Need[] {
+  #method(): readonly RequiredPermission[] {
     const random = this.#random;
-    const txn = (): readonly Need[] => needsOfMethod(KV, "Txn", this.#etcdTxn(0));
-    const engineWrite = (command: object): readonly Need[] => needsOfMethod(ENGINE, "HandleClientWrite", { command });
-    const others = (): readonly Need[] =>
-      this.#one(
-        () => needsOfMethod("v3lockpb.Lock", "Lock", { name: this.#prefix(BOTH, "/") }),
-        () => needsOfMethod("v3lockpb.Lock", "Unlock", { key: this.#key(WRITE) }),
-        () => needsOfMethod(ELECTION, "Campaign", { name: this.#prefix(BOTH, "/") }),
-        () => needsOfMethod(ELECTION, random.pick(["Leader", "Observe"]), { name: this.#prefix(READ, "/") }),
-        () => needsOfMethod(ELECTION, random.pick(["Proclaim", "Resign"]), { leader: { key: this.#key(BOTH) } }),
+    const txn = (): readonly RequiredPermission[] => methodPermissions(KV, "Txn", this.#etcdTxn(0));
+    const engineWrite = (command: object): readonly RequiredPermission[] =>
+      methodPermissions(ENGINE, "HandleClientWrite", { command });
+    const others = (): readonly RequiredPermission[] =>
+      this.#oneOf(
+        () => methodPermissions("v3lockpb.Lock", "Lock", { name: this.#prefix(BOTH, "/") }),
+        () => methodPermissions("v3lockpb.Lock", "Unlock", { key: this.#key(WRITE) }),
+        () => methodPermissions(ELECTION, "Campaign", { name: this.#prefix(BOTH, "/") }),
+        () => methodPermissions(ELECTION, random.pick(["Leader", "Observe"]), { name: this.#prefix(READ, "/") }),
+        () => methodPermissions(ELECTION, random.pick(["Proclaim", "Resign"]), { leader: { key: this.#key(BOTH) } }),
         () => engineWrite({ [random.pick(["insert", "delete"])]: { key: this.#key(WRITE) } }),
         () => engineWrite({ compare_and_swap: { key: this.#key(BOTH) } }),
-        () => needsOfMethod(ENGINE, "HandleClientRead", this.#is("user", { keys: this.#some(() => this.#key(READ)) })),
-        () => needsOfMethod(ENGINE, "HandleClientScan", { prefix: this.#prefix(READ, "") }),
-        () => needsOfMethod("etcdserverpb.Auth", "UserGet", { name: this.#named("self") }),
-        () => needsOfMethod("etcdserverpb.Auth", "RoleGet", { role: this.#named("role") }),
-        () => needsOfMethod("etcdserverpb.Auth", "AuthStatus", {}),
-        () => needsOfMethod(KV, "Compact", this.#is("admin", {})),
+        () =>
+          methodPermissions(ENGINE, "HandleClientRead", this.#withAccess("user", { keys: this.#listOf(() => this.#key(READ)) })),
+        () => methodPermissions(ENGINE, "HandleClientScan", { prefix: this.#prefix(READ, "") }),
+        () => methodPermissions("etcdserverpb.Auth", "UserGet", { name: this.#named("self") }),
+        () => methodPermissions("etcdserverpb.Auth", "RoleGet", { role: this.#named("role") }),
+        () => methodPermissions("etcdserverpb.Auth", "AuthStatus", {}),
+        () => methodPermissions(KV, "Compact", this.#withAccess("admin", {})),
       );
-    return this.#one(
-      () => needsOfMethod(KV, random.pick(["Range", "RangeStream"]), { ...this.#etcdKeys(READ), count_only: random.chance(0.3) }),
-      () => needsOfMethod(KV, "Put", this.#etcdPut()),
-      () => needsOfMethod(KV, "DeleteRange", this.#etcdDelete()),
+    return this.#oneOf(
+      () =>
+        methodPermissions(KV, random.pick(["Range", "RangeStream"]), { ...this.#etcdKeys(READ), count_only: random.chance(0.3) }),
+      () => methodPermissions(KV, "Put", this.#etcdPut()),
+      () => methodPermissions(KV, "DeleteRange", this.#etcdDelete()),
       txn,
       txn,
       others,
@@ -282,8 +287,8 @@ export class RequestDraw {
   }
 }
 
-function needsOfMethod(service: keyof typeof RULES, method: string, request: object): readonly Need[] {
+function methodPermissions(service: keyof typeof RULES, method: string, request: object): readonly RequiredPermission[] {
   const [, type] = (SERVICES[service] as Readonly<Record<string, readonly [string, MessageName, string]>>)[method]!;
   const parsed = decodeProto(type, new Uint8Array(encodeProto(type, request)));
-  return (RULES[service] as Readonly<Record<string, Rule<never>>>)[method]!.needs(parsed as never, 128);
+  return (RULES[service] as Readonly<Record<string, Rule<never>>>)[method]!.requiredPermissions(parsed as never, 128);
 }

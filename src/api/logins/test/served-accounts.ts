@@ -1,20 +1,20 @@
 /** A real server with auth enabled, for authentication tests. */
 import { RpcError } from "../../../rpc/index.ts";
 import type { ServeOptions } from "../../../server/index.ts";
-import { bytes, startServed, type Ending, type WireClient } from "../../../server/test/wire.ts";
+import { bytes, startServed, type CleanupScope, type WireClient } from "../../../server/test/wire.ts";
 import type { AuthOptions } from "../login-options.ts";
 
 export const AUTH = "etcdserverpb.Auth";
 export const BAD_TOKEN = "16 etcdserver: invalid auth token";
 export const DENIED = "7 etcdserver: permission denied";
 export const NO_USER = "3 etcdserver: user name is empty";
-export const WRONG = "3 etcdserver: authentication failed, invalid user ID or password";
+export const AUTH_FAILED = "3 etcdserver: authentication failed, invalid user ID or password";
 
 /**
  * Adds the users root and ann, then enables auth. Ann's role "readers" may read the key "a". Each
  * password equals the user name.
  */
-export async function addAccounts(client: WireClient): Promise<void> {
+export async function setUpAuth(client: WireClient): Promise<void> {
   for (const name of ["root", "ann"]) await client.call(AUTH, "UserAdd", { name, password: name });
   await client.call(AUTH, "RoleAdd", { name: "readers" });
   await client.call(AUTH, "RoleGrantPermission", { name: "readers", perm: { key: bytes("a") } });
@@ -23,13 +23,13 @@ export async function addAccounts(client: WireClient): Promise<void> {
   await client.call(AUTH, "AuthEnable", {});
 }
 
-export async function startWithAccounts(
-  context: Ending,
+export async function startWithAuth(
+  context: CleanupScope,
   auth: AuthOptions = {},
-  more: ServeOptions = {},
+  options: ServeOptions = {},
 ): ReturnType<typeof startServed> {
-  const served = await startServed(context, { auth: { bcryptCost: 4, ...auth }, ...more });
-  await addAccounts(served.client);
+  const served = await startServed(context, { auth: { bcryptCost: 4, ...auth }, ...options });
+  await setUpAuth(served.client);
   return served;
 }
 

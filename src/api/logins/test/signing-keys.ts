@@ -10,9 +10,9 @@ import type { KeyPairKeyObjectResult } from "node:crypto";
 export const directory: string = mkdtempSync(path.join(tmpdir(), "token-keys-"));
 after(() => rmSync(directory, { recursive: true }));
 
-export const curve = (namedCurve = "P-256"): KeyPairKeyObjectResult => generateKeyPairSync("ec", { namedCurve });
+export const generateEcKeyPair = (namedCurve = "P-256"): KeyPairKeyObjectResult => generateKeyPairSync("ec", { namedCurve });
 export const RSA: KeyPairKeyObjectResult = generateKeyPairSync("rsa", { modulusLength: 2048 });
-export const EC: KeyPairKeyObjectResult = curve();
+export const EC: KeyPairKeyObjectResult = generateEcKeyPair();
 export const ED: KeyPairKeyObjectResult = generateKeyPairSync("ed25519");
 
 export function pem(
@@ -22,19 +22,19 @@ export function pem(
   return String(key.export({ type, format: "pem" }));
 }
 
-export function file(name: string, content: string | Uint8Array): string {
+export function writeKeyFile(name: string, content: string | Uint8Array): string {
   writeFileSync(path.join(directory, name), content);
   return path.join(directory, name);
 }
 
-export const KINDS: readonly (SignedTokenOptions & { readonly privateKey: string })[] = [
+export const SIGNING_KEYS: readonly (SignedTokenOptions & { readonly privateKey: string })[] = [
   {
     algorithm: "RS256",
-    privateKey: file("rsa", pem(RSA.privateKey, "pkcs1")),
-    publicKey: file("rsa.pub", pem(RSA.publicKey, "pkcs1")),
+    privateKey: writeKeyFile("rsa", pem(RSA.privateKey, "pkcs1")),
+    publicKey: writeKeyFile("rsa.pub", pem(RSA.publicKey, "pkcs1")),
   },
-  { algorithm: "PS384", privateKey: file("pss", pem(RSA.privateKey)) },
-  { algorithm: "ES512", privateKey: file("ec", pem(curve("P-521").privateKey, "sec1")) },
-  { algorithm: "EdDSA", privateKey: file("ed", pem(ED.privateKey)) },
-  { algorithm: "HS256", privateKey: file("secret", Buffer.concat([randomBytes(32), Buffer.from("\n")])) },
+  { algorithm: "PS384", privateKey: writeKeyFile("pss", pem(RSA.privateKey)) },
+  { algorithm: "ES512", privateKey: writeKeyFile("ec", pem(generateEcKeyPair("P-521").privateKey, "sec1")) },
+  { algorithm: "EdDSA", privateKey: writeKeyFile("ed", pem(ED.privateKey)) },
+  { algorithm: "HS256", privateKey: writeKeyFile("secret", Buffer.concat([randomBytes(32), Buffer.from("\n")])) },
 ];

@@ -1,37 +1,37 @@
 /** Buffers a view's changes for one consumer of changes(), so that a slow consumer never blocks the view. */
 import { invalidArgument } from "../../../errors.ts";
 import type { ViewChange } from "../../view.ts";
-import { Ending } from "../ending.ts";
+import { Cancellation } from "../ending.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { closedError } from "../failures.ts";
 
 /** Maximum buffered events. Beyond this they are dropped and the consumer gets a reset. */
-const EVENTS_MAX = 10_000;
+const VIEW_BUFFERED_EVENTS_MAX = 10_000;
 
 export class ChangeReader implements AsyncIterable<ViewChange> {
   /** Ends the iteration, which throws the reason unless it is CLOSED or ABORTED. */
-  readonly ending: Ending = new Ending();
-  readonly #present: () => ViewChange;
-  #waiting: ViewChange[] = [];
-  #events = 0;
-  #isBehind = false;
+  readonly cancellation: Cancellation = new Cancellation();
+  readonly #createReset: () => ViewChange;
+  #buffer: ViewChange[] = [];
+  #bufferedEvents = 0;
+  #hasOverflowed = false;
   #isIterated = false;
   #wake: (() => void) | undefined;
 
-  /** `present` returns a reset with the view's current contents. */
-  constructor(present: () => ViewChange) {
-    this.#present = present;
-    this.ending.onEnd(() => this.#wake?.());
+  /** `createReset` returns a reset with the view's current contents. */
+  constructor(createReset: () => ViewChange) {
+    this.#createReset = createReset;
+    this.cancellation.onCancel(() => this.#wake?.());
   }
 
   add(change: ViewChange): void {
-    if (this.#isBehind) return;
-    this.#events += weightOf(change);
-    this.#waiting.push(change);
-    if (this.#events > EVENTS_MAX && this.#waiting.length > 1) {
-      this.#isBehind = true;
-      this.#waiting = [];
-      this.#events = 0;
+    if (this.#hasOverflowed) return;
+    this.#bufferedEvents += countEvents(change);
+    this.#buffer.push(change);
+    if (this.#bufferedEvents > VIEW_BUFFERED_EVENTS_MAX && this.#buffer.length > 1) {
+      this.#hasOverflowed = true;
+      this.#buffer = [];
+      this.#bufferedEvents = 0;
     }
     this.#wake?.();
   }
@@ -43,25 +43,25 @@ export class ChangeReader implements AsyncIterable<ViewChange> {
   }
 
   close(): void {
-    this.ending.end(() => closedError("iterator"));
+    this.cancellation.cancel(() => closedError("iterator"));
   }
 
   async *#changes(): AsyncGenerator<ViewChange, void> {
-    while (!this.ending.isOver()) {
-      const change = this.#waiting.shift();
+    while (!this.cancellation.isCancelled()) {
+      const change = this.#buffer.shift();
       if (change !== undefined) {
-        this.#events -= weightOf(change);
+        this.#bufferedEvents -= countEvents(change);
         yield change;
-      } else if (this.#isBehind) {
-        this.#isBehind = false;
-        yield this.#present();
+      } else if (this.#hasOverflowed) {
+        this.#hasOverflowed = false;
+        yield this.#createReset();
       } else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
-    const code = this.ending.reason?.code;
-    if (code !== "CLOSED" && code !== "ABORTED") this.ending.throwIfOver();
+    const code = this.cancellation.reason?.code;
+    if (code !== "CLOSED" && code !== "ABORTED") this.cancellation.throwIfCancelled();
   }
 }
 
-function weightOf(change: ViewChange): number {
+function countEvents(change: ViewChange): number {
   return change.kind === "events" ? change.events.length : change.kvs.length + 1;
 }

@@ -10,15 +10,15 @@ import { isLockKey } from "../locks/candidates.ts";
 import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { DocumentView } from "./document-view.ts";
-import { Documents } from "./documents.ts";
-import { FollowedRange } from "./followed-range.ts";
-import { checkText, KeyPrefix } from "./key-prefix.ts";
-import { placeAfter } from "./updates.ts";
+import { DocumentCodec } from "./documents.ts";
+import { RangeCache } from "./followed-range.ts";
+import { checkNonEmptyString, KeyPrefix } from "./key-prefix.ts";
+import { versionAfterPut } from "./updates.ts";
 
-const KNOWN: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
-const FRESHNESS = ["consistency", "revision", "minRevision", "stalenessMsMax"];
-const KNOWN_LIST: ReadonlySet<string> = new Set(["signal", "timeoutMs", "startId", ...FRESHNESS]);
+const FRESHNESS_OPTIONS = ["consistency", "revision", "minRevision", "stalenessMsMax"];
+const KNOWN_LIST: ReadonlySet<string> = new Set(["signal", "timeoutMs", "startId", ...FRESHNESS_OPTIONS]);
 
 /** See the Collection interface for method documentation. */
 export class DocumentCollection<In, Out> implements Collection<In, Out> {
@@ -27,57 +27,57 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   readonly #scope: Scope;
   readonly #prefixText: string;
   readonly #prefix: KeyPrefix;
-  readonly #documents: Documents<In, Out>;
+  readonly #codec: DocumentCodec<In, Out>;
 
   constructor(client: Client, scope: Scope, name: string, options: CollectionOptions<In, Out>) {
-    this.name = checkText(name, "name");
+    this.name = checkNonEmptyString(name, "name");
     if (options === undefined || "~standard" in Object(options))
       throw invalidArgument("options", "must be an object such as { schema }");
-    checkOptions(options, KNOWN, "options");
+    checkOptions(options, KNOWN_OPTIONS, "options");
     this.#client = client;
     this.#scope = scope;
     this.#prefixText = options.prefix ?? `${name}/`;
     this.#prefix = new KeyPrefix(this.#prefixText);
-    this.#documents = new Documents(options, this.#prefix);
+    this.#codec = new DocumentCodec(options, this.#prefix);
   }
 
   key(id: string): string {
-    return this.#prefixText + checkText(id, "id");
+    return this.#prefixText + checkNonEmptyString(id, "id");
   }
 
   async get(id: string, options?: ReadOptions): Promise<Item<Out> | undefined> {
     const kv = await this.#client.get(this.key(id), options);
-    return kv && (await this.#documents.item(kv));
+    return kv && (await this.#codec.item(kv));
   }
 
   async put(id: string, value: In, options?: PutOptions): Promise<PutResult> {
-    const { bytes } = await this.#documents.encode(this.key(id), value);
+    const { bytes } = await this.#codec.encode(this.key(id), value);
     return await this.#client.put(this.key(id), bytes, options);
   }
 
   async create(id: string, value: In, options?: PutOptions): Promise<boolean> {
-    const { bytes } = await this.#documents.encode(this.key(id), value);
+    const { bytes } = await this.#codec.encode(this.key(id), value);
     return await this.#client.compareAndSwap(this.key(id), undefined, bytes, options);
   }
 
   async update(...[id, change, options]: Parameters<Collection<In, Out>["update"]>): Promise<Item<Out> | undefined> {
     if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
     const key = this.key(id);
-    let before: KeyValue | undefined;
+    let previous: KeyValue | undefined;
     let value!: Out;
     const changeBytes = async (kv: KeyValue | undefined): Promise<Uint8Array | undefined> => {
-      before = kv;
-      const wanted = await change(kv && (await this.#documents.item(kv)).value);
-      if (wanted === undefined) return undefined;
-      const documents = this.#documents;
-      const encoded = await (kv === undefined ? documents.encode(key, wanted) : documents.encodeUpdate(key, wanted, kv.value));
+      previous = kv;
+      const updated = await change(kv && (await this.#codec.item(kv)).value);
+      if (updated === undefined) return undefined;
+      const codec = this.#codec;
+      const encoded = await (kv === undefined ? codec.encode(key, updated) : codec.encodeUpdate(key, updated, kv.value));
       value = encoded.value;
       return encoded.bytes;
     };
     const result = await this.#client.update(key, changeBytes, options);
-    if (result !== undefined) return { id, value, ...placeAfter(before, result.revision) };
+    if (result !== undefined) return { id, value, ...versionAfterPut(previous, result.revision) };
     // Decode the document again, because `change` may have mutated its argument.
-    return before && (await this.#documents.item(before));
+    return previous && (await this.#codec.item(previous));
   }
 
   async delete(id: string, options?: CallOptions): Promise<boolean> {
@@ -86,16 +86,16 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   list(options: ReadOptions & { readonly startId?: string | undefined } = {}): AsyncIterable<Item<Out>> {
     checkOptions(options, KNOWN_LIST, "options");
-    const { startId = "", ...read } = options;
-    const scan = this.#client.scan(this.#prefix.range({ start: startId }), read);
+    const { startId = "", ...readOptions } = options;
+    const scan = this.#client.scan(this.#prefix.range({ start: startId }), readOptions);
     return { [Symbol.asyncIterator]: () => closingIterator(this.#items(scan), () => scan.close()) };
   }
 
   async *#items(scan: Scan): AsyncGenerator<Item<Out>, void> {
     for await (const kv of scan) {
       // A lock named after a document stores its keys among the documents.
-      if (isLockKey(kv) && "issues" in (await this.#documents.read(kv))) continue;
-      yield await this.#documents.item(kv);
+      if (isLockKey(kv) && "issues" in (await this.#codec.read(kv))) continue;
+      yield await this.#codec.item(kv);
     }
   }
 
@@ -106,23 +106,23 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
       ready: () => watch.ready(),
       close,
       [Symbol.asyncDispose]: close,
-      [Symbol.asyncIterator]: () => closingIterator(this.#documents.events(watch), close),
+      [Symbol.asyncIterator]: () => closingIterator(this.#codec.events(watch), close),
     };
   }
 
   async view(options?: CallOptions): Promise<CollectionView<Out>> {
-    const documents = this.#documents;
+    const codec = this.#codec;
     const items = new WeakMap<KeyValue, Item<Out>>();
-    const followed = await FollowedRange.open(this.#scope, this.#prefix.range({ all: true }), options, async (kv) => {
-      const read = await documents.read(kv);
-      if (!("issues" in read)) items.set(kv, read);
+    const cache = await RangeCache.open(this.#scope, this.#prefix.range({ all: true }), options, async (kv) => {
+      const document = await codec.read(kv);
+      if (!("issues" in document)) items.set(kv, document);
     });
-    return new DocumentView({ followed, documents, items, keyOf: (id) => this.key(id) });
+    return new DocumentView({ cache, codec, items, keyOf: (id) => this.key(id) });
   }
 
   async putOp(id: string, value: In, options?: Omit<PutOptions, keyof CallOptions>): Promise<PutOp> {
     checkOptions(options, KNOWN_OP, "options");
-    return { ...options, put: this.key(id), value: (await this.#documents.encode(this.key(id), value)).bytes };
+    return { ...options, put: this.key(id), value: (await this.#codec.encode(this.key(id), value)).bytes };
   }
 
   deleteOp(id: string): DeleteOp {

@@ -5,25 +5,25 @@
 import type { CollectionView, Item, ItemEvent } from "../../collection.ts";
 import type { CallOptions, KeyValue } from "../../kv.ts";
 import { closingIterator } from "./closing-iterator.ts";
-import { copyDocument, type Documents } from "./documents.ts";
-import type { FollowedRange } from "./followed-range.ts";
+import { copyDocument, type DocumentCodec } from "./documents.ts";
+import type { RangeCache } from "./followed-range.ts";
 import { RangeView } from "./key-view.ts";
 
-interface DocumentViewParts<T> {
-  readonly followed: FollowedRange;
-  readonly documents: Pick<Documents<unknown, T>, "events">;
-  /** The parsed document for each valid key-value in `followed`. */
+interface DocumentViewDependencies<T> {
+  readonly cache: RangeCache;
+  readonly codec: Pick<DocumentCodec<unknown, T>, "events">;
+  /** The parsed document for each valid key-value in `cache`. */
   readonly items: WeakMap<KeyValue, Item<T>>;
   readonly keyOf: (id: string) => string;
 }
 
 export class DocumentView<T> extends RangeView implements CollectionView<T> {
-  readonly #parts: DocumentViewParts<T>;
-  #listed: { readonly steps: number; readonly items: readonly Item<T>[] } | undefined;
+  readonly #deps: DocumentViewDependencies<T>;
+  #cachedList: { readonly generation: number; readonly items: readonly Item<T>[] } | undefined;
 
-  constructor(parts: DocumentViewParts<T>) {
-    super(parts.followed);
-    this.#parts = parts;
+  constructor(deps: DocumentViewDependencies<T>) {
+    super(deps.cache);
+    this.#deps = deps;
   }
 
   get size(): number {
@@ -31,8 +31,8 @@ export class DocumentView<T> extends RangeView implements CollectionView<T> {
   }
 
   get(id: string): Item<T> | undefined {
-    const { followed, items, keyOf } = this.#parts;
-    const kv = followed.copy.get(keyOf(id));
+    const { cache, items, keyOf } = this.#deps;
+    const kv = cache.entries.get(keyOf(id));
     const item = kv && items.get(kv);
     return item && copyItem(item);
   }
@@ -42,16 +42,17 @@ export class DocumentView<T> extends RangeView implements CollectionView<T> {
   }
 
   changes(options?: Pick<CallOptions, "signal">): AsyncIterable<ItemEvent<T>> {
-    const { followed, documents } = this.#parts;
-    const reader = followed.changes(options);
-    return { [Symbol.asyncIterator]: () => closingIterator(documents.events(reader), () => reader.close()) };
+    const { cache, codec } = this.#deps;
+    const reader = cache.changes(options);
+    return { [Symbol.asyncIterator]: () => closingIterator(codec.events(reader), () => reader.close()) };
   }
 
   #list(): readonly Item<T>[] {
-    const { followed, items } = this.#parts;
-    const { steps, copy } = followed;
-    if (this.#listed?.steps !== steps) this.#listed = { steps, items: copy.list().flatMap((kv) => items.get(kv) ?? []) };
-    return this.#listed.items;
+    const { cache, items } = this.#deps;
+    const { generation, entries } = cache;
+    if (this.#cachedList?.generation !== generation)
+      this.#cachedList = { generation, items: entries.list().flatMap((kv) => items.get(kv) ?? []) };
+    return this.#cachedList.items;
   }
 }
 

@@ -3,25 +3,25 @@ import { types } from "node:util";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
 import type { CollectionOptions, DocumentSchema, Item, ItemEvent } from "../../collection.ts";
-import { textOf } from "../../decoded-kv.ts";
+import { decodeUtf8OrThrow } from "../../decoded-kv.ts";
 import type { KeyValue } from "../../kv.ts";
 import type { WatchBatch } from "../../watch.ts";
 import type { KeyPrefix } from "./key-prefix.ts";
-import { isPlain, isSameDocument } from "./plain-document.ts";
-import { AmbiguousUpdate, withUnknownFields, type Parse } from "./unknown-fields.ts";
+import { isPlainContainer, isSameDocument } from "./plain-document.ts";
+import { AmbiguousUpdateError, withUnknownFields, type Parse } from "./unknown-fields.ts";
 
 type Codec = NonNullable<CollectionOptions["codec"]>;
-type Verdict<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
+type ValidationResult<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
 
 /** A stored document or its validation issues. */
-export type ReadDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
+export type DecodedDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
 
 const JSON_CODEC: Codec = {
   encode: (value) => encodeText(JSON.stringify(value)),
-  decode: (bytes) => JSON.parse(textOf(bytes, "value")) as unknown,
+  decode: (bytes) => JSON.parse(decodeUtf8OrThrow(bytes, "value")) as unknown,
 };
 
-export class Documents<In, Out> {
+export class DocumentCodec<In, Out> {
   readonly #schema: DocumentSchema<In, Out>;
   readonly #codec: Codec;
   readonly #prefix: KeyPrefix;
@@ -44,10 +44,10 @@ export class Documents<In, Out> {
    * time, so the input is stored instead. A document that could not be read back is rejected.
    */
   async encode(key: string, input: In): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
-    const output = await this.#judge(() => input);
+    const output = await this.#validate(() => input);
     if ("issues" in output) throw invalidValue(key, output.issues);
-    let stored = await this.#readBack(output.value);
-    if ("issues" in stored || !isSameDocument(stored.value, output.value)) stored = await this.#readBack(input);
+    let stored = await this.#roundTrip(output.value);
+    if ("issues" in stored || !isSameDocument(stored.value, output.value)) stored = await this.#roundTrip(input);
     if (!("issues" in stored)) return stored;
     const issues = stored.issues.map((issue) => ({
       ...issue,
@@ -57,40 +57,44 @@ export class Documents<In, Out> {
   }
 
   /** Like encode(), but keeps the fields of the stored document that the schema strips. */
-  async encodeUpdate(key: string, input: In, before: Uint8Array): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
+  async encodeUpdate(
+    key: string,
+    input: In,
+    storedBytes: Uint8Array,
+  ): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
     const encoded = await this.encode(key, input);
     const parse: Parse = async (document) => {
       // Some schemas modify their input.
-      const verdict = await this.#judge(() => copyDocument(document));
-      return "issues" in verdict ? undefined : verdict;
+      const validation = await this.#validate(() => copyDocument(document));
+      return "issues" in validation ? undefined : validation;
     };
     try {
-      const document = this.#codec.decode(before);
+      const document = this.#codec.decode(storedBytes);
       const update = { stored: document, normalized: (await parse(document))?.value, updated: this.#codec.decode(encoded.bytes) };
       const merged = await withUnknownFields(update, parse);
       if (merged === undefined) return encoded;
-      const stored = await this.#readBack(merged);
+      const stored = await this.#roundTrip(merged);
       if (!("issues" in stored) && isSameDocument(stored.value, encoded.value)) return stored;
-      throw new AmbiguousUpdate([], "they would change the meaning of the updated document");
+      throw new AmbiguousUpdateError([], "they would change the meaning of the updated document");
     } catch (error) {
-      throw invalidValue(key, [error instanceof AmbiguousUpdate ? error.issue : { message: messageOf(error) }]);
+      throw invalidValue(key, [error instanceof AmbiguousUpdateError ? error.issue : { message: messageOf(error) }]);
     }
   }
 
   /** Never rejects. */
-  async read(kv: KeyValue): Promise<ReadDocument<Out>> {
+  async read(kv: KeyValue): Promise<DecodedDocument<Out>> {
     const { keyBytes, createRevision, modRevision, version } = kv;
     const id = this.#idOf(keyBytes);
     if (decodeText(keyBytes) === undefined) return { id, issues: [{ message: "ID is not valid UTF-8" }] };
-    const verdict = await this.#judge(() => this.#codec.decode(kv.value));
-    return "issues" in verdict ? { id, ...verdict } : { id, ...verdict, createRevision, modRevision, version };
+    const validation = await this.#validate(() => this.#codec.decode(kv.value));
+    return "issues" in validation ? { id, ...validation } : { id, ...validation, createRevision, modRevision, version };
   }
 
   /** Rejects with INVALID_VALUE. */
   async item(kv: KeyValue): Promise<Item<Out>> {
-    const read = await this.read(kv);
-    if ("issues" in read) throw invalidValue(Buffer.from(kv.keyBytes).toString(), read.issues);
-    return read;
+    const document = await this.read(kv);
+    if ("issues" in document) throw invalidValue(Buffer.from(kv.keyBytes).toString(), document.issues);
+    return document;
   }
 
   async *events(batches: AsyncIterable<WatchBatch>): AsyncGenerator<ItemEvent<Out>, void> {
@@ -109,30 +113,30 @@ export class Documents<In, Out> {
   }
 
   async #putEvent(kv: KeyValue, created: boolean, revision: number): Promise<ItemEvent<Out>> {
-    const read = await this.read(kv);
-    return "issues" in read ? { kind: "invalid", ...read, revision } : { kind: "put", item: read, created, revision };
+    const document = await this.read(kv);
+    return "issues" in document ? { kind: "invalid", ...document, revision } : { kind: "put", item: document, created, revision };
   }
 
   #idOf(key: Uint8Array): string {
     return Buffer.from(this.#prefix.strip(key)).toString();
   }
 
-  async #readBack(document: unknown): Promise<Verdict<Out> & { readonly bytes: Uint8Array }> {
+  async #roundTrip(document: unknown): Promise<ValidationResult<Out> & { readonly bytes: Uint8Array }> {
     let bytes = new Uint8Array(0);
-    const verdict = await this.#judge(() => {
+    const validation = await this.#validate(() => {
       const encoded = this.#codec.encode(document);
       if (!types.isUint8Array(encoded)) throw invalidArgument("codec", "encode must return a Uint8Array");
       // A codec may reuse its buffer for the next document.
       bytes = new Uint8Array(encoded);
       return this.#codec.decode(bytes);
     });
-    return { ...verdict, bytes };
+    return { ...validation, bytes };
   }
 
   /** Codec and schema exceptions become issues, so that one bad value cannot end a stream. */
-  async #judge(make: () => unknown): Promise<Verdict<Out>> {
+  async #validate(getInput: () => unknown): Promise<ValidationResult<Out>> {
     try {
-      const { value, issues } = await this.#schema["~standard"].validate(make());
+      const { value, issues } = await this.#schema["~standard"].validate(getInput());
       if (issues === undefined) return { value: value as Out };
       return {
         issues: Array.from(issues, ({ message, path = [] }) => ({
@@ -154,7 +158,7 @@ export class Documents<In, Out> {
 export function copyDocument<T>(value: T): T {
   if (typeof value !== "object" || value === null) return value;
   if (Array.isArray(value)) return value.map(copyDocument) as T;
-  if (isPlain(value)) {
+  if (isPlainContainer(value)) {
     const copy: Record<string, unknown> = { ...value };
     for (const name of Object.keys(copy)) copy[name] = copyDocument(copy[name]);
     return copy as T;

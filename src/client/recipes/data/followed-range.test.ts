@@ -25,7 +25,7 @@ test("a view applies a huge revision atomically, and a reader that falls far beh
   context.after(() => engine.close());
   const view = await engine.view({ all: true });
   const changes = view.changes()[Symbol.asyncIterator]();
-  const puts = await Promise.all(Array.from({ length: 10_100 }, (_, at) => engine.put(`k${at}`, "")));
+  const puts = await Promise.all(Array.from({ length: 10_100 }, (_, i) => engine.put(`k${i}`, "")));
   await view.at(puts.at(-1)!.revision, { timeoutMs: 60_000 });
   const reset = await changes.next();
   assert.ok(reset.done !== true && reset.value.kind === "reset" && reset.value.kvs.length === 10_100);
@@ -41,8 +41,8 @@ test("a collection watch reports a gap before it restarts", async (context) => {
   const { revision } = await numbers.put("a", 1);
   await numbers.delete("a");
   await cluster.engine("n1").maintenance.compact((await numbers.put("b", 2)).revision);
-  const told: string[] = [];
+  const received: string[] = [];
   for await (const event of numbers.watch({ fromRevision: revision, onGap: "reset" }))
-    if (told.push(event.kind === "put" ? event.item.id : event.kind) === 2) break;
-  assert.deepEqual(told, ["reset", "b"]);
+    if (received.push(event.kind === "put" ? event.item.id : event.kind) === 2) break;
+  assert.deepEqual(received, ["reset", "b"]);
 });

@@ -6,39 +6,39 @@
  * linearizable read therefore fetches the cluster's revision; once the copy reaches it, it includes
  * every write that preceded the read.
  */
-import { asEngineError, EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
+import { asEngineError, EngineError, invalidArgument, withOverallTimeout } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/backoff.ts";
 import { toTargetInterval } from "../../calls/arguments.ts";
-import { checkNumber, checkOptions, checkSignal, checkTimeout, followSignal, isKey } from "../../checks.ts";
+import { checkNumber, checkOptions, checkSignal, checkTimeout, checkSubscribeOptions, isKey } from "../../checks.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../../kv.ts";
 import type { ViewChange } from "../../view.ts";
 import type { Watch, WatchEvent } from "../../watch.ts";
-import { Ending } from "../ending.ts";
+import { Cancellation } from "../ending.ts";
 import { closedError } from "../failures.ts";
 import type { Scope } from "../scope.ts";
 import { ChangeReader } from "./change-reader.ts";
-import { freezeKeyValue, SortedCopy } from "./sorted-copy.ts";
+import { freezeKeyValue, SortedKeyValues } from "./sorted-copy.ts";
 
 /** Interval between reads of the cluster's revision. */
-const CONFIRM_MS = 1_000;
+const VIEW_STALENESS_CHECK_MS = 1_000;
 /** Interval between progress requests while a caller is waiting for a revision. */
-const PROGRESS_MS = 20;
+const VIEW_PROGRESS_INTERVAL_MS = 20;
 /** Maximum combined number of changes() consumers and pending at() calls per view. */
-const READERS_MAX = 100_000;
-const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+const VIEW_READERS_MAX = 100_000;
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** Awaited for each key-value before it becomes visible in the copy. */
 type Prepare = (kv: KeyValue) => Promise<void>;
 
-export class FollowedRange {
-  copy: SortedCopy = new SortedCopy();
+export class RangeCache {
+  entries: SortedKeyValues = new SortedKeyValues();
   revision: Revision = 0;
   /** Incremented whenever the copy's contents change. */
-  steps = 0;
+  generation = 0;
   readonly #scope: Scope;
   readonly #firstKey: Uint8Array;
-  readonly #ending = new Ending();
+  readonly #cancellation = new Cancellation();
   readonly #readers = new Set<ChangeReader>();
   /** Pending at() calls and their target revisions. */
   readonly #waiters = new Map<() => void, Revision>();
@@ -48,21 +48,21 @@ export class FollowedRange {
   #progressTimer: Timer | undefined;
 
   /** Resolves once the copy includes every write acknowledged before this call. */
-  static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<FollowedRange> {
+  static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<RangeCache> {
     checkCall(options);
-    const followed = new FollowedRange(scope, target);
+    const cache = new RangeCache(scope, target);
     try {
-      scope.own(followed);
+      scope.register(cache);
       // Start the watch after the first response, so that its reset is recent enough. Otherwise
       // opening would depend on progress notifications, which older etcd versions cannot provide.
-      const watched = isKey(target) ? followed.#firstKey : { ...target };
-      await followed.#confirm(options, () => {
-        followed.#follow(watched, prepare).catch((error: unknown) => followed.#end(() => asEngineError(error)));
+      const watchTarget = isKey(target) ? cache.#firstKey : { ...target };
+      await cache.#confirm(options, () => {
+        cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
       });
-      return followed;
+      return cache;
     } catch (error) {
-      await followed.close();
-      throw namingLimit(error, options.timeoutMs ?? scope.host.timeoutMs);
+      await cache.close();
+      throw withOverallTimeout(error, options.timeoutMs ?? scope.host.timeoutMs);
     }
   }
 
@@ -83,19 +83,19 @@ export class FollowedRange {
     if (this.revision >= revision) return;
     this.#admit();
     const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
-    const late = `view did not reach revision ${revision} within ${timeoutMs} ms`;
-    const timedOut = (): EngineError => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" });
-    const wait = new Ending();
+    const message = `view did not reach revision ${revision} within ${timeoutMs} ms`;
+    const timedOut = (): EngineError => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" });
+    const wait = new Cancellation();
     const undos = [
-      wait.endWith(this.#ending),
-      wait.endOnAbort(signal),
-      wait.endAfter(this.#scope.host.clock, timeoutMs, timedOut),
+      wait.cancelWith(this.#cancellation),
+      wait.cancelOnAbort(signal),
+      wait.cancelAfter(this.#scope.host.clock, timeoutMs, timedOut),
     ];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);
       undos.push(() => void this.#waiters.delete(resolve));
     });
-    if (this.#waiters.size === 1) this.#askProgress();
+    if (this.#waiters.size === 1) this.#requestProgress();
     try {
       await wait.race(reached);
     } finally {
@@ -104,105 +104,105 @@ export class FollowedRange {
   }
 
   changes(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
-    const signal = followSignal(options);
+    const signal = checkSubscribeOptions(options);
     this.#admit();
     const reader = new ChangeReader(() => ({
       kind: "reset",
       revision: this.revision,
-      kvs: this.copy.list(),
+      kvs: this.entries.list(),
       reason: "compacted",
     }));
-    const { ending } = reader;
+    const { cancellation } = reader;
     this.#readers.add(reader);
-    ending.onEnd(() => this.#readers.delete(reader));
-    ending.onEnd(ending.endWith(this.#ending));
-    ending.onEnd(ending.endOnAbort(signal));
+    cancellation.onCancel(() => this.#readers.delete(reader));
+    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.onCancel(cancellation.cancelOnAbort(signal));
     return reader;
   }
 
   close(): Promise<void> {
-    this.#end(() => closedError("view"));
+    this.#stop(() => closedError("view"));
     return this.#watch?.close() ?? Promise.resolve();
   }
 
-  #end(makeReason: () => EngineError): void {
-    this.#ending.end(makeReason);
+  #stop(createReason: () => EngineError): void {
+    this.#cancellation.cancel(createReason);
     this.#confirmTimer?.cancel();
     this.#progressTimer?.cancel();
-    this.#scope.forget(this);
+    this.#scope.unregister(this);
   }
 
   #admit(): void {
-    if (this.#readers.size + this.#waiters.size < READERS_MAX) return;
-    const details = { limit: "viewReaders", max: READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${READERS_MAX})`, details);
+    if (this.#readers.size + this.#waiters.size < VIEW_READERS_MAX) return;
+    const details = { limit: "viewReaders", max: VIEW_READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+    throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${VIEW_READERS_MAX})`, details);
   }
 
-  async #follow(target: Target, prepare: Prepare | undefined): Promise<void> {
-    if (this.#ending.isOver()) return;
+  async #runWatch(target: Target, prepare: Prepare | undefined): Promise<void> {
+    if (this.#cancellation.isCancelled()) return;
     this.#watch = this.#scope.client.watch(target, { initial: true, onGap: "reset" });
     let events: WatchEvent[] = [];
     for await (const batch of this.#watch) {
       if (batch.kind === "progress") {
-        if (this.revision > 0 && batch.revision > this.revision) this.#reach(batch.revision);
+        if (this.revision > 0 && batch.revision > this.revision) this.#advanceTo(batch.revision);
         continue;
       }
       if (batch.kind === "events") {
         for (const event of batch.events) events.push(event);
         if (batch.more === true) continue;
       }
-      const change = frozen(batch.kind === "reset" ? batch : { ...batch, events });
+      const change = freezeChange(batch.kind === "reset" ? batch : { ...batch, events });
       events = [];
       if (prepare !== undefined) for (const kv of kvsOf(change)) await prepare(kv);
-      if (!this.#ending.isOver()) this.#apply(change);
+      if (!this.#cancellation.isCancelled()) this.#apply(change);
     }
   }
 
   #apply(change: ViewChange): void {
-    if (change.kind === "reset") this.copy = new SortedCopy();
-    else for (const event of change.events) if (event.kind === "delete") this.copy.set(event.keyBytes, undefined);
+    if (change.kind === "reset") this.entries = new SortedKeyValues();
+    else for (const event of change.events) if (event.kind === "delete") this.entries.set(event.keyBytes, undefined);
     // No revision both puts and deletes the same key, so the order does not matter.
-    for (const kv of kvsOf(change)) this.copy.set(kv.keyBytes, kv);
-    this.steps++;
-    this.#reach(change.revision);
+    for (const kv of kvsOf(change)) this.entries.set(kv.keyBytes, kv);
+    this.generation++;
+    this.#advanceTo(change.revision);
     for (const reader of this.#readers) reader.add(change);
   }
 
-  #reach(revision: Revision): void {
+  #advanceTo(revision: Revision): void {
     this.revision = revision;
-    for (const [resolve, wanted] of this.#waiters) if (wanted <= revision) resolve();
+    for (const [resolve, targetRevision] of this.#waiters) if (targetRevision <= revision) resolve();
   }
 
   /**
    * A revision that touches only other keys produces no event, so only a progress notification
    * reveals it.
    */
-  #askProgress(): void {
+  #requestProgress(): void {
     this.#progressTimer?.cancel();
-    if (this.#waiters.size === 0 || this.#ending.isOver()) return;
+    if (this.#waiters.size === 0 || this.#cancellation.isCancelled()) return;
     this.#watch?.requestProgress().catch(() => {}); // The watch loop sees any error.
-    this.#progressTimer = this.#scope.host.clock.setTimer(PROGRESS_MS, () => this.#askProgress());
+    this.#progressTimer = this.#scope.host.clock.setTimer(VIEW_PROGRESS_INTERVAL_MS, () => this.#requestProgress());
   }
 
-  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions, onAnswered?: () => void): Promise<void> {
-    const askedAt = this.#elapsedNow();
+  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions, onResponse?: () => void): Promise<void> {
+    const requestedAt = this.#elapsedNow();
     try {
       // A transaction is linearizable regardless of the client's default, and this one fetches no
       // value.
       const compare = [{ key: this.#firstKey, version: 0 }];
       const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
-      onAnswered?.();
-      await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - askedAt)) });
-      this.#confirmedAt = askedAt;
+      onResponse?.();
+      await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
+      this.#confirmedAt = requestedAt;
     } finally {
-      this.#confirmLater();
+      this.#scheduleConfirm();
     }
   }
 
-  #confirmLater(): void {
-    if (this.#ending.isOver()) return;
+  #scheduleConfirm(): void {
+    if (this.#cancellation.isCancelled()) return;
     // A failed read shows up in stalenessMs().
-    this.#confirmTimer = this.#scope.host.clock.setTimer(CONFIRM_MS, () => void this.#confirm({}).catch(() => {}));
+    this.#confirmTimer = this.#scope.host.clock.setTimer(VIEW_STALENESS_CHECK_MS, () => void this.#confirm({}).catch(() => {}));
     this.#confirmTimer.unref?.();
   }
 
@@ -213,13 +213,13 @@ export class FollowedRange {
 }
 
 function checkCall(options: CallOptions): void {
-  checkOptions(options, KNOWN, "options");
+  checkOptions(options, KNOWN_OPTIONS, "options");
   checkSignal(options.signal);
   checkTimeout(options.timeoutMs);
 }
 
 /** Changes are shared by all consumers, and their key-values with the copy. */
-function frozen(change: ViewChange): ViewChange {
+function freezeChange(change: ViewChange): ViewChange {
   if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
   const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
   for (const event of events) Object.freeze(event);

@@ -3,21 +3,21 @@ import { prefixEnd } from "../../../core/bytes.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { toBytes, toInterval, toKey } from "../../calls/arguments.ts";
 import { describeValue, isKey } from "../../checks.ts";
-import { createKeyMeta, createKeyValueOf, createDeletion } from "../../decoded-kv.ts";
+import { createKeyMeta, createKeyValueWithKey, createDeleteEvent } from "../../decoded-kv.ts";
 import type { DeleteResult, Key, KeyMeta, KeyRange, KeyValue, PutResult, RangeResult, Target } from "../../kv.ts";
 import type { Op, Txn, TxnResult } from "../../transaction.ts";
 import type { WatchBatch, WatchEvent } from "../../watch.ts";
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 /** Deeper than any client accepts. Guards against cyclic transactions. */
-const DEPTH_MAX = 64;
+const NAMESPACE_TXN_DEPTH_MAX = 64;
 
 export class KeyPrefix {
   readonly #bytes: Uint8Array;
 
   /** Throws INVALID_ARGUMENT unless the prefix is a non-empty string. */
   constructor(prefix: string) {
-    this.#bytes = new Uint8Array(toBytes(checkText(prefix, "prefix"), "prefix"));
+    this.#bytes = new Uint8Array(toBytes(checkNonEmptyString(prefix, "prefix"), "prefix"));
   }
 
   key(key: Key): Uint8Array {
@@ -40,16 +40,16 @@ export class KeyPrefix {
 
   /** Returns a copy with prefixed keys. Malformed parts are passed through for the client to reject. */
   txn(txn: Txn, depth = 1): Txn {
-    if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deeply");
+    if (depth > NAMESPACE_TXN_DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deeply");
     if (typeof txn !== "object" || txn === null) return txn;
-    const map = (list: unknown): unknown => (Array.isArray(list) ? list.map((part) => this.#part(part, depth)) : list);
+    const map = (list: unknown): unknown => (Array.isArray(list) ? list.map((part) => this.#prefixPart(part, depth)) : list);
     return { ...txn, compare: map(txn.compare), success: map(txn.success), failure: map(txn.failure) } as Txn;
   }
 
   /** Like txn(), for a comparison or operation. */
-  #part(given: unknown, depth: number): unknown {
-    if (typeof given !== "object" || given === null) return given;
-    const part: Record<string, unknown> = { ...given };
+  #prefixPart(input: unknown, depth: number): unknown {
+    if (typeof input !== "object" || input === null) return input;
+    const part: Record<string, unknown> = { ...input };
     for (const field of ["key", "get", "put", "increment"]) if (field in part) part[field] = this.key(part[field] as Key);
     if ("range" in part) part["range"] = this.range(part["range"] as KeyRange);
     if ("delete" in part) part["delete"] = this.target(part["delete"] as Target);
@@ -58,7 +58,7 @@ export class KeyPrefix {
   }
 
   covers(key: Uint8Array): boolean {
-    return key.length > this.#bytes.length && this.#bytes.every((byte, at) => key[at] === byte);
+    return key.length > this.#bytes.length && this.#bytes.every((byte, i) => key[i] === byte);
   }
 
   strip(key: Uint8Array): Uint8Array<ArrayBuffer> {
@@ -68,8 +68,8 @@ export class KeyPrefix {
   kv<T extends KeyMeta | undefined>(kv: T): T {
     if (kv === undefined) return kv;
     const key = this.strip(kv.keyBytes);
-    if ("value" in kv) return createKeyValueOf(key, kv as KeyMeta as KeyValue) as KeyMeta as T;
-    return createKeyMeta({ ...kv, key, value: NOTHING }) as T;
+    if ("value" in kv) return createKeyValueWithKey(key, kv as KeyMeta as KeyValue) as KeyMeta as T;
+    return createKeyMeta({ ...kv, key, value: EMPTY }) as T;
   }
 
   putResult(result: PutResult): PutResult {
@@ -86,7 +86,7 @@ export class KeyPrefix {
 
   txnResult(txn: Txn, result: TxnResult): TxnResult {
     const ops = (result.succeeded ? txn.success : txn.failure) ?? [];
-    return { ...result, results: ops.map((op, at) => this.#opResult(op, result.results[at])) } as TxnResult;
+    return { ...result, results: ops.map((op, i) => this.#opResult(op, result.results[i])) } as TxnResult;
   }
 
   #opResult(op: Op, result: unknown): unknown {
@@ -105,12 +105,12 @@ export class KeyPrefix {
   #event(event: WatchEvent): WatchEvent {
     const prevKv = this.kv(event.prevKv);
     if (event.kind === "put") return { ...event, kv: this.kv(event.kv), prevKv };
-    return createDeletion(this.strip(event.keyBytes), event.cause, prevKv);
+    return createDeleteEvent(this.strip(event.keyBytes), event.cause, prevKv);
   }
 }
 
 /** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */
-export function checkText(text: string, argument: string): string {
+export function checkNonEmptyString(text: string, argument: string): string {
   if (typeof text === "string" && text !== "") return text;
   throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
 }

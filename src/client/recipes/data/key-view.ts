@@ -2,30 +2,30 @@
 import { toInterval } from "../../calls/arguments.ts";
 import type { CallOptions, Key, KeyRange, KeyValue, Revision } from "../../kv.ts";
 import type { View, ViewChange } from "../../view.ts";
-import type { FollowedRange } from "./followed-range.ts";
+import type { RangeCache } from "./followed-range.ts";
 
-/** Methods shared by key and document views. See the LiveCopy interface for documentation. */
+/** Methods shared by key and document views. See the BaseView interface for documentation. */
 export abstract class RangeView {
-  readonly #followed: FollowedRange;
+  readonly #cache: RangeCache;
 
-  constructor(followed: FollowedRange) {
-    this.#followed = followed;
+  constructor(cache: RangeCache) {
+    this.#cache = cache;
   }
 
   get revision(): Revision {
-    return this.#followed.revision;
+    return this.#cache.revision;
   }
 
   stalenessMs(): number {
-    return this.#followed.stalenessMs();
+    return this.#cache.stalenessMs();
   }
 
   at(revision: Revision, options?: CallOptions): Promise<void> {
-    return this.#followed.at(revision, options);
+    return this.#cache.at(revision, options);
   }
 
   close(): Promise<void> {
-    return this.#followed.close();
+    return this.#cache.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -34,19 +34,19 @@ export abstract class RangeView {
 }
 
 export class KeyView extends RangeView implements View {
-  readonly #followed: FollowedRange;
+  readonly #cache: RangeCache;
 
-  constructor(followed: FollowedRange) {
-    super(followed);
-    this.#followed = followed;
+  constructor(cache: RangeCache) {
+    super(cache);
+    this.#cache = cache;
   }
 
   get size(): number {
-    return this.#followed.copy.size;
+    return this.#cache.entries.size;
   }
 
   get(key: Key): KeyValue | undefined {
-    return this.#followed.copy.get(key);
+    return this.#cache.entries.get(key);
   }
 
   has(key: Key): boolean {
@@ -54,14 +54,14 @@ export class KeyView extends RangeView implements View {
   }
 
   range(range: KeyRange): IterableIterator<KeyValue> {
-    return this.#followed.copy.list(toInterval(range)).values();
+    return this.#cache.entries.list(toInterval(range)).values();
   }
 
   [Symbol.iterator](): Iterator<KeyValue> {
-    return this.#followed.copy.list().values();
+    return this.#cache.entries.list().values();
   }
 
   changes(options?: Pick<CallOptions, "signal">): AsyncIterable<ViewChange> {
-    return this.#followed.changes(options);
+    return this.#cache.changes(options);
   }
 }

@@ -6,7 +6,7 @@ import { clientSuite } from "../../test/client-suite.ts";
 import { maintenanceSuite } from "../../test/maintenance-suite.ts";
 
 describe("a namespace passes the client suite and writes nothing outside its prefix", () => {
-  for (const { name, run } of clientSuite.filter((each) => !maintenanceSuite.includes(each))) {
+  for (const { name, run } of clientSuite.filter((clientCase) => !maintenanceSuite.includes(clientCase))) {
     test(name, async (context) => {
       const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 30_000 });
       context.after(() => engine.close());

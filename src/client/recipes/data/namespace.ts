@@ -4,8 +4,8 @@
  * automatically.
  */
 import { EngineError } from "../../../errors.ts";
-import { namingKey } from "../../calls/arguments.ts";
-import { followSignal } from "../../checks.ts";
+import { withKeyName } from "../../calls/arguments.ts";
+import { checkSubscribeOptions } from "../../checks.ts";
 import type { Client, Primitives, Recipes } from "../../client.ts";
 import type { Cluster, Maintenance, Members } from "../../cluster.ts";
 import type {
@@ -28,7 +28,7 @@ import type {
 import type { Lease, LeaseOptions, Leases } from "../../lease.ts";
 import type { Op, Txn, TxnResult } from "../../transaction.ts";
 import type { Watch, WatchOptions } from "../../watch.ts";
-import { Ending } from "../ending.ts";
+import { Cancellation } from "../ending.ts";
 import { closedError } from "../failures.ts";
 import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
@@ -41,49 +41,49 @@ export interface Namespace extends Recipes {}
 /** The methods common to scans and watches. */
 type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
 
-function denied(): EngineError {
+function deniedError(): EngineError {
   return new EngineError("PERMISSION_DENIED", "cluster-wide calls are not available in a namespace", { access: "admin" });
 }
 
-const refuse = (): Promise<never> => Promise.reject(denied());
+const deny = (): Promise<never> => Promise.reject(deniedError());
 
 const NO_CLUSTER: Cluster = {
-  moveLeader: refuse,
-  add: refuse,
-  remove: refuse,
-  promote: refuse,
-  demote: refuse,
-  replace: refuse,
-  repair: refuse,
-  updateAddress: refuse,
-  finishUpgrade: refuse,
+  moveLeader: deny,
+  add: deny,
+  remove: deny,
+  promote: deny,
+  demote: deny,
+  replace: deny,
+  repair: deny,
+  updateAddress: deny,
+  finishUpgrade: deny,
 };
 
 const NO_MAINTENANCE: Maintenance = {
-  status: refuse,
-  compact: refuse,
-  hash: refuse,
-  disarm: refuse,
-  backup: () => ({ [Symbol.asyncIterator]: () => ({ next: refuse }) }),
+  status: deny,
+  compact: deny,
+  hash: deny,
+  disarm: deny,
+  backup: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
 };
 
 const NO_AUTH: Auth = {
-  enable: refuse,
-  disable: refuse,
-  status: refuse,
-  addUser: refuse,
-  changePassword: refuse,
-  deleteUser: refuse,
-  users: refuse,
-  grantRole: refuse,
-  revokeRole: refuse,
-  addRole: refuse,
-  deleteRole: refuse,
-  roles: refuse,
-  grantPermission: refuse,
-  revokePermission: refuse,
-  setLimits: refuse,
-  limits: refuse,
+  enable: deny,
+  disable: deny,
+  status: deny,
+  addUser: deny,
+  changePassword: deny,
+  deleteUser: deny,
+  users: deny,
+  grantRole: deny,
+  revokeRole: deny,
+  addRole: deny,
+  deleteRole: deny,
+  roles: deny,
+  grantPermission: deny,
+  revokePermission: deny,
+  setLimits: deny,
+  limits: deny,
 };
 
 /** See the Client interface for method documentation. */
@@ -96,7 +96,7 @@ export class Namespace implements Client {
   readonly #prefix: KeyPrefix;
   readonly #scope: Scope;
   /** Stops streams and keep-alives, but only after the recipes, which need both, have closed. */
-  readonly #ending = new Ending();
+  readonly #cancellation = new Cancellation();
 
   constructor(parent: Client, prefix: string, addRecipes: (client: Primitives) => Scope) {
     this.#parentClient = parent;
@@ -112,7 +112,7 @@ export class Namespace implements Client {
   }
 
   get #parent(): Client {
-    if (this.#ending.isOver()) throw closedError("namespace");
+    if (this.#cancellation.isCancelled()) throw closedError("namespace");
     return this.#parentClient;
   }
 
@@ -121,8 +121,8 @@ export class Namespace implements Client {
   }
 
   async getMany(keys: readonly Key[], options?: ReadOptions): Promise<readonly (KeyValue | undefined)[]> {
-    const whole = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
-    return (await this.#parent.getMany(whole, options)).map((kv) => this.#prefix.kv(kv));
+    const prefixed = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
+    return (await this.#parent.getMany(prefixed, options)).map((kv) => this.#prefix.kv(kv));
   }
 
   async range(range: KeyRange, options?: RangeOptions): Promise<RangeResult> {
@@ -138,7 +138,7 @@ export class Namespace implements Client {
   }
 
   async put(key: Key, value: Value | undefined, options?: PutOptions): Promise<PutResult> {
-    return this.#prefix.putResult(await ofKey(key, this.#parent.put(this.#prefix.key(key), value!, options)));
+    return this.#prefix.putResult(await withUnprefixedKey(key, this.#parent.put(this.#prefix.key(key), value!, options)));
   }
 
   async delete(target: Target, options?: DeleteOptions): Promise<DeleteResult> {
@@ -150,15 +150,15 @@ export class Namespace implements Client {
   }
 
   async increment(key: Key, by?: number, options?: IncrementOptions): Promise<number> {
-    return await ofKey(key, this.#parent.increment(this.#prefix.key(key), by, options));
+    return await withUnprefixedKey(key, this.#parent.increment(this.#prefix.key(key), by, options));
   }
 
   async txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     txn: Txn<S, F>,
     options?: CallOptions,
   ): Promise<TxnResult<S, F>> {
-    const whole = this.#prefix.txn(txn);
-    return this.#prefix.txnResult(whole, await this.#parent.txn(whole, options)) as TxnResult<S, F>;
+    const prefixed = this.#prefix.txn(txn);
+    return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, options)) as TxnResult<S, F>;
   }
 
   watch(target: Target, options?: WatchOptions): Watch {
@@ -168,7 +168,7 @@ export class Namespace implements Client {
   }
 
   async lease(options: LeaseOptions): Promise<Lease> {
-    return this.#ending.abandons(await this.#parent.lease(options));
+    return this.#cancellation.abandonOnCancel(await this.#parent.lease(options));
   }
 
   async members(options?: CallOptions): Promise<Members> {
@@ -176,13 +176,13 @@ export class Namespace implements Client {
   }
 
   watchMembers(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Members> {
-    const ending = this.#endingOfStream(followSignal(options));
-    const members = this.#parent.watchMembers({ signal: ending.signal });
-    const close = (): void => ending.end(() => closedError("stream"));
+    const cancellation = this.#createStreamCancellation(checkSubscribeOptions(options));
+    const members = this.#parent.watchMembers({ signal: cancellation.signal });
+    const close = (): void => cancellation.cancel(() => closedError("stream"));
     return {
       [Symbol.asyncIterator]: () =>
         closingIterator(
-          mapped(members[Symbol.asyncIterator](), (each) => each, close),
+          mapStream(members[Symbol.asyncIterator](), (membership) => membership, close),
           close,
         ),
     };
@@ -191,7 +191,7 @@ export class Namespace implements Client {
   async close(): Promise<void> {
     const recipesClosed = this.#scope.close();
     if (!this.#scope.isEmpty) await recipesClosed;
-    this.#ending.end(() => closedError("namespace"));
+    this.#cancellation.cancel(() => closedError("namespace"));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -199,49 +199,49 @@ export class Namespace implements Client {
   }
 
   /** Returns an Ending that fires with the namespace's or with the signal, and then unregisters itself. */
-  #endingOfStream(signal: AbortSignal | undefined): Ending {
-    const ending = new Ending();
-    ending.onEnd(ending.endWith(this.#ending));
-    ending.onEnd(ending.endOnAbort(signal));
-    return ending;
+  #createStreamCancellation(signal: AbortSignal | undefined): Cancellation {
+    const cancellation = new Cancellation();
+    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.onCancel(cancellation.cancelOnAbort(signal));
+    return cancellation;
   }
 
   /** Wraps a stream to strip the prefix from its keys. It throws CLOSED if the namespace closes first. */
   #stream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
-    const ending = this.#endingOfStream(signal);
-    let isCutOff = false;
-    ending.onEnd(() => {
-      isCutOff = this.#ending.isOver();
-      if (isCutOff) source.close().catch(() => {}); // Never rejects.
+    const cancellation = this.#createStreamCancellation(signal);
+    let isNamespaceClosed = false;
+    cancellation.onCancel(() => {
+      isNamespaceClosed = this.#cancellation.isCancelled();
+      if (isNamespaceClosed) source.close().catch(() => {}); // Never rejects.
     });
     const close = (): Promise<void> => {
-      ending.end(() => closedError("stream"));
+      cancellation.cancel(() => closedError("stream"));
       return source.close();
     };
     const finish = (): void => {
-      ending.end(() => closedError("stream"));
-      if (isCutOff) throw closedError("namespace");
+      cancellation.cancel(() => closedError("stream"));
+      if (isNamespaceClosed) throw closedError("namespace");
     };
     return {
       ready: () => source.ready(),
       close,
       [Symbol.asyncDispose]: close,
-      [Symbol.asyncIterator]: () => closingIterator(mapped(source[Symbol.asyncIterator](), strip, finish), close),
+      [Symbol.asyncIterator]: () => closingIterator(mapStream(source[Symbol.asyncIterator](), strip, finish), close),
     };
   }
 }
 
 /** Makes errors name the unprefixed key. */
-async function ofKey<T>(key: Key, call: Promise<T>): Promise<T> {
+async function withUnprefixedKey<T>(key: Key, call: Promise<T>): Promise<T> {
   try {
     return await call;
   } catch (error) {
-    throw namingKey(error, key);
+    throw withKeyName(error, key);
   }
 }
 
 /** Calls `finish` when the source ends or throws. */
-async function* mapped<T>(source: AsyncIterator<T>, map: (element: T) => T, finish: () => void): AsyncGenerator<T, void> {
+async function* mapStream<T>(source: AsyncIterator<T>, map: (element: T) => T, finish: () => void): AsyncGenerator<T, void> {
   try {
     for await (const element of { [Symbol.asyncIterator]: () => source }) yield map(element);
   } catch (error) {

@@ -2,14 +2,14 @@
 import { isDeepStrictEqual } from "node:util";
 
 /** An undefined property counts as missing, because JSON omits it. */
-export function isSameDocument(one: unknown, other: unknown): boolean {
-  if (isDeepStrictEqual(one, other)) return true;
-  if (!isPlain(one) || !isPlain(other) || Array.isArray(one) !== Array.isArray(other)) return false;
-  return Object.keys({ ...one, ...other }).every((name) => isSameDocument(one[name], other[name]));
+export function isSameDocument(a: unknown, b: unknown): boolean {
+  if (isDeepStrictEqual(a, b)) return true;
+  if (!isPlainContainer(a) || !isPlainContainer(b) || Array.isArray(a) !== Array.isArray(b)) return false;
+  return Object.keys({ ...a, ...b }).every((name) => isSameDocument(a[name], b[name]));
 }
 
 /** Returns whether the value is an array or a plain object. */
-export function isPlain(value: unknown): value is Record<string, unknown> {
+export function isPlainContainer(value: unknown): value is Record<string, unknown> {
   if (typeof value !== "object" || value === null) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;

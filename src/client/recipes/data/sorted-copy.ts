@@ -6,17 +6,17 @@ import { inspect, type InspectOptionsStylized } from "node:util";
 import { mapKey, type KeyInterval } from "../../../core/bytes.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../calls/arguments.ts";
-import { createKeyValueOf, shownKeyValue } from "../../decoded-kv.ts";
+import { createKeyValueWithKey, formatKeyValueFields } from "../../decoded-kv.ts";
 import type { Bytes, Key, KeyValue } from "../../kv.ts";
 
 interface Slot {
   readonly kv: KeyValue;
   /** The key as a byte string, which sorts in byte order. */
-  readonly order: string;
+  readonly sortKey: string;
   isLive: boolean;
 }
 
-export class SortedCopy {
+export class SortedKeyValues {
   readonly #slots = new Map<string, Slot>();
   #sorted: readonly Slot[] = [];
   /** Live slots not yet in `#sorted`. */
@@ -28,21 +28,21 @@ export class SortedCopy {
   }
 
   get(key: Key): KeyValue | undefined {
-    return this.#slots.get(typeof key === "string" ? key : nameOf(toBytes(key, "key")))?.kv;
+    return this.#slots.get(typeof key === "string" ? key : toLookupKey(toBytes(key, "key")))?.kv;
   }
 
   /** Puts a key-value, or deletes the key if `kv` is undefined. */
   set(key: Uint8Array, kv: KeyValue | undefined): void {
-    const name = nameOf(key);
-    const before = this.#slots.get(name);
+    const lookupKey = toLookupKey(key);
+    const previous = this.#slots.get(lookupKey);
     this.#isSorted = false;
-    if (before !== undefined) {
-      before.isLive = false;
-      this.#added.delete(before);
+    if (previous !== undefined) {
+      previous.isLive = false;
+      this.#added.delete(previous);
     }
-    if (kv === undefined) return void this.#slots.delete(name);
-    const slot = { kv, order: before?.order ?? mapKey(key), isLive: true };
-    this.#slots.set(name, slot);
+    if (kv === undefined) return void this.#slots.delete(lookupKey);
+    const slot = { kv, sortKey: previous?.sortKey ?? mapKey(key), isLive: true };
+    this.#slots.set(lookupKey, slot);
     this.#added.add(slot);
   }
 
@@ -51,22 +51,22 @@ export class SortedCopy {
     if (!this.#isSorted) {
       // The sort detects that the old part is already ordered and only merges in the new slots.
       const slots = [...this.#sorted.filter(({ isLive }) => isLive), ...this.#added];
-      this.#sorted = slots.sort((one, other) => (one.order < other.order ? -1 : 1));
+      this.#sorted = slots.sort((a, b) => (a.sortKey < b.sortKey ? -1 : 1));
       this.#added.clear();
       this.#isSorted = true;
     }
-    const from = interval === undefined ? 0 : this.#countBelow(interval.start);
-    const to = interval?.end === undefined ? this.size : this.#countBelow(interval.end);
+    const from = interval === undefined ? 0 : this.#lowerBound(interval.start);
+    const to = interval?.end === undefined ? this.size : this.#lowerBound(interval.end);
     return this.#sorted.slice(from, to).map(({ kv }) => kv);
   }
 
-  #countBelow(key: Uint8Array): number {
-    const order = mapKey(key);
+  #lowerBound(key: Uint8Array): number {
+    const sortKey = mapKey(key);
     let low = 0;
     let high = this.#sorted.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (this.#sorted[middle]!.order < order) low = middle + 1;
+      if (this.#sorted[middle]!.sortKey < sortKey) low = middle + 1;
       else high = middle;
     }
     return low;
@@ -77,7 +77,7 @@ export class SortedCopy {
  * Returns the key as a string. Non-UTF-8 keys are prefixed with a lone surrogate, which no valid
  * string contains.
  */
-function nameOf(key: Uint8Array): string {
+function toLookupKey(key: Uint8Array): string {
   return decodeText(key) ?? `\ud800${mapKey(key)}`;
 }
 
@@ -100,7 +100,7 @@ class FrozenKeyValue implements KeyValue {
     this.lease = kv.lease;
     // The original would retain the whole message that it arrived in.
     const { keyBytes } = kv;
-    this.#kv = createKeyValueOf(decodeText(keyBytes) ?? keyBytes, kv);
+    this.#kv = createKeyValueWithKey(decodeText(keyBytes) ?? keyBytes, kv);
     Object.freeze(this);
   }
 
@@ -125,7 +125,7 @@ class FrozenKeyValue implements KeyValue {
   }
 
   toJSON(): Record<string, unknown> {
-    return shownKeyValue({ ...this, key: this.keyBytes, value: this.#kv.value });
+    return formatKeyValueFields({ ...this, key: this.keyBytes, value: this.#kv.value });
   }
 
   [inspect.custom](_depth: number, options: InspectOptionsStylized): string {

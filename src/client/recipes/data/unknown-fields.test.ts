@@ -11,7 +11,7 @@ const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeout
 after(() => engine.close());
 
 /** Stores a document as a newer replica would, updates it under `schema`, and returns the stored result. */
-async function updated<In, Out>(
+async function applyUpdate<In, Out>(
   stored: unknown,
   schema: DocumentSchema<In, Out>,
   change: (current: Out) => In,
@@ -35,7 +35,7 @@ test("an update keeps the fields that the schema strips, at any depth", async ()
     v.object({ logins: v.number(), address: v.object({ city: v.string() }) }),
     type({ logins: "number", address: { city: "string" } }).onDeepUndeclaredKey("delete"),
   ] as DocumentSchema<object>[]) {
-    const after = await updated(stored, schema, () => ({ logins: 2, address: { city: "Bergen" }, notInSchema: true }));
+    const after = await applyUpdate(stored, schema, () => ({ logins: 2, address: { city: "Bergen" }, notInSchema: true }));
     assert.deepEqual(after, { logins: 2, plan: "paid", address: { city: "Bergen", zip: "0150" } });
   }
 });
@@ -43,26 +43,26 @@ test("an update keeps the fields that the schema strips, at any depth", async ()
 test("a field that the function removes stays removed, with the unknown fields inside it", async () => {
   const schema = z.object({ note: z.string().optional(), address: z.object({ city: z.string() }).nullish() });
   const stored = { note: "n", plan: "paid", address: { city: "Oslo", zip: "0150" } };
-  assert.deepEqual(await updated(stored, schema, () => ({})), { plan: "paid" });
-  assert.deepEqual(await updated(stored, schema, () => ({ address: null })), { plan: "paid", address: null });
+  assert.deepEqual(await applyUpdate(stored, schema, () => ({})), { plan: "paid" });
+  assert.deepEqual(await applyUpdate(stored, schema, () => ({ address: null })), { plan: "paid", address: null });
   const mutate = (current: z.infer<typeof schema>): typeof current => (delete current.note, current);
-  assert.deepEqual(await updated(stored, schema, mutate), { plan: "paid", address: stored.address });
+  assert.deepEqual(await applyUpdate(stored, schema, mutate), { plan: "paid", address: stored.address });
 });
 
 test("unchanged array elements keep their unknown fields, and a changed one is rejected", async () => {
   const schema = z.array(z.object({ id: z.number() }));
   const [a, b, plain] = [{ id: 1, color: "red" }, { id: 2, color: "blue" }, { id: 3 }];
-  assert.deepEqual(await updated([a, b], schema, (list) => [...list, { id: 4 }]), [a, b, { id: 4 }]);
-  assert.deepEqual(await updated([a, b], schema, (list) => [{ id: 4 }, ...list.toReversed()]), [{ id: 4 }, b, a]);
-  assert.deepEqual(await updated([a, b], schema, (list) => list.slice(1)), [b]);
-  assert.deepEqual(await updated([a, plain], schema, () => [{ id: 1 }, { id: 5 }]), [a, { id: 5 }]);
+  assert.deepEqual(await applyUpdate([a, b], schema, (list) => [...list, { id: 4 }]), [a, b, { id: 4 }]);
+  assert.deepEqual(await applyUpdate([a, b], schema, (list) => [{ id: 4 }, ...list.toReversed()]), [{ id: 4 }, b, a]);
+  assert.deepEqual(await applyUpdate([a, b], schema, (list) => list.slice(1)), [b]);
+  assert.deepEqual(await applyUpdate([a, plain], schema, () => [{ id: 1 }, { id: 5 }]), [a, { id: 5 }]);
   await engine.delete("c/a");
   await assertAmbiguous(
-    updated([a, b], schema, () => [{ id: 1 }, { id: 5 }]),
+    applyUpdate([a, b], schema, () => [{ id: 1 }, { id: 5 }]),
     /was changed or replaced/,
   );
   await assertAmbiguous(
-    updated([a, { ...b, id: 1 }], schema, (list) => list.slice(1)),
+    applyUpdate([a, { ...b, id: 1 }], schema, (list) => list.slice(1)),
     /differ only in such fields/,
   );
 });
@@ -72,7 +72,7 @@ test("a field that a transform consumes is not mistaken for an unknown one", asy
     .object({ nick_name: z.string().optional(), home_address: z.object({ city: z.string() }) })
     .transform((input) => ({ nickName: input.nick_name, homeAddress: input.home_address }));
   const stored = { nick_name: "al", plan: "paid", home_address: { city: "Oslo", zip: "0150" } };
-  assert.deepEqual(await updated(stored, schema, () => ({ home_address: { city: "Bergen" } })), {
+  assert.deepEqual(await applyUpdate(stored, schema, () => ({ home_address: { city: "Bergen" } })), {
     plan: "paid",
     home_address: { city: "Bergen", zip: "0150" },
   });
@@ -83,12 +83,12 @@ test("an update is rejected if it is ambiguous which fields the schema ignores, 
   const unrepeatable = z.object({ n: z.number() }).transform(({ n }) => ({ n, call: calls++ }));
   await engine.delete("c/a");
   await assertAmbiguous(
-    updated({ n: 1, plan: "paid" }, unrepeatable, () => ({ n: 2 })),
+    applyUpdate({ n: 1, plan: "paid" }, unrepeatable, () => ({ n: 2 })),
     /change the meaning/,
   );
   const union = z.union([z.object({ kind: z.literal("a") }), z.object({ kind: z.literal("b"), size: z.number().optional() })]);
   await assertAmbiguous(
-    updated({ kind: "a", size: 7 }, union, () => ({ kind: "b" as const })),
+    applyUpdate({ kind: "a", size: 7 }, union, () => ({ kind: "b" as const })),
     /change the meaning/,
   );
 });
@@ -97,7 +97,7 @@ test("defaults and normalizations do not make untouched elements look changed", 
   const element = z.object({ name: z.string().trim(), count: z.number().default(1) });
   const schema = z.object({ list: z.array(element), n: z.number(), id: z.string().default(randomUUID) });
   const stored = { list: [{ name: " a ", color: "red" }], n: 1, plan: "paid" };
-  assert.deepEqual(await updated(stored, schema, (current) => ({ ...current, n: 2, id: "x" })), {
+  assert.deepEqual(await applyUpdate(stored, schema, (current) => ({ ...current, n: 2, id: "x" })), {
     list: [{ name: "a", count: 1, color: "red" }],
     n: 2,
     id: "x",
@@ -114,22 +114,26 @@ test("an update that moves an object with unknown fields is rejected", async () 
   await engine.delete("c/a");
   const lists = z.object({ todo: z.array(item), done: z.array(item) });
   await assertAmbiguous(
-    updated({ todo: [a], done: [] }, lists, ({ todo }) => ({ todo: [], done: todo })),
+    applyUpdate({ todo: [a], done: [] }, lists, ({ todo }) => ({ todo: [], done: todo })),
     /moved/,
   );
   const named = z.record(z.string(), item);
   await assertAmbiguous(
-    updated({ a }, named, (current) => ({ renamed: current["a"]! })),
+    applyUpdate({ a }, named, (current) => ({ renamed: current["a"]! })),
     /moved/,
   );
   await assertAmbiguous(
-    updated({ a, b }, named, (current) => ({ a: current["b"]!, b: current["a"]! })),
+    applyUpdate({ a, b }, named, (current) => ({ a: current["b"]!, b: current["a"]! })),
     /moved/,
   );
-  assert.deepEqual(await updated({ a, b }, named, (current) => ({ ...current, copy: current["a"]! })), { a, b, copy: { id: 1 } });
+  assert.deepEqual(await applyUpdate({ a, b }, named, (current) => ({ ...current, copy: current["a"]! })), {
+    a,
+    b,
+    copy: { id: 1 },
+  });
 });
 
 test("removing an element of a long array does not take quadratic time", { timeout: 60_000 }, async () => {
   const stored = Array.from({ length: 30_000 }, (_, id) => ({ id, x: 1 }));
-  assert.deepEqual(await updated(stored, z.array(z.object({ id: z.number() })), (list) => list.slice(1)), stored.slice(1));
+  assert.deepEqual(await applyUpdate(stored, z.array(z.object({ id: z.number() })), (list) => list.slice(1)), stored.slice(1));
 });

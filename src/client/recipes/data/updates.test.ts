@@ -9,16 +9,16 @@ test("no update in a queue that outlasts the default timeout fails while the que
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());
   cluster.disk("n1", "slow");
-  const begun = cluster.clock.now().getTime();
+  const startedAt = cluster.clock.now().getTime();
   await Promise.all(Array.from({ length: 100 }, () => cluster.engine("n1").update("n", addOne)));
-  assert.ok(cluster.clock.now().getTime() - begun > 5_000);
+  assert.ok(cluster.clock.now().getTime() - startedAt > 5_000);
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "100");
 });
 
 test("concurrent updates of one key on all members are never lost", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
-  await Promise.all(Array.from({ length: 150 }, (_, at) => cluster.engines[at % 3]!.update("n", addOne)));
+  await Promise.all(Array.from({ length: 150 }, (_, i) => cluster.engines[i % 3]!.update("n", addOne)));
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "150");
 });
 

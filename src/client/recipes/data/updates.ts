@@ -4,35 +4,35 @@
  * to the next, so a queued update costs one write and no read.
  */
 import { mapKey } from "../../../core/bytes.ts";
-import { EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
+import { EngineError, invalidArgument, withOverallTimeout } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/backoff.ts";
-import { leaseIdOf, toBytes, toKey } from "../../calls/arguments.ts";
+import { toLeaseId, toBytes, toKey } from "../../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../checks.ts";
 import type { Recipes } from "../../client.ts";
-import { createKeyValueOf } from "../../decoded-kv.ts";
+import { createKeyValueWithKey } from "../../decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../../kv.ts";
-import { Ending } from "../ending.ts";
+import { Cancellation } from "../ending.ts";
 import type { Scope } from "../scope.ts";
 
 /** Maximum in-flight updates per client, across all keys. */
-const UPDATES_MAX = 100_000;
-const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
+const PENDING_UPDATES_MAX = 100_000;
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
 
 type Change = Parameters<Recipes["update"]>[1];
 
 interface KeyQueue {
   /** Wakeup callbacks of the queued updates. The first update is the active one. */
-  readonly turns: Set<() => void>;
+  readonly waiters: Set<() => void>;
   /** Number of updates enqueued so far. */
-  entered: number;
+  enqueuedCount: number;
   /** When an update last succeeded. */
-  movedAt: number;
+  advancedAt: number;
   /**
-   * The last update's write, and the value of `entered` when it was sent. Updates enqueued later
+   * The last update's write, and the value of `enqueuedCount` when it was sent. Updates enqueued later
    * must read the key, or they could act on a value that was replaced before they were called.
    */
-  written: { readonly kv: KeyValue; readonly entered: number } | undefined;
+  lastWrite: { readonly kv: KeyValue; readonly enqueuedCount: number } | undefined;
 }
 
 /** One per client. A namespace uses its parent's. */
@@ -48,21 +48,21 @@ export class Updates {
   async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
     if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
     const checked = checkUpdate(options);
-    if (this.#count >= UPDATES_MAX) {
-      const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-      throw new EngineError("OVERLOADED", `too many pending updates (limit ${UPDATES_MAX})`, details);
+    if (this.#count >= PENDING_UPDATES_MAX) {
+      const details = { limit: "updates", max: PENDING_UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+      throw new EngineError("OVERLOADED", `too many pending updates (limit ${PENDING_UPDATES_MAX})`, details);
     }
     // Copy the key, because the caller may mutate it while this call waits.
     const keyBytes = new Uint8Array(toKey(key));
     const name = mapKey(keyBytes);
-    const queue = this.#queues.get(name) ?? { turns: new Set(), entered: 0, movedAt: 0, written: undefined };
+    const queue = this.#queues.get(name) ?? { waiters: new Set(), enqueuedCount: 0, advancedAt: 0, lastWrite: undefined };
     this.#queues.set(name, queue);
     this.#count++;
     try {
       return await new QueuedUpdate(this.#scope, queue, checked).run(keyBytes, change);
     } finally {
       this.#count--;
-      if (this.#queues.get(name)?.turns.size === 0) this.#queues.delete(name);
+      if (this.#queues.get(name)?.waiters.size === 0) this.#queues.delete(name);
     }
   }
 }
@@ -70,13 +70,13 @@ export class Updates {
 type CheckedUpdate = PutOptions & { readonly lease: LeaseId | undefined };
 
 function checkUpdate(options: PutOptions): CheckedUpdate {
-  checkOptions(options, KNOWN, "options");
+  checkOptions(options, KNOWN_OPTIONS, "options");
   const { signal, timeoutMs, ttlMs, ignoreLease, prevKv } = options;
   checkSignal(signal);
   checkTimeout(timeoutMs);
   checkFlag(ignoreLease, "ignoreLease");
   checkFlag(prevKv, "prevKv");
-  return { signal, timeoutMs, ttlMs, ignoreLease, prevKv, lease: leaseIdOf(options.lease) };
+  return { signal, timeoutMs, ttlMs, ignoreLease, prevKv, lease: toLeaseId(options.lease) };
 }
 
 class QueuedUpdate {
@@ -85,12 +85,12 @@ class QueuedUpdate {
   readonly #options: CheckedUpdate;
   readonly #timeoutMs: number;
   readonly #calledAt: number;
-  readonly #place: number;
+  readonly #position: number;
   /**
    * Cancels waiting in the queue and on the caller's function. Client calls are governed by their
    * own options.
    */
-  readonly #ending = new Ending();
+  readonly #cancellation = new Cancellation();
   #timer: Timer | undefined;
 
   constructor(scope: Scope, queue: KeyQueue, options: CheckedUpdate) {
@@ -99,26 +99,26 @@ class QueuedUpdate {
     this.#options = options;
     this.#timeoutMs = options.timeoutMs ?? scope.host.timeoutMs;
     this.#calledAt = scope.host.clock.now();
-    this.#place = queue.entered++;
+    this.#position = queue.enqueuedCount++;
   }
 
   async run(key: Uint8Array, change: Change): Promise<PutResult | undefined> {
-    const { turns } = this.#queue;
-    let giveTurn!: () => void;
-    const turn = new Promise<void>((resolve) => (giveTurn = resolve));
-    const undo = this.#ending.endOnAbort(this.#options.signal);
-    turns.add(giveTurn);
-    this.#watchTime();
+    const { waiters } = this.#queue;
+    let wake!: () => void;
+    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const undo = this.#cancellation.cancelOnAbort(this.#options.signal);
+    waiters.add(wake);
+    this.#armTimeout();
     try {
-      if (turns.size > 1) await this.#ending.race(turn);
+      if (waiters.size > 1) await this.#cancellation.race(woken);
       const result = await this.#tryUntilWritten(key, change);
-      this.#queue.movedAt = this.#scope.host.clock.now();
+      this.#queue.advancedAt = this.#scope.host.clock.now();
       return result;
     } finally {
       undo();
       this.#timer?.cancel();
-      turns.delete(giveTurn);
-      turns.values().next().value?.();
+      waiters.delete(wake);
+      waiters.values().next().value?.();
     }
   }
 
@@ -127,26 +127,26 @@ class QueuedUpdate {
     const { lease, ttlMs, prevKv } = this.#options;
     let current = await this.#read(key);
     for (;;) {
-      const wanted = await this.#ending.race(Promise.resolve(change(current)));
-      if (wanted === undefined) return undefined;
-      const value = new Uint8Array(toBytes(wanted, "value"));
+      const newValue = await this.#cancellation.race(Promise.resolve(change(current)));
+      if (newValue === undefined) return undefined;
+      const value = new Uint8Array(toBytes(newValue, "value"));
       // A nonexistent key has no lease to keep.
       const ignoreLease = this.#options.ignoreLease === true && current !== undefined;
       const compare = [{ key, modRevision: current?.modRevision ?? 0 }];
       const success = [{ put: key, value, lease, ttlMs, ignoreLease, prevKv }] as const;
-      const { entered } = this.#queue;
+      const { enqueuedCount } = this.#queue;
       const result = await this.#call((options) => client.txn({ compare, success, failure: [{ get: key }] }, options)).catch(
         (error: unknown) => {
           // The race was lost, and only the winner's value is missing.
-          if (EngineError.is(error, "OVERLOADED") && error.details.limit === "answerBytes" && !error.mayHaveApplied)
+          if (EngineError.is(error, "OVERLOADED") && error.details.limit === "responseBytes" && !error.mayHaveApplied)
             return undefined;
           throw error;
         },
       );
       if (result?.succeeded === true) {
-        const parts = { ...placeAfter(current, result.revision), value, lease: ignoreLease ? current?.lease : lease };
+        const parts = { ...versionAfterPut(current, result.revision), value, lease: ignoreLease ? current?.lease : lease };
         // Only the cluster knows the ID of the lease created for a TTL.
-        if (ttlMs === undefined) this.#queue.written = { kv: createKeyValueOf(key, parts), entered };
+        if (ttlMs === undefined) this.#queue.lastWrite = { kv: createKeyValueWithKey(key, parts), enqueuedCount };
         return result.results[0];
       }
       current = result === undefined ? await this.#read(key) : result.results[0];
@@ -154,9 +154,9 @@ class QueuedUpdate {
   }
 
   async #read(key: Uint8Array): Promise<KeyValue | undefined> {
-    const { written } = this.#queue;
-    this.#queue.written = undefined;
-    if (written !== undefined && this.#place < written.entered) return written.kv;
+    const { lastWrite } = this.#queue;
+    this.#queue.lastWrite = undefined;
+    if (lastWrite !== undefined && this.#position < lastWrite.enqueuedCount) return lastWrite.kv;
     // A transaction is linearizable regardless of the client's default read consistency.
     const { results } = await this.#call((options) => this.#scope.client.txn({ success: [{ get: key }] }, options));
     return results[0];
@@ -165,12 +165,12 @@ class QueuedUpdate {
   /** Makes a call with the remaining time as its timeout. */
   async #call<T>(call: (options: CallOptions) => Promise<T>): Promise<T> {
     // Round up, because calls share a batch only if their timeouts are equal.
-    const timeoutMs = Math.ceil(this.#leftMs());
-    if (timeoutMs <= 0) throw this.#timedOut();
+    const timeoutMs = Math.ceil(this.#remainingMs());
+    if (timeoutMs <= 0) throw this.#timeoutError();
     try {
       return await call({ signal: this.#options.signal, timeoutMs });
     } catch (error) {
-      throw namingLimit(error, this.#timeoutMs);
+      throw withOverallTimeout(error, this.#timeoutMs);
     }
   }
 
@@ -178,26 +178,26 @@ class QueuedUpdate {
    * The default timeout restarts whenever the queue advances, so a long queue alone never causes a
    * timeout.
    */
-  #leftMs(): number {
-    const from = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.movedAt) : this.#calledAt;
+  #remainingMs(): number {
+    const from = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.advancedAt) : this.#calledAt;
     return this.#timeoutMs - (this.#scope.host.clock.now() - from);
   }
 
-  #watchTime(): void {
-    const leftMs = Math.ceil(this.#leftMs());
-    if (leftMs <= 0) this.#ending.end(() => this.#timedOut());
-    else if (Number.isFinite(leftMs)) this.#timer = this.#scope.host.clock.setTimer(leftMs, () => this.#watchTime());
+  #armTimeout(): void {
+    const remainingMs = Math.ceil(this.#remainingMs());
+    if (remainingMs <= 0) this.#cancellation.cancel(() => this.#timeoutError());
+    else if (Number.isFinite(remainingMs)) this.#timer = this.#scope.host.clock.setTimer(remainingMs, () => this.#armTimeout());
   }
 
-  #timedOut(): EngineError {
+  #timeoutError(): EngineError {
     const details = { timeoutMs: this.#timeoutMs, waitedFor: "queue" } as const;
     return new EngineError("TIMEOUT", `update timed out after ${this.#timeoutMs} ms; the key was not changed`, details);
   }
 }
 
-type Place = Pick<KeyValue, "createRevision" | "modRevision" | "version">;
+type VersionInfo = Pick<KeyValue, "createRevision" | "modRevision" | "version">;
 
 /** Returns a key's MVCC metadata after a put at `modRevision`. */
-export function placeAfter(before: Place | undefined, modRevision: number): Place {
-  return { createRevision: before?.createRevision ?? modRevision, modRevision, version: (before?.version ?? 0) + 1 };
+export function versionAfterPut(previous: VersionInfo | undefined, modRevision: number): VersionInfo {
+  return { createRevision: previous?.createRevision ?? modRevision, modRevision, version: (previous?.version ?? 0) + 1 };
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { code } from "../../test/failing.ts";
+import { hasErrorCode } from "../../test/failing.ts";
 import { Replicas } from "../test/replicas.ts";
 
 test("moleculer 918: a key is restored after a pause unless another process owns it, and disappears with its process", async (context) => {
@@ -11,7 +11,7 @@ test("moleculer 918: a key is restored after a pause unless another process owns
     return (await sim.wait(b.getMany(["own", "taken"]))).map((kv) => kv?.text());
   };
   const [own, taken] = await sim.wait(Promise.all([a.register("own", "a"), a.register("taken", "a")]));
-  await assert.rejects(sim.wait(own.update(new Uint8Array(2 << 20))), code("INVALID_ARGUMENT"));
+  await assert.rejects(sim.wait(own.update(new Uint8Array(2 << 20))), hasErrorCode("INVALID_ARGUMENT"));
   sim.pause(sim.node("n1"));
   assert.deepEqual(await valuesAfter(11_000), [undefined, undefined]);
   assert.equal(own.state, "absent");

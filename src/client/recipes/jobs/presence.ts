@@ -12,10 +12,10 @@ import type { Presence, RegisterOptions } from "../../job.ts";
 import type { CallOptions, Key, Revision, Value } from "../../kv.ts";
 import type { Lease, LeaseOptions } from "../../lease.ts";
 import type { WatchBatch } from "../../watch.ts";
-import { Ending } from "../ending.ts";
-import { closedError, isLeaseMissing, isOutage, OUTAGE_PAUSE_MS, warnOf } from "../failures.ts";
-import { HOLDING_TTL_MS } from "../locks/lock-request.ts";
-import { patienceOf } from "../locks/locks.ts";
+import { Cancellation } from "../ending.ts";
+import { closedError, isLeaseMissing, isOutage, OUTAGE_RETRY_DELAY_MS, warnAboutError } from "../failures.ts";
+import { LOCK_TTL_MS_DEFAULT } from "../locks/lock-request.ts";
+import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
 
 const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
@@ -25,22 +25,22 @@ const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
-  const { ttlMs = HOLDING_TTL_MS, appLagMsMax } = options;
-  const { timeoutMs, signal } = patienceOf(options, host.timeoutMs);
+  const { ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = options;
+  const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
-  const until = host.clock.now() + timeoutMs;
+  const deadline = host.clock.now() + timeoutMs;
   const lease = await client.lease({ ttlMs, appLagMsMax, timeoutMs, signal });
   try {
-    const leftMs = Math.max(1, Math.ceil(until - host.clock.now()));
-    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: leftMs });
-    return new KeptPresence(scope, { ...entry, lease, leaseOptions: { ttlMs, appLagMsMax }, revision });
+    const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
+    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
+    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, appLagMsMax }, revision });
   } catch (error) {
     await lease.close();
     throw error;
   }
 }
 
-interface FirstPut {
+interface InitialPut {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: Lease;
@@ -48,23 +48,23 @@ interface FirstPut {
   readonly revision: Revision;
 }
 
-class KeptPresence implements Presence {
+class PresenceKey implements Presence {
   readonly #scope: Scope;
   readonly #key: Uint8Array;
   readonly #leaseOptions: LeaseOptions;
-  readonly #closing = new Ending();
+  readonly #closing = new Cancellation();
   #value: Uint8Array;
   #lease: Lease;
   #isOurs = true;
 
-  constructor(scope: Scope, first: FirstPut) {
+  constructor(scope: Scope, initial: InitialPut) {
     this.#scope = scope;
-    this.#key = first.key;
-    this.#value = first.value;
-    this.#lease = first.lease;
-    this.#leaseOptions = first.leaseOptions;
-    scope.own(this);
-    this.#keep(first.revision).catch((error: unknown) => this.#warn(error));
+    this.#key = initial.key;
+    this.#value = initial.value;
+    this.#lease = initial.lease;
+    this.#leaseOptions = initial.leaseOptions;
+    scope.register(this);
+    this.#maintain(initial.revision).catch((error: unknown) => this.#warn(error));
   }
 
   get key(): string {
@@ -74,64 +74,64 @@ class KeptPresence implements Presence {
   }
 
   get state(): Presence["state"] {
-    if (this.#closing.isOver()) return "closed";
+    if (this.#closing.isCancelled()) return "closed";
     return this.#isOurs && this.#lease.remainingMs() > 0 ? "present" : "absent";
   }
 
   async update(value: Value, options: CallOptions = {}): Promise<void> {
     checkOptions(options, KNOWN_UPDATE, "options");
-    this.#closing.throwIfOver();
-    const before = this.#value;
-    const wanted = new Uint8Array(toBytes(value, "value"));
-    this.#value = wanted;
+    this.#closing.throwIfCancelled();
+    const previous = this.#value;
+    const newValue = new Uint8Array(toBytes(value, "value"));
+    this.#value = newValue;
     try {
       if (this.#lease.remainingMs() > 0) await this.#put(options);
     } catch (error) {
       if (isLeaseMissing(error)) return;
       // A rejected value must neither be restored with the key nor prevent its restoration.
-      if (EngineError.is(error) && !error.mayHaveApplied && this.#value === wanted) this.#value = before;
+      if (EngineError.is(error) && !error.mayHaveApplied && this.#value === newValue) this.#value = previous;
       throw error;
     }
   }
 
   async close(): Promise<void> {
-    this.#closing.end(() => closedError("presence key"));
+    this.#closing.cancel(() => closedError("presence key"));
     await this.#lease.close();
-    this.#scope.forget(this);
+    this.#scope.unregister(this);
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
 
-  async #keep(firstRevision: Revision): Promise<void> {
-    let known: Revision | undefined = firstRevision;
+  async #maintain(firstRevision: Revision): Promise<void> {
+    let checkedRevision: Revision | undefined = firstRevision;
     let hasWarned = false;
-    while (!this.#closing.isOver()) {
+    while (!this.#closing.isCancelled()) {
       try {
-        await this.#follow(known ?? (await this.#comeBack()));
+        await this.#watchOwner(checkedRevision ?? (await this.#restore()));
         hasWarned = false;
       } catch (error) {
         if (isLeaseMissing(error)) await this.#lease.close();
-        if (!isOutage(error) && !hasWarned && !this.#closing.isOver()) {
+        if (!isOutage(error) && !hasWarned && !this.#closing.isCancelled()) {
           hasWarned = true;
           this.#warn(error);
         }
-        await this.#closing.sleep(this.#scope.host.clock, OUTAGE_PAUSE_MS);
+        await this.#closing.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
       }
-      known = undefined;
+      checkedRevision = undefined;
     }
     // A grant may have been in flight when close() was called.
     await this.#lease.close();
   }
 
   /** Restores the key if allowed. Resolves with the revision at which it checked. */
-  async #comeBack(): Promise<Revision> {
+  async #restore(): Promise<Revision> {
     if (this.#lease.remainingMs() === 0) {
       this.#isOurs = false;
       await this.#lease.close();
       this.#lease = await this.#scope.client.lease(this.#leaseOptions);
-      this.#closing.throwIfOver();
+      this.#closing.throwIfCancelled();
     }
     const { isOurs, revision } = await this.#put({});
     this.#isOurs = isOurs;
@@ -152,8 +152,8 @@ class KeptPresence implements Presence {
   }
 
   /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
-  async #follow(revision: Revision): Promise<void> {
-    const isInDoubt = (batch: WatchBatch): boolean => {
+  async #watchOwner(revision: Revision): Promise<void> {
+    const needsRestore = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
       const event = batch.events.at(-1)!;
       this.#isOurs = event.kind === "put" && event.kv.lease === this.#lease.id;
@@ -161,11 +161,11 @@ class KeptPresence implements Presence {
     };
     const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
     // close() also aborts the lease's signal.
-    const ending = new Ending();
-    await ending.read(watch, isInDoubt).finally(ending.endOnAbort(this.#lease.signal));
+    const cancellation = new Cancellation();
+    await cancellation.consumeWatch(watch, needsRestore).finally(cancellation.cancelOnAbort(this.#lease.signal));
   }
 
   #warn(error: unknown): void {
-    warnOf(`failed to restore registered key ${Buffer.from(this.#key).toString()}`, error);
+    warnAboutError(`failed to restore registered key ${Buffer.from(this.#key).toString()}`, error);
   }
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
-import { abortOf, gate } from "../../test/waiting.ts";
+import { whenAborted, createLatch } from "../../test/waiting.ts";
 import { Replicas } from "../test/replicas.ts";
 
 test("a singleton fails over when its host dies, and immediately when its host closes", async () => {
@@ -10,7 +10,7 @@ test("a singleton fails over when its host dies, and immediately when its host c
   for (const engine of cluster.engines) {
     engine.singleton("job", async ({ signal }) => {
       running.add(engine.name);
-      await abortOf(signal);
+      await whenAborted(signal);
       running.delete(engine.name);
     });
   }
@@ -34,25 +34,24 @@ test("the backoff after failures doubles up to a minute, and more replicas do no
   sim.engines[0].singleton("fails", options, () => Promise.reject(new Error("again")));
   for (const engine of sim.engines) engine.singleton("returns", options, () => returned.push(sim.now));
   await sim.advance(135_000);
-  const gaps = (times: readonly number[]): number[] =>
-    times.slice(1, 5).map((time, at) => Math.round((time - times[at]!) / 1_000));
+  const gaps = (times: readonly number[]): number[] => times.slice(1, 5).map((time, i) => Math.round((time - times[i]!) / 1_000));
   assert.deepEqual(gaps(failed), [10, 20, 40, 60]);
   assert.deepEqual(gaps(returned), [10, 10, 10, 10]);
 });
 
-test("bull 308 and 484: heldMsMax moves a hung job and notifies its host, which can still close", async (context) => {
+test("bull 308 and 484: holdMsMax moves a hung job and notifies its host, which can still close", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const errors: unknown[] = [];
-  const hung = a.singleton("job", { heldMsMax: 5_000, onError: (error) => errors.push(error) }, () => gate().opened);
+  const hung = a.singleton("job", { holdMsMax: 5_000, onError: (error) => errors.push(error) }, () => createLatch().opened);
   await sim.advance(1_000);
-  const next = b.singleton("job", ({ signal }) => abortOf(signal));
+  const next = b.singleton("job", ({ signal }) => whenAborted(signal));
   await sim.advance(4_500);
   assert.deepEqual([hung.state, next.state], ["stopping", "running"]);
-  assert.match(errors.join(), /heldMsMax/);
-  const begunAt = sim.now;
+  assert.match(errors.join(), /holdMsMax/);
+  const startedAt = sim.now;
   await sim.wait(a.close());
-  assert.ok(sim.now - begunAt < 10_000);
+  assert.ok(sim.now - startedAt < 10_000);
 });
 
 test("a run's signal aborts when its function settles, stopping anything that it started", async (context) => {

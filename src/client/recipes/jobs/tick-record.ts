@@ -5,13 +5,13 @@
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { KeyValue } from "../../kv.ts";
-import { isOutage, OUTAGE_PAUSE_MS } from "../failures.ts";
+import { isOutage, OUTAGE_RETRY_DELAY_MS } from "../failures.ts";
 import type { RecipeHost } from "../scope.ts";
-import type { JobTurn } from "./job-turn.ts";
+import type { JobTenure } from "./job-turn.ts";
 import type { Timetable } from "./ticks.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
-export interface TickMarks {
+export interface ScheduleMarks {
   /** Occurrences up to here may be started only by the replica that claimed them. */
   readonly claimed: number;
   /** Every occurrence up to here was started or reported. */
@@ -27,37 +27,37 @@ export interface ScheduleOrigin {
   readonly clusterId: string;
 }
 
-interface StoredRecord extends TickMarks {
+interface StoredRecord extends ScheduleMarks {
   readonly timetable?: Timetable;
   readonly cluster?: string;
 }
 
-export class TickRecord {
+export class ScheduleRecord {
   /** The stored timetable, if it differs from this replica's. */
   otherTimetable: Timetable | undefined;
   /** Whether the stored record was written by a different cluster. */
   isRestored = false;
-  readonly #turn: JobTurn;
+  readonly #tenure: JobTenure;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
-  #marks: TickMarks;
+  #marks: ScheduleMarks;
   /** 0 until the key is known to exist. */
   #modRevision = 0;
 
-  constructor(turn: JobTurn, host: RecipeHost, origin: ScheduleOrigin) {
-    this.#turn = turn;
+  constructor(tenure: JobTenure, host: RecipeHost, origin: ScheduleOrigin) {
+    this.#tenure = tenure;
     this.#host = host;
     this.#origin = origin;
     // Below NAME/, so that the permission for the lock covers it. It has no lease, so it is no candidate.
-    this.#key = `${turn.holder.request.name}/last-tick`;
+    this.#key = `${tenure.holder.request.name}/last-run`;
     // A backup may predate the record.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
     this.#marks = { claimed: since, confirmed: since };
   }
 
-  get marks(): TickMarks {
+  get marks(): ScheduleMarks {
     return this.#marks;
   }
 
@@ -70,19 +70,19 @@ export class TickRecord {
    * Resolves with false if the record has changed since it was last seen, in which case `marks` is
    * updated. Retries through outages until the tenure ends.
    */
-  async write(marks: TickMarks): Promise<boolean> {
+  async write(marks: ScheduleMarks): Promise<boolean> {
     for (;;) {
       try {
         return await this.#tryWrite(marks);
       } catch (error) {
-        if (!isOutage(error) || this.#turn.isOver()) throw error;
-        await this.#turn.ending.sleep(this.#host.clock, OUTAGE_PAUSE_MS);
+        if (!isOutage(error) || this.#tenure.hasEnded()) throw error;
+        await this.#tenure.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
   }
 
-  async #tryWrite(marks: TickMarks): Promise<boolean> {
-    const { holder } = this.#turn;
+  async #tryWrite(marks: ScheduleMarks): Promise<boolean> {
+    const { holder } = this.#tenure;
     const key = this.#key;
     const value = JSON.stringify({
       ...marks,
@@ -102,12 +102,12 @@ export class TickRecord {
       this.isRestored = false;
       return true;
     }
-    const [found] = result.results;
-    this.#modRevision = found?.modRevision ?? 0;
-    if (found !== undefined) this.#adopt(recordOf(found));
+    const [stored] = result.results;
+    this.#modRevision = stored?.modRevision ?? 0;
+    if (stored !== undefined) this.#adopt(parseRecord(stored));
     // An earlier attempt may have been applied with its response lost. The fencing token proves
     // that it was ours.
-    return found?.text() === value;
+    return stored?.text() === value;
   }
 
   #adopt({ claimed, confirmed, timetable = {}, cluster }: StoredRecord): void {
@@ -118,7 +118,7 @@ export class TickRecord {
   }
 }
 
-function recordOf({ key, value }: KeyValue): StoredRecord {
+function parseRecord({ key, value }: KeyValue): StoredRecord {
   const record = (decodeJson(value) ?? {}) as StoredRecord;
   const { claimed, confirmed } = record;
   if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;

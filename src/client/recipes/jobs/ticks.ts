@@ -13,18 +13,18 @@ import { invalidArgument, messageOf } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { checkNumber, describeValue } from "../../checks.ts";
 import type { ScheduleOptions } from "../../job.ts";
-import { checkWords } from "../locks/lock-request.ts";
+import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
 
-const EVERY_MS_MIN = 10;
+const SCHEDULE_INTERVAL_MS_MIN = 10;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
 /** No time zone sets its clocks back by more than this. */
-const REPEAT_MS_MAX = 3 * HOUR_MS;
-const EVERY_MS_MAX = 3_660 * DAY_MS;
+const DST_SHIFT_MS_MAX = 3 * HOUR_MS;
+const SCHEDULE_INTERVAL_MS_MAX = 3_660 * DAY_MS;
 
 /** Returns the first occurrence after an instant, or Infinity if there is none. */
-export type NextTick = (after: number) => number;
+export type NextOccurrence = (after: number) => number;
 
 /** Returns a zone's UTC offset at an instant, in milliseconds (positive if ahead of UTC). */
 type OffsetAt = (instant: number) => number;
@@ -32,31 +32,31 @@ type OffsetAt = (instant: number) => number;
 export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
 
 /** Throws INVALID_ARGUMENT. */
-export function ticksOf({ cron, everyMs, timeZone }: Timetable): NextTick {
-  if (cron !== undefined && everyMs === undefined) return cronTicks(cron, timeZone);
+export function parseTimetable({ cron, everyMs, timeZone }: Timetable): NextOccurrence {
+  if (cron !== undefined && everyMs === undefined) return cronOccurrences(cron, timeZone);
   if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "must have exactly one of cron and everyMs");
   if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to cron, not to everyMs");
-  checkNumber(everyMs, "everyMs", { min: EVERY_MS_MIN, max: EVERY_MS_MAX });
+  checkNumber(everyMs, "everyMs", { min: SCHEDULE_INTERVAL_MS_MIN, max: SCHEDULE_INTERVAL_MS_MAX });
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
 
 /** Returns the last occurrence in (after, until], which must contain one, by binary search. */
-export function lastTickIn(nextTick: NextTick, after: number, until: number): number {
-  let last = nextTick(after);
+export function lastOccurrenceIn(nextOccurrence: NextOccurrence, after: number, until: number): number {
+  let last = nextOccurrence(after);
   // Invariant: there is no occurrence in (end, until].
-  for (let end = Math.floor(until); nextTick(last) <= end;) {
+  for (let end = Math.floor(until); nextOccurrence(last) <= end;) {
     const middle = Math.floor((last + end) / 2);
-    const tick = nextTick(middle);
-    if (tick <= end) last = tick;
+    const occurrence = nextOccurrence(middle);
+    if (occurrence <= end) last = occurrence;
     else end = middle;
   }
   return last;
 }
 
-function cronTicks(expression: string, timeZone: string | undefined): NextTick {
-  const { nextLocal, isPeriodicAt } = localTimesOf(expression);
+function cronOccurrences(expression: string, timeZone: string | undefined): NextOccurrence {
+  const { nextLocal, isPeriodicAt } = parseCron(expression);
   if (timeZone === undefined) return nextLocal;
-  const offsetAt = offsetsOf(timeZone);
+  const offsetAt = createOffsetLookup(timeZone);
   const nextFirstPass = (after: number): number => {
     for (let local = nextLocal(after + offsetAt(after)); Number.isFinite(local); local = nextLocal(local)) {
       const instant = firstInstantOf(local, offsetAt);
@@ -65,11 +65,11 @@ function cronTicks(expression: string, timeZone: string | undefined): NextTick {
     return Number.POSITIVE_INFINITY;
   };
   return (after) => {
-    const [earlier, later] = [offsetAt(after - REPEAT_MS_MAX), offsetAt(after + REPEAT_MS_MAX)];
+    const [earlier, later] = [offsetAt(after - DST_SHIFT_MS_MAX), offsetAt(after + DST_SHIFT_MS_MAX)];
     if (earlier <= later) return nextFirstPass(after);
     // The clocks are set back nearby, repeating the local times from `transition + later` to
     // `repeatEnd`.
-    const transition = transitionIn(after - REPEAT_MS_MAX, after + REPEAT_MS_MAX, offsetAt);
+    const transition = findTransition(after - DST_SHIFT_MS_MAX, after + DST_SHIFT_MS_MAX, offsetAt);
     const repeatEnd = transition + earlier;
     const local = nextLocal(Math.max(after, transition - 1) + later);
     const secondPass = local < repeatEnd && isPeriodicAt(local) ? local - later : Number.POSITIVE_INFINITY;
@@ -80,13 +80,13 @@ function cronTicks(expression: string, timeZone: string | undefined): NextTick {
 
 /** A local time is represented as the instant at which a UTC clock shows the same time. */
 interface LocalTimes {
-  readonly nextLocal: NextTick;
+  readonly nextLocal: NextOccurrence;
   /** Returns whether the job runs at least hourly around this time. */
   readonly isPeriodicAt: (local: number) => boolean;
 }
 
-function localTimesOf(expression: string): LocalTimes {
-  checkWords(expression, "cron");
+function parseCron(expression: string): LocalTimes {
+  requireNonEmptyString(expression, "cron");
   const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron; readonly CronPattern: typeof CronPattern })();
   try {
     // sloppyRanges allows a start with a step, such as 5/15, as in Quartz and Kubernetes.
@@ -109,7 +109,7 @@ function localTimesOf(expression: string): LocalTimes {
   }
 }
 
-function offsetsOf(timeZone: string): OffsetAt {
+function createOffsetLookup(timeZone: string): OffsetAt {
   let format: Intl.DateTimeFormat;
   try {
     format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
@@ -129,17 +129,17 @@ function firstInstantOf(local: number, offsetAt: OffsetAt): number {
   const after = offsetAt(local + DAY_MS);
   if (offsetAt(local - after) === after) return local - after;
   // The clocks skip this local time somewhere between these two instants.
-  return transitionIn(local - after, local - before, offsetAt);
+  return findTransition(local - after, local - before, offsetAt);
 }
 
 /** Returns the first instant in (from, to] whose offset differs from that at `from`. */
-function transitionIn(from: number, to: number, offsetAt: OffsetAt): number {
+function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
   const before = offsetAt(from);
-  let [early, late] = [Math.floor(from), Math.ceil(to)];
-  while (late - early > 1) {
-    const middle = Math.floor((early + late) / 2);
-    if (offsetAt(middle) === before) early = middle;
-    else late = middle;
+  let [low, high] = [Math.floor(from), Math.ceil(to)];
+  while (high - low > 1) {
+    const middle = Math.floor((low + high) / 2);
+    if (offsetAt(middle) === before) low = middle;
+    else high = middle;
   }
-  return late;
+  return high;
 }

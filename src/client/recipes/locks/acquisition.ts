@@ -6,20 +6,20 @@ import { EngineError } from "../../../errors.ts";
 import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { KeyValue } from "../../kv.ts";
-import { Ending } from "../ending.ts";
-import { isOutage, OUTAGE_PAUSE_MS } from "../failures.ts";
+import { Cancellation } from "../ending.ts";
+import { isOutage, OUTAGE_RETRY_DELAY_MS } from "../failures.ts";
 import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
 import { readHolder } from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
-import { enqueue, lookAhead, moveUp, type Enqueued } from "./queue.ts";
+import { enqueue, readPredecessors, waitForPredecessors, type Enqueued } from "./queue.ts";
 
 /** Timeout for looking up the holder after a waiter has timed out. */
-const HOLDER_READ_MS = 1_000;
+const LOCK_HOLDER_LOOKUP_TIMEOUT_MS = 1_000;
 /** A larger value is not treated as a name, and the holder is identified by its key instead. */
-const HOLDER_BYTES_MAX = 256;
+const LOCK_OWNER_BYTES_MAX = 256;
 
-export interface Patience {
+export interface WaitOptions {
   /** May be Infinity. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
@@ -29,36 +29,36 @@ export interface Patience {
 
 export class Acquisition {
   /** Cancels the wait, making run() reject with its reason. */
-  readonly ending: Ending = new Ending();
+  readonly cancellation: Cancellation = new Cancellation();
   readonly #scope: Scope;
   readonly #request: LockRequest;
-  readonly #patience: Patience;
+  readonly #waitOptions: WaitOptions;
   #enqueuing: Promise<Enqueued> | undefined;
   #candidate: Candidate | undefined;
   #leaseId = "";
   #hasWaited = false;
 
-  constructor(scope: Scope, request: LockRequest, patience: Patience) {
+  constructor(scope: Scope, request: LockRequest, waitOptions: WaitOptions) {
     this.#scope = scope;
     this.#request = request;
-    this.#patience = patience;
+    this.#waitOptions = waitOptions;
   }
 
   /** Resolves with the holder, or with undefined if a try fails. */
   async run(): Promise<Candidate | undefined> {
-    const { timeoutMs, signal } = this.#patience;
-    const undoAbort = this.ending.endOnAbort(signal);
-    const undoTimer = this.ending.endAfter(this.#scope.host.clock, timeoutMs, () => this.#timeoutError("quorum"));
+    const { timeoutMs, signal } = this.#waitOptions;
+    const undoAbort = this.cancellation.cancelOnAbort(signal);
+    const undoTimer = this.cancellation.cancelAfter(this.#scope.host.clock, timeoutMs, () => this.#timeoutError("quorum"));
     try {
-      return await this.#persist();
+      return await this.#acquireWithRetry();
     } catch (error) {
-      const left = this.leave();
+      const dequeued = this.dequeue();
       // If the put is still in flight, the key is removed once it lands; the caller need not wait
       // for that.
-      const [told] = await Promise.all([this.#explain(error), this.#candidate === undefined ? undefined : left]);
+      const [enriched] = await Promise.all([this.#enrichError(error), this.#candidate === undefined ? undefined : dequeued]);
       // An error raised by a timer or signal would not show the caller in its stack.
-      if (EngineError.is(told)) Error.captureStackTrace(told);
-      throw told;
+      if (EngineError.is(enriched)) Error.captureStackTrace(enriched);
+      throw enriched;
     } finally {
       undoAbort();
       undoTimer();
@@ -66,51 +66,51 @@ export class Acquisition {
   }
 
   /** Removes the key once it exists. Never rejects. */
-  async leave(): Promise<void> {
+  async dequeue(): Promise<void> {
     const candidate = this.#candidate ?? (await this.#enqueuing?.catch(() => undefined))?.candidate;
     await candidate?.close();
   }
 
-  async #persist(): Promise<Candidate | undefined> {
+  async #acquireWithRetry(): Promise<Candidate | undefined> {
     for (;;) {
-      this.ending.throwIfOver();
+      this.cancellation.throwIfCancelled();
       try {
         return await this.#attempt();
       } catch (error) {
-        this.ending.throwIfOver();
-        if (!this.#outlasts(error)) throw error;
+        this.cancellation.throwIfCancelled();
+        if (!this.#shouldRetry(error)) throw error;
       }
-      await this.leave();
-      await this.ending.sleep(this.#scope.host.clock, OUTAGE_PAUSE_MS);
+      await this.dequeue();
+      await this.cancellation.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
     }
   }
 
-  #outlasts(error: unknown): boolean {
+  #shouldRetry(error: unknown): boolean {
     if (!EngineError.is(error)) return false;
     // If the client fails fast, so does the lock, unless it waits indefinitely.
-    const isRefusal = !error.mayHaveApplied && (error.code === "UNAVAILABLE" || error.code === "OVERLOADED");
-    if (isRefusal && !this.#hasWaited && Number.isFinite(this.#patience.timeoutMs)) return false;
+    const isRejection = !error.mayHaveApplied && (error.code === "UNAVAILABLE" || error.code === "OVERLOADED");
+    if (isRejection && !this.#hasWaited && Number.isFinite(this.#waitOptions.timeoutMs)) return false;
     return error.code === "LOST" || isOutage(error);
   }
 
   async #attempt(): Promise<Candidate | undefined> {
     const { client, host } = this.#scope;
-    const { timeoutMs, isTry } = this.#patience;
+    const { timeoutMs, isTry } = this.#waitOptions;
     this.#candidate = undefined;
     this.#leaseId = randomLeaseId(host.random);
     this.#enqueuing = enqueue(this.#scope, this.#request, this.#leaseId, Number.isFinite(timeoutMs) ? timeoutMs : host.timeoutMs);
-    const { candidate, ahead: first } = await this.ending.race(this.#enqueuing);
+    const { candidate, predecessors: first } = await this.cancellation.race(this.#enqueuing);
     this.#candidate = candidate;
     let ahead = first;
     for (;;) {
-      ahead ??= await this.ending.race(lookAhead(client, candidate));
+      ahead ??= await this.cancellation.race(readPredecessors(client, candidate));
       if (ahead.older.length === 0) break;
       if (isTry === true) {
         await candidate.close();
         return undefined;
       }
       this.#hasWaited = true;
-      ahead = await this.ending.race(moveUp(client, candidate, ahead));
+      ahead = await this.cancellation.race(waitForPredecessors(client, candidate, ahead));
     }
     candidate.throwIfLost();
     candidate.hold(ahead.revision);
@@ -118,11 +118,11 @@ export class Acquisition {
   }
 
   /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */
-  async #explain(error: unknown): Promise<unknown> {
+  async #enrichError(error: unknown): Promise<unknown> {
     if (!EngineError.is(error, "TIMEOUT")) return error;
     try {
-      const { holder } = await readHolder(this.#scope.client, this.#request.name, { timeoutMs: HOLDER_READ_MS });
-      if (holder !== undefined && holder.lease !== this.#leaseId) return this.#timeoutError("lock", nameOf(holder));
+      const { holder } = await readHolder(this.#scope.client, this.#request.name, { timeoutMs: LOCK_HOLDER_LOOKUP_TIMEOUT_MS });
+      if (holder !== undefined && holder.lease !== this.#leaseId) return this.#timeoutError("lock", describeHolder(holder));
       return this.#hasWaited ? this.#timeoutError("lock") : error;
     } catch {
       return error;
@@ -131,14 +131,14 @@ export class Acquisition {
 
   #timeoutError(waitedFor: "quorum" | "lock", holder?: string): EngineError {
     const { what, name } = this.#request;
-    const { timeoutMs } = this.#patience;
-    const why = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${holder ?? "another client"}`;
+    const { timeoutMs } = this.#waitOptions;
+    const reason = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${holder ?? "another client"}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
-    return new EngineError("TIMEOUT", `timed out after ${timeoutMs} ms waiting for ${what} ${name}: ${why}`, details);
+    return new EngineError("TIMEOUT", `timed out after ${timeoutMs} ms waiting for ${what} ${name}: ${reason}`, details);
   }
 }
 
 /** Identifies a holder by its value, or by its key for etcd's own clients, whose values are empty. */
-function nameOf({ key, value }: KeyValue): string {
-  return (value.length > 0 && value.length <= HOLDER_BYTES_MAX ? decodeText(value) : undefined) ?? key;
+function describeHolder({ key, value }: KeyValue): string {
+  return (value.length > 0 && value.length <= LOCK_OWNER_BYTES_MAX ? decodeText(value) : undefined) ?? key;
 }

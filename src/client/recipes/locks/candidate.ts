@@ -3,17 +3,17 @@ import { EngineError, messageOf } from "../../../errors.ts";
 import type { Clock } from "../../../host/clock.ts";
 import type { Primitives } from "../../client.ts";
 import type { CallOptions, Revision } from "../../kv.ts";
-import { LEASE_CLOSE_MS, type Lease } from "../../lease.ts";
+import { LEASE_CLOSE_TIMEOUT_MS, type Lease } from "../../lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../transaction.ts";
 import type { WatchBatch } from "../../watch.ts";
-import { Ending, type Undo } from "../ending.ts";
+import { Cancellation, type Undo } from "../ending.ts";
 import type { Scope } from "../scope.ts";
-import { departedBy, keyOfCandidate } from "./candidates.ts";
+import { departedSuffix, formatCandidateKey } from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
 
-export const KEY_GONE = "its key was deleted or overwritten, or its lease expired or was revoked";
-const LEASE_GONE = "its lease was not renewed in time or was revoked";
-const RELEASED = "released by its holder";
+export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease expired or was revoked";
+const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
+const RELEASED_REASON = "released by its holder";
 
 export class Candidate {
   readonly request: LockRequest;
@@ -21,11 +21,11 @@ export class Candidate {
   /** The fencing token: the key's create revision. */
   readonly token: number;
   /** Ends with LOST as soon as the candidate cannot rely on its key, including on release. */
-  readonly ending: Ending = new Ending();
+  readonly cancellation: Cancellation = new Cancellation();
   readonly #client: Primitives;
   readonly #clock: Clock;
   readonly #lease: Lease;
-  #heldUntil = Number.POSITIVE_INFINITY;
+  #holdDeadline = Number.POSITIVE_INFINITY;
   #isReleased = false;
 
   constructor(scope: Scope, request: LockRequest, lease: Lease, createRevision: Revision) {
@@ -33,60 +33,60 @@ export class Candidate {
     this.#clock = scope.host.clock;
     this.#lease = lease;
     this.request = request;
-    this.key = keyOfCandidate(request.name, lease.id);
+    this.key = formatCandidateKey(request.name, lease.id);
     this.token = createRevision;
-    this.ending.onEnd(this.ending.endOnAbort(lease.signal, () => this.#lostError(LEASE_GONE)));
+    this.cancellation.onCancel(this.cancellation.cancelOnAbort(lease.signal, () => this.#lostError(LEASE_LOST_REASON)));
   }
 
   /** Starts holding the lock. At `revision`, the key existed and no older candidate did. */
   hold(revision: Revision): void {
-    const { name, heldMsMax } = this.request;
-    const isGone = (batch: WatchBatch): boolean => {
+    const { name, holdMsMax } = this.request;
+    const isKeyLost = (batch: WatchBatch): boolean => {
       if (batch.kind === "progress") return false;
-      if (batch.kind === "events") return batch.events.some((event) => departedBy(name, event) !== undefined);
+      if (batch.kind === "events") return batch.events.some((event) => departedSuffix(name, event) !== undefined);
       // Restoring a backup can resurrect an older candidate.
       return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
     };
     const watch = this.#client.watch(this.key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
-    this.ending.read(watch, isGone).then(
-      () => this.lose(KEY_GONE),
-      (error: unknown) => this.lose(`failed to watch its key: ${messageOf(error)}`),
+    this.cancellation.consumeWatch(watch, isKeyLost).then(
+      () => this.markLost(KEY_LOST_REASON),
+      (error: unknown) => this.markLost(`failed to watch its key: ${messageOf(error)}`),
     );
-    this.#heldUntil = this.#clock.now() + heldMsMax;
-    this.ending.onEnd(this.limit(heldMsMax));
+    this.#holdDeadline = this.#clock.now() + holdMsMax;
+    this.cancellation.onCancel(this.limitHoldTime(holdMsMax));
   }
 
-  /** Releases the lock after `heldMsMax`, whatever its holder is doing. */
-  limit(heldMsMax: number): Undo {
-    if (heldMsMax === Number.POSITIVE_INFINITY) return () => {};
-    const timer = this.#clock.setTimer(heldMsMax, () => this.onHeldTooLong());
+  /** Releases the lock after `holdMsMax`, whatever its holder is doing. */
+  limitHoldTime(holdMsMax: number): Undo {
+    if (holdMsMax === Number.POSITIVE_INFINITY) return () => {};
+    const timer = this.#clock.setTimer(holdMsMax, () => this.onHoldTimeout());
     return () => timer.cancel();
   }
 
-  onHeldTooLong(): void {
-    this.lose("held for longer than heldMsMax");
+  onHoldTimeout(): void {
+    this.markLost("held for longer than holdMsMax");
     this.close().catch(() => {}); // Never rejects.
   }
 
   remainingMs(): number {
-    if (this.ending.isOver()) return 0;
-    return Math.max(0, Math.min(this.#lease.remainingMs(), this.#heldUntil - this.#clock.now()));
+    if (this.cancellation.isCancelled()) return 0;
+    return Math.max(0, Math.min(this.#lease.remainingMs(), this.#holdDeadline - this.#clock.now()));
   }
 
   /** Checks the clocks directly, because the timers may not have fired yet. */
   isLost(): boolean {
-    if (this.#clock.now() >= this.#heldUntil) this.onHeldTooLong();
-    else if (this.remainingMs() === 0) this.lose(LEASE_GONE);
-    return this.ending.isOver();
+    if (this.#clock.now() >= this.#holdDeadline) this.onHoldTimeout();
+    else if (this.remainingMs() === 0) this.markLost(LEASE_LOST_REASON);
+    return this.cancellation.isCancelled();
   }
 
   throwIfLost(): void {
-    if (this.isLost()) this.ending.throwIfOver();
+    if (this.isLost()) this.cancellation.throwIfCancelled();
   }
 
   /** Aborts the signal and stops the keep-alives. The holder has the remaining TTL to stop its work. */
-  lose(reason: string): void {
-    this.ending.end(() => this.#lostError(reason));
+  markLost(reason: string): void {
+    this.cancellation.cancel(() => this.#lostError(reason));
     this.#lease.abandon();
   }
 
@@ -94,18 +94,18 @@ export class Candidate {
     this.throwIfLost();
     const outer = await this.#client.txn({ compare: [this.#ownership()], success: [{ txn: txn as Txn }] }, options);
     if (outer.succeeded) return { ...outer.results[0], revision: outer.revision } as TxnResult<S, F>;
-    this.lose(KEY_GONE);
-    throw this.ending.reason!;
+    this.markLost(KEY_LOST_REASON);
+    throw this.cancellation.reason!;
   }
 
   /** Revokes the lease, which deletes the key in the same round trip. */
   release(options?: CallOptions): Promise<void> {
-    this.#letGo();
+    this.#markReleased();
     return this.#lease.revoke(options);
   }
 
   close(): Promise<void> {
-    this.#letGo();
+    this.#markReleased();
     return this.#lease.close();
   }
 
@@ -117,15 +117,15 @@ export class Candidate {
   async finish(): Promise<void> {
     if (this.#isReleased) return;
     this.throwIfLost();
-    this.#letGo();
+    this.#markReleased();
     const txn = { compare: [this.#ownership()], success: [{ delete: this.key }] };
-    const result = await this.#client.txn(txn, { timeoutMs: LEASE_CLOSE_MS }).catch(() => undefined);
-    if (result?.succeeded === false) throw this.#lostError(KEY_GONE);
+    const result = await this.#client.txn(txn, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS }).catch(() => undefined);
+    if (result?.succeeded === false) throw this.#lostError(KEY_LOST_REASON);
   }
 
-  #letGo(): void {
+  #markReleased(): void {
     this.#isReleased ||= this.remainingMs() > 0;
-    this.lose(this.#isReleased ? RELEASED : LEASE_GONE);
+    this.markLost(this.#isReleased ? RELEASED_REASON : LEASE_LOST_REASON);
   }
 
   #ownership(): Comparison {

@@ -8,21 +8,21 @@ import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../kv
 import type { WatchEvent } from "../../watch.ts";
 
 /** Keys fetched per read of a queue. Also limits how many waiters a release wakes. */
-export const LOOK_KEYS_MAX = 16;
+export const LOCK_QUEUE_PAGE_KEYS = 16;
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
-export function keyOfCandidate(name: string, lease: LeaseId): string {
+export function formatCandidateKey(name: string, lease: LeaseId): string {
   return `${name}/${lease.replace(/^0+/, "")}`;
 }
 
 /** Returns the part of a key after NAME/, as a byte string. */
-export function suffixOf(name: string, { keyBytes }: Pick<KeyMeta, "keyBytes">): string {
+export function candidateSuffix(name: string, { keyBytes }: Pick<KeyMeta, "keyBytes">): string {
   return Buffer.from(keyBytes).toString("latin1", Buffer.byteLength(name) + 1);
 }
 
 /** Returns whether a key under NAME/ is named after its own lease. */
 export function isCandidate(name: string, kv: KeyMeta): boolean {
-  return isNamedAfterLease(suffixOf(name, kv), kv);
+  return isNamedAfterLease(candidateSuffix(name, kv), kv);
 }
 
 /** Returns whether a key is a candidate for any lock. */
@@ -39,9 +39,9 @@ function isNamedAfterLease(suffix: string, kv: Pick<KeyMeta, "lease">): boolean 
 }
 
 /** Returns the suffix of the event's key, unless the key is still a candidate after the event. */
-export function departedBy(name: string, event: WatchEvent): string | undefined {
-  if (event.kind === "delete") return suffixOf(name, event);
-  return isCandidate(name, event.kv) ? undefined : suffixOf(name, event.kv);
+export function departedSuffix(name: string, event: WatchEvent): string | undefined {
+  if (event.kind === "delete") return candidateSuffix(name, event);
+  return isCandidate(name, event.kv) ? undefined : candidateSuffix(name, event.kv);
 }
 
 /** Returns the oldest candidate and the revision of the read. */
@@ -51,7 +51,7 @@ export async function readHolder(
   options: ReadOptions = {},
 ): Promise<{ readonly holder: KeyValue | undefined; readonly revision: Revision }> {
   const range = { prefix: `${name}/` };
-  const page = await client.range(range, { ...options, sortBy: "createRevision", limit: LOOK_KEYS_MAX });
+  const page = await client.range(range, { ...options, sortBy: "createRevision", limit: LOCK_QUEUE_PAGE_KEYS });
   let holder = page.kvs.find((kv) => isCandidate(name, kv));
   if (holder !== undefined || !page.more) return { holder, revision: page.revision };
   // The page is full of other keys. Many may share a create revision, so they can only be paginated

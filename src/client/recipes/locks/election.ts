@@ -1,17 +1,17 @@
 /** Leader election: a lock whose holder publishes a value. See the Election interface. */
 import { EngineError } from "../../../errors.ts";
 import { toBytes } from "../../calls/arguments.ts";
-import { checkOptions, followSignal } from "../../checks.ts";
+import { checkOptions, checkSubscribeOptions } from "../../checks.ts";
 import type { KeyValue, ReadOptions, Revision } from "../../kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../../lock.ts";
 import type { WatchEvent } from "../../watch.ts";
-import { Ending } from "../ending.ts";
-import { closedError, isOutage, OUTAGE_PAUSE_MS } from "../failures.ts";
+import { Cancellation } from "../ending.ts";
+import { closedError, isOutage, OUTAGE_RETRY_DELAY_MS } from "../failures.ts";
 import type { Scope } from "../scope.ts";
 import { isCandidate, readHolder } from "./candidates.ts";
 import { HeldLeadership } from "./held-lock.ts";
-import { checkWords, toLockRequest } from "./lock-request.ts";
-import { acquire, LOCK_OPTIONS, patienceOf } from "./locks.ts";
+import { requireNonEmptyString, toLockRequest } from "./lock-request.ts";
+import { acquire, LOCK_OPTIONS, toWaitOptions } from "./locks.ts";
 
 const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...LOCK_OPTIONS, "value"]);
 const KNOWN_LEADER: ReadonlySet<string> = new Set([
@@ -28,7 +28,7 @@ export class NamedElection implements Election {
   readonly #name: string;
 
   constructor(scope: Scope, name: string) {
-    checkWords(name, "name");
+    requireNonEmptyString(name, "name");
     this.#scope = scope;
     this.#name = name;
   }
@@ -38,8 +38,8 @@ export class NamedElection implements Election {
     const request = toLockRequest(this.#name, options);
     // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));
-    const patience = patienceOf(options, Number.POSITIVE_INFINITY);
-    return new HeldLeadership((await acquire(this.#scope, { ...request, what: "leadership", value }, patience))!);
+    const waitOptions = toWaitOptions(options, Number.POSITIVE_INFINITY);
+    return new HeldLeadership((await acquire(this.#scope, { ...request, what: "leadership", value }, waitOptions))!);
   }
 
   async leader(options: ReadOptions = {}): Promise<KeyValue | undefined> {
@@ -48,13 +48,13 @@ export class NamedElection implements Election {
   }
 
   observe(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<KeyValue | undefined> {
-    const ending = new Ending();
-    const leaders = this.#leaders(ending, followSignal(options));
+    const cancellation = new Cancellation();
+    const leaders = this.#leaders(cancellation, checkSubscribeOptions(options));
     return {
       next: () => leaders.next(),
       return: () => {
         // The generator would otherwise wait for the next change before returning.
-        ending.end(() => closedError("observer"));
+        cancellation.cancel(() => closedError("observer"));
         return leaders.return();
       },
       [Symbol.asyncIterator]() {
@@ -63,35 +63,35 @@ export class NamedElection implements Election {
     };
   }
 
-  async *#leaders(ending: Ending, signal: AbortSignal | undefined): AsyncGenerator<KeyValue | undefined, void> {
+  async *#leaders(cancellation: Cancellation, signal: AbortSignal | undefined): AsyncGenerator<KeyValue | undefined, void> {
     const { client, host } = this.#scope;
-    const owned = { close: async (): Promise<void> => ending.end(() => closedError("observer")) };
-    this.#scope.own(owned);
-    ending.onEnd(ending.endOnAbort(signal));
-    ending.onEnd(() => this.#scope.forget(owned));
-    let shown: Revision | undefined = -1;
-    while (!ending.isOver()) {
+    const resource = { close: async (): Promise<void> => cancellation.cancel(() => closedError("observer")) };
+    this.#scope.register(resource);
+    cancellation.onCancel(cancellation.cancelOnAbort(signal));
+    cancellation.onCancel(() => this.#scope.unregister(resource));
+    let lastYielded: Revision | undefined = -1;
+    while (!cancellation.isCancelled()) {
       try {
-        const { holder, revision } = await ending.race(readHolder(client, this.#name));
-        if (holder?.modRevision !== shown) yield holder;
-        shown = holder?.modRevision;
-        await this.#awaitChange(ending, holder, revision);
+        const { holder, revision } = await cancellation.race(readHolder(client, this.#name));
+        if (holder?.modRevision !== lastYielded) yield holder;
+        lastYielded = holder?.modRevision;
+        await this.#awaitChange(cancellation, holder, revision);
       } catch (error) {
-        if (ending.isOver()) return;
+        if (cancellation.isCancelled()) return;
         if (!isOutage(error) && !EngineError.is(error, "COMPACTED")) {
-          await owned.close();
+          await resource.close();
           throw error;
         }
-        await ending.sleep(host.clock, OUTAGE_PAUSE_MS);
+        await cancellation.sleep(host.clock, OUTAGE_RETRY_DELAY_MS);
       }
     }
   }
 
-  #awaitChange(ending: Ending, holder: KeyValue | undefined, revision: Revision): Promise<void> {
+  #awaitChange(cancellation: Cancellation, holder: KeyValue | undefined, revision: Revision): Promise<void> {
     const name = this.#name;
     const isChange = (event: WatchEvent): boolean =>
       holder !== undefined || (event.kind === "put" && isCandidate(name, event.kv));
     const watch = this.#scope.client.watch(holder?.key ?? { prefix: `${name}/` }, { fromRevision: revision + 1, progressMs: 0 });
-    return ending.read(watch, (batch) => batch.kind === "events" && batch.events.some(isChange));
+    return cancellation.consumeWatch(watch, (batch) => batch.kind === "events" && batch.events.some(isChange));
   }
 }

@@ -20,7 +20,7 @@ export class HeldLock implements Lock {
   get signal(): AbortSignal {
     // Right after a pause, the signal must already be aborted even though no timer has fired yet.
     this.#candidate.isLost();
-    return this.#candidate.ending.signal;
+    return this.#candidate.cancellation.signal;
   }
 
   readonly remainingMs: Lock["remainingMs"] = () => this.#candidate.remainingMs();

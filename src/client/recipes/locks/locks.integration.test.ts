@@ -4,8 +4,8 @@ import { test } from "node:test";
 import { COMMIT_DELAY_MS } from "../../../core/raft/options.ts";
 import { Engine } from "../../../index.ts";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
-import { code } from "../../test/failing.ts";
-import { abortOf, gate } from "../../test/waiting.ts";
+import { hasErrorCode } from "../../test/failing.ts";
+import { whenAborted, createLatch } from "../../test/waiting.ts";
 import { Replicas } from "../test/replicas.ts";
 
 test("acquiring a free lock and releasing it cost one round trip each, and a waiter needs no extra one", async (context) => {
@@ -14,22 +14,22 @@ test("acquiring a free lock and releasing it cost one round trip each, and a wai
   for (const from of sim.nodes)
     for (const to of sim.nodes)
       sim.network.setLinkFaults(from.name, to.name, { ...HEALTHY_LINK, delayMinMs: 100, delayMaxMs: 100 });
-  const begunAt = sim.now;
-  const trips = (): number => Math.round((sim.now - begunAt) / 200);
+  const startedAt = sim.now;
+  const roundTrips = (): number => Math.round((sim.now - startedAt) / 200);
   const lock = await sim.wait(leader.lock("a"));
-  assert.equal(trips(), 1);
+  assert.equal(roundTrips(), 1);
   const waiter = leader.lock("a");
   await sim.wait(Promise.all([lock.release(), waiter]));
-  assert.equal(trips(), 2);
+  assert.equal(roundTrips(), 2);
 });
 
 test("acquiring and releasing 100 locks together takes two log entries", async (context) => {
   const sim = await Replicas.open(context);
-  const index = (): number => sim.inside(sim.node("n1"))!.appliedIndex;
+  const index = (): number => sim.inspect(sim.node("n1"))!.appliedIndex;
   const [a] = sim.engines;
   await sim.wait(a.put("opens", "the session"));
   const before = index();
-  await sim.wait(Promise.all(Array.from({ length: 100 }, async (_, at) => (await a.lock(`own-${at}`)).release())));
+  await sim.wait(Promise.all(Array.from({ length: 100 }, async (_, i) => (await a.lock(`own-${i}`)).release())));
   assert.equal(index() - before, 2);
 });
 
@@ -44,8 +44,8 @@ test("a follower learns of a release without the delay that other commits have",
     await sim.advance(50);
     // After an idle period, followers would learn of any commit immediately.
     await sim.wait(leader.put("b", "1"));
-    const [releasedAt, takenAt] = await sim.wait(Promise.all([lock.release().then(() => sim.now), waiter]));
-    lagsMs.push(takenAt - releasedAt);
+    const [releasedAt, acquiredAt] = await sim.wait(Promise.all([lock.release().then(() => sim.now), waiter]));
+    lagsMs.push(acquiredAt - releasedAt);
   }
   assert.ok(lagsMs.toSorted((a, b) => a - b)[10]! < COMMIT_DELAY_MS, lagsMs.join());
 });
@@ -56,25 +56,28 @@ test("by default a waiter outlasts a crashed holder, and waits ttlMs plus five s
   await sim.wait(c.lock("a"));
   sim.crash(sim.node("n3"));
   await sim.wait(b.lock("a", { owner: "b" }));
-  const begunAt = sim.now;
+  const startedAt = sim.now;
   await assert.rejects(sim.wait(a.lock("a", { ttlMs: 2_000 })), {
     details: { timeoutMs: 7_000, waitedFor: "lock", holder: "b" },
   });
-  assert.equal(Math.round((sim.now - begunAt) / 100), 70);
+  assert.equal(Math.round((sim.now - startedAt) / 100), 70);
 });
 
 test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts within ttlMs, before another client acquires the lock", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const lock = await sim.wait(a.lock("a", { ttlMs: 3_000 }));
-  const abortedAt = abortOf(lock.signal).then(() => sim.now);
+  const abortedAt = whenAborted(lock.signal).then(() => sim.now);
   await sim.advance(10_000);
   const cutAt = sim.now;
   sim.isolate("n1");
   await sim.wait(b.lock("a"));
-  const takenAt = sim.now;
-  const at = await sim.wait(abortedAt);
-  assert.ok(at > cutAt && at < cutAt + 3_000 && at < takenAt - 250, `${cutAt} ${at} ${takenAt}`);
+  const acquiredAt = sim.now;
+  const abortTime = await sim.wait(abortedAt);
+  assert.ok(
+    abortTime > cutAt && abortTime < cutAt + 3_000 && abortTime < acquiredAt - 250,
+    `${cutAt} ${abortTime} ${acquiredAt}`,
+  );
 });
 
 test("redlock 288: a held lock and quorum loss produce different errors", async (context) => {
@@ -99,11 +102,11 @@ test("redlock 283 and 169: without a quorum, close() resolves within a second an
     return "finished";
   });
   assert.equal(await sim.wait(result), "finished");
-  const begunAt = sim.now;
-  await sim.wait(Promise.all(held.map((each) => each.close())));
-  assert.ok(sim.now - begunAt < 1_500);
-  for (const tell of [() => held[0].revoke(), () => held[1].release(), () => held[2].resign()])
-    await assert.rejects(sim.wait(tell()), { code: /TIMEOUT|UNAVAILABLE/ });
+  const startedAt = sim.now;
+  await sim.wait(Promise.all(held.map((resource) => resource.close())));
+  assert.ok(sim.now - startedAt < 1_500);
+  for (const release of [() => held[0].revoke(), () => held[1].release(), () => held[2].resign()])
+    await assert.rejects(sim.wait(release()), { code: /TIMEOUT|UNAVAILABLE/ });
   await sim.advance(10_000);
   assert.equal(await sim.wait(b.count({ all: true })), 0);
 });
@@ -128,7 +131,7 @@ test("etcd3 158 and 176: an election has one leader after a full cluster outage"
 });
 
 test("bull 1416: a paused or suspended holder detects it before any timer fires", async (context) => {
-  for (const [stop, goOn] of [
+  for (const [stop, resume] of [
     ["pause", "resume"],
     ["suspend", "wake"],
   ] as const) {
@@ -137,10 +140,10 @@ test("bull 1416: a paused or suspended holder detects it before any timer fires"
     const lock = await sim.wait(a.lock("a"));
     sim[stop](sim.node("n1"));
     await sim.wait(b.lock("a"));
-    sim[goOn](sim.node("n1"));
+    sim[resume](sim.node("n1"));
     assert.equal(lock.remainingMs(), 0);
     assert.ok(lock.signal.aborted);
-    await assert.rejects(lock.txn({}), code("LOST"));
+    await assert.rejects(lock.txn({}), hasErrorCode("LOST"));
   }
 });
 
@@ -151,7 +154,7 @@ test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up
     engine.lock("b", { ttlMs: 2_000, appLagMsMax: 100 }),
   ]);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_200);
-  assert.throws(strict.throwIfLost, code("LOST"));
+  assert.throws(strict.throwIfLost, hasErrorCode("LOST"));
   assert.ok((await kept.txn({})).succeeded);
 });
 
@@ -159,23 +162,23 @@ test("a closing client cancels its waiters and observers, and releases each lock
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   await sim.wait(Promise.all([a.lock("plain"), b.lock("busy"), a.register("here", "")]));
-  const cleanup = gate();
+  const cleanup = createLatch();
   const working = assert.rejects(
-    a.withLock("work", ({ signal }) => abortOf(signal).then(() => cleanup.opened)),
-    code("LOST"),
+    a.withLock("work", ({ signal }) => whenAborted(signal).then(() => cleanup.opened)),
+    hasErrorCode("LOST"),
   );
-  const waiting = assert.rejects(a.lock("busy"), code("CLOSED"));
+  const waiting = assert.rejects(a.lock("busy"), hasErrorCode("CLOSED"));
   const observer = a.election("none").observe()[Symbol.asyncIterator]();
   const observed = observer.next().then(() => observer.next());
   await sim.advance(100);
-  const begun = assert.rejects(a.lock("begun"), code("CLOSED"));
+  const inFlight = assert.rejects(a.lock("begun"), hasErrorCode("CLOSED"));
   const closed = a.close();
-  await assert.rejects(a.lock("late"), code("CLOSED"));
+  await assert.rejects(a.lock("late"), hasErrorCode("CLOSED"));
   await sim.advance(1_000);
   const names = async (): Promise<unknown> => (await sim.wait(b.range({ all: true }))).kvs.map(({ key }) => key.split("/")[0]);
   assert.deepEqual(await names(), ["busy", "work"]);
   cleanup.open();
-  await sim.wait(Promise.all([closed, working, waiting, begun]));
+  await sim.wait(Promise.all([closed, working, waiting, inFlight]));
   assert.deepEqual(await names(), ["busy"]);
   assert.equal((await observed).done, true);
 });

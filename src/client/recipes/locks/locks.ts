@@ -4,22 +4,25 @@ import type { CallOptions } from "../../kv.ts";
 import type { Lock, LockOptions } from "../../lock.ts";
 import { closedError } from "../failures.ts";
 import type { Scope } from "../scope.ts";
-import { Acquisition, type Patience } from "./acquisition.ts";
+import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
-import { checkCallback, HOLDING_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
+import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
 
 /** By default, a waiter outlasts a crashed holder's lease by this margin. */
-const WAIT_BEYOND_TTL_MS = 5_000;
-export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLDING_OPTIONS, "signal", "timeoutMs"]);
+const LOCK_WAIT_MARGIN_MS = 5_000;
+export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
 
-export async function takeLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock> {
-  const request = checked(name, options);
-  return new HeldLock((await acquire(scope, request, patienceOf(options, request.ttlMs + WAIT_BEYOND_TTL_MS)))!);
+export async function acquireLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock> {
+  const request = parseLockOptions(name, options);
+  return new HeldLock((await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS)))!);
 }
 
 export async function tryLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
-  const holder = await acquire(scope, checked(name, options), { ...patienceOf(options, scope.host.timeoutMs), isTry: true });
+  const holder = await acquire(scope, parseLockOptions(name, options), {
+    ...toWaitOptions(options, scope.host.timeoutMs),
+    isTry: true,
+  });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
@@ -29,11 +32,11 @@ export async function withLock<T>(
   options: LockOptions,
   work: (lock: Lock) => T,
 ): Promise<Awaited<T>> {
-  const request = checked(name, options);
+  const request = parseLockOptions(name, options);
   checkCallback(work, "fn");
   let onSettled!: () => void;
   const settled = new Promise<void>((resolve) => (onSettled = resolve));
-  const holder = (await acquire(scope, request, patienceOf(options, request.ttlMs + WAIT_BEYOND_TTL_MS), settled))!;
+  const holder = (await acquire(scope, request, toWaitOptions(options, request.ttlMs + LOCK_WAIT_MARGIN_MS), settled))!;
   try {
     holder.throwIfLost();
     const result = await work(new HeldLock(holder));
@@ -48,13 +51,13 @@ export async function withLock<T>(
   }
 }
 
-function checked(name: string, options: LockOptions): LockRequest {
+function parseLockOptions(name: string, options: LockOptions): LockRequest {
   checkOptions(options, LOCK_OPTIONS, "options");
   return toLockRequest(name, options);
 }
 
 /** Throws INVALID_ARGUMENT. */
-export function patienceOf({ timeoutMs, signal }: CallOptions, defaultMs: number): Patience {
+export function toWaitOptions({ timeoutMs, signal }: CallOptions, defaultMs: number): WaitOptions {
   checkTimeout(timeoutMs);
   checkSignal(signal);
   return { timeoutMs: timeoutMs ?? defaultMs, signal };
@@ -67,29 +70,29 @@ export function patienceOf({ timeoutMs, signal }: CallOptions, defaultMs: number
 export async function acquire(
   scope: Scope,
   request: LockRequest,
-  patience: Patience,
+  waitOptions: WaitOptions,
   settled?: Promise<void>,
 ): Promise<Candidate | undefined> {
-  const acquisition = new Acquisition(scope, request, patience);
+  const acquisition = new Acquisition(scope, request, waitOptions);
   let holder: Candidate | undefined;
-  const owned = {
+  const resource = {
     close: async (): Promise<void> => {
-      acquisition.ending.end(() => closedError("client"));
-      holder?.lose("its client was closed");
+      acquisition.cancellation.cancel(() => closedError("client"));
+      holder?.markLost("its client was closed");
       if (holder !== undefined) await settled;
-      await acquisition.leave();
+      await acquisition.dequeue();
     },
   };
-  const forget = (): void => scope.forget(owned);
-  scope.own(owned);
+  const unregister = (): void => scope.unregister(resource);
+  scope.register(resource);
   try {
     const acquiring = acquisition.run();
     scope.host.keepAliveFor?.(acquiring);
     holder = await acquiring;
     return holder;
   } finally {
-    if (holder === undefined) acquisition.leave().then(forget, forget);
-    else if (settled === undefined) holder.ending.onEnd(forget);
-    else settled.then(forget, forget);
+    if (holder === undefined) acquisition.dequeue().then(unregister, unregister);
+    else if (settled === undefined) holder.cancellation.onCancel(unregister);
+    else settled.then(unregister, unregister);
   }
 }

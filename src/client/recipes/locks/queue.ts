@@ -12,12 +12,19 @@ import type { KeyValue, LeaseId, RangeResult, Revision } from "../../kv.ts";
 import type { WatchBatch } from "../../watch.ts";
 import { isLeaseMissing } from "../failures.ts";
 import type { Scope } from "../scope.ts";
-import { Candidate, KEY_GONE } from "./candidate.ts";
-import { departedBy, isCandidate, keyOfCandidate, LOOK_KEYS_MAX, readHolder, suffixOf } from "./candidates.ts";
+import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
+import {
+  departedSuffix,
+  isCandidate,
+  formatCandidateKey,
+  LOCK_QUEUE_PAGE_KEYS,
+  readHolder,
+  candidateSuffix,
+} from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
 
 /** The candidates ahead in the queue, as of a revision. */
-export interface Ahead {
+export interface Predecessors {
   /** Oldest first. Empty only if there are none. */
   readonly older: readonly KeyValue[];
   /** Whether the list includes all of them. */
@@ -28,7 +35,7 @@ export interface Ahead {
 export interface Enqueued {
   readonly candidate: Candidate;
   /** Undefined if the name has too many keys for one read. */
-  readonly ahead: Ahead | undefined;
+  readonly predecessors: Predecessors | undefined;
 }
 
 /** Grants a lease, puts its key and reads the queue, all in one round trip. */
@@ -37,8 +44,8 @@ export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, t
   const { name, value, ttlMs, appLagMsMax } = request;
   // The range comes first, so every key in it is older.
   const success = [
-    { range: { prefix: `${name}/` }, limit: LOOK_KEYS_MAX },
-    { put: keyOfCandidate(name, id), value, lease: id },
+    { range: { prefix: `${name}/` }, limit: LOCK_QUEUE_PAGE_KEYS },
+    { put: formatCandidateKey(name, id), value, lease: id },
   ] as const;
   const [granted, put] = await Promise.allSettled([
     client.lease({ id, ttlMs, appLagMsMax, timeoutMs }),
@@ -55,62 +62,69 @@ export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, t
     const { revision, results } = put.status === "fulfilled" ? put.value : await client.txn({ success }, { timeoutMs });
     const candidate = new Candidate(scope, request, granted.value, revision);
     const page = results[0]!;
-    return { candidate, ahead: page.more ? undefined : aheadIn({ ...page, revision }, candidate) };
+    return { candidate, predecessors: page.more ? undefined : findPredecessors({ ...page, revision }, candidate) };
   } catch (error) {
     await granted.value.close();
     throw error;
   }
 }
 
-function aheadIn({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Ahead {
+function findPredecessors({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Predecessors {
   const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(request.name, kv));
   return { older: older.toSorted((a, b) => a.createRevision - b.createRevision), isComplete: !more, revision };
 }
 
 /** Reads the nearest older candidates. Throws LOST if the candidate's own key is gone. */
-export async function lookAhead(client: Primitives, candidate: Candidate): Promise<Ahead> {
+export async function readPredecessors(client: Primitives, candidate: Candidate): Promise<Predecessors> {
   const { token } = candidate;
   const { name } = candidate.request;
   // The client may default to "eventual" reads. Any result that includes our own put is safe.
-  const fresh = { minRevision: token };
+  const freshness = { minRevision: token };
   const page = await client.range(
     { prefix: `${name}/` },
-    { ...fresh, sortBy: "createRevision", order: "descending", maxCreateRevision: token, limit: LOOK_KEYS_MAX },
+    { ...freshness, sortBy: "createRevision", order: "descending", maxCreateRevision: token, limit: LOCK_QUEUE_PAGE_KEYS },
   );
   if (page.kvs[0]?.createRevision === token && isCandidate(name, page.kvs[0])) {
-    const ahead = aheadIn(page, candidate);
-    if (ahead.isComplete || ahead.older.length > 0) return ahead;
-    const { holder, revision } = await readHolder(client, name, fresh);
+    const predecessors = findPredecessors(page, candidate);
+    if (predecessors.isComplete || predecessors.older.length > 0) return predecessors;
+    const { holder, revision } = await readHolder(client, name, freshness);
     if (holder?.createRevision === token) return { older: [], isComplete: true, revision };
     if (holder !== undefined && holder.createRevision < token) return { older: [holder], isComplete: false, revision };
   }
-  candidate.lose(KEY_GONE);
-  throw candidate.ending.reason!;
+  candidate.markLost(KEY_LOST_REASON);
+  throw candidate.cancellation.reason!;
 }
 
 /**
  * Waits for the queue to advance. Resolves with an empty list if the candidate is now first, or
  * with undefined if it must reread the queue. Throws LOST.
  */
-export async function moveUp(client: Primitives, candidate: Candidate, ahead: Ahead): Promise<Ahead | undefined> {
+export async function waitForPredecessors(
+  client: Primitives,
+  candidate: Candidate,
+  predecessors: Predecessors,
+): Promise<Predecessors | undefined> {
   const { name } = candidate.request;
-  const { older, isComplete } = ahead;
-  const own = candidate.key.slice(name.length + 1);
-  const awaited = new Set((isComplete ? older : older.slice(0, 1)).map((kv) => suffixOf(name, kv)));
-  let { revision } = ahead;
-  const areGone = (batch: WatchBatch): boolean => {
+  const { older, isComplete } = predecessors;
+  const ownSuffix = candidate.key.slice(name.length + 1);
+  const awaited = new Set((isComplete ? older : older.slice(0, 1)).map((kv) => candidateSuffix(name, kv)));
+  let { revision } = predecessors;
+  const haveAllDeparted = (batch: WatchBatch): boolean => {
     if (batch.kind !== "events") return false;
     revision = batch.revision;
     for (const event of batch.events) {
-      const departed = departedBy(name, event);
-      if (departed === own) candidate.lose(KEY_GONE);
+      const departed = departedSuffix(name, event);
+      if (departed === ownSuffix) candidate.markLost(KEY_LOST_REASON);
       else if (departed !== undefined) awaited.delete(departed);
     }
     return awaited.size === 0 && batch.more !== true;
   };
   const target = isComplete ? { prefix: `${name}/` } : older[0]!.keyBytes;
   try {
-    await candidate.ending.read(client.watch(target, { fromRevision: revision + 1, progressMs: 0 }), areGone);
+    await candidate.cancellation.consumeWatch(
+      client.watch(target, { fromRevision: revision + 1, progressMs: 0 }),
+      haveAllDeparted,
+    );
   } catch (error) {
     if (EngineError.is(error, "COMPACTED")) return undefined;
     throw error;

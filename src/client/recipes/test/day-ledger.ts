@@ -1,8 +1,8 @@
 /** Records what the replicas of a simulated day do, and every guarantee that they violate. */
-import type { SkippedTick } from "../../job.ts";
-import type { HeldContext } from "../../lock.ts";
+import type { SkippedRun } from "../../job.ts";
+import type { LockContext } from "../../lock.ts";
 
-export type DayPromise =
+export type SoakGuarantee =
   | "signal"
   | "token"
   | "register"
@@ -13,8 +13,8 @@ export type DayPromise =
   | "progress"
   | "error";
 
-export interface DayHolder {
-  readonly held: HeldContext;
+export interface SoakHolder {
+  readonly held: LockContext;
   readonly signal: AbortSignal;
   isAlive(): boolean;
   /** Returns whether the holder's process has been running long enough for its timers to fire. */
@@ -27,32 +27,32 @@ interface FencedCounter {
   value: number;
 }
 
-export class DayLedger {
-  readonly broken: { readonly promise: DayPromise; readonly text: string }[] = [];
+export class SoakChecker {
+  readonly violations: { readonly guarantee: SoakGuarantee; readonly text: string }[] = [];
   readonly counts: Record<string, number> = {};
-  readonly #holders = new Map<string, DayHolder>();
+  readonly #holders = new Map<string, SoakHolder>();
   readonly #counters = new Map<string, FencedCounter>();
   readonly #started = new Set<number>();
   readonly #skipped = new Set<number>();
   readonly #unconfirmed = new Set<number>();
 
-  count(what: string): void {
-    this.counts[what] = (this.counts[what] ?? 0) + 1;
+  count(counter: string): void {
+    this.counts[counter] = (this.counts[counter] ?? 0) + 1;
   }
 
-  check(holds: boolean, promise: DayPromise, text: string): void {
-    if (!holds) this.broken.push({ promise, text });
+  check(condition: boolean, guarantee: SoakGuarantee, text: string): void {
+    if (!condition) this.violations.push({ guarantee, text });
   }
 
-  onHolder(name: string, holder: DayHolder): void {
-    const before = this.#holders.get(name);
+  onHolder(name: string, holder: SoakHolder): void {
+    const previous = this.#holders.get(name);
     this.#holders.set(name, holder);
     this.count(`holders of ${name}`);
-    if (before === undefined) return;
-    const text = `${name} went from token ${before.held.token} to ${holder.held.token}`;
-    this.check(holder.held.token > before.held.token, "token", text);
-    if (before.isAwake()) this.check(before.signal.aborted, "signal", `${text} before the signal aborted`);
-    if (before.isAlive()) this.check(before.held.remainingMs() === 0, "signal", `${text} while time remained`);
+    if (previous === undefined) return;
+    const text = `${name} went from token ${previous.held.token} to ${holder.held.token}`;
+    this.check(holder.held.token > previous.held.token, "token", text);
+    if (previous.isAwake()) this.check(previous.signal.aborted, "signal", `${text} before the signal aborted`);
+    if (previous.isAlive()) this.check(previous.held.remainingMs() === 0, "signal", `${text} while time remained`);
   }
 
   read(name: string, token: number): number {
@@ -75,20 +75,24 @@ export class DayLedger {
     this.count("occurrences started");
   }
 
-  onSkipped({ scheduledAt, reason }: SkippedTick): void {
+  onSkipped({ scheduledAt, reason }: SkippedRun): void {
     if (reason === "unconfirmed") this.#unconfirmed.add(scheduledAt.getTime());
     else this.#settle(scheduledAt, this.#skipped);
     this.count(`occurrences ${reason}`);
   }
 
-  #settle(scheduledAt: Date, into: Set<number>): void {
-    const tick = scheduledAt.getTime();
-    this.check(!this.#started.has(tick) && !this.#skipped.has(tick), "duplicate occurrence", scheduledAt.toISOString());
-    into.add(tick);
+  #settle(scheduledAt: Date, target: Set<number>): void {
+    const occurrence = scheduledAt.getTime();
+    this.check(
+      !this.#started.has(occurrence) && !this.#skipped.has(occurrence),
+      "duplicate occurrence",
+      scheduledAt.toISOString(),
+    );
+    target.add(occurrence);
   }
 
-  checkTold(tick: number): void {
-    const isTold = this.#started.has(tick) || this.#skipped.has(tick) || this.#unconfirmed.has(tick);
-    this.check(isTold, "unreported occurrence", new Date(tick).toISOString());
+  checkReported(occurrence: number): void {
+    const isReported = this.#started.has(occurrence) || this.#skipped.has(occurrence) || this.#unconfirmed.has(occurrence);
+    this.check(isReported, "unreported occurrence", new Date(occurrence).toISOString());
   }
 }

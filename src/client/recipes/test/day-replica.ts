@@ -3,35 +3,35 @@ import { EngineError } from "../../../errors.ts";
 import type { SimProcess } from "../../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { Engine } from "../../engine.ts";
-import type { HeldContext } from "../../lock.ts";
+import type { LockContext } from "../../lock.ts";
 import type { View } from "../../view.ts";
-import type { DayLedger } from "./day-ledger.ts";
+import type { SoakChecker } from "./day-ledger.ts";
 
-export const DAY_TICK_MS = 5_000;
-export const DAY_VIEWED = { prefix: "seen/" };
+export const SOAK_SCHEDULE_INTERVAL_MS = 5_000;
+export const SOAK_VIEW_RANGE = { prefix: "seen/" };
 /** After a suspend, a signal aborts at the engine's next clock check, within a second. */
-const WAKING_MS = 1_500;
-const OUTAGES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILABLE", "NOT_FOUND"]);
+const WAKEUP_GRACE_MS = 1_500;
+const OUTAGE_CODES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILABLE", "NOT_FOUND"]);
 
-interface Parts {
+interface Dependencies {
   readonly engine: Engine;
   readonly process: SimProcess;
   readonly random: SimRandom;
-  readonly ledger: DayLedger;
+  readonly checker: SoakChecker;
   /** Unique to each start of a machine. */
   readonly owner: string;
 }
 
-export class DayReplica {
+export class SoakReplica {
   readonly owner: string;
   view: View | undefined;
   /** The virtual time at which the process last resumed from a pause or suspend. */
   wokeAt = 0;
-  readonly #parts: Parts;
+  readonly #dependencies: Dependencies;
 
-  constructor(parts: Parts) {
-    const { engine, ledger, owner, random } = parts;
-    this.#parts = parts;
+  constructor(dependencies: Dependencies) {
+    const { engine, checker, owner, random } = dependencies;
+    this.#dependencies = dependencies;
     this.owner = owner;
     const job = { owner, onError: (error: unknown) => this.#onError(error) };
     engine.singleton("singleton", job, async (held) => {
@@ -40,14 +40,14 @@ export class DayReplica {
     });
     engine.schedule(
       "schedule",
-      { ...job, cron: "*/5 * * * * *", onSkipped: (tick) => ledger.onSkipped(tick) },
+      { ...job, cron: "*/5 * * * * *", onSkipped: (occurrence) => checker.onSkipped(occurrence) },
       ({ scheduledAt }) => {
-        ledger.onStarted(scheduledAt);
-        return this.#sleep(random.below(1.1 * DAY_TICK_MS));
+        checker.onStarted(scheduledAt);
+        return this.#sleep(random.below(1.1 * SOAK_SCHEDULE_INTERVAL_MS));
       },
     );
     this.#repeat(() => engine.register(`seen/replicas/${engine.name}`, owner));
-    this.#repeat(async () => (this.view = await engine.view(DAY_VIEWED)));
+    this.#repeat(async () => (this.view = await engine.view(SOAK_VIEW_RANGE)));
     this.#repeat(() =>
       engine.withLock("lock", { owner }, (lock) => {
         this.#enter("lock", lock);
@@ -61,21 +61,21 @@ export class DayReplica {
     });
   }
 
-  #enter(name: string, held: HeldContext): void {
-    const { process, ledger } = this.#parts;
-    const isAwake = (): boolean => process.isRunning && process.machine.scheduler.now > this.wokeAt + WAKING_MS;
-    ledger.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake });
+  #enter(name: string, held: LockContext): void {
+    const { process, checker } = this.#dependencies;
+    const isAwake = (): boolean => process.isRunning && process.machine.scheduler.now > this.wokeAt + WAKEUP_GRACE_MS;
+    checker.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake });
   }
 
   /**
    * Increments the counter. Deliberately ignores the signal, so only the fencing token protects the
    * write.
    */
-  async #work(name: string, { token, txn }: HeldContext): Promise<void> {
-    const { ledger, random } = this.#parts;
-    const value = ledger.read(name, token) + 1;
+  async #work(name: string, { token, txn }: LockContext): Promise<void> {
+    const { checker, random } = this.#dependencies;
+    const value = checker.read(name, token) + 1;
     await this.#sleep(random.below(4_000));
-    ledger.write(name, { token, value });
+    checker.write(name, { token, value });
     await txn({
       success: [{ put: `seen/${name}/${value % 4}`, value: String(value) }, { delete: `seen/${name}/${(value + 1) % 4}` }],
     });
@@ -83,17 +83,17 @@ export class DayReplica {
 
   /** Repeats the step until it resolves with a value. */
   #repeat(step: () => Promise<unknown>): void {
-    const again = async (): Promise<void> => {
+    const loop = async (): Promise<void> => {
       while ((await step().catch((error: unknown) => this.#onError(error))) === undefined) await this.#sleep(500);
     };
-    again().catch((error: unknown) => this.#onError(error));
+    loop().catch((error: unknown) => this.#onError(error));
   }
 
   #onError(error: unknown): void {
-    this.#parts.ledger.check(EngineError.is(error) && OUTAGES.has(error.code), "error", String(error));
+    this.#dependencies.checker.check(EngineError.is(error) && OUTAGE_CODES.has(error.code), "error", String(error));
   }
 
   #sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#parts.process.applicationClock.setTimer(ms, resolve));
+    return new Promise((resolve) => void this.#dependencies.process.applicationClock.setTimer(ms, resolve));
   }
 }

@@ -40,8 +40,8 @@ export class Replicas extends SimCluster {
     let isSettled = false;
     const settle = (): boolean => (isSettled = true);
     promise.then(settle, settle);
-    const end = this.now + WAIT_MS_MAX;
-    await this.scheduler.run(() => isSettled || this.now > end);
+    const deadline = this.now + WAIT_MS_MAX;
+    await this.scheduler.run(() => isSettled || this.now > deadline);
     if (!isSettled) throw new Error("timed out waiting for the promise to settle");
     return promise;
   }

@@ -1,14 +1,14 @@
 /** Changes to users and roles. Each is encoded as the JSON value of one command. */
-import { bytesOfMapKey } from "../../bytes.ts";
+import { mapKeyToBytes } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
-import { isAccountName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
-import { isBound, isGrant, type Grant } from "./grants.ts";
+import { isAuthName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
+import { isKeyBound, isGrant, type Grant } from "./grants.ts";
 import type { LimitSubject } from "../refusals.ts";
-import { readLimitValues, readSubject, type LimitValues } from "./account-limits.ts";
+import { readLimitValues, readLimitSubject, type LimitValues } from "./account-limits.ts";
 
-export type AccountChange =
+export type AuthChange =
   /** The first `secret` becomes the key that hides the ids of leases (Accounts.leaseCipher). */
   | { readonly kind: "enable"; readonly secret?: string | undefined }
   | { readonly kind: "disable" }
@@ -32,7 +32,7 @@ export type AccountChange =
   /** Announces the caller's simple token to all members. Does not change the auth store. */
   | { readonly kind: "logIn"; readonly digest: string };
 
-const DIGEST_LENGTH_MAX = 128;
+const TOKEN_DIGEST_LENGTH_MAX = 128;
 
 /** Returns whether the value is a well-formed, verifiable bcrypt hash. */
 export function isPasswordHash(hash: unknown): hash is string {
@@ -45,16 +45,16 @@ export function isSecret(secret: unknown): secret is string {
 }
 
 /** Returns whether the change announces or revokes a token. Only members may propose these. */
-export function isTokenChange({ kind }: AccountChange): boolean {
+export function isTokenChange({ kind }: AuthChange): boolean {
   return kind === "logIn" || kind === "logOut" || kind === "requestLogOut" || kind === "revokeIssuerToken";
 }
 
-export function packAccountChange(change: AccountChange): Uint8Array {
-  return bytesOfMapKey(asciiJson(change));
+export function packAuthChange(change: AuthChange): Uint8Array {
+  return mapKeyToBytes(asciiJson(change));
 }
 
 /** Returns undefined if the bytes are not a valid change. Unknown fields are dropped. */
-export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
+export function readAuthChange(bytes: Uint8Array): AuthChange | undefined {
   const { kind, user, role, hash, roles, grant, grants, key, end, digest, of, values, secret, token, revision } = parsedFields(
     parseAsciiJson(bytes),
   );
@@ -62,36 +62,36 @@ export function readAccountChange(bytes: Uint8Array): AccountChange | undefined 
     case "enable":
       return secret === undefined ? { kind } : isSecret(secret) ? { kind, secret } : undefined;
     case "logOut":
-      return isAccountName(user) && isTokenId(token) && isCount(revision) ? { kind, user, token, revision } : undefined;
+      return isAuthName(user) && isTokenId(token) && isCount(revision) ? { kind, user, token, revision } : undefined;
     case "disable":
       return { kind };
     case "addUser":
-      if (!isAccountName(user) || !isListOf(roles, USER_ROLES_MAX, isAccountName)) return undefined;
+      if (!isAuthName(user) || !isListOf(roles, USER_ROLES_MAX, isAuthName)) return undefined;
       return hash === undefined || isPasswordHash(hash) ? { kind, user, hash, roles } : undefined;
     case "changePassword":
-      return isAccountName(user) && isPasswordHash(hash) ? { kind, user, hash } : undefined;
+      return isAuthName(user) && isPasswordHash(hash) ? { kind, user, hash } : undefined;
     case "deleteUser":
-      return isAccountName(user) ? { kind, user } : undefined;
+      return isAuthName(user) ? { kind, user } : undefined;
     case "grantRole":
     case "revokeRole":
-      return isAccountName(user) && isAccountName(role) ? { kind, user, role } : undefined;
+      return isAuthName(user) && isAuthName(role) ? { kind, user, role } : undefined;
     case "addRole":
-      return isAccountName(role) && isListOf(grants, ROLE_GRANTS_MAX, isGrant) ? { kind, role, grants } : undefined;
+      return isAuthName(role) && isListOf(grants, ROLE_GRANTS_MAX, isGrant) ? { kind, role, grants } : undefined;
     case "deleteRole":
-      return isAccountName(role) ? { kind, role } : undefined;
+      return isAuthName(role) ? { kind, role } : undefined;
     case "grantPermission":
-      return isAccountName(role) && isGrant(grant) ? { kind, role, grant } : undefined;
+      return isAuthName(role) && isGrant(grant) ? { kind, role, grant } : undefined;
     case "revokePermission":
-      return isAccountName(role) && isBound(key) && isBound(end) ? { kind, role, key, end } : undefined;
+      return isAuthName(role) && isKeyBound(key) && isKeyBound(end) ? { kind, role, key, end } : undefined;
     case "setLimits": {
-      const [subject, checked] = [readSubject(of), readLimitValues(values)];
-      return subject && checked && { kind, of: subject, values: checked };
+      const [subject, limitValues] = [readLimitSubject(of), readLimitValues(values)];
+      return subject && limitValues && { kind, of: subject, values: limitValues };
     }
     case "revokeIssuerToken":
-      return isAccountName(user) && isIssuerToken(token) ? { kind, user, token } : undefined;
+      return isAuthName(user) && isIssuerToken(token) ? { kind, user, token } : undefined;
     case "logIn":
     case "requestLogOut":
-      return typeof digest === "string" && digest.length <= DIGEST_LENGTH_MAX ? { kind, digest } : undefined;
+      return typeof digest === "string" && digest.length <= TOKEN_DIGEST_LENGTH_MAX ? { kind, digest } : undefined;
     default:
       return undefined;
   }

@@ -3,13 +3,13 @@
  * quotas (state/limit-tallies.ts), and each member enforces watch and rate limits
  * (client/auth/throttle.ts).
  */
-import { bytesOfMapKey, prefixEnd, type KeyInterval } from "../../bytes.ts";
+import { mapKeyToBytes, prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { LIMITED_MAX, LIMITED_PREFIX_BYTES_MAX } from "../limits.ts";
-import type { LimitSubject, RefusalCode } from "../refusals.ts";
+import { USAGE_LIMITS_MAX, USAGE_LIMIT_PREFIX_BYTES_MAX } from "../limits.ts";
+import type { LimitSubject, RejectionCode } from "../refusals.ts";
 import { asciiJson, parsedFields } from "./ascii-json.ts";
-import { isAccountName } from "./caller.ts";
-import { isBound } from "./grants.ts";
+import { isAuthName } from "./caller.ts";
+import { isKeyBound } from "./grants.ts";
 
 /** Only users have these limits, and they have defaults (user-quota.ts). */
 export const USER_LIMIT_NAMES = ["leasesMax", "sessionsMax", "scansMax"] as const;
@@ -25,78 +25,78 @@ export const LIMIT_NAMES: readonly ["bytesMax", "keysMax", "watchesMax", "operat
 export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };
 
 /** The limits of one user or prefix. Immutable: a change creates a new object. */
-export interface AccountLimit {
+export interface UsageLimit {
   readonly of: LimitSubject;
   readonly values: LimitValues;
-  /** A unique slot below LIMITED_MAX, in which threads count this limit's usage. */
+  /** A unique slot below USAGE_LIMITS_MAX, in which threads count this limit's usage. */
   readonly slot: number;
   /** The auth revision that set these values. */
   readonly since: number;
 }
 
 /** Returns undefined unless the value names a user or a prefix. */
-export function readSubject(value: unknown): LimitSubject | undefined {
+export function readLimitSubject(value: unknown): LimitSubject | undefined {
   const { user, prefix } = parsedFields(value);
-  if (prefix === undefined) return isAccountName(user) ? { user } : undefined;
-  return isBound(prefix) && prefix.length > 0 && prefix.length <= LIMITED_PREFIX_BYTES_MAX ? { prefix } : undefined;
+  if (prefix === undefined) return isAuthName(user) ? { user } : undefined;
+  return isKeyBound(prefix) && prefix.length > 0 && prefix.length <= USAGE_LIMIT_PREFIX_BYTES_MAX ? { prefix } : undefined;
 }
 
 /** Returns undefined if any value is invalid. Unknown fields are dropped. */
 export function readLimitValues(value: unknown): LimitValues | undefined {
   const fields = parsedFields(value);
-  const given = LIMIT_NAMES.filter((name) => fields[name] !== undefined);
-  if (!given.every((name) => isCount(fields[name])) || fields["operationsPerSecondMax"] === 0) return undefined;
-  return Object.fromEntries(given.map((name) => [name, fields[name]]));
+  const names = LIMIT_NAMES.filter((name) => fields[name] !== undefined);
+  if (!names.every((name) => isCount(fields[name])) || fields["operationsPerSecondMax"] === 0) return undefined;
+  return Object.fromEntries(names.map((name) => [name, fields[name]]));
 }
 
-export function intervalOfPrefix(prefix: string): KeyInterval {
-  const start = bytesOfMapKey(prefix);
+export function prefixInterval(prefix: string): KeyInterval {
+  const start = mapKeyToBytes(prefix);
   return { start, end: prefixEnd(start) };
 }
 
-export class AccountLimits {
+export class UsageLimitTable {
   /** Incremented on every change. */
-  changes = 0;
-  readonly #limits = new Map<string, AccountLimit>();
+  changeCount = 0;
+  readonly #limits = new Map<string, UsageLimit>();
   readonly #slots = new Set<number>();
 
   get size(): number {
     return this.#limits.size;
   }
 
-  get(of: LimitSubject): AccountLimit | undefined {
-    return this.#limits.get(nameOf(of));
+  get(subject: LimitSubject): UsageLimit | undefined {
+    return this.#limits.get(subjectKey(subject));
   }
 
-  all(): IterableIterator<AccountLimit> {
+  all(): IterableIterator<UsageLimit> {
     return this.#limits.values();
   }
 
   /** Replaces the limits of a user or prefix, or removes them if no value is set. */
-  set(of: LimitSubject, values: LimitValues, since: number): RefusalCode | undefined {
+  set(of: LimitSubject, values: LimitValues, since: number): RejectionCode | undefined {
     if (LIMIT_NAMES.every((name) => values[name] === undefined)) {
       this.remove(of);
       return undefined;
     }
     let slot = this.get(of)?.slot;
     if (slot === undefined) for (slot = 0; this.#slots.has(slot);) slot++;
-    if (slot >= LIMITED_MAX) return "limitsFull";
+    if (slot >= USAGE_LIMITS_MAX) return "limitsFull";
     this.#add({ of, values, slot, since });
     return undefined;
   }
 
-  remove(of: LimitSubject): void {
-    const limit = this.get(of);
+  remove(subject: LimitSubject): void {
+    const limit = this.get(subject);
     if (limit === undefined) return;
-    this.#limits.delete(nameOf(of));
+    this.#limits.delete(subjectKey(subject));
     this.#slots.delete(limit.slot);
-    this.changes++;
+    this.changeCount++;
   }
 
-  #add(limit: AccountLimit): void {
-    this.#limits.set(nameOf(limit.of), limit);
+  #add(limit: UsageLimit): void {
+    this.#limits.set(subjectKey(limit.of), limit);
     this.#slots.add(limit.slot);
-    this.changes++;
+    this.changeCount++;
   }
 
   /** Serializes each limit as a JSON string. */
@@ -108,15 +108,15 @@ export class AccountLimits {
   restore(parsed: unknown): boolean {
     const fields = parsedFields(parsed);
     const { slot, since } = fields;
-    const of = readSubject(fields["of"]);
+    const of = readLimitSubject(fields["of"]);
     const values = readLimitValues(fields["values"]);
     if (of === undefined || values === undefined || !isCount(slot) || !isCount(since)) return false;
-    if (slot >= LIMITED_MAX || this.#slots.has(slot) || this.get(of) !== undefined) return false;
+    if (slot >= USAGE_LIMITS_MAX || this.#slots.has(slot) || this.get(of) !== undefined) return false;
     this.#add({ of, values, slot, since });
     return true;
   }
 }
 
-function nameOf(of: LimitSubject): string {
-  return "user" in of ? `u${of.user}` : `p${of.prefix}`;
+function subjectKey(subject: LimitSubject): string {
+  return "user" in subject ? `u${subject.user}` : `p${subject.prefix}`;
 }

@@ -4,17 +4,17 @@
  * judge.ts decides what a caller may do.
  */
 import { isCount } from "../../count.ts";
-import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_REVOCATIONS_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
-import type { RefusalCode } from "../refusals.ts";
-import { hexOfWords } from "../../bytes.ts";
-import { isPasswordHash, isSecret, type AccountChange } from "./account-change.ts";
+import { AUTH_STORE_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_REVOCATIONS_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
+import type { RejectionCode } from "../refusals.ts";
+import { wordsToHex } from "../../bytes.ts";
+import { isPasswordHash, isSecret, type AuthChange } from "./account-change.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
-import { isAccountName, isTokenId } from "./caller.ts";
-import { AccountLimits } from "./account-limits.ts";
+import { isAuthName, isTokenId } from "./caller.ts";
+import { UsageLimitTable } from "./account-limits.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { IssuerRevocations } from "./issuer-revocations.ts";
-import { KeyCover } from "./key-cover.ts";
-import { Speck } from "./speck.ts";
+import { KeyRangeSet } from "./key-cover.ts";
+import { SpeckCipher } from "./speck.ts";
 
 /** The high word of the cipher blocks from which a restore derives its key. No lease id is made from them. */
 const SECRET_BLOCK = 0xffffffff;
@@ -28,7 +28,7 @@ const OFFSET_HEX_DIGITS = 12;
 export const ROOT = "root";
 
 /** A user. Immutable: a change creates a new object. */
-export interface UserAccount {
+export interface UserRecord {
   readonly name: string;
   /** A bcrypt hash, or undefined if the user has no password. */
   readonly passwordHash: string | undefined;
@@ -45,18 +45,18 @@ export interface UserAccount {
 const NONE_REVOKED: ReadonlyMap<string, number> = new Map();
 
 /** A role. Immutable: a change creates a new object. */
-export class RoleAccount {
+export class RoleRecord {
   readonly name: string;
-  readonly read: KeyCover;
-  readonly write: KeyCover;
+  readonly read: KeyRangeSet;
+  readonly write: KeyRangeSet;
   /** The serialized form used in snapshots. */
   readonly text: string;
 
   /** The grants must be sorted. */
   constructor(name: string, grants: readonly Grant[]) {
     this.name = name;
-    this.read = new KeyCover(grants, "read");
-    this.write = grants.every(([access]) => access === "readwrite") ? this.read : new KeyCover(grants, "write");
+    this.read = new KeyRangeSet(grants, "read");
+    this.write = grants.every(([access]) => access === "readwrite") ? this.read : new KeyRangeSet(grants, "write");
     this.text = asciiJson({ role: name, grants });
   }
 
@@ -66,20 +66,20 @@ export class RoleAccount {
   }
 }
 
-export class Accounts {
+export class AuthStore {
   isEnabled = false;
   /** etcd's authRevision. Incremented by every change except enabling auth. */
   revision = 1;
   /** The revision at which auth was last disabled. Earlier tokens are invalid. */
   tokensFrom = 1;
   /** Encrypts the ids of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
-  leaseCipher: Speck | undefined = undefined;
+  leaseCipher: SpeckCipher | undefined = undefined;
   #secret: string | undefined = undefined;
   /** Only apply() and restore() may modify these. */
-  readonly limits: AccountLimits = new AccountLimits();
+  readonly limits: UsageLimitTable = new UsageLimitTable();
   readonly issuerRevocations: IssuerRevocations = new IssuerRevocations();
-  readonly #users = new Map<string, UserAccount>();
-  readonly #roles = new Map<string, RoleAccount>();
+  readonly #users = new Map<string, UserRecord>();
+  readonly #roles = new Map<string, RoleRecord>();
   #bytes = 0;
 
   /** Increases with every change, including enabling auth. */
@@ -95,46 +95,46 @@ export class Accounts {
     return this.tokensFrom > RESTORE_REVISION_STEP ? Number.parseInt(`0${clusterId.slice(-OFFSET_HEX_DIGITS)}`, 16) : 0;
   }
 
-  user(name: string): UserAccount | undefined {
+  user(name: string): UserRecord | undefined {
     return this.#users.get(name);
   }
 
-  role(name: string): RoleAccount | undefined {
+  role(name: string): RoleRecord | undefined {
     return this.#roles.get(name);
   }
 
   /** Returns the users in insertion order. */
-  users(): IterableIterator<UserAccount> {
+  users(): IterableIterator<UserRecord> {
     return this.#users.values();
   }
 
-  roles(): IterableIterator<RoleAccount> {
+  roles(): IterableIterator<RoleRecord> {
     return this.#roles.values();
   }
 
   /** Applies a change, or returns why it is rejected, in which case nothing changes. */
-  apply(change: AccountChange): RefusalCode | undefined {
+  apply(change: AuthChange): RejectionCode | undefined {
     if (change.kind === "logIn" || change.kind === "requestLogOut") return this.isEnabled ? undefined : "authDisabled";
     if (change.kind === "enable") return this.#enable(change.secret);
     if (change.kind === "disable" && !this.isEnabled) return undefined;
-    const refusal = this.#change(change);
-    if (refusal === undefined) this.revision++;
-    return refusal;
+    const rejection = this.#change(change);
+    if (rejection === undefined) this.revision++;
+    return rejection;
   }
 
-  #enable(secret: string | undefined): RefusalCode | undefined {
+  #enable(secret: string | undefined): RejectionCode | undefined {
     const root = this.#users.get(ROOT);
     if (root === undefined) return "rootMissing";
     if (!root.roles.includes(ROOT)) return "rootRoleMissing";
     this.isEnabled = true;
-    this.#keepSecret(secret);
+    this.#initSecret(secret);
     return undefined;
   }
 
-  #keepSecret(secret: string | undefined): void {
+  #initSecret(secret: string | undefined): void {
     if (secret === undefined || this.#secret !== undefined) return;
     this.#secret = secret;
-    this.leaseCipher = new Speck(secret);
+    this.leaseCipher = new SpeckCipher(secret);
   }
 
   /** Invalidates all tokens, including those that were issued up to `revisions` changes later in another history. */
@@ -144,13 +144,13 @@ export class Accounts {
     // The log is rewound too, so the old key would repeat lease ids that users have already seen.
     const cipher = this.leaseCipher;
     if (cipher === undefined) return;
-    const secret = [1, 2].map((block) => cipher.encrypt(SECRET_BLOCK, block)).map(({ high, low }) => hexOfWords(high, low));
+    const secret = [1, 2].map((block) => cipher.encrypt(SECRET_BLOCK, block)).map(({ high, low }) => wordsToHex(high, low));
     this.#secret = undefined;
-    this.#keepSecret(secret.join(""));
+    this.#initSecret(secret.join(""));
   }
 
-  #change(change: AccountChange): RefusalCode | undefined {
-    if (this.isEnabled && takesRootAway(change)) return "rootNeeded";
+  #change(change: AuthChange): RejectionCode | undefined {
+    if (this.isEnabled && removesRoot(change)) return "rootRequired";
     if (change.kind === "setLimits") {
       const { of, values } = change;
       return "user" in of && !this.#users.has(of.user) ? "userNotFound" : this.limits.set(of, values, this.revision + 1);
@@ -166,7 +166,7 @@ export class Accounts {
     return undefined;
   }
 
-  #changeUser(change: AccountChange & { readonly user: string }): RefusalCode | undefined {
+  #changeUser(change: AuthChange & { readonly user: string }): RejectionCode | undefined {
     const user = this.#users.get(change.user);
     const since = this.revision + 1;
     if (change.kind === "addUser") {
@@ -195,21 +195,21 @@ export class Accounts {
    * The list of revocations needs no clock: when one is dropped, `since` rises above its token. Each logout
    * has its own revision, so later tokens stay valid.
    */
-  #logOut(user: UserAccount, token: string, issuedAt: number): RefusalCode | undefined {
+  #logOut(user: UserRecord, token: string, issuedAt: number): RejectionCode | undefined {
     const revoked = new Map(user.revoked).set(token, Math.min(issuedAt, this.revision));
     // Revocations must leave space for users and roles.
-    const keptMax =
-      this.#bytes > ACCOUNTS_BYTES_MAX / 2 ? Math.min(user.revoked.size, USER_REVOCATIONS_MAX) : USER_REVOCATIONS_MAX;
+    const revocationsMax =
+      this.#bytes > AUTH_STORE_BYTES_MAX / 2 ? Math.min(user.revoked.size, USER_REVOCATIONS_MAX) : USER_REVOCATIONS_MAX;
     let { since } = user;
     for (const [oldest, revision] of revoked) {
-      if (revoked.size <= keptMax) break;
+      if (revoked.size <= revocationsMax) break;
       revoked.delete(oldest);
       since = Math.max(since, revision + 1);
     }
     return this.#setUser({ ...user, since, revoked });
   }
 
-  #changeRole(change: AccountChange & { readonly role: string }): RefusalCode | undefined {
+  #changeRole(change: AuthChange & { readonly role: string }): RejectionCode | undefined {
     const role = this.#roles.get(change.role);
     if (change.kind === "addRole") return role === undefined ? this.#setRole(change.role, change.grants) : "roleExists";
     if (role === undefined) return "roleNotFound";
@@ -218,8 +218,8 @@ export class Accounts {
         return this.#setRole(role.name, [...role.grants, change.grant]);
       case "revokePermission": {
         const { grants } = role;
-        const left = grants.filter(([, key, end]) => key !== change.key || end !== change.end);
-        return left.length === grants.length ? "permissionNotFound" : this.#setRole(role.name, left);
+        const remaining = grants.filter(([, key, end]) => key !== change.key || end !== change.end);
+        return remaining.length === grants.length ? "permissionNotFound" : this.#setRole(role.name, remaining);
       }
       default:
         this.#remove(this.#roles, role);
@@ -232,13 +232,13 @@ export class Accounts {
     return role === ROOT || this.#roles.has(role);
   }
 
-  #revoke(user: UserAccount, role: string): RefusalCode | undefined {
+  #revoke(user: UserRecord, role: string): RejectionCode | undefined {
     return this.#setUser({ ...user, roles: user.roles.filter((other) => other !== role) });
   }
 
-  #setUser({ name, passwordHash, since, revoked, roles: given }: Omit<UserAccount, "text">): RefusalCode | undefined {
-    const roles = [...new Set(given)].toSorted();
-    if (roles.length > USER_ROLES_MAX) return "accountsFull";
+  #setUser({ name, passwordHash, since, revoked, roles: roleNames }: Omit<UserRecord, "text">): RejectionCode | undefined {
+    const roles = [...new Set(roleNames)].toSorted();
+    if (roles.length > USER_ROLES_MAX) return "authStoreFull";
     const text = asciiJson({
       user: name,
       hash: passwordHash,
@@ -250,25 +250,25 @@ export class Accounts {
   }
 
   /** Sets a role's grants. If several cover the same range, the last one wins. */
-  #setRole(name: string, given: readonly Grant[]): RefusalCode | undefined {
-    const grants = given
+  #setRole(name: string, unsortedGrants: readonly Grant[]): RejectionCode | undefined {
+    const grants = unsortedGrants
       .toSorted(compareGrants)
       .filter((grant, at, sorted) => at + 1 === sorted.length || compareGrants(grant, sorted[at + 1]!) !== 0);
-    if (grants.length > ROLE_GRANTS_MAX) return "accountsFull";
-    return this.#set(this.#roles, ROLES_MAX, new RoleAccount(name, grants));
+    if (grants.length > ROLE_GRANTS_MAX) return "authStoreFull";
+    return this.#set(this.#roles, ROLES_MAX, new RoleRecord(name, grants));
   }
 
-  #set<T extends UserAccount | RoleAccount>(all: Map<string, T>, countMax: number, account: T): RefusalCode | undefined {
-    const before = all.get(account.name);
-    const bytes = this.#bytes + account.text.length - (before?.text.length ?? 0);
-    if ((before === undefined && all.size >= countMax) || bytes > ACCOUNTS_BYTES_MAX) return "accountsFull";
+  #set<T extends UserRecord | RoleRecord>(records: Map<string, T>, countMax: number, record: T): RejectionCode | undefined {
+    const previous = records.get(record.name);
+    const bytes = this.#bytes + record.text.length - (previous?.text.length ?? 0);
+    if ((previous === undefined && records.size >= countMax) || bytes > AUTH_STORE_BYTES_MAX) return "authStoreFull";
     this.#bytes = bytes;
-    all.set(account.name, account);
+    records.set(record.name, record);
     return undefined;
   }
 
-  #remove(all: Map<string, unknown>, { name, text }: UserAccount | RoleAccount): void {
-    all.delete(name);
+  #remove(records: Map<string, unknown>, { name, text }: UserRecord | RoleRecord): void {
+    records.delete(name);
     this.#bytes -= text.length;
   }
 
@@ -303,10 +303,10 @@ export class Accounts {
     } = parsedFields(parsed);
     if (of !== undefined) return this.limits.restore(parsed);
     if (issuerUser !== undefined) return this.issuerRevocations.restore(parsed);
-    if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
-    if (isAccountName(user)) {
+    if (isAuthName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
+    if (isAuthName(user)) {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
-      if (!isListOf(roles, USER_ROLES_MAX, isAccountName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
+      if (!isListOf(roles, USER_ROLES_MAX, isAuthName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
       return !this.#setUser({
         name: user,
         passwordHash: hash,
@@ -319,7 +319,7 @@ export class Accounts {
     if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)
       return false;
     if (secret !== undefined && !isSecret(secret)) return false;
-    this.#keepSecret(secret);
+    this.#initSecret(secret);
     Object.assign(this, { revision, isEnabled, tokensFrom });
     return true;
   }
@@ -330,7 +330,7 @@ function isRevocation(item: unknown): item is readonly [token: string, revision:
 }
 
 /** Returns whether the change would remove the root user or its root role. */
-function takesRootAway(change: AccountChange): boolean {
+function removesRoot(change: AuthChange): boolean {
   if (change.kind === "deleteUser") return change.user === ROOT;
   if (change.kind === "deleteRole") return change.role === ROOT;
   return change.kind === "revokeRole" && change.user === ROOT && change.role === ROOT;

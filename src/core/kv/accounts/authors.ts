@@ -5,63 +5,63 @@
  */
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
-import { isAccountName } from "./caller.ts";
+import { isAuthName } from "./caller.ts";
 
 const PAGE_REVISIONS = 1_024;
 /** With few users, this covers the last 500,000 revisions that they wrote. */
 export const AUTHORS_BYTES_MAX: number = 1 << 20;
 const PAGE_BYTES = 2 * PAGE_REVISIONS;
 /** A serialized page has two digits in this base per revision. */
-const BASE = 36;
+const RADIX = 36;
 
 interface Page {
   readonly number: number;
   readonly names: string[];
   /** For each revision, the 1-based position of its author in `names`, or 0 for none. */
-  readonly places: Uint16Array;
+  readonly authorIndexes: Uint16Array;
   /** The page's cached snapshot encoding. Cleared on every change. */
   text: string | undefined;
 }
 
-export class Authors {
+export class RevisionAuthors {
   /** Oldest first. */
   readonly #pages = new Map<number, Page>();
   #last: Page | undefined;
   /** Maps each name in the last page to its position. */
-  readonly #placeOf = new Map<string, number>();
+  readonly #indexByName = new Map<string, number>();
   #bytes = 0;
 
   /** Returns "" if the revision was written by the application, a lease expiry or an unknown author. */
-  of(revision: number): string {
+  get(revision: number): string {
     const page = this.#pages.get(Math.floor(revision / PAGE_REVISIONS));
-    const place = page?.places[revision % PAGE_REVISIONS] ?? 0;
-    return place === 0 ? "" : page!.names[place - 1]!;
+    const authorIndex = page?.authorIndexes[revision % PAGE_REVISIONS] ?? 0;
+    return authorIndex === 0 ? "" : page!.names[authorIndex - 1]!;
   }
 
   /** Revisions must be recorded in ascending order. */
-  note(revision: number, user: string): void {
+  record(revision: number, user: string): void {
     const number = Math.floor(revision / PAGE_REVISIONS);
     const page = this.#last?.number === number ? this.#last : this.#addPage(number);
-    page.places[revision % PAGE_REVISIONS] = this.#placeOf.get(user) ?? this.#addName(page, user);
+    page.authorIndexes[revision % PAGE_REVISIONS] = this.#indexByName.get(user) ?? this.#addName(page, user);
     page.text = undefined;
-    while (this.#bytes > AUTHORS_BYTES_MAX) this.#forgetOldest();
+    while (this.#bytes > AUTHORS_BYTES_MAX) this.#evictOldest();
   }
 
   #addPage(number: number): Page {
-    this.#last = { number, names: [], places: new Uint16Array(PAGE_REVISIONS), text: undefined };
+    this.#last = { number, names: [], authorIndexes: new Uint16Array(PAGE_REVISIONS), text: undefined };
     this.#pages.set(number, this.#last);
-    this.#placeOf.clear();
+    this.#indexByName.clear();
     this.#bytes += PAGE_BYTES;
     return this.#last;
   }
 
   #addName({ names }: Page, name: string): number {
-    this.#placeOf.set(name, names.push(name));
+    this.#indexByName.set(name, names.push(name));
     this.#bytes += name.length;
     return names.length;
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     const { number, names } = this.#pages.values().next().value!;
     this.#pages.delete(number);
     this.#bytes -= names.reduce((bytes, name) => bytes + name.length, PAGE_BYTES);
@@ -71,28 +71,29 @@ export class Authors {
   copy(): (() => string)[] {
     return Array.from(this.#pages.values(), (page) => {
       // Only the last page can still change, so the others are serialized lazily.
-      const text = page === this.#last ? textOf(page) : undefined;
-      return () => text ?? textOf(page);
+      const text = page === this.#last ? serializePage(page) : undefined;
+      return () => text ?? serializePage(page);
     });
   }
 
   /** Restores one parsed page produced by copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
     const { page: number, names, places } = parsedFields(parsed);
-    if (!isCount(number) || number <= (this.#last?.number ?? -1) || !isListOf(names, PAGE_REVISIONS, isAccountName)) return false;
+    if (!isCount(number) || number <= (this.#last?.number ?? -1) || !isListOf(names, PAGE_REVISIONS, isAuthName)) return false;
     if (typeof places !== "string" || places.length !== 2 * PAGE_REVISIONS) return false;
     const page = this.#addPage(number);
     for (const name of names) this.#addName(page, name);
     for (let at = 0; at < PAGE_REVISIONS; at++) {
-      const place = Number.parseInt(places.slice(2 * at, 2 * at + 2), BASE);
-      if (!(place >= 0 && place <= names.length)) return false;
-      page.places[at] = place;
+      const authorIndex = Number.parseInt(places.slice(2 * at, 2 * at + 2), RADIX);
+      if (!(authorIndex >= 0 && authorIndex <= names.length)) return false;
+      page.authorIndexes[at] = authorIndex;
     }
     return this.#bytes <= AUTHORS_BYTES_MAX;
   }
 }
 
-function textOf(page: Page): string {
-  const digits = (): string => Array.from(page.places, (place) => place.toString(BASE).padStart(2, "0")).join("");
+function serializePage(page: Page): string {
+  const digits = (): string =>
+    Array.from(page.authorIndexes, (authorIndex) => authorIndex.toString(RADIX).padStart(2, "0")).join("");
   return (page.text ??= asciiJson({ page: page.number, names: page.names, places: digits() }));
 }

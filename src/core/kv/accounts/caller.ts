@@ -5,16 +5,16 @@
  *
  *   u32 commands | u32 bytes | the caller as JSON, or no bytes for the application
  */
-import { ByteWriter, bytesOfMapKey, mapKey } from "../../bytes.ts";
+import { ByteWriter, mapKeyToBytes, mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limits.ts";
+import { AUTH_NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
 /** Identifies a token of an external issuer. Both times are in seconds since 1970. `issuedAt` is 0 if unknown. */
 export type IssuerToken = readonly [id: string, issuedAt: number, expiresAt: number];
 
 /** A caller's user name and the other attributes that affect authorization. */
-export interface CallerFacts {
+export interface CallerAttributes {
   /** Empty if the caller is unauthenticated. */
   readonly user: string;
   /** For a token, the auth revision at authentication. A later password change invalidates the token. */
@@ -28,10 +28,10 @@ export interface CallerFacts {
   /** Ignores the root role for this caller. */
   readonly withoutRoot?: boolean | undefined;
   /** Authorizes the caller even while auth is disabled, as engine.as() requires. */
-  readonly isAlwaysJudged?: boolean | undefined;
+  readonly alwaysAuthorize?: boolean | undefined;
 }
 
-export interface Caller extends CallerFacts {
+export interface Caller extends CallerAttributes {
   /** The caller's encoding in a batch. Equal callers have equal encodings. */
   readonly text: string;
   /** The call's source address, if audit logging is enabled. Not included in the batch. */
@@ -39,22 +39,23 @@ export interface Caller extends CallerFacts {
 }
 
 const WITHOUT_ROOT = 1;
-const ALWAYS_JUDGED = 2;
+const ALWAYS_AUTHORIZE = 2;
 const RUN_HEADER_BYTES = 8;
 /** Maximum number of cached decoded callers. The cache is cleared when it is full. */
-const KNOWN_CALLERS_MAX = 4_096;
+const CALLER_CACHE_ENTRIES_MAX = 4_096;
 
 /**
- * Creates a caller. Members reject its writes if a name is longer than NAME_LENGTH_MAX or it has
+ * Creates a caller. Members reject its writes if a name is longer than AUTH_NAME_LENGTH_MAX or it has
  * more than USER_ROLES_MAX roles.
  */
-export function createCaller(facts: CallerFacts): Caller {
-  const { user, revision, token, issuerToken, roles, withoutRoot = false, isAlwaysJudged = false } = facts;
-  const flags = (withoutRoot ? WITHOUT_ROOT : 0) | (isAlwaysJudged ? ALWAYS_JUDGED : 0);
-  const last = roles ?? token;
-  const optional = issuerToken !== undefined ? [last ?? null, issuerToken] : last === undefined ? [] : [last];
+export function createCaller(facts: CallerAttributes): Caller {
+  const { user, revision, token, issuerToken, roles, withoutRoot = false, alwaysAuthorize = false } = facts;
+  const flags = (withoutRoot ? WITHOUT_ROOT : 0) | (alwaysAuthorize ? ALWAYS_AUTHORIZE : 0);
+  const rolesOrToken = roles ?? token;
+  const optional =
+    issuerToken !== undefined ? [rolesOrToken ?? null, issuerToken] : rolesOrToken === undefined ? [] : [rolesOrToken];
   const text = asciiJson([user, flags, revision ?? -1, ...optional]);
-  return { user, revision, token, issuerToken, roles, withoutRoot, isAlwaysJudged, text };
+  return { user, revision, token, issuerToken, roles, withoutRoot, alwaysAuthorize, text };
 }
 
 /** An unauthenticated client of the server. */
@@ -62,10 +63,10 @@ export const ANONYMOUS: Caller = createCaller({ user: "" });
 /** A client with an invalid token. Every real auth revision is greater than 0. */
 export const BAD_TOKEN: Caller = createCaller({ user: "", revision: 0 });
 /** Stands in for a caller that cannot be decoded. It is denied everything, even with auth disabled. */
-const UNREADABLE: Caller = createCaller({ user: "", revision: 0, isAlwaysJudged: true });
+const MALFORMED_CALLER: Caller = createCaller({ user: "", revision: 0, alwaysAuthorize: true });
 
-export function isAccountName(name: unknown): name is string {
-  return typeof name === "string" && name.length > 0 && name.length <= NAME_LENGTH_MAX;
+export function isAuthName(name: unknown): name is string {
+  return typeof name === "string" && name.length > 0 && name.length <= AUTH_NAME_LENGTH_MAX;
 }
 
 export function isTokenId(id: unknown): id is string {
@@ -80,7 +81,7 @@ export function isIssuerToken(token: unknown): token is IssuerToken {
  * Returns the caller's user name in the auth store, or undefined for the application and for users
  * of external issuers.
  */
-export function accountOf(caller: Caller | undefined): string | undefined {
+export function localUserOf(caller: Caller | undefined): string | undefined {
   return caller === undefined || caller.user === "" || caller.roles !== undefined ? undefined : caller.user;
 }
 
@@ -92,23 +93,23 @@ export const NO_OWNER = "-";
  * can collide with a user in the auth store who has different permissions, so a one-letter prefix
  * distinguishes them.
  */
-export function sessionOwnerOf(caller: CallerFacts | undefined): string {
+export function sessionOwnerOf(caller: CallerAttributes | undefined): string {
   if (caller?.roles !== undefined) return `o${caller.user}`;
   return caller === undefined || caller.user === "" ? "" : `${caller.withoutRoot === true ? "w" : "a"}${caller.user}`;
 }
 
 export function isSessionOwner(owner: unknown): owner is string {
-  return typeof owner === "string" && owner.length > 0 && owner.length <= NAME_LENGTH_MAX + 1;
+  return typeof owner === "string" && owner.length > 0 && owner.length <= AUTH_NAME_LENGTH_MAX + 1;
 }
 
 function parseCaller(text: string): Caller {
   const parsed = parseAsciiJson(text);
-  const [user, flags, revision, last, issuerToken] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
-  if (!(user === "" || isAccountName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return UNREADABLE;
-  const token = isTokenId(last) ? last : undefined;
-  const roles = token === undefined && last !== null ? last : undefined;
-  if (issuerToken !== undefined && !isIssuerToken(issuerToken)) return UNREADABLE;
-  if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAccountName)) return UNREADABLE;
+  const [user, flags, revision, rolesOrToken, issuerToken] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
+  if (!(user === "" || isAuthName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return MALFORMED_CALLER;
+  const token = isTokenId(rolesOrToken) ? rolesOrToken : undefined;
+  const roles = token === undefined && rolesOrToken !== null ? rolesOrToken : undefined;
+  if (issuerToken !== undefined && !isIssuerToken(issuerToken)) return MALFORMED_CALLER;
+  if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAuthName)) return MALFORMED_CALLER;
   return createCaller({
     user,
     revision: revision === -1 ? undefined : revision,
@@ -116,7 +117,7 @@ function parseCaller(text: string): Caller {
     issuerToken,
     roles,
     withoutRoot: (flags & WITHOUT_ROOT) !== 0,
-    isAlwaysJudged: (flags & ALWAYS_JUDGED) !== 0,
+    alwaysAuthorize: (flags & ALWAYS_AUTHORIZE) !== 0,
   });
 }
 
@@ -156,7 +157,7 @@ export class CallerRuns {
       this.#runFrom = this.#commands;
       writer.u32(0);
       writer.u32(text.length);
-      writer.raw(bytesOfMapKey(text));
+      writer.raw(mapKeyToBytes(text));
     }
     this.#commands = end;
     writer.setU32(this.#runAt, end - this.#runFrom);
@@ -165,25 +166,25 @@ export class CallerRuns {
 
 /** Decodes the callers of successive batches. The input is untrusted. */
 export class CallerReader {
-  readonly #known = new Map<string, Caller>();
+  readonly #cache = new Map<string, Caller>();
   #runs: Uint8Array | undefined = undefined;
   #at = 0;
-  #left = 0;
+  #remaining = 0;
   #caller: Caller | undefined = undefined;
 
   /** If `runs` is undefined, all commands belong to the application. */
   open(runs: Uint8Array | undefined): void {
     this.#runs = runs;
     this.#at = 0;
-    this.#left = 0;
+    this.#remaining = 0;
   }
 
   /** Returns the caller of the next command, or undefined for the application. */
   next(): Caller | undefined {
     const runs = this.#runs;
     if (runs === undefined) return undefined;
-    if (this.#left === 0) this.#readRun(runs);
-    this.#left--;
+    if (this.#remaining === 0) this.#readRun(runs);
+    this.#remaining--;
     return this.#caller;
   }
 
@@ -192,21 +193,21 @@ export class CallerReader {
     const commands = from > runs.length ? 0 : wordAt(runs, this.#at);
     const end = commands === 0 ? Number.POSITIVE_INFINITY : from + wordAt(runs, this.#at + 4);
     if (end > runs.length) {
-      this.#left = Number.POSITIVE_INFINITY;
-      this.#caller = UNREADABLE;
+      this.#remaining = Number.POSITIVE_INFINITY;
+      this.#caller = MALFORMED_CALLER;
       return;
     }
     this.#at = end;
-    this.#left = commands;
-    this.#caller = end === from ? undefined : this.#callerOf(mapKey(runs.subarray(from, end)));
+    this.#remaining = commands;
+    this.#caller = end === from ? undefined : this.#getCaller(mapKey(runs.subarray(from, end)));
   }
 
-  #callerOf(text: string): Caller {
-    let caller = this.#known.get(text);
+  #getCaller(text: string): Caller {
+    let caller = this.#cache.get(text);
     if (caller !== undefined) return caller;
     caller = parseCaller(text);
-    if (this.#known.size >= KNOWN_CALLERS_MAX) this.#known.clear();
-    if (caller.text === text && text.length <= 4 * NAME_LENGTH_MAX) this.#known.set(text, caller);
+    if (this.#cache.size >= CALLER_CACHE_ENTRIES_MAX) this.#cache.clear();
+    if (caller.text === text && text.length <= 4 * AUTH_NAME_LENGTH_MAX) this.#cache.set(text, caller);
     return caller;
   }
 }

@@ -9,7 +9,7 @@
 import { isCount } from "../../count.ts";
 import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parsedFields } from "./ascii-json.ts";
-import { isAccountName, isIssuerToken, type IssuerToken } from "./caller.ts";
+import { isAuthName, isIssuerToken, type IssuerToken } from "./caller.ts";
 
 type Cutoff = readonly [issuedAt: number, expiresAt: number];
 
@@ -69,7 +69,7 @@ export class IssuerRevocations {
     if (!isCutoff(cutoff)) return false;
     if (user === "") this.#cutoff = cutoff;
     else {
-      if (!isAccountName(user) || this.#users.has(user)) return false;
+      if (!isAuthName(user) || this.#users.has(user)) return false;
       if (!isListOf(tokens, USER_REVOCATIONS_MAX, isIssuerToken) || tokens.length === 0) return false;
       this.#insert(user, { cutoff, tokens });
     }

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { bytesOfMapKey, mapKey } from "../../bytes.ts";
+import { mapKeyToBytes, mapKey } from "../../bytes.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
-import { KeyCover } from "./key-cover.ts";
+import { KeyRangeSet } from "./key-cover.ts";
 
 test("long keys with a shared prefix and equal heads are covered according to their grants", () => {
   const tail = fc.array(fc.constantFrom("\0", "\u00FF", "\0\0\0\0", "abcd"), { maxLength: 4 }).map((parts) => parts.join(""));
@@ -13,17 +13,17 @@ test("long keys with a shared prefix and equal heads are covered according to th
   const narrow = fc.tuple(key, tail, tail).map(([stem, from, end]) => ["read", stem + from, end && stem + end]);
   const roles = fc.oneof(fc.array(grant, { maxLength: 6 }), fc.array(narrow, { maxLength: 6 }));
   fc.assert(
-    fc.property(roles, fc.array(key, { minLength: 10 }), (drawn, keys) => {
-      const grants: readonly Grant[] = (drawn as unknown[]).filter((each) => isGrant(each)).toSorted(compareGrants);
-      const cover = new KeyCover(grants, "read");
-      const isCovered = (one: string): boolean =>
-        grants.some(([, from, end]) => (end === "" ? one === from : one >= from && (end === "\0" || one < end)));
+    fc.property(roles, fc.array(key, { minLength: 10 }), (generated, keys) => {
+      const grants: readonly Grant[] = (generated as unknown[]).filter((candidate) => isGrant(candidate)).toSorted(compareGrants);
+      const cover = new KeyRangeSet(grants, "read");
+      const isCovered = (probe: string): boolean =>
+        grants.some(([, from, end]) => (end === "" ? probe === from : probe >= from && (end === "\0" || probe < end)));
       // A gap can start only at one of these keys.
       const edges = grants.flatMap(([, from, end]) => [from, `${from}\0`, end]);
-      for (const one of [...keys, ...edges]) {
-        assert.equal(cover.has(bytesOfMapKey(one)), isCovered(one));
-        const reached = cover.reach(bytesOfMapKey(one));
-        const [gap] = [one, ...edges].filter((edge) => edge >= one && !isCovered(edge)).toSorted();
+      for (const probe of [...keys, ...edges]) {
+        assert.equal(cover.has(mapKeyToBytes(probe)), isCovered(probe));
+        const reached = cover.coveredEnd(mapKeyToBytes(probe));
+        const [gap] = [probe, ...edges].filter((edge) => edge >= probe && !isCovered(edge)).toSorted();
         assert.equal(reached && mapKey(reached), gap);
       }
     }),

@@ -16,36 +16,36 @@
  *   prefix | filter | u32 head of each tail | u32 start of each tail, and one end | tails
  */
 import { mapKey } from "../../bytes.ts";
-import { BEHIND_ALL, type Grant, type Span } from "./grants.ts";
+import { AFTER_ALL_KEYS, type Grant, type Span } from "./grants.ts";
 
 const WORD_BYTES = 4;
 
-export class KeyCover {
+export class KeyRangeSet {
   readonly #view: DataView;
   readonly #count: number;
   readonly #prefixBytes: number;
   readonly #stemBytes: number;
 
   /** The grants must be sorted. */
-  constructor(grants: readonly Grant[], wanted: "read" | "write") {
-    const bounds = joinedBounds(grants, wanted);
+  constructor(grants: readonly Grant[], requiredAccess: "read" | "write") {
+    const bounds = mergeBounds(grants, requiredAccess);
     const [first = "", last = ""] = [bounds[0], bounds.at(-1)];
-    const shared = sharedLength(first, last);
-    const starts = bounds.filter((_, place) => place % 2 === 0);
-    this.#stemBytes = Math.min(first.length, ...starts.map((start, at) => sharedLength(start, bounds[2 * at + 1] ?? "")));
+    const prefixLength = commonLength(first, last);
+    const starts = bounds.filter((_, index) => index % 2 === 0);
+    this.#stemBytes = Math.min(first.length, ...starts.map((start, at) => commonLength(start, bounds[2 * at + 1] ?? "")));
     this.#count = bounds.length;
-    this.#prefixBytes = shared;
+    this.#prefixBytes = prefixLength;
     let at = this.#offsetAt(bounds.length + 1);
-    const bytes = new Uint8Array(bounds.reduce((sum, bound) => sum + bound.length - shared, at));
+    const bytes = new Uint8Array(bounds.reduce((sum, bound) => sum + bound.length - prefixLength, at));
     this.#view = new DataView(bytes.buffer);
-    for (let i = 0; i < shared; i++) bytes[i] = first.charCodeAt(i);
-    for (const [place, bound] of bounds.entries()) {
+    for (let i = 0; i < prefixLength; i++) bytes[i] = first.charCodeAt(i);
+    for (const [index, bound] of bounds.entries()) {
       const from = at;
-      for (let i = shared; i < bound.length; i++) bytes[at++] = bound.charCodeAt(i);
-      const bit = this.#bitOfStem(bytes, from);
-      bytes[shared + (bit >>> 3)]! |= 1 << (bit & 7);
-      this.#view.setUint32(this.#headAt(place), headOf(bytes, from, at));
-      this.#view.setUint32(this.#offsetAt(place), from);
+      for (let i = prefixLength; i < bound.length; i++) bytes[at++] = bound.charCodeAt(i);
+      const bit = this.#stemBit(bytes, from);
+      bytes[prefixLength + (bit >>> 3)]! |= 1 << (bit & 7);
+      this.#view.setUint32(this.#headAt(index), headOf(bytes, from, at));
+      this.#view.setUint32(this.#offsetAt(index), from);
     }
     this.#view.setUint32(this.#offsetAt(bounds.length), at);
   }
@@ -56,12 +56,12 @@ export class KeyCover {
   }
 
   spans(): Span[] {
-    return Array.from({ length: this.size }, (_, at) => [this.#text(2 * at), this.#text(2 * at + 1)]);
+    return Array.from({ length: this.size }, (_, at) => [this.#boundText(2 * at), this.#boundText(2 * at + 1)]);
   }
 
   /** Returns the smallest span that contains all covered keys. The cover must not be empty. */
   hull(): Span {
-    return [this.#text(0), this.#text(2 * this.size - 1)];
+    return [this.#boundText(0), this.#boundText(2 * this.size - 1)];
   }
 
   has(key: Uint8Array): boolean {
@@ -72,37 +72,37 @@ export class KeyCover {
    * Returns the end of the contiguous covered range that begins at `start`: `start` itself if it is
    * not covered, or undefined if the range is open-ended.
    */
-  reach(start: Uint8Array): Uint8Array | undefined {
+  coveredEnd(start: Uint8Array): Uint8Array | undefined {
     const rank = this.#rank(start);
     return (rank & 1) === 0 ? start : this.#bound(rank);
   }
 
-  #text(place: number): string {
-    const bound = this.#bound(place);
-    return bound === undefined ? BEHIND_ALL : mapKey(bound);
+  #boundText(index: number): string {
+    const bound = this.#bound(index);
+    return bound === undefined ? AFTER_ALL_KEYS : mapKey(bound);
   }
 
-  #bound(place: number): Uint8Array | undefined {
-    if (place === this.#count) return undefined;
+  #bound(index: number): Uint8Array | undefined {
+    if (index === this.#count) return undefined;
     const view = this.#view;
-    const shared = this.#prefixBytes;
-    const skipped = view.getUint32(this.#offsetAt(place)) - shared;
-    const bound = new Uint8Array(view.getUint32(this.#offsetAt(place + 1)) - skipped);
-    for (let i = 0; i < bound.length; i++) bound[i] = view.getUint8(i < shared ? i : skipped + i);
+    const prefixLength = this.#prefixBytes;
+    const skipped = view.getUint32(this.#offsetAt(index)) - prefixLength;
+    const bound = new Uint8Array(view.getUint32(this.#offsetAt(index + 1)) - skipped);
+    for (let i = 0; i < bound.length; i++) bound[i] = view.getUint8(i < prefixLength ? i : skipped + i);
     return bound;
   }
 
   /** The filter takes one byte per bound. */
-  #headAt(place: number): number {
-    return this.#prefixBytes + this.#count + place * WORD_BYTES;
+  #headAt(index: number): number {
+    return this.#prefixBytes + this.#count + index * WORD_BYTES;
   }
 
-  #offsetAt(place: number): number {
-    return this.#headAt(this.#count + place);
+  #offsetAt(index: number): number {
+    return this.#headAt(this.#count + index);
   }
 
   /** Hashes (FNV-1a) the part of a stem after the common prefix, which starts at `from`. */
-  #bitOfStem(bytes: Uint8Array, from: number): number {
+  #stemBit(bytes: Uint8Array, from: number): number {
     let hash = 0;
     for (let at = from, end = from + this.#stemBytes - this.#prefixBytes; at < end; at++)
       hash = Math.imul(hash ^ bytes[at]!, 0x0100_0193);
@@ -112,30 +112,30 @@ export class KeyCover {
   /** Returns the number of bounds at or below the key. May return 0 for a key that is not covered. */
   #rank(key: Uint8Array): number {
     const view = this.#view;
-    const shared = this.#prefixBytes;
+    const prefixLength = this.#prefixBytes;
     if (this.#count === 0 || key.length < this.#stemBytes) return 0;
-    const bit = this.#bitOfStem(key, shared);
-    if ((view.getUint8(shared + (bit >>> 3)) & (1 << (bit & 7))) === 0) return 0;
-    for (let i = 0; i < shared; i++) {
+    const bit = this.#stemBit(key, prefixLength);
+    if ((view.getUint8(prefixLength + (bit >>> 3)) & (1 << (bit & 7))) === 0) return 0;
+    for (let i = 0; i < prefixLength; i++) {
       const difference = i < key.length ? key[i]! - view.getUint8(i) : -1;
       if (difference !== 0) return difference < 0 ? 0 : this.#count;
     }
-    const head = headOf(key, shared, key.length);
+    const head = headOf(key, prefixLength, key.length);
     let low = 0;
     for (let high = this.#count; low < high;) {
       const middle = (low + high) >>> 1;
-      const other = view.getUint32(this.#headAt(middle));
-      if (head === other ? this.#isBelow(key, middle) : head < other) high = middle;
+      const middleHead = view.getUint32(this.#headAt(middle));
+      if (head === middleHead ? this.#isBelow(key, middle) : head < middleHead) high = middle;
       else low = middle + 1;
     }
     return low;
   }
 
   /** Returns whether the key sorts before a bound. The key must start with the common prefix. */
-  #isBelow(key: Uint8Array, place: number): boolean {
+  #isBelow(key: Uint8Array, index: number): boolean {
     const view = this.#view;
-    const end = view.getUint32(this.#offsetAt(place + 1));
-    for (let at = view.getUint32(this.#offsetAt(place)), i = this.#prefixBytes; at < end; at++, i++) {
+    const end = view.getUint32(this.#offsetAt(index + 1));
+    for (let at = view.getUint32(this.#offsetAt(index)), i = this.#prefixBytes; at < end; at++, i++) {
       const difference = i < key.length ? key[i]! - view.getUint8(at) : -1;
       if (difference !== 0) return difference < 0;
     }
@@ -143,9 +143,9 @@ export class KeyCover {
   }
 }
 
-function sharedLength(one: string, other: string): number {
+function commonLength(a: string, b: string): number {
   let length = 0;
-  while (length < one.length && one[length] === other[length]) length++;
+  while (length < a.length && a[length] === b[length]) length++;
   return length;
 }
 
@@ -157,14 +157,14 @@ function headOf(bytes: Uint8Array, from: number, end: number): number {
 }
 
 /** Returns the start and end of each interval in order, merging adjacent intervals. */
-function joinedBounds(grants: readonly Grant[], wanted: "read" | "write"): readonly string[] {
+function mergeBounds(grants: readonly Grant[], requiredAccess: "read" | "write"): readonly string[] {
   const bounds: string[] = [];
   for (const [access, key, rangeEnd] of grants) {
-    if (access !== wanted && access !== "readwrite") continue;
-    const end = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? BEHIND_ALL : rangeEnd;
+    if (access !== requiredAccess && access !== "readwrite") continue;
+    const end = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? AFTER_ALL_KEYS : rangeEnd;
     if (bounds.length === 0 || key > bounds.at(-1)!) bounds.push(key, end);
     else if (end > bounds.at(-1)!) bounds[bounds.length - 1] = end;
   }
-  if (bounds.at(-1) === BEHIND_ALL) bounds.pop();
+  if (bounds.at(-1) === AFTER_ALL_KEYS) bounds.pop();
   return bounds;
 }

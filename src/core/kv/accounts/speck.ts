@@ -4,7 +4,7 @@
  */
 const ROUNDS = 27;
 
-export class Speck {
+export class SpeckCipher {
   readonly #roundKeys = new Int32Array(ROUNDS);
 
   /** `key` has 32 hex digits, the most significant word first. */

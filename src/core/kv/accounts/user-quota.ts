@@ -1,9 +1,9 @@
 /** Each user's share of the leases, sessions and scans. These pools are fixed, so one user could otherwise take all of them. */
 import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
 import type { USER_LIMIT_NAMES } from "./account-limits.ts";
-import type { Accounts } from "./accounts.ts";
-import { accountOf, sessionOwnerOf, type Caller } from "./caller.ts";
-import { judge, NEEDS_ADMIN } from "./judge.ts";
+import type { AuthStore } from "./accounts.ts";
+import { localUserOf, sessionOwnerOf, type Caller } from "./caller.ts";
+import { authorize, REQUIRES_ADMIN } from "./judge.ts";
 
 type QuotaName = (typeof USER_LIMIT_NAMES)[number];
 
@@ -20,11 +20,11 @@ export interface UserQuota {
 }
 
 /** Returns undefined if the caller is no user. An administrator has no limit unless one is set. */
-export function quotaOf(accounts: Accounts, caller: Caller | undefined, name: QuotaName): UserQuota | undefined {
+export function getUserQuota(authStore: AuthStore, caller: Caller | undefined, name: QuotaName): UserQuota | undefined {
   const owner = sessionOwnerOf(caller);
   if (caller === undefined || owner === "") return undefined;
-  const user = accountOf(caller);
-  const configured = user === undefined ? undefined : accounts.limits.get({ user })?.values[name];
-  const isAdmin = judge(accounts, caller, NEEDS_ADMIN) === undefined;
+  const user = localUserOf(caller);
+  const configured = user === undefined ? undefined : authStore.limits.get({ user })?.values[name];
+  const isAdmin = authorize(authStore, caller, REQUIRES_ADMIN) === undefined;
   return { owner, max: configured ?? (isAdmin ? Number.POSITIVE_INFINITY : DEFAULTS[name]) };
 }

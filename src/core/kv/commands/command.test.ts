@@ -4,7 +4,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { COMMAND_HEADER_BYTES, CommandBatch, CommandReader, OP_PUT } from "./command.ts";
-import { CommandError, type RefusalCode } from "../refusals.ts";
+import { CommandError, type RejectionCode } from "../refusals.ts";
 import { KEY_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MS_MAX } from "../limits.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
@@ -17,7 +17,7 @@ function commandsOf(batch: CommandBatch): Uint8Array {
   return batch.finish().subarray(BATCH_PREFIX_BYTES);
 }
 
-function refused(build: (batch: CommandBatch) => void): RefusalCode | undefined {
+function rejectionOf(build: (batch: CommandBatch) => void): RejectionCode | undefined {
   const batch = new CommandBatch();
   try {
     build(batch);
@@ -25,18 +25,18 @@ function refused(build: (batch: CommandBatch) => void): RefusalCode | undefined 
     assert(error instanceof CommandError);
     assert.equal(batch.count, 0, "nothing was added");
     assert.equal(batch.bytes, 0);
-    return error.refusal.code;
+    return error.rejection.code;
   }
   return undefined;
 }
 
-function applyBytes(machine: KvMachine, commands: Uint8Array, count: number): (RefusalCode | undefined)[] {
+function applyBytes(machine: KvMachine, commands: Uint8Array, count: number): (RejectionCode | undefined)[] {
   machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, true);
   for (let steps = 0; !machine.step(10); steps++) assert(steps < 10_000, "applying an entry terminates");
   const reader = new ResultReader(machine.results());
-  const refusals: (RefusalCode | undefined)[] = [];
-  while (reader.next()) refusals.push(reader.refusal?.code);
-  return refusals;
+  const rejections: (RejectionCode | undefined)[] = [];
+  while (reader.next()) rejections.push(reader.rejection?.code);
+  return rejections;
 }
 
 test("a batch reserves its prefix and counts its commands", () => {
@@ -79,64 +79,64 @@ test("the reader returns the commands that the builder wrote", () => {
 });
 
 test("the builder rejects a command that no member would apply", () => {
-  const nothing = new Uint8Array(0);
+  const empty = new Uint8Array(0);
   const long = new Uint8Array(KEY_BYTES_MAX + 1);
   assert.equal(
-    refused((batch) => batch.put(nothing, a)),
+    rejectionOf((batch) => batch.put(empty, a)),
     "keyBytes",
   );
   assert.equal(
-    refused((batch) => batch.put(long, a)),
+    rejectionOf((batch) => batch.put(long, a)),
     "keyBytes",
   );
   assert.equal(
-    refused((batch) => batch.put(long.subarray(1), nothing)),
+    rejectionOf((batch) => batch.put(long.subarray(1), empty)),
     undefined,
   );
   assert.equal(
-    refused((batch) => batch.deleteKey(nothing)),
+    rejectionOf((batch) => batch.deleteKey(empty)),
     "keyBytes",
   );
   assert.equal(
-    refused((batch) => batch.deleteRange({ start: nothing, end: undefined })),
+    rejectionOf((batch) => batch.deleteRange({ start: empty, end: undefined })),
     undefined,
   );
   assert.equal(
-    refused((batch) => batch.deleteRange({ start: long, end: long })),
+    rejectionOf((batch) => batch.deleteRange({ start: long, end: long })),
     undefined,
     "a bound may be one byte longer than a key",
   );
   assert.equal(
-    refused((batch) => batch.deleteRange({ start: a, end: new Uint8Array(KEY_BYTES_MAX + 2) })),
+    rejectionOf((batch) => batch.deleteRange({ start: a, end: new Uint8Array(KEY_BYTES_MAX + 2) })),
     "keyBytes",
   );
-  const most = REQUEST_BYTES_MAX - COMMAND_HEADER_BYTES - 1;
+  const valueBytesMax = REQUEST_BYTES_MAX - COMMAND_HEADER_BYTES - 1;
   assert.equal(
-    refused((batch) => batch.put(a, new Uint8Array(most))),
+    rejectionOf((batch) => batch.put(a, new Uint8Array(valueBytesMax))),
     undefined,
   );
   assert.equal(
-    refused((batch) => batch.put(a, new Uint8Array(most + 1))),
+    rejectionOf((batch) => batch.put(a, new Uint8Array(valueBytesMax + 1))),
     "requestBytes",
   );
   for (const ttlMs of [0, -1, 0.5, Number.NaN, Number.POSITIVE_INFINITY, TTL_MS_MAX + 1]) {
     assert.equal(
-      refused((batch) => batch.put(a, a, { ttlMs })),
+      rejectionOf((batch) => batch.put(a, a, { ttlMs })),
       "ttlMs",
       String(ttlMs),
     );
   }
   assert.equal(
-    refused((batch) => batch.put(a, a, { ttlMs: TTL_MS_MAX })),
+    rejectionOf((batch) => batch.put(a, a, { ttlMs: TTL_MS_MAX })),
     undefined,
   );
   assert.equal(
-    refused((batch) => batch.put(a, a, { ttlMs: 1, lease: "1" })),
+    rejectionOf((batch) => batch.put(a, a, { ttlMs: 1, lease: "1" })),
     "leaseAndTtl",
   );
   for (const lease of ["", "0", "xyz", "A", "12345678123456781"]) {
     assert.equal(
-      refused((batch) => batch.put(a, a, { lease })),
+      rejectionOf((batch) => batch.put(a, a, { lease })),
       "leaseId",
       lease,
     );
@@ -144,25 +144,25 @@ test("the builder rejects a command that no member would apply", () => {
 });
 
 test("a command that the builder would reject is rejected at apply time, and later commands are applied", () => {
-  const fields: { readonly at: number; readonly value: number; readonly code: RefusalCode }[] = [
-    { at: 4, value: 0, code: "unsupported" },
-    { at: 4, value: 9, code: "malformed" },
-    { at: 4, value: 200, code: "unsupported" },
-    { at: 5, value: 128, code: "unsupported" },
-    { at: 5, value: 16, code: "unsupported" },
-    { at: 6, value: 1, code: "unsupported" },
-    { at: 8, value: 0, code: "malformed" },
-    { at: 12, value: 200, code: "malformed" },
-    { at: 16, value: 1, code: "malformed" },
+  const fields: { readonly offset: number; readonly value: number; readonly code: RejectionCode }[] = [
+    { offset: 4, value: 0, code: "unsupported" },
+    { offset: 4, value: 9, code: "malformed" },
+    { offset: 4, value: 200, code: "unsupported" },
+    { offset: 5, value: 128, code: "unsupported" },
+    { offset: 5, value: 16, code: "unsupported" },
+    { offset: 6, value: 1, code: "unsupported" },
+    { offset: 8, value: 0, code: "malformed" },
+    { offset: 12, value: 200, code: "malformed" },
+    { offset: 16, value: 1, code: "malformed" },
   ];
-  for (const { at, value, code } of fields) {
+  for (const { offset, value, code } of fields) {
     const batch = new CommandBatch();
     batch.put(a, bytesOf("first"));
     batch.put(a, bytesOf("second"));
     const commands = commandsOf(batch).slice();
-    commands[at] = value;
+    commands[offset] = value;
     const machine = new KvMachine({ table: createSimpleTable() });
-    assert.deepEqual(applyBytes(machine, commands, 2), [code, undefined], `byte ${at}`);
+    assert.deepEqual(applyBytes(machine, commands, 2), [code, undefined], `byte ${offset}`);
     assert.equal(machine.revision, 2);
   }
 });
@@ -184,7 +184,7 @@ test("a put with an unknown lease is rejected with the lease ID, and nothing is 
   assert.equal(machine.step(1) || machine.step(1), true);
   const reader = new ResultReader(machine.results());
   assert.equal(reader.next(), true);
-  assert.deepEqual(reader.refusal, { code: "leaseNotFound", max: 0, lease: "0000000000000abc" });
+  assert.deepEqual(reader.rejection, { code: "leaseNotFound", max: 0, lease: "0000000000000abc" });
   assert.equal(machine.revision, 1);
 });
 
@@ -209,7 +209,7 @@ test("a corrupted batch is applied safely", () => {
     fc.record({ kind: fc.constantFrom("grant", "renew", "revoke", "attach"), key }),
   );
   const change = fc.record({
-    at: fc.nat(10_000),
+    offset: fc.nat(10_000),
     to: fc.oneof(fc.constantFrom(0, 1, 4, 8, 16, 20, 255), fc.integer({ min: 0, max: 255 })),
   });
   fc.assert(
@@ -218,17 +218,17 @@ test("a corrupted batch is applied safely", () => {
       fc.array(change, { minLength: 1, maxLength: 6 }),
       (commands, changes) => {
         const batch = new CommandBatch();
-        for (const each of commands) {
-          if (each.kind === "put") batch.put(each.key, bytesOf("value"), "ttlMs" in each ? { ttlMs: each.ttlMs } : {});
-          else if (each.kind === "grant") batch.grantLease("7", 5);
-          else if (each.kind === "renew") batch.renewLeases(["7", "10000"]);
-          else if (each.kind === "revoke") batch.revokeLease("7");
-          else if (each.kind === "attach") batch.put(each.key, bytesOf("value"), { lease: "7" });
-          else if (each.kind === "delete") batch.deleteRange({ start: each.key, end: undefined }, { prevKv: true });
-          else batch.compareAndSwap(each.key, bytesOf("value"), bytesOf("other"));
+        for (const item of commands) {
+          if (item.kind === "put") batch.put(item.key, bytesOf("value"), "ttlMs" in item ? { ttlMs: item.ttlMs } : {});
+          else if (item.kind === "grant") batch.grantLease("7", 5);
+          else if (item.kind === "renew") batch.renewLeases(["7", "10000"]);
+          else if (item.kind === "revoke") batch.revokeLease("7");
+          else if (item.kind === "attach") batch.put(item.key, bytesOf("value"), { lease: "7" });
+          else if (item.kind === "delete") batch.deleteRange({ start: item.key, end: undefined }, { prevKv: true });
+          else batch.compareAndSwap(item.key, bytesOf("value"), bytesOf("other"));
         }
         const bytes = commandsOf(batch).slice();
-        for (const { at, to } of changes) bytes[at % bytes.length] = to;
+        for (const { offset, to } of changes) bytes[offset % bytes.length] = to;
         const machine = new KvMachine({ table: createSimpleTable() });
         assert(applyBytes(machine, bytes, commands.length).length <= commands.length);
         stateHash(machine);

@@ -13,14 +13,21 @@
  * that applies it. Applying can therefore reject a command, but always produces a result. The
  * limits that it enforces are constants, because members with different settings would diverge.
  */
-import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
+import {
+  KEY_BYTES_MAX,
+  COMMAND_BYTES_MAX,
+  NARROW_RESULT_BYTES,
+  REQUEST_BYTES_MAX,
+  isTtl,
+  areValidSessionParams,
+} from "../limits.ts";
 import { featureLevelOf } from "../../levels.ts";
-import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
+import { type RejectionCode, limitForCode, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
-import { packAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { packAuthChange, type AuthChange } from "../accounts/account-change.ts";
 import { CallerRuns, type Caller } from "../accounts/caller.ts";
 import { copyBytes, type KeyInterval } from "../../bytes.ts";
-import { isBare, isRenewal, packLeaseIds } from "./lease-commands.ts";
+import { hasNoPayload, isRenewal, packLeaseIds } from "./lease-commands.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
 
@@ -54,7 +61,7 @@ export const OP_SESSION_CLOSE = 14;
  */
 export const OP_INCREMENT = 15;
 /** `value` is a change to users or roles (accounts/account-change.ts). */
-export const OP_ACCOUNTS = 16;
+export const OP_AUTH = 16;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -84,7 +91,7 @@ const KNOWN_FLAGS: readonly number[] = [
   FLAG_EXPECTED | FLAG_TTL | FLAG_COMMAND_LEASE,
 ];
 
-interface Shape {
+interface CommandShape {
   op: number;
   flags: number;
   length: number;
@@ -99,16 +106,16 @@ interface Shape {
  * Validates a command at the given feature level, as far as is possible without the data. Returns
  * the reason for rejecting it, or undefined.
  */
-function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode | undefined {
+function checkCommand(shape: Readonly<CommandShape>, featureLevel: number): RejectionCode | undefined {
   const { op, flags, keyBytes } = shape;
   if (op > featureLevelOf(featureLevel).operationMax) return "unsupported";
   if (op >= OP_LEASE_GRANT && op <= OP_LEASE_REVOKE) return checkLeaseCommand(shape);
   if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
-  if (op === OP_ACCOUNTS) return checkValueCommand(shape);
-  const known = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
-  if (known === undefined || op === 0 || (flags & ~known) !== 0) return "unsupported";
+  if (op === OP_AUTH) return checkValueCommand(shape);
+  const knownFlags = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
+  if (knownFlags === undefined || op === 0 || (flags & ~knownFlags) !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op === OP_DELETE_RANGE) {
     if (keyBytes > KEY_BYTES_MAX + 1 || shape.valueBytes > KEY_BYTES_MAX + 1) return "keyBytes";
@@ -130,36 +137,42 @@ function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode
 }
 
 /** Validates commands that carry only a value. A transaction's body is validated when it is decoded. */
-function checkValueCommand(shape: Readonly<Shape>): RefusalCode | undefined {
+function checkValueCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
   const { op, flags, keyBytes, valueBytes, expectedBytes } = shape;
   if (flags !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (keyBytes > 0 || expectedBytes > 0) return "malformed";
-  if (op === OP_TXN || op === OP_ACCOUNTS) return undefined;
+  if (op === OP_TXN || op === OP_AUTH) return undefined;
   if (op === OP_NO_SPACE) return valueBytes >= NO_SPACE_BYTES ? undefined : "malformed";
   return valueBytes === (op === OP_COMPACT || op === OP_FREE_HISTORY ? 8 : 16) ? undefined : "malformed";
 }
 
-function checkSessionCommand({ op, flags, keyBytes, valueBytes, expectedBytes }: Readonly<Shape>): RefusalCode | undefined {
+function checkSessionCommand({
+  op,
+  flags,
+  keyBytes,
+  valueBytes,
+  expectedBytes,
+}: Readonly<CommandShape>): RejectionCode | undefined {
   if (flags !== 0) return "unsupported";
   if (keyBytes > 0 || expectedBytes > 0) return "malformed";
   return valueBytes === (op === OP_SESSION_OPEN ? 16 : 8) ? undefined : "malformed";
 }
 
 /** Validates lease commands. Each must have exactly the flags defined for its operation. */
-function checkLeaseCommand(shape: Readonly<Shape>): RefusalCode | undefined {
+function checkLeaseCommand(shape: Readonly<CommandShape>): RejectionCode | undefined {
   const { op, flags } = shape;
-  const wanted = op === OP_LEASE_GRANT ? FLAG_TTL | FLAG_COMMAND_LEASE : op === OP_LEASE_REVOKE ? FLAG_COMMAND_LEASE : 0;
-  if ((flags & ~wanted) !== 0) return "unsupported";
+  const requiredFlags = op === OP_LEASE_GRANT ? FLAG_TTL | FLAG_COMMAND_LEASE : op === OP_LEASE_REVOKE ? FLAG_COMMAND_LEASE : 0;
+  if ((flags & ~requiredFlags) !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op === OP_LEASE_RENEW) return isRenewal(shape) ? undefined : "malformed";
-  if (flags !== wanted || !isBare(shape)) return "malformed";
+  if (flags !== requiredFlags || !hasNoPayload(shape)) return "malformed";
   if (shape.lease === undefined) return "leaseId";
   return op === OP_LEASE_GRANT && !isTtl(shape.ttlMs) ? "ttlMs" : undefined;
 }
 
 /** Returns whether a command other than a transaction is wide (wide-commands.ts). */
-export function isWideWrite({ op, flags, keyBytes }: Readonly<Shape>): boolean {
+export function isWideWrite({ op, flags, keyBytes }: Readonly<CommandShape>): boolean {
   return (flags & FLAG_PREV_KV) !== 0 && (op === OP_DELETE_RANGE || keyBytes > NARROW_RESULT_BYTES);
 }
 
@@ -180,8 +193,8 @@ export interface PutCommandOptions {
   readonly ignoreLease?: boolean | undefined;
 }
 
-const NOTHING = new Uint8Array(0);
-const NO_VIEW = new DataView(NOTHING.buffer);
+const EMPTY_BYTES = new Uint8Array(0);
+const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
 /** Scratch buffer for the amount of an increment. */
 const amountBytes = new Uint8Array(AMOUNT_BYTES);
@@ -203,7 +216,7 @@ export class CommandBatch {
   #commands = 0;
   #callers: CallerRuns | undefined = undefined;
   /** Reused for every command to avoid allocation. */
-  readonly #shape: Shape = {
+  readonly #shape: CommandShape = {
     op: 0,
     flags: 0,
     length: 0,
@@ -222,8 +235,8 @@ export class CommandBatch {
     this.#requestBytesMax = Math.min(requestBytesMax, COMMAND_BYTES_MAX);
     this.#featureLevel = featureLevel;
     this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES);
-    this.#buffer = NOTHING;
-    this.#view = NO_VIEW;
+    this.#buffer = EMPTY_BYTES;
+    this.#view = EMPTY_VIEW;
   }
 
   /** The number of commands so far. The caller must keep it at or below COMMANDS_MAX. */
@@ -247,7 +260,7 @@ export class CommandBatch {
   }
 
   /** Attributes the last command to `caller`. Commands without a caller belong to the application. */
-  calledBy(caller: Caller): void {
+  setCaller(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
   }
 
@@ -279,17 +292,17 @@ export class CommandBatch {
       (options.prevKv === true ? FLAG_PREV_KV : 0) |
       (options.ignoreValue === true ? FLAG_IGNORE_VALUE : 0) |
       (options.ignoreLease === true ? FLAG_IGNORE_LEASE : 0);
-    this.#append(OP_PUT, flags, key, value, NOTHING, options.ttlMs, options.lease);
+    this.#append(OP_PUT, flags, key, value, EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds a range deletion. An interval whose end is not after its start is empty. */
   deleteRange(interval: KeyInterval, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
     const flags = (options.prevKv === true ? FLAG_PREV_KV : 0) | (interval.end === undefined ? FLAG_NO_END : 0);
-    this.#append(OP_DELETE_RANGE, flags, interval.start, interval.end ?? NOTHING, NOTHING, undefined, undefined);
+    this.#append(OP_DELETE_RANGE, flags, interval.start, interval.end ?? EMPTY_BYTES, EMPTY_BYTES, undefined, undefined);
   }
 
   deleteKey(key: Uint8Array, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
-    this.#append(OP_DELETE_KEY, options.prevKv === true ? FLAG_PREV_KV : 0, key, NOTHING, NOTHING, undefined, undefined);
+    this.#append(OP_DELETE_KEY, options.prevKv === true ? FLAG_PREV_KV : 0, key, EMPTY_BYTES, EMPTY_BYTES, undefined, undefined);
   }
 
   /** Adds a compare-and-swap. If `expected` is undefined, the key must be absent. */
@@ -300,54 +313,62 @@ export class CommandBatch {
     options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS,
   ): void {
     const flags = expected === undefined ? 0 : FLAG_EXPECTED;
-    this.#append(OP_COMPARE_AND_SWAP, flags, key, value, expected ?? NOTHING, options.ttlMs, options.lease);
+    this.#append(OP_COMPARE_AND_SWAP, flags, key, value, expected ?? EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds an increment. Members reject it unless `by` is a safe integer. */
   increment(key: Uint8Array, by: number, options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS): void {
     amountView.setFloat64(0, by, true);
-    this.#append(OP_INCREMENT, 0, key, amountBytes, NOTHING, options.ttlMs, options.lease);
+    this.#append(OP_INCREMENT, 0, key, amountBytes, EMPTY_BYTES, options.ttlMs, options.lease);
   }
 
   /** Adds a transaction that packTxn() has packed. `isWide` is the result of isWideTxn(). */
   txn(packed: Uint8Array, isWide = false): void {
-    this.#append(OP_TXN, 0, NOTHING, packed, NOTHING, undefined, undefined);
+    this.#append(OP_TXN, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
     this.isWide ||= isWide;
   }
 
-  changeAccounts(change: AccountChange): void {
-    this.#append(OP_ACCOUNTS, 0, NOTHING, packAccountChange(change), NOTHING, undefined, undefined);
+  changeAuth(change: AuthChange): void {
+    this.#append(OP_AUTH, 0, EMPTY_BYTES, packAuthChange(change), EMPTY_BYTES, undefined, undefined);
   }
 
   /** Adds a command that discards history through this revision. Leaders use it to reclaim space. */
   freeHistory(through: number): void {
-    this.#append(OP_FREE_HISTORY, 0, NOTHING, packNumbers(through), NOTHING, undefined, undefined);
+    this.#append(OP_FREE_HISTORY, 0, EMPTY_BYTES, packNumbers(through), EMPTY_BYTES, undefined, undefined);
   }
 
   /** Adds a compaction: revisions below this one can no longer be read or watched. */
   compact(revision: number): void {
-    this.#append(OP_COMPACT, 0, NOTHING, packNumbers(revision), NOTHING, undefined, undefined);
+    this.#append(OP_COMPACT, 0, EMPTY_BYTES, packNumbers(revision), EMPTY_BYTES, undefined, undefined);
   }
 
   /** Adds a change of the history limits. From then on, history beyond either limit is compacted. */
   limitHistory(limits: { readonly revisionsMax: number; readonly bytesMax: number }): void {
-    this.#append(OP_HISTORY_LIMITS, 0, NOTHING, packNumbers(limits.revisionsMax, limits.bytesMax), NOTHING, undefined, undefined);
+    this.#append(
+      OP_HISTORY_LIMITS,
+      0,
+      EMPTY_BYTES,
+      packNumbers(limits.revisionsMax, limits.bytesMax),
+      EMPTY_BYTES,
+      undefined,
+      undefined,
+    );
   }
 
   /** Adds a lease grant. The caller chooses the ID, and a collision is detected only at apply time. */
   grantLease(id: string, ttlMs: number): void {
-    this.#append(OP_LEASE_GRANT, 0, NOTHING, NOTHING, NOTHING, ttlMs, id);
+    this.#append(OP_LEASE_GRANT, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, ttlMs, id);
   }
 
   /** Adds a renewal of 1 to RENEWED_LEASES_MAX leases. */
   renewLeases(ids: readonly string[]): void {
     const packed = packLeaseIds(ids);
     if (packed === undefined) throw new CommandError({ code: "leaseId", max: 0, lease: undefined });
-    this.#append(OP_LEASE_RENEW, 0, NOTHING, packed, NOTHING, undefined, undefined);
+    this.#append(OP_LEASE_RENEW, 0, EMPTY_BYTES, packed, EMPTY_BYTES, undefined, undefined);
   }
 
   revokeLease(id: string): void {
-    this.#append(OP_LEASE_REVOKE, 0, NOTHING, NOTHING, NOTHING, undefined, id);
+    this.#append(OP_LEASE_REVOKE, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, undefined, id);
   }
 
   /**
@@ -355,8 +376,8 @@ export class CommandBatch {
    * to SESSION_WINDOW_MAX. `lifeMs` is how long the session survives without a write.
    */
   openSession({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): void {
-    if (!areSessionBounds({ window, lifeMs })) throw new CommandError({ code: "malformed", max: 0, lease: undefined });
-    this.#append(OP_SESSION_OPEN, 0, NOTHING, packNumbers(window, lifeMs), NOTHING, undefined, undefined);
+    if (!areValidSessionParams({ window, lifeMs })) throw new CommandError({ code: "malformed", max: 0, lease: undefined });
+    this.#append(OP_SESSION_OPEN, 0, EMPTY_BYTES, packNumbers(window, lifeMs), EMPTY_BYTES, undefined, undefined);
   }
 
   closeSession({ high, low }: { readonly high: number; readonly low: number }): void {
@@ -364,7 +385,7 @@ export class CommandBatch {
     const view = new DataView(words.buffer);
     view.setUint32(0, high, true);
     view.setUint32(4, low, true);
-    this.#append(OP_SESSION_CLOSE, 0, NOTHING, words, NOTHING, undefined, undefined);
+    this.#append(OP_SESSION_CLOSE, 0, EMPTY_BYTES, words, EMPTY_BYTES, undefined, undefined);
   }
 
   /**
@@ -378,7 +399,7 @@ export class CommandBatch {
     if (this.#callers !== undefined) this.#appendCallers(this.#callers.finish(this.#commands));
     const record = 2 * this.#end > this.#buffer.length ? this.#buffer.subarray(0, this.#end) : this.#buffer.slice(0, this.#end);
     this.#capacityBytes = Math.min(1_048_576, Math.max(512, this.#end + (this.#end >>> 2)));
-    this.#buffer = NOTHING;
+    this.#buffer = EMPTY_BYTES;
     this.#end = BATCH_PREFIX_BYTES;
     this.#commands = 0;
     this.isWide = false;
@@ -422,8 +443,8 @@ export class CommandBatch {
     shape.expectedBytes = expected.length;
     shape.ttlMs = ttlMs ?? 0;
     shape.lease = lease;
-    const fault = checkCommand(shape, this.#featureLevel);
-    if (fault !== undefined) throw new CommandError({ code: fault, max: limitOf(fault), lease: undefined });
+    const rejection = checkCommand(shape, this.#featureLevel);
+    if (rejection !== undefined) throw new CommandError({ code: rejection, max: limitForCode(rejection), lease: undefined });
     if (length > this.#requestBytesMax)
       throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
     this.#reserve(length);
@@ -456,10 +477,10 @@ export class CommandBatch {
   #reserve(bytes: number): void {
     const needed = this.#end + bytes;
     if (needed <= this.#buffer.length) return;
-    const grown = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
-    if (this.#buffer !== NOTHING) grown.set(this.#buffer);
-    this.#buffer = grown;
-    this.#view = new DataView(grown.buffer);
+    const resized = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
+    if (this.#buffer !== EMPTY_BYTES) resized.set(this.#buffer);
+    this.#buffer = resized;
+    this.#view = new DataView(resized.buffer);
   }
 }
 
@@ -468,11 +489,11 @@ export function withCaller(record: Uint8Array, commands: number, caller: Caller)
   const callers = new CallerRuns();
   callers.add(caller, 0, commands);
   const runs = callers.finish(commands);
-  const called = new Uint8Array(record.length + runs.length);
-  called.set(record);
-  called.set(runs, record.length);
-  writeCallerBytes(called, runs.length);
-  return called;
+  const copy = new Uint8Array(record.length + runs.length);
+  copy.set(record);
+  copy.set(runs, record.length);
+  writeCallerBytes(copy, runs.length);
+  return copy;
 }
 
 function packNumbers(...numbers: readonly number[]): Uint8Array {
@@ -484,14 +505,14 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
 
 /** The subset of TxnReader used here, declared locally to avoid an import cycle. */
 interface TxnSource {
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode;
+  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RejectionCode;
 }
 
 /**
  * Decodes commands one at a time on the member that applies them. A single instance is reused, and
  * its fields describe the most recently read command.
  */
-export class CommandReader implements Shape {
+export class CommandReader implements CommandShape {
   op = 0;
   flags = 0;
   length = 0;
@@ -500,8 +521,8 @@ export class CommandReader implements Shape {
   expectedBytes = 0;
   ttlMs = 0;
   lease: string | undefined = undefined;
-  #bytes: Uint8Array = NOTHING;
-  #view: DataView = NO_VIEW;
+  #bytes: Uint8Array = EMPTY_BYTES;
+  #view: DataView = EMPTY_VIEW;
   #at = 0;
   #keyAt = 0;
   #featureLevel = 1;
@@ -516,8 +537,8 @@ export class CommandReader implements Shape {
 
   /** Drops the reference to the batch. */
   close(): void {
-    this.#bytes = NOTHING;
-    this.#view = NO_VIEW;
+    this.#bytes = EMPTY_BYTES;
+    this.#view = EMPTY_VIEW;
     this.#at = 0;
   }
 
@@ -525,13 +546,13 @@ export class CommandReader implements Shape {
    * Reads the next command. Returns undefined if it is valid, the reason for rejecting it if not,
    * or "end" if the input is exhausted or does not start with a command.
    */
-  next(): RefusalCode | "end" | undefined {
+  next(): RejectionCode | "end" | undefined {
     const view = this.#view;
     const at = this.#at;
-    const left = this.#bytes.length - at;
-    if (left < COMMAND_HEADER_BYTES) return "end";
+    const remaining = this.#bytes.length - at;
+    if (remaining < COMMAND_HEADER_BYTES) return "end";
     const length = view.getUint32(at, true);
-    if (length < COMMAND_HEADER_BYTES || length > left) return "end";
+    if (length < COMMAND_HEADER_BYTES || length > remaining) return "end";
     this.#at = at + length;
     this.length = length;
     const word = view.getUint32(at + 4, true);
@@ -542,8 +563,8 @@ export class CommandReader implements Shape {
     this.valueBytes = view.getUint32(at + 12, true);
     this.expectedBytes = view.getUint32(at + 16, true);
     let keyAt = at + COMMAND_HEADER_BYTES;
-    const optional = ((this.flags & FLAG_TTL) !== 0 ? 8 : 0) + ((this.flags & FLAG_COMMAND_LEASE) !== 0 ? 8 : 0);
-    if (keyAt - at + optional + this.keyBytes + this.valueBytes + this.expectedBytes !== length) return "malformed";
+    const optionalBytes = ((this.flags & FLAG_TTL) !== 0 ? 8 : 0) + ((this.flags & FLAG_COMMAND_LEASE) !== 0 ? 8 : 0);
+    if (keyAt - at + optionalBytes + this.keyBytes + this.valueBytes + this.expectedBytes !== length) return "malformed";
     if ((this.flags & FLAG_TTL) !== 0) {
       this.ttlMs = view.getFloat64(keyAt, true);
       keyAt += 8;
@@ -567,19 +588,19 @@ export class CommandReader implements Shape {
   }
 
   /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */
-  txn(reader: TxnSource): TxnCommand | RefusalCode {
+  txn(reader: TxnSource): TxnCommand | RejectionCode {
     const at = this.#keyAt + this.keyBytes;
     return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
   }
 
   /** Returns the 32-bit word at the given 0-based position in the value. */
-  word(place: number): number {
-    return this.#view.getUint32(this.#keyAt + place * 4, true);
+  word(index: number): number {
+    return this.#view.getUint32(this.#keyAt + index * 4, true);
   }
 
   /** Returns the f64 at the given 0-based position in the value. */
-  number(place: number): number {
-    return this.#view.getFloat64(this.#keyAt + this.keyBytes + place * 8, true);
+  number(index: number): number {
+    return this.#view.getFloat64(this.#keyAt + this.keyBytes + index * 8, true);
   }
 
   expected(): Uint8Array {

@@ -2,7 +2,7 @@
  * Tests small commands that cause large growth or heavy work: their computed cost, which ones are
  * always rejected, and that none of them stalls an iteration.
  */
-import { batchOf } from "../test/applying.ts";
+import { packBatch } from "../test/applying.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
@@ -28,7 +28,7 @@ function newMachine(): KvMachine {
 function apply(
   machine: KvMachine,
   { record, count }: { record: Uint8Array; count: number },
-): { refusals: (string | undefined)[]; slices: number } {
+): { rejections: (string | undefined)[]; slices: number } {
   machine.begin(
     {
       index: machine.appliedIndex + 1,
@@ -43,9 +43,9 @@ function apply(
   let slices = 1;
   while (!machine.step(1_000)) slices++;
   const results = new ResultReader(machine.results());
-  const refusals: (string | undefined)[] = [];
-  while (results.next()) refusals.push(results.refusal?.code);
-  return { refusals, slices };
+  const rejections: (string | undefined)[] = [];
+  while (results.next()) rejections.push(results.rejection?.code);
+  return { rejections, slices };
 }
 
 function put(key: string, value: Uint8Array, ignoreValue = false): TxnCommandOp {
@@ -67,15 +67,15 @@ test("a batch adds no more than its computed cost", () => {
   const machine = newMachine();
   apply(
     machine,
-    batchOf((batch) => batch.put(text("large"), new Uint8Array(MIB))),
+    packBatch((batch) => batch.put(text("large"), new Uint8Array(MIB))),
   );
   const batches = [
-    batchOf((batch) => batch.put(text("a"), text("1"))),
-    batchOf((batch) => {
+    packBatch((batch) => batch.put(text("a"), text("1"))),
+    packBatch((batch) => {
       for (let i = 0; i < 5; i++) batch.put(text("large"), text(""), { ignoreValue: true });
     }),
-    batchOf((batch) => batch.txn(txn({ success: Array.from({ length: 100 }, (_, i) => put(`k${i}`, text(""))) }))),
-    batchOf((batch) =>
+    packBatch((batch) => batch.txn(txn({ success: Array.from({ length: 100 }, (_, i) => put(`k${i}`, text(""))) }))),
+    packBatch((batch) =>
       batch.txn(
         txn({
           failure: [],
@@ -91,7 +91,7 @@ test("a batch adds no more than its computed cost", () => {
     const { usedBytes } = machine;
     const { keys } = machine.table;
     const cost = growthCost(batch.record, batch.count, machine);
-    assert.ok(apply(machine, batch).refusals.every((refusal) => refusal === undefined));
+    assert.ok(apply(machine, batch).rejections.every((rejection) => rejection === undefined));
     assert.ok(machine.usedBytes - usedBytes <= cost.bytes, `${machine.usedBytes - usedBytes} bytes of ${cost.bytes}`);
     assert.ok(machine.table.keys - keys <= cost.keys, `${machine.table.keys - keys} keys of ${cost.keys}`);
   }
@@ -99,35 +99,35 @@ test("a batch adds no more than its computed cost", () => {
 
 test("a transaction is charged for its costlier branch, and comparisons are free", () => {
   const machine = newMachine();
-  const one = batchOf((batch) =>
+  const branching = packBatch((batch) =>
     batch.txn(txn({ success: [put("a", text("1"))], failure: [put("b", text("1")), put("c", text("1"))] })),
   );
-  assert.equal(growthCost(one.record, one.count, machine).keys, 2);
+  assert.equal(growthCost(branching.record, branching.count, machine).keys, 2);
 });
 
 test("the puts in one entry can retain only a bounded number of value bytes, however small they are", () => {
   const machine = newMachine();
   apply(
     machine,
-    batchOf((batch) => batch.put(text("k"), new Uint8Array(MIB))),
+    packBatch((batch) => batch.put(text("k"), new Uint8Array(MIB))),
   );
   const before = machine.usedBytes;
-  const { refusals } = apply(
+  const { rejections } = apply(
     machine,
-    batchOf((batch) => {
+    packBatch((batch) => {
       for (let i = 0; i < 100; i++) batch.put(text("k"), text(""), { ignoreValue: true });
     }),
   );
-  assert.equal(refusals.filter((refusal) => refusal === undefined).length, KEPT_BYTES_MAX / MIB);
-  assert.ok(refusals.every((refusal) => refusal === undefined || refusal === "keptBytes"));
+  assert.equal(rejections.filter((rejection) => rejection === undefined).length, KEPT_BYTES_MAX / MIB);
+  assert.ok(rejections.every((rejection) => rejection === undefined || rejection === "keptBytes"));
   assert.ok(machine.usedBytes - before <= KEPT_BYTES_MAX + MIB);
   const transactions = apply(
     machine,
-    batchOf((batch) => {
+    packBatch((batch) => {
       for (let i = 0; i < 70; i++) batch.txn(txn({ success: [put("k", text(""), true)] }));
     }),
   );
-  assert.equal(transactions.refusals.filter((refusal) => refusal === "keptBytes").length, 70 - KEPT_BYTES_MAX / MIB);
+  assert.equal(transactions.rejections.filter((rejection) => rejection === "keptBytes").length, 70 - KEPT_BYTES_MAX / MIB);
 });
 
 test("copying or comparing large values counts as many records of work", () => {
@@ -135,11 +135,11 @@ test("copying or comparing large values counts as many records of work", () => {
   for (let i = 0; i < 40; i++)
     apply(
       machine,
-      batchOf((batch) => batch.put(text(`k${i}`), new Uint8Array(MIB))),
+      packBatch((batch) => batch.put(text(`k${i}`), new Uint8Array(MIB))),
     );
   const kept = apply(
     machine,
-    batchOf((batch) => {
+    packBatch((batch) => {
       for (let i = 0; i < 40; i++) batch.put(text(`k${i}`), text(""), { ignoreValue: true });
     }),
   );
@@ -150,9 +150,9 @@ test("copying or comparing large values counts as many records of work", () => {
   ];
   const compared = apply(
     machine,
-    batchOf((batch) => batch.txn(txn({ compare, success: [put("done", text(""))] }))),
+    packBatch((batch) => batch.txn(txn({ compare, success: [put("done", text(""))] }))),
   );
-  assert.deepEqual(compared.refusals, [undefined]);
+  assert.deepEqual(compared.rejections, [undefined]);
   assert.equal(machine.valueBytes(text("done")), 0);
   assert.ok(compared.slices >= 40, `${compared.slices} slices`);
 });

@@ -28,7 +28,7 @@ export interface GrowthCost {
 }
 
 /** The subset of the store that the estimate needs. */
-export interface GrowthBasis {
+export interface ValueSizeSource {
   /** Returns the length of the key's value, or 0 if the key has none. */
   valueBytes(key: Uint8Array): number;
 }
@@ -37,12 +37,12 @@ export interface GrowthBasis {
  * Returns the cost of a batch record, including its prefix. `count` is the number of commands that
  * the sender claims.
  */
-export function growthCost(record: Uint8Array, count: number, data: GrowthBasis): GrowthCost {
+export function growthCost(record: Uint8Array, count: number, data: ValueSizeSource): GrowthCost {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  const packed = { record, view, data };
+  const context = { record, view, data };
   const cost = { bytes: record.byteLength + Math.min(count, record.byteLength) * GROWTH_OVERHEAD_BYTES, keys: 0 };
   let at = BATCH_PREFIX_BYTES;
-  for (let left = count; left > 0 && record.byteLength - at >= COMMAND_HEADER_BYTES; left--) {
+  for (let remaining = count; remaining > 0 && record.byteLength - at >= COMMAND_HEADER_BYTES; remaining--) {
     const length = view.getUint32(at, true);
     if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
     const op = view.getUint8(at + 4);
@@ -52,20 +52,20 @@ export function growthCost(record: Uint8Array, count: number, data: GrowthBasis)
       const flags = view.getUint8(at + 5);
       if ((flags & FLAG_IGNORE_VALUE) !== 0) {
         const key = { at: at + COMMAND_HEADER_BYTES + optionBytes(flags), bytes: view.getUint32(at + 8, true) };
-        cost.bytes += keptBytes(packed, key, at + length);
+        cost.bytes += keptValueBytes(context, key, at + length);
       }
     } else if (op === OP_TXN) {
-      addTxn(packed, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
+      addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
     }
     at += length;
   }
   return cost;
 }
 
-interface Packed {
+interface ScanContext {
   readonly record: Uint8Array;
   readonly view: DataView;
-  readonly data: GrowthBasis;
+  readonly data: ValueSizeSource;
 }
 
 /** Returns the size of the optional TTL and lease fields that precede the key. */
@@ -77,33 +77,37 @@ function optionBytes(flags: number): number {
  * Returns the size of the value that a put keeps. The key is truncated at `end`, the end of the
  * put, if its declared length overruns it.
  */
-function keptBytes({ record, data }: Packed, key: { readonly at: number; readonly bytes: number }, end: number): number {
+function keptValueBytes(
+  { record, data }: ScanContext,
+  key: { readonly at: number; readonly bytes: number },
+  end: number,
+): number {
   return data.valueBytes(record.subarray(Math.min(key.at, end), Math.min(key.at + key.bytes, end)));
 }
 
 /** Adds the cost of the more expensive branch. */
-function addTxn(packed: Packed, at: number, end: number, depth: number, cost: GrowthCost): void {
-  const { view } = packed;
+function addTxn(context: ScanContext, at: number, end: number, depth: number, cost: GrowthCost): void {
+  const { view } = context;
   if (end - at < TXN_HEADER_BYTES || depth > TXN_DEPTH_MAX) return;
   let next = at + TXN_HEADER_BYTES;
-  for (let left = view.getUint32(at, true); left > 0; left--) {
+  for (let remaining = view.getUint32(at, true); remaining > 0; remaining--) {
     if (end - next < COMPARE_HEADER_BYTES) return;
     next +=
       COMPARE_HEADER_BYTES + view.getUint32(next + 4, true) + view.getUint32(next + 8, true) + view.getUint32(next + 12, true);
   }
   const success = { bytes: 0, keys: 0 };
-  next = addOps(packed, next, end, view.getUint32(at + 4, true), depth, success);
+  next = addOps(context, next, end, view.getUint32(at + 4, true), depth, success);
   const failure = { bytes: 0, keys: 0 };
-  addOps(packed, next, end, view.getUint32(at + 8, true), depth, failure);
+  addOps(context, next, end, view.getUint32(at + 8, true), depth, failure);
   cost.bytes += Math.max(success.bytes, failure.bytes);
   cost.keys += Math.max(success.keys, failure.keys);
 }
 
 /** Adds the cost of one branch's operations and returns the offset just past them. */
-function addOps(packed: Packed, from: number, end: number, count: number, depth: number, cost: GrowthCost): number {
-  const { view } = packed;
+function addOps(context: ScanContext, from: number, end: number, count: number, depth: number, cost: GrowthCost): number {
+  const { view } = context;
   let at = from;
-  for (let left = count; left > 0; left--) {
+  for (let remaining = count; remaining > 0; remaining--) {
     if (end - at < OP_HEADER_BYTES) return end;
     const length = view.getUint32(at, true);
     if (length < OP_HEADER_BYTES || length > end - at) return end;
@@ -114,9 +118,9 @@ function addOps(packed: Packed, from: number, end: number, count: number, depth:
       const flags = view.getUint8(at + 5);
       if ((flags & FLAG_IGNORE_VALUE) !== 0) {
         const key = { at: at + OP_HEADER_BYTES + 8 + optionBytes(flags), bytes: view.getUint32(at + OP_HEADER_BYTES, true) };
-        cost.bytes += keptBytes(packed, key, at + length);
+        cost.bytes += keptValueBytes(context, key, at + length);
       }
-    } else if (kind === KIND_TXN) addTxn(packed, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
+    } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }
   return at;

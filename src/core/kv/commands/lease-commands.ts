@@ -18,7 +18,7 @@ export interface LeaseCommandShape {
 }
 
 /** Returns whether the command has no key and no value, as required of grants and revocations. */
-export function isBare({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
+export function hasNoPayload({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
   return keyBytes + valueBytes + expectedBytes === 0;
 }
 
@@ -47,9 +47,9 @@ export function packLeaseIds(ids: readonly string[]): Uint8Array | undefined {
 /** Returns the ID at 0-based position `at`, or undefined if the ID is 0. */
 export function leaseIdAt(ids: Uint8Array, at: number): string | undefined {
   const from = at * LEASE_ID_BYTES;
-  return leaseFromWords(word(ids, from), word(ids, from + 4));
+  return leaseFromWords(readWord(ids, from), readWord(ids, from + 4));
 }
 
-function word(bytes: Uint8Array, at: number): number {
+function readWord(bytes: Uint8Array, at: number): number {
   return ((bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16)) + bytes[at + 3]! * 0x1_00_00_00) >>> 0;
 }

@@ -10,7 +10,7 @@
  *
  *   value of OP_NO_SPACE:  f64 position in CODES, from 1 | f64 used | f64 max | [subject as JSON]
  */
-import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
 import {
   COMMAND_HEADER_BYTES,
   NO_SPACE_BYTES,
@@ -20,26 +20,26 @@ import {
   OP_PUT,
   OP_TXN,
 } from "./command.ts";
-import type { LimitExcess, LimitSubject, RefusalCode } from "../refusals.ts";
+import type { LimitExcess, LimitSubject, RejectionCode } from "../refusals.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
+import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
-import { readSubject } from "../accounts/account-limits.ts";
+import { readLimitSubject } from "../accounts/account-limits.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";
 
 /** The reason that growth is rejected. `used` and `max` count bytes, or keys for "keys". */
-export interface SpaceRefusal {
+export interface SpaceRejection {
   readonly of: Shortage;
   readonly used: number;
   readonly max: number;
 }
 
 const SHORTAGES: readonly Shortage[] = ["quota", "keys", "disk"];
-const CODES: readonly RefusalCode[] = ["quotaFull", "keysFull", "diskFull", "operationsLimit"];
+const CODES: readonly RejectionCode[] = ["quotaFull", "keysFull", "diskFull", "operationsLimit"];
 const STUB_BYTES: number = COMMAND_HEADER_BYTES + NO_SPACE_BYTES;
 
 /**
@@ -49,7 +49,7 @@ const STUB_BYTES: number = COMMAND_HEADER_BYTES + NO_SPACE_BYTES;
 export const GROWTH_OVERHEAD_BYTES: number = RECORD_OVERHEAD_BYTES + EVENT_BYTES;
 
 /** Returns the shortage that a code reports, or undefined for any other code. */
-export function shortageOf(code: RefusalCode): Shortage | undefined {
+export function shortageOf(code: RejectionCode): Shortage | undefined {
   const at = CODES.indexOf(code);
   return at < 0 ? undefined : SHORTAGES[at];
 }
@@ -58,15 +58,15 @@ export function shortageOf(code: RefusalCode): Shortage | undefined {
  * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
  * offset BATCH_PREFIX_BYTES of the record.
  */
-export function growth(record: Uint8Array, count: number): "none" | "some" | "all" {
+export function classifyGrowth(record: Uint8Array, count: number): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let growing = 0;
   let others = 0;
   let at = BATCH_PREFIX_BYTES;
-  for (let left = count; left > 0; left--) {
+  for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, at);
     if (length === 0) break;
-    if (grows(view, at)) growing++;
+    if (canGrow(view, at)) growing++;
     else others++;
     at += length;
   }
@@ -78,22 +78,22 @@ export function growth(record: Uint8Array, count: number): "none" | "some" | "al
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.
  */
-export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceRefusal): Uint8Array<ArrayBuffer> {
+export function rejectGrowth(record: Uint8Array, count: number, rejection: SpaceRejection): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   // A stub can be larger than the command that it replaces, so reserve one per command. `count`
   // comes from the sender, so cap it at what the record can hold.
-  const most = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
-  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
-  const out = new Uint8Array(record.byteLength + most * STUB_BYTES + (callers?.length ?? 0));
+  const stubsMax = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
+  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const out = new Uint8Array(record.byteLength + stubsMax * STUB_BYTES + (callers?.length ?? 0));
   const outView = new DataView(out.buffer);
   out.set(record.subarray(0, BATCH_PREFIX_BYTES));
   let from = BATCH_PREFIX_BYTES;
   let to = BATCH_PREFIX_BYTES;
-  for (let left = count; left > 0; left--) {
+  for (let remaining = count; remaining > 0; remaining--) {
     const length = lengthAt(view, from);
     if (length === 0) break;
-    if (grows(view, from)) {
-      writeStub(outView, to, refusal);
+    if (canGrow(view, from)) {
+      writeStub(outView, to, rejection);
       to += STUB_BYTES;
     } else {
       out.set(record.subarray(from, from + length), to);
@@ -110,7 +110,7 @@ export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceR
  * Returns a copy of the batch with each command that exceeds a limit replaced by its rejection. The
  * batch must have no callers.
  */
-export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess | undefined)[]): Uint8Array<ArrayBuffer> {
+export function withRejections(record: Uint8Array, excesses: readonly (LimitExcess | undefined)[]): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const out = new ByteWriter(record.length);
   out.raw(record.subarray(0, BATCH_PREFIX_BYTES));
@@ -121,34 +121,34 @@ export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess
       out.raw(command);
       continue;
     }
-    const of = bytesOfMapKey(asciiJson(excess.of));
-    for (const word of [STUB_BYTES + of.length, OP_NO_SPACE, 0, NO_SPACE_BYTES + of.length, 0]) out.u32(word);
+    const subject = mapKeyToBytes(asciiJson(excess.of));
+    for (const word of [STUB_BYTES + subject.length, OP_NO_SPACE, 0, NO_SPACE_BYTES + subject.length, 0]) out.u32(word);
     for (const number of [CODES.indexOf(excess.code) + 1, excess.used, excess.max]) out.f64(number);
-    out.raw(of);
+    out.raw(subject);
   }
   return out.written().slice();
 }
 
 /** The result of an OP_NO_SPACE. `used` and `max` count bytes, or keys for "keysFull". */
-export interface NoSpace {
-  readonly code: RefusalCode;
+export interface NoSpaceResult {
+  readonly code: RejectionCode;
   readonly used: number;
   readonly max: number;
   readonly of?: LimitSubject | undefined;
 }
 
 /** Decodes the value of an OP_NO_SPACE. Returns undefined if it is malformed. */
-export function readNoSpace(value: Uint8Array): NoSpace | undefined {
+export function readNoSpace(value: Uint8Array): NoSpaceResult | undefined {
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
   const code = CODES[view.getFloat64(0, true) - 1];
   if (code === undefined) return undefined;
-  const refusal = { code, used: view.getFloat64(8, true), max: view.getFloat64(16, true) };
-  if (code !== "operationsLimit") return value.length === NO_SPACE_BYTES ? refusal : undefined;
-  const of = readSubject(parseAsciiJson(value.subarray(NO_SPACE_BYTES)));
-  return of && { ...refusal, of };
+  const rejection = { code, used: view.getFloat64(8, true), max: view.getFloat64(16, true) };
+  if (code !== "operationsLimit") return value.length === NO_SPACE_BYTES ? rejection : undefined;
+  const of = readLimitSubject(parseAsciiJson(value.subarray(NO_SPACE_BYTES)));
+  return of && { ...rejection, of };
 }
 
-function writeStub(view: DataView, at: number, { of, used, max }: SpaceRefusal): void {
+function writeStub(view: DataView, at: number, { of, used, max }: SpaceRejection): void {
   view.setUint32(at, STUB_BYTES, true);
   view.setUint32(at + 4, OP_NO_SPACE, true);
   view.setUint32(at + 12, NO_SPACE_BYTES, true);
@@ -160,23 +160,23 @@ function writeStub(view: DataView, at: number, { of, used, max }: SpaceRefusal):
 
 /** Returns the length of the command at this offset, or 0 if there is none. */
 function lengthAt(view: DataView, at: number): number {
-  const left = view.byteLength - at;
-  if (left < COMMAND_HEADER_BYTES) return 0;
+  const remaining = view.byteLength - at;
+  if (remaining < COMMAND_HEADER_BYTES) return 0;
   const length = view.getUint32(at, true);
-  return length < COMMAND_HEADER_BYTES || length > left ? 0 : length;
+  return length < COMMAND_HEADER_BYTES || length > remaining ? 0 : length;
 }
 
-function grows(view: DataView, at: number): boolean {
+function canGrow(view: DataView, at: number): boolean {
   const op = view.getUint8(at + 4);
   if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const bytes = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true));
   const txn = readTxn(bytes.subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && puts(txn);
+  return typeof txn !== "string" && hasPuts(txn);
 }
 
 /** Returns whether either branch can put a key. */
-export function puts(txn: TxnCommand): boolean {
+export function hasPuts(txn: TxnCommand): boolean {
   const couldPut = (op: TxnCommandOp): boolean =>
-    op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));
+    op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && hasPuts(op.txn));
   return txn.success.some(couldPut) || txn.failure.some(couldPut);
 }

@@ -22,7 +22,7 @@ export interface RangeRequest {
  * Returns whether a page omits key-value pairs that the request asked for. `skipped` is the number
  * of pairs in earlier pages.
  */
-export function isCut(
+export function isPageTruncated(
   { limit }: RangeRequest,
   page: { readonly more: boolean; readonly returned: number },
   skipped = 0,

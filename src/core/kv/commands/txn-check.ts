@@ -8,9 +8,9 @@
  * may write the same keys. Deletions may overlap. An increment counts as a put.
  */
 import { isCount } from "../../count.ts";
-import { compareBytes, intervalOf, type KeyInterval } from "../../bytes.ts";
+import { compareBytes, singleKeyInterval, type KeyInterval } from "../../bytes.ts";
 import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { RejectionCode } from "../refusals.ts";
 import { canonicalLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
@@ -20,115 +20,125 @@ import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type Txn
  * number of comparisons and the number of operations in each branch. A nested transaction gets what
  * its parent leaves of that limit.
  */
-export function checkTxn(txn: TxnCommand, opsMax: number): RefusalCode | undefined {
-  const counted: Counted = { total: 0, puts: 0, deletions: 0 };
-  const fault = checkParts(txn, opsMax, 1, counted);
-  if (fault !== undefined) return fault;
+export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undefined {
+  const counts: TxnCounts = { total: 0, puts: 0, deletions: 0 };
+  const rejection = checkBranches(txn, opsMax, 1, counts);
+  if (rejection !== undefined) return rejection;
   // Fast path: most transactions have too few writes to touch a key twice.
-  if (counted.puts === 0 || (counted.puts === 1 && counted.deletions === 0)) return undefined;
-  return writesOf(txn.success) === undefined || writesOf(txn.failure) === undefined ? "duplicateKey" : undefined;
+  if (counts.puts === 0 || (counts.puts === 1 && counts.deletions === 0)) return undefined;
+  return collectWrites(txn.success) === undefined || collectWrites(txn.failure) === undefined ? "duplicateKey" : undefined;
 }
 
-interface Counted {
+interface TxnCounts {
   total: number;
   puts: number;
   deletions: number;
 }
 
-function checkParts(txn: TxnCommand, opsMax: number, depth: number, counted: Counted): RefusalCode | undefined {
+function checkBranches(txn: TxnCommand, opsMax: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   const { compare, success, failure } = txn;
   if (depth > TXN_DEPTH_MAX) return "txnDepth";
-  const own = Math.max(compare.length, success.length, failure.length);
-  counted.total += compare.length + success.length + failure.length;
-  if (own > opsMax || counted.total > TXN_OPS_CEILING) return "txnOps";
-  for (const each of compare) {
-    const fault = checkCompare(each);
-    if (fault !== undefined) return fault;
+  const ownOps = Math.max(compare.length, success.length, failure.length);
+  counts.total += compare.length + success.length + failure.length;
+  if (ownOps > opsMax || counts.total > TXN_OPS_CEILING) return "txnOps";
+  for (const comparison of compare) {
+    const rejection = checkCompare(comparison);
+    if (rejection !== undefined) return rejection;
   }
-  return checkOps(success, opsMax - own, depth, counted) ?? checkOps(failure, opsMax - own, depth, counted);
+  return checkOps(success, opsMax - ownOps, depth, counts) ?? checkOps(failure, opsMax - ownOps, depth, counts);
 }
 
-function checkCompare(compare: TxnCompare): RefusalCode | undefined {
+function checkCompare(compare: TxnCompare): RejectionCode | undefined {
   if (!Number.isSafeInteger(compare.number)) return "malformed";
   if (compare.value.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (compare.lease !== undefined && canonicalLease(compare.lease) === undefined) return "leaseId";
   return checkWhere(compare.where);
 }
 
-function checkWhere(where: Uint8Array | KeyInterval): RefusalCode | undefined {
-  if (isOneKey(where)) return isKey(where) ? undefined : "keyBytes";
+function checkWhere(where: Uint8Array | KeyInterval): RejectionCode | undefined {
+  if (isOneKey(where)) return isValidKey(where) ? undefined : "keyBytes";
   return where.start.length > KEY_BYTES_MAX + 1 || (where.end?.length ?? 0) > KEY_BYTES_MAX + 1 ? "keyBytes" : undefined;
 }
 
-function isKey(key: Uint8Array): boolean {
+function isValidKey(key: Uint8Array): boolean {
   return key.length > 0 && key.length <= KEY_BYTES_MAX;
 }
 
-function checkOps(ops: readonly TxnCommandOp[], opsLeft: number, depth: number, counted: Counted): RefusalCode | undefined {
+function checkOps(
+  ops: readonly TxnCommandOp[],
+  opsRemaining: number,
+  depth: number,
+  counts: TxnCounts,
+): RejectionCode | undefined {
   for (const op of ops) {
-    const fault = checkOp(op, opsLeft, depth, counted);
-    if (fault !== undefined) return fault;
+    const rejection = checkOp(op, opsRemaining, depth, counts);
+    if (rejection !== undefined) return rejection;
   }
   return undefined;
 }
 
-function checkOp(op: TxnCommandOp, opsLeft: number, depth: number, counted: Counted): RefusalCode | undefined {
+function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   switch (op.kind) {
     case "put":
-      counted.puts++;
+      counts.puts++;
       return checkPut(op);
     case "increment":
-      counted.puts++;
-      if (!isKey(op.key)) return "keyBytes";
+      counts.puts++;
+      if (!isValidKey(op.key)) return "keyBytes";
       return Number.isSafeInteger(op.by) ? checkLease(op, false) : "malformed";
     case "delete":
-      counted.deletions++;
+      counts.deletions++;
       return checkWhere(op.where);
     case "get":
-      return isKey(op.key) ? undefined : "keyBytes";
+      return isValidKey(op.key) ? undefined : "keyBytes";
     case "range":
-      return isSoundRange(op.request) ? checkWhere(op.request.interval) : "malformed";
+      return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
     case "txn":
-      return checkParts(op.txn, opsLeft, depth + 1, counted);
+      return checkBranches(op.txn, opsRemaining, depth + 1, counts);
   }
 }
 
-function checkPut(op: TxnPut): RefusalCode | undefined {
-  if (!isKey(op.key)) return "keyBytes";
+function checkPut(op: TxnPut): RejectionCode | undefined {
+  if (!isValidKey(op.key)) return "keyBytes";
   if (op.value.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op.ignoreValue && op.value.length > 0) return "malformed";
   return checkLease(op, op.ignoreLease);
 }
 
-function checkLease(op: TxnPut | TxnIncrement, ignoreLease: boolean): RefusalCode | undefined {
+function checkLease(op: TxnPut | TxnIncrement, ignoreLease: boolean): RejectionCode | undefined {
   if (op.lease !== undefined && canonicalLease(op.lease) === undefined) return "leaseId";
   if (op.ttlMs !== undefined && !isTtl(op.ttlMs)) return "ttlMs";
   const leases = Number(op.lease !== undefined) + Number(op.ttlMs !== undefined) + Number(ignoreLease);
   return leases > 1 ? "leaseAndTtl" : undefined;
 }
 
-function isSoundRange(request: RangeRequest): boolean {
+function isValidRange(request: RangeRequest): boolean {
   const { limit, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
-  const isBound = (bound: number | undefined): boolean => bound === undefined || isCount(bound);
+  const isValidBound = (bound: number | undefined): boolean => bound === undefined || isCount(bound);
   if (!isCount(limit)) return false;
-  if (!isBound(revision) || revision === 0) return false;
-  return isBound(minModRevision) && isBound(maxModRevision) && isBound(minCreateRevision) && isBound(maxCreateRevision);
+  if (!isValidBound(revision) || revision === 0) return false;
+  return (
+    isValidBound(minModRevision) &&
+    isValidBound(maxModRevision) &&
+    isValidBound(minCreateRevision) &&
+    isValidBound(maxCreateRevision)
+  );
 }
 
-interface PutOf {
+interface BranchPut {
   readonly key: Uint8Array;
   /** The position of the operation in its branch. */
-  readonly item: number;
+  readonly opIndex: number;
 }
 
-interface DeletionOf {
+interface BranchDeletion {
   readonly interval: KeyInterval;
-  readonly item: number;
+  readonly opIndex: number;
 }
 
 interface Writes {
-  readonly puts: readonly PutOf[];
-  readonly deletions: readonly DeletionOf[];
+  readonly puts: readonly BranchPut[];
+  readonly deletions: readonly BranchDeletion[];
 }
 
 /**
@@ -138,21 +148,21 @@ interface Writes {
  * Runs in O(n log n): the result for a nested transaction lists each key once and its deletions do
  * not overlap, so each put inside a deletion is visited only once.
  */
-function writesOf(ops: readonly TxnCommandOp[]): Writes | undefined {
-  const puts: PutOf[] = [];
-  const deletions: DeletionOf[] = [];
-  for (let item = 0; item < ops.length; item++) {
-    const op = ops[item]!;
+function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
+  const puts: BranchPut[] = [];
+  const deletions: BranchDeletion[] = [];
+  for (let opIndex = 0; opIndex < ops.length; opIndex++) {
+    const op = ops[opIndex]!;
     if (op.kind === "put" || op.kind === "increment") {
-      puts.push({ key: op.key, item });
+      puts.push({ key: op.key, opIndex });
     } else if (op.kind === "delete") {
-      deletions.push({ interval: isOneKey(op.where) ? intervalOf(op.where) : op.where, item });
+      deletions.push({ interval: isOneKey(op.where) ? singleKeyInterval(op.where) : op.where, opIndex });
     } else if (op.kind === "txn") {
-      const success = writesOf(op.txn.success);
-      const failure = writesOf(op.txn.failure);
+      const success = collectWrites(op.txn.success);
+      const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;
-      for (const key of keysOf([...success.puts, ...failure.puts])) puts.push({ key, item });
-      for (const interval of mergedIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, item });
+      for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
+      for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
     }
   }
   if (puts.length > 1) {
@@ -162,23 +172,23 @@ function writesOf(ops: readonly TxnCommandOp[]): Writes | undefined {
     }
   }
   for (const deletion of deletions) {
-    if (meetsPut(deletion, puts)) return undefined;
+    if (overlapsPut(deletion, puts)) return undefined;
   }
   return { puts, deletions };
 }
 
-function byKey(left: PutOf, right: PutOf): number {
+function byKey(left: BranchPut, right: BranchPut): number {
   return compareBytes(left.key, right.key);
 }
 
-function keysOf(puts: PutOf[]): Uint8Array[] {
+function uniqueKeys(puts: BranchPut[]): Uint8Array[] {
   puts.sort(byKey);
   return puts.filter(({ key }, at) => at === 0 || compareBytes(puts[at - 1]!.key, key) !== 0).map(({ key }) => key);
 }
 
-function mergedIntervals(deletions: DeletionOf[]): KeyInterval[] {
-  const holdsKeys = ({ start, end }: KeyInterval): boolean => end === undefined || compareBytes(start, end) < 0;
-  const sorted = deletions.map(({ interval }) => interval).filter(holdsKeys);
+function mergeIntervals(deletions: BranchDeletion[]): KeyInterval[] {
+  const isNonEmpty = ({ start, end }: KeyInterval): boolean => end === undefined || compareBytes(start, end) < 0;
+  const sorted = deletions.map(({ interval }) => interval).filter(isNonEmpty);
   sorted.sort((left, right) => compareBytes(left.start, right.start));
   const merged: KeyInterval[] = [];
   for (const interval of sorted) {
@@ -191,7 +201,7 @@ function mergedIntervals(deletions: DeletionOf[]): KeyInterval[] {
 }
 
 /** Returns whether the deletion covers a put from another operation. `puts` must be sorted by key. */
-function meetsPut({ interval, item }: DeletionOf, puts: readonly PutOf[]): boolean {
+function overlapsPut({ interval, opIndex }: BranchDeletion, puts: readonly BranchPut[]): boolean {
   let low = 0;
   let high = puts.length;
   while (low < high) {
@@ -202,7 +212,7 @@ function meetsPut({ interval, item }: DeletionOf, puts: readonly PutOf[]): boole
   for (let at = low; at < puts.length; at++) {
     const put = puts[at]!;
     if (interval.end !== undefined && compareBytes(put.key, interval.end) >= 0) return false;
-    if (put.item !== item) return true;
+    if (put.opIndex !== opIndex) return true;
   }
   return false;
 }

@@ -21,7 +21,7 @@
  * may be applied.
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
-import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
+import { CommandError, limitForCode, type RejectionCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import {
   AMOUNT_BYTES,
@@ -72,8 +72,8 @@ export const COMPARE_HEADER_BYTES = 24;
 export const OP_HEADER_BYTES = 8;
 const RANGE_BODY_BYTES = 56;
 
-const NOTHING = new Uint8Array(0);
-const NO_VIEW = new DataView(NOTHING.buffer);
+const EMPTY_BYTES = new Uint8Array(0);
+const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
 const NO_OPS: readonly TxnCommandOp[] = [];
 const NO_COMPARES: readonly TxnCompare[] = [];
 /** Reused for every transaction that is encoded. */
@@ -85,9 +85,9 @@ const scratch = new ByteWriter(1_024);
  * call.
  */
 export function packTxn(txn: TxnCommand, opsMax: number = TXN_OPS_MAX): Uint8Array {
-  const fault = checkTxn(txn, opsMax);
-  if (fault !== undefined)
-    throw new CommandError({ code: fault, max: fault === "txnOps" ? opsMax : limitOf(fault), lease: undefined });
+  const rejection = checkTxn(txn, opsMax);
+  if (rejection !== undefined)
+    throw new CommandError({ code: rejection, max: rejection === "txnOps" ? opsMax : limitForCode(rejection), lease: undefined });
   scratch.length = 0;
   writeTxn(scratch, txn);
   return scratch.written();
@@ -105,10 +105,10 @@ export function writeTxn(writer: ByteWriter, txn: TxnCommand): void {
 
 function writeCompare(writer: ByteWriter, compare: TxnCompare): void {
   const { where, value, number } = compare;
-  const oneKey = isOneKey(where);
-  const key = oneKey ? where : where.start;
-  const end = oneKey ? undefined : where.end;
-  const flags = oneKey ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0);
+  const isSingle = isOneKey(where);
+  const key = isSingle ? where : where.start;
+  const end = isSingle ? undefined : where.end;
+  const flags = isSingle ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0);
   const lease = compare.lease === undefined ? undefined : canonicalLease(compare.lease);
   writer.u8(TARGETS.indexOf(compare.target));
   writer.u8(RESULTS.indexOf(compare.result));
@@ -135,21 +135,21 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "put": {
       const flags =
         (op.prevKv ? FLAG_PREV_KV : 0) | (op.ignoreValue ? FLAG_IGNORE_VALUE : 0) | (op.ignoreLease ? FLAG_IGNORE_LEASE : 0);
-      writeUpToValue(writer, op, flags);
+      writePutHeader(writer, op, flags);
       writer.raw(op.value);
       break;
     }
     case "increment":
-      writeUpToValue(writer, op, 0);
+      writePutHeader(writer, op, 0);
       writer.f64(op.by);
       break;
     case "delete": {
       const { where } = op;
-      const oneKey = isOneKey(where);
-      const end = oneKey ? undefined : where.end;
-      const flags = (op.prevKv ? FLAG_PREV_KV : 0) | (oneKey ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0));
+      const isSingle = isOneKey(where);
+      const end = isSingle ? undefined : where.end;
+      const flags = (op.prevKv ? FLAG_PREV_KV : 0) | (isSingle ? 0 : FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0));
       writer.u32(KIND_DELETE | (flags << 8));
-      const key = oneKey ? where : where.start;
+      const key = isSingle ? where : where.start;
       writer.u32(key.length);
       writer.u32(end?.length ?? 0);
       writer.raw(key);
@@ -172,7 +172,7 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
 }
 
 /** Writes the fields that a put and an increment share: everything before the value. */
-function writeUpToValue(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags: number): void {
+function writePutHeader(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags: number): void {
   const lease = op.lease === undefined ? undefined : canonicalLease(op.lease);
   const flags = ownFlags | (op.ttlMs === undefined ? 0 : FLAG_TTL) | (lease === undefined ? 0 : FLAG_COMMAND_LEASE);
   writer.u32((op.kind === "put" ? KIND_PUT : KIND_INCREMENT) | (flags << 8));
@@ -199,15 +199,15 @@ function writeRange(writer: ByteWriter, request: RangeRequest): void {
   writer.f64(request.limit);
   writer.f64(request.revision ?? 0);
   writer.f64(request.minModRevision ?? 0);
-  writer.f64(upperBound(request.maxModRevision));
+  writer.f64(encodeUpperBound(request.maxModRevision));
   writer.f64(request.minCreateRevision ?? 0);
-  writer.f64(upperBound(request.maxCreateRevision));
+  writer.f64(encodeUpperBound(request.maxCreateRevision));
   writer.raw(start);
   if (end !== undefined) writer.raw(end);
 }
 
 /** 0 encodes "no upper bound", so a bound of revision 0, which matches nothing, is written as -1. */
-function upperBound(revision: number | undefined): number {
+function encodeUpperBound(revision: number | undefined): number {
   return revision === 0 ? -1 : (revision ?? 0);
 }
 
@@ -215,18 +215,18 @@ function upperBound(revision: number | undefined): number {
  * Decodes a transaction that spans all of `bytes` and aliases them. Returns the reason if they are
  * not a valid transaction. Never throws.
  */
-export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
+export function readTxn(bytes: Uint8Array): TxnCommand | RejectionCode {
   return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
 }
 
 /**
  * A reusable transaction decoder. On malformed input, the private methods return undefined and
- * leave the reason in `#fault`.
+ * leave the reason in `#rejection`.
  */
 export class TxnReader {
-  #fault: RefusalCode = "malformed";
-  #bytes: Uint8Array = NOTHING;
-  #view: DataView = NO_VIEW;
+  #rejection: RejectionCode = "malformed";
+  #bytes: Uint8Array = EMPTY_BYTES;
+  #view: DataView = EMPTY_VIEW;
   #at = 0;
   #total = 0;
 
@@ -234,29 +234,29 @@ export class TxnReader {
    * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the
    * transaction, which aliases `bytes`, or the reason that it is invalid.
    */
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode {
+  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RejectionCode {
     this.#bytes = bytes;
     this.#view = view;
     this.#at = at;
     this.#total = 0;
-    this.#fault = "malformed";
+    this.#rejection = "malformed";
     const txn = this.#txn(end, 1);
     // Do not retain the input.
-    this.#bytes = NOTHING;
-    this.#view = NO_VIEW;
-    return txn ?? this.#fault;
+    this.#bytes = EMPTY_BYTES;
+    this.#view = EMPTY_VIEW;
+    return txn ?? this.#rejection;
   }
 
   #txn(end: number, depth: number): TxnCommand | undefined {
     const view = this.#view;
     const at = this.#at;
     if (end - at < TXN_HEADER_BYTES) return undefined;
-    if (depth > TXN_DEPTH_MAX) return this.#refuse("txnDepth");
+    if (depth > TXN_DEPTH_MAX) return this.#reject("txnDepth");
     const compares = view.getUint32(at, true);
     const success = view.getUint32(at + 4, true);
     const failure = view.getUint32(at + 8, true);
     this.#total += compares + success + failure;
-    if (this.#total > TXN_OPS_CEILING) return this.#refuse("txnOps");
+    if (this.#total > TXN_OPS_CEILING) return this.#reject("txnOps");
     this.#at = at + TXN_HEADER_BYTES;
     const compare = this.#compares(compares, end);
     const successOps = compare === undefined ? undefined : this.#ops(success, end, depth);
@@ -276,8 +276,8 @@ export class TxnReader {
     return compares;
   }
 
-  #refuse(fault: RefusalCode): undefined {
-    this.#fault = fault;
+  #reject(rejection: RejectionCode): undefined {
+    this.#rejection = rejection;
   }
 
   #compare(end: number): TxnCompare | undefined {
@@ -304,7 +304,7 @@ export class TxnReader {
       result,
       number: isLease ? 0 : view.getFloat64(at + 16, true),
       lease: isLease ? leaseFromWords(view.getUint32(at + 16, true), view.getUint32(at + 20, true)) : undefined,
-      value: valueBytes === 0 ? NOTHING : this.#bytes.subarray(valueAt, valueAt + valueBytes),
+      value: valueBytes === 0 ? EMPTY_BYTES : this.#bytes.subarray(valueAt, valueAt + valueBytes),
     };
   }
 
@@ -321,10 +321,10 @@ export class TxnReader {
     const ops: TxnCommandOp[] = [];
     for (let i = 0; i < count; i++) {
       const at = this.#at;
-      const left = end - at;
-      if (left < OP_HEADER_BYTES) return undefined;
+      const remaining = end - at;
+      if (remaining < OP_HEADER_BYTES) return undefined;
       const length = this.#view.getUint32(at, true);
-      if (length < OP_HEADER_BYTES || length > left) return undefined;
+      if (length < OP_HEADER_BYTES || length > remaining) return undefined;
       const op = this.#op(at, at + length, depth);
       if (op === undefined || (op.kind !== "range" && this.#view.getUint16(at + 6, true) !== 0)) return undefined;
       ops.push(op);
@@ -379,7 +379,7 @@ export class TxnReader {
     const keyBytes = view.getUint32(body, true);
     if (keyBytes + view.getUint32(body + 4, true) !== end - keyAt) return undefined;
     const lease = hasLease ? leaseFromWords(view.getUint32(leaseAt, true), view.getUint32(leaseAt + 4, true)) : undefined;
-    if (hasLease && lease === undefined) return this.#refuse("leaseId");
+    if (hasLease && lease === undefined) return this.#reject("leaseId");
     return {
       kind: "put",
       key: bytes.subarray(keyAt, keyAt + keyBytes),
@@ -413,12 +413,12 @@ export class TxnReader {
     const sortBy = SORTS[view.getUint8(at + 6)];
     const order = ORDERS[view.getUint8(at + 7)];
     if (where === undefined || isOneKey(where) || sortBy === undefined || order === undefined) return undefined;
-    const bound = (place: number): number | undefined => {
-      const revision = view.getFloat64(body + 8 + place * 8, true);
+    const readBound = (index: number): number | undefined => {
+      const revision = view.getFloat64(body + 8 + index * 8, true);
       return revision === 0 ? undefined : revision;
     };
-    const upper = (place: number): number | undefined => {
-      const revision = bound(place);
+    const readUpperBound = (index: number): number | undefined => {
+      const revision = readBound(index);
       return revision === -1 ? 0 : revision;
     };
     const request: RangeRequest = {
@@ -428,11 +428,11 @@ export class TxnReader {
       sortBy,
       keysOnly: (flags & FLAG_KEYS_ONLY) !== 0,
       countOnly: (flags & FLAG_COUNT_ONLY) !== 0,
-      revision: bound(1),
-      minModRevision: bound(2),
-      maxModRevision: upper(3),
-      minCreateRevision: bound(4),
-      maxCreateRevision: upper(5),
+      revision: readBound(1),
+      minModRevision: readBound(2),
+      maxModRevision: readUpperBound(3),
+      minCreateRevision: readBound(4),
+      maxCreateRevision: readUpperBound(5),
     };
     return { kind: "range", request };
   }

@@ -110,7 +110,7 @@ function isRead(op: TxnCommandOp): boolean {
  * Returns the oldest revision that a read-only transaction's ranges request in either branch,
  * ignoring revisions below `readableFrom`. Returns Infinity if no range specifies one.
  */
-export function oldestRead({ success, failure }: TxnCommand, readableFrom: number): number {
+export function oldestReadRevision({ success, failure }: TxnCommand, readableFrom: number): number {
   let oldest = Number.POSITIVE_INFINITY;
   for (const ops of [success, failure]) {
     for (const op of ops) {

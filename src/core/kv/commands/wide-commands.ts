@@ -10,11 +10,11 @@ import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
 /** The keys of a range are assumed to be at most this much longer than its start. */
-const KEY_SUFFIX_BYTES = 128;
+const RANGE_KEY_SUFFIX_BYTES = 128;
 
-const WINDOW_WRITES_MAX = 256;
+const WIDE_WINDOW_WRITES_MAX = 256;
 /** The total size that the results of the wide writes in flight are expected to stay within. */
-const WINDOW_BYTES: number = 1 << 20;
+const WIDE_WINDOW_BYTES: number = 1 << 20;
 
 /**
  * How many wide writes may be in flight. Most have small results, and need group commit like any other
@@ -29,25 +29,25 @@ export class WideWindow {
   }
 
   onResult(bytes: number): void {
-    this.size = Math.max(this.#sizeMin, Math.min(this.size + 1, Math.floor(WINDOW_BYTES / bytes), WINDOW_WRITES_MAX));
+    this.size = Math.max(this.#sizeMin, Math.min(this.size + 1, Math.floor(WIDE_WINDOW_BYTES / bytes), WIDE_WINDOW_WRITES_MAX));
   }
 }
 
 export function isWideTxn(txn: TxnCommand): boolean {
-  return bytesOfTxn(txn) > NARROW_RESULT_BYTES;
+  return estimateTxnBytes(txn) > NARROW_RESULT_BYTES;
 }
 
-function bytesOfTxn({ success, failure }: TxnCommand): number {
-  return Math.max(bytesOfOps(success), bytesOfOps(failure));
+function estimateTxnBytes({ success, failure }: TxnCommand): number {
+  return Math.max(estimateOpsBytes(success), estimateOpsBytes(failure));
 }
 
-function bytesOfOps(ops: readonly TxnCommandOp[]): number {
+function estimateOpsBytes(ops: readonly TxnCommandOp[]): number {
   let bytes = 0;
-  for (const op of ops) bytes += OP_BYTES + bytesOfKvs(op);
+  for (const op of ops) bytes += OP_BYTES + estimateKvBytes(op);
   return bytes;
 }
 
-function bytesOfKvs(op: TxnCommandOp): number {
+function estimateKvBytes(op: TxnCommandOp): number {
   switch (op.kind) {
     case "increment":
       return 0;
@@ -58,14 +58,14 @@ function bytesOfKvs(op: TxnCommandOp): number {
     case "delete":
       return !op.prevKv ? 0 : isOneKey(op.where) ? KV_BYTES + op.where.length : Number.POSITIVE_INFINITY;
     case "txn":
-      return bytesOfTxn(op.txn);
+      return estimateTxnBytes(op.txn);
     case "range": {
       const { interval, limit, countOnly } = op.request;
       const { start, end } = interval;
       if (countOnly) return 0;
       if (end?.length === start.length + 1 && end[start.length] === 0 && start.every((byte, at) => byte === end[at]))
         return KV_BYTES + start.length;
-      return limit === 0 ? Number.POSITIVE_INFINITY : limit * (KV_BYTES + start.length + KEY_SUFFIX_BYTES);
+      return limit === 0 ? Number.POSITIVE_INFINITY : limit * (KV_BYTES + start.length + RANGE_KEY_SUFFIX_BYTES);
     }
   }
 }

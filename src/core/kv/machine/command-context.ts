@@ -4,18 +4,18 @@
  */
 import type { Caller } from "../accounts/caller.ts";
 import { CommandReader } from "../commands/command.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { RejectionCode } from "../refusals.ts";
 import { ResultWriter } from "../results/result.ts";
-import type { RevisionedData } from "../state/state.ts";
+import type { MvccStore } from "../state/state.ts";
 import { KeyWriter, type WritePosition } from "./key-writer.ts";
-import { SessionApplying } from "./session-checks.ts";
+import { SessionDeduplicator } from "./session-checks.ts";
 
 export class CommandContext implements WritePosition {
-  readonly data: RevisionedData;
+  readonly data: MvccStore;
   /** Positioned at the current command. */
   readonly commands: CommandReader = new CommandReader();
   readonly results: ResultWriter = new ResultWriter();
-  readonly sessions: SessionApplying;
+  readonly sessions: SessionDeduplicator;
   readonly writer: KeyWriter;
   /** The revision of the last completed command. */
   revision = 1;
@@ -32,9 +32,9 @@ export class CommandContext implements WritePosition {
   /** Total size of the values that this entry's puts have kept. */
   keptBytes = 0;
 
-  constructor(data: RevisionedData) {
+  constructor(data: MvccStore) {
     this.data = data;
-    this.sessions = new SessionApplying(data.sessions, this.results);
+    this.sessions = new SessionDeduplicator(data.sessions, this.results);
     this.writer = new KeyWriter(data, this);
   }
 
@@ -45,12 +45,12 @@ export class CommandContext implements WritePosition {
 
   /** A session caches a rejection even for a plain put, whose result it otherwise does not need. */
   get wantsRejection(): boolean {
-    return this.wantsResult || this.sessions.isUnderWay;
+    return this.wantsResult || this.sessions.isInProgress;
   }
 
   /** Rejects the current command. */
-  reject(code: RefusalCode, lease?: string, max?: number): void {
-    if (this.wantsRejection) this.results.refuse(this.commands.op, this.revision, code, lease, max);
+  reject(code: RejectionCode, lease?: string, max?: number): void {
+    if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, code, lease, max);
   }
 
   /** Completes a command whose result has no body. */

@@ -1,27 +1,27 @@
 /** Tests how the state machine handles commands from malicious users. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf, type BatchSession } from "../../batch.ts";
-import { bytesOfMapKey as bytes, mapKey } from "../../bytes.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers, type BatchSession } from "../../batch.ts";
+import { mapKeyToBytes as bytes, mapKey } from "../../bytes.ts";
 import { FEATURE_LEVEL } from "../../levels.ts";
-import type { AccountChange } from "../accounts/account-change.ts";
+import type { AuthChange } from "../accounts/account-change.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../accounts/caller.ts";
 import { packTxn } from "../commands/txn-codec.ts";
-import { CLIENT_SESSION_PLACE, ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
+import { CLIENT_SESSION_POSITION, ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
 import { ResultReader } from "../results/result.ts";
-import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
-import { SnapshotRestoring } from "../snapshots/restoring.ts";
+import { implicitLeaseId, commandIdWords } from "../table/lease-id.ts";
+import { SnapshotRestorer } from "../snapshots/restoring.ts";
 import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import { createTable } from "../table/packed-table.ts";
-import { apply, batchOf, newMachine, type Build } from "../test/applying.ts";
+import { apply, packBatch, newMachine, type Build } from "../test/applying.ts";
 import type { KvMachine } from "./machine.ts";
 
 const LEASE = "00000000000000aa";
 const ANN = createCaller({ user: "ann" });
-const ADD_ANN: AccountChange = { kind: "addUser", user: "ann", hash: undefined, roles: ["team"] };
+const ADD_ANN: AuthChange = { kind: "addUser", user: "ann", hash: undefined, roles: ["team"] };
 
-function change(machine: KvMachine, ...changes: AccountChange[]): void {
-  for (const one of changes) apply(machine, (batch) => batch.changeAccounts(one));
+function change(machine: KvMachine, ...changes: AuthChange[]): void {
+  for (const authChange of changes) apply(machine, (batch) => batch.changeAuth(authChange));
 }
 
 /** The user ann may read and write "a/". Auth is still disabled. */
@@ -32,32 +32,32 @@ function machineWithUsers(): KvMachine {
   return machine;
 }
 
-/** Applies a caller's commands one record at a time. `refusal` is the first command's rejection. */
+/** Applies a caller's commands one record at a time. `rejection` is the first command's rejection. */
 function run(machine: KvMachine, caller: Caller, builds: readonly Build[], session?: BatchSession) {
-  const { record, count } = batchOf((batch) => {
+  const { record, count } = packBatch((batch) => {
     for (const build of builds) {
       build(batch);
-      batch.calledBy(caller);
+      batch.setCaller(caller);
     }
   });
-  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
-  const place = { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: FEATURE_LEVEL };
-  machine.begin({ ...place, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers, session }, true);
+  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const entry = { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: FEATURE_LEVEL };
+  machine.begin({ ...entry, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers, session }, true);
   let steps = 1;
   while (!machine.step(1)) steps++;
   const results = machine.results();
   const reader = new ResultReader(results);
   reader.next();
-  return { steps, refusal: reader.refusal?.code, text: mapKey(results) };
+  return { steps, rejection: reader.rejection?.code, text: mapKey(results) };
 }
 
 function openSession(machine: KvMachine, caller: Caller): BatchSession {
   run(machine, caller, [(batch) => batch.renewLeases([LEASE]), (batch) => batch.openSession({ window: 8, lifeMs: 60_000 })]);
-  return { ...wordsOfCommand(machine.appliedIndex, CLIENT_SESSION_PLACE), sequence: 1, acked: 0 };
+  return { ...commandIdWords(machine.appliedIndex, CLIENT_SESSION_POSITION), sequence: 1, acked: 0 };
 }
 
 test("a caller that merely shares the session owner's name gets none of its cached responses", () => {
-  const pairs: readonly (readonly [owner: Caller, other: Caller, ...between: AccountChange[]])[] = [
+  const pairs: readonly (readonly [owner: Caller, other: Caller, ...between: AuthChange[]])[] = [
     [createCaller({ user: "root" }), createCaller({ user: "root", withoutRoot: true })],
     [createCaller({ user: "oidc:eve", roles: ["team"] }), createCaller({ user: "oidc:eve" })],
     // The caller for a certificate without a name.
@@ -71,15 +71,15 @@ test("a caller that merely shares the session owner's name gets none of its cach
     const replace: Build = (batch) => batch.put(bytes("a/k"), bytes("new"), { prevKv: true });
     for (const _ of ["first", "repeated"]) assert.match(run(machine, owner, [replace], session).text, /secret/);
     change(machine, { kind: "enable" }, ...between);
-    assert.equal(run(machine, other, [replace], session).refusal, "sessionGone", other.text);
+    assert.equal(run(machine, other, [replace], session).rejection, "sessionNotFound", other.text);
   }
 });
 
 test("an administrator can delete itself in its own session", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "grantRole", user: "ann", role: "root" }, { kind: "enable" });
-  const deletion: Build = (batch) => batch.changeAccounts({ kind: "deleteUser", user: "ann" });
-  assert.equal(run(machine, ANN, [deletion], openSession(machine, ANN)).refusal, undefined);
+  const deletion: Build = (batch) => batch.changeAuth({ kind: "deleteUser", user: "ann" });
+  assert.equal(run(machine, ANN, [deletion], openSession(machine, ANN)).rejection, undefined);
 });
 
 test("a large lease's keys are not reauthorized for each token or denial", () => {
@@ -88,27 +88,27 @@ test("a large lease's keys are not reauthorized for each token or denial", () =>
   change(machine, { kind: "enable" });
   apply(machine, (batch) => {
     batch.grantLease(LEASE, 60_000);
-    for (let at = 0; at < keys; at++) batch.put(bytes(`a/${at}`), bytes(""), { lease: LEASE });
+    for (let i = 0; i < keys; i++) batch.put(bytes(`a/${i}`), bytes(""), { lease: LEASE });
   });
   const renew = (caller: Caller, times = 1) =>
     run(machine, caller, [(batch) => batch.renewLeases(Array.from({ length: times }, () => LEASE))]);
   assert.ok(renew(ANN).steps > keys);
-  assert.ok(renew(createCaller({ user: "ann", revision: machine.accounts.revision })).steps < 10);
+  assert.ok(renew(createCaller({ user: "ann", revision: machine.authStore.revision })).steps < 10);
   apply(machine, (batch) => batch.put(bytes("z"), bytes(""), { lease: LEASE }));
   for (const stepsMax of [keys + 10, 10]) {
-    const { steps, refusal } = renew(ANN, 100);
-    assert.deepEqual([steps < stepsMax, refusal], [true, "writeDenied"]);
+    const { steps, rejection } = renew(ANN, 100);
+    assert.deepEqual([steps < stepsMax, rejection], [true, "writeDenied"]);
   }
-  assert.equal(renew(createCaller({ user: "root" })).refusal, undefined);
+  assert.equal(renew(createCaller({ user: "root" })).rejection, undefined);
   apply(machine, (batch) => batch.put(bytes("z"), bytes("")));
-  assert.equal(renew(ANN).refusal, undefined);
+  assert.equal(renew(ANN).rejection, undefined);
 });
 
 test("a user cannot make puts fail by granting the IDs of future leases", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });
   const index = machine.appliedIndex + 2;
-  const ids = [0, 1].flatMap((command) => [0, 2].map((nth) => leaseOfCommand(index, command, nth)));
+  const ids = [0, 1].flatMap((command) => [0, 2].map((nth) => implicitLeaseId(index, command, nth)));
   run(
     machine,
     ANN,
@@ -126,10 +126,10 @@ test("a user cannot make puts fail by granting the IDs of future leases", () => 
 });
 
 function restoredCopy(machine: KvMachine): KvMachine {
-  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
+  const restoring = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const reading = readSnapshot(machine);
-  for (let piece = reading.read(65_536); piece !== undefined; piece = reading.read(65_536))
-    assert.equal(restoring.write(piece), undefined);
+  for (let chunk = reading.read(65_536); chunk !== undefined; chunk = reading.read(65_536))
+    assert.equal(restoring.write(chunk), undefined);
   return restoring.finish({ index: machine.appliedIndex, term: 1 }) as KvMachine;
 }
 
@@ -144,15 +144,15 @@ test("the lease ids of keys depend on a secret, which a snapshot preserves", () 
     apply(machine, (batch) => ["x", "y"].forEach((key) => putWithTtl(key)(batch)));
     return ["x", "y"].map((key) => machine.table.lease(machine.table.find(bytes(key)))!);
   };
-  const [one, other] = [SECRET, "f".repeat(32)].map((secret) => {
+  const [first, second] = [SECRET, "f".repeat(32)].map((secret) => {
     const machine = machineWithUsers();
     change(machine, { kind: "enable", secret });
     return machine;
   }) as [KvMachine, KvMachine];
-  const copy = restoredCopy(one);
-  const ids = idsOf(one);
+  const copy = restoredCopy(first);
+  const ids = idsOf(first);
   assert.deepEqual(idsOf(copy), ids);
-  const all = [...ids, ...idsOf(other), leaseOfCommand(one.appliedIndex, 0)];
+  const all = [...ids, ...idsOf(second), implicitLeaseId(first.appliedIndex, 0)];
   assert.equal(new Set(all.map((id) => id.slice(0, 8))).size, 5);
   assert.ok(ids.every((id) => id < "8"));
 });
@@ -172,17 +172,17 @@ test("a user's limit of leases covers grants, puts and transactions, and survive
   } as const;
   const txn: Build = (batch) =>
     batch.txn(packTxn({ compare: [], success: ["a/y", "a/z"].map((key) => ({ ...put, key: bytes(key) })), failure: [] }));
-  assert.equal(run(first, ANN, [putWithTtl("a/1")]).refusal, undefined);
+  assert.equal(run(first, ANN, [putWithTtl("a/1")]).rejection, undefined);
   apply(first, putWithTtl("of the application"));
-  assert.equal(run(first, ANN, [txn]).refusal, "userLeasesMax");
-  assert.equal(run(first, ANN, [putWithTtl("a/2")]).refusal, undefined);
+  assert.equal(run(first, ANN, [txn]).rejection, "userLeasesMax");
+  assert.equal(run(first, ANN, [putWithTtl("a/2")]).rejection, undefined);
   const copy = restoredCopy(first);
   assert.equal(stateHash(copy), stateHash(first));
   for (const machine of [first, copy]) {
-    for (const build of [grant, putWithTtl("a/3")]) assert.equal(run(machine, ANN, [build]).refusal, "userLeasesMax");
-    assert.equal(run(machine, createCaller({ user: "root" }), [grant]).refusal, undefined);
+    for (const build of [grant, putWithTtl("a/3")]) assert.equal(run(machine, ANN, [build]).rejection, "userLeasesMax");
+    assert.equal(run(machine, createCaller({ user: "root" }), [grant]).rejection, undefined);
     apply(machine, () => {}, 50);
-    assert.equal(run(machine, ANN, [txn]).refusal, undefined);
+    assert.equal(run(machine, ANN, [txn]).rejection, undefined);
   }
 });
 
@@ -195,31 +195,31 @@ test("one user cannot take all sessions", () => {
     ANN,
     Array.from({ length: USER_SESSIONS_MAX - 1 }, () => open),
   );
-  assert.deepEqual([run(machine, ANN, [open]).refusal, run(machine, ANN, [open]).refusal], [undefined, "userSessionsMax"]);
-  assert.equal(run(machine, createCaller({ user: "oidc:eve", roles: [] }), [open]).refusal, undefined);
+  assert.deepEqual([run(machine, ANN, [open]).rejection, run(machine, ANN, [open]).rejection], [undefined, "userSessionsMax"]);
+  assert.equal(run(machine, createCaller({ user: "oidc:eve", roles: [] }), [open]).rejection, undefined);
 });
 
 test("a revoked token stays invalid after its revocation is dropped, and later tokens stay valid", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });
   const logIn = (id: number): Caller =>
-    createCaller({ user: "ann", revision: machine.accounts.revision, token: String(id).padStart(16) });
+    createCaller({ user: "ann", revision: machine.authStore.revision, token: String(id).padStart(16) });
   const logOut = (caller: Caller, user = "ann"): string | undefined =>
     run(machine, caller, [
-      (batch) => batch.changeAccounts({ kind: "logOut", user, token: caller.token!, revision: caller.revision! }),
-    ]).refusal;
+      (batch) => batch.changeAuth({ kind: "logOut", user, token: caller.token!, revision: caller.revision! }),
+    ]).rejection;
   const first = logIn(0);
   assert.deepEqual([logOut(first, "root"), logOut(first)], ["adminDenied", undefined]);
-  const kept = logIn(-1);
+  const valid = logIn(-1);
   for (let id = 1; id <= USER_REVOCATIONS_MAX; id++) {
     assert.equal(logOut(logIn(id)), undefined);
     const copy = restoredCopy(machine);
     assert.deepEqual(
-      [first, kept].map((caller) => run(copy, caller, [putWithTtl("a/1")]).refusal),
+      [first, valid].map((caller) => run(copy, caller, [putWithTtl("a/1")]).rejection),
       ["badToken", undefined],
     );
   }
-  assert.equal(machine.accounts.user("ann")!.revoked.size, USER_REVOCATIONS_MAX);
+  assert.equal(machine.authStore.user("ann")!.revoked.size, USER_REVOCATIONS_MAX);
 });
 
 test("a revoked token of an issuer stays invalid after its revocation is evicted, and later tokens stay valid", () => {
@@ -231,12 +231,12 @@ test("a revoked token of an issuer stays invalid after its revocation is evicted
     change(machine, { kind: "revokeIssuerToken", user, token: issuerToken! });
   const refusals = (...callers: Caller[]): unknown[] => {
     const copy = restoredCopy(machine);
-    return callers.map((caller) => run(copy, caller, [putWithTtl("a/1")]).refusal);
+    return callers.map((caller) => run(copy, caller, [putWithTtl("a/1")]).rejection);
   };
   for (let time = 100; time <= 100 + USER_REVOCATIONS_MAX; time++) logOut(callerAt("eve", time));
   const callers = [callerAt("eve", 100), callerAt("eve", 101), callerAt("eve", 200), callerAt("bob", 99), callerAt("bob", 200)];
   assert.deepEqual(refusals(...callers), ["badToken", "badToken", undefined, undefined, undefined]);
   for (let id = 0; id < ISSUER_REVOCATIONS_MAX; id++) logOut(callerAt(`user${id}`, 300));
   assert.deepEqual(refusals(...callers), ["badToken", "badToken", undefined, "badToken", undefined]);
-  assert.equal(machine.accounts.issuerRevocations.copy().length, ISSUER_REVOCATIONS_MAX + 1);
+  assert.equal(machine.authStore.issuerRevocations.copy().length, ISSUER_REVOCATIONS_MAX + 1);
 });

@@ -6,19 +6,19 @@
  * they are checked in slices.
  */
 import type { Caller } from "../accounts/caller.ts";
-import { isJudged, judge, NEEDS_ADMIN, type Denial, type Need } from "../accounts/judge.ts";
-import { needsOfCommand } from "../commands/command-needs.ts";
+import { requiresAuthorization, authorize, REQUIRES_ADMIN, type Denial, type RequiredPermission } from "../accounts/judge.ts";
+import { commandPermissions } from "../commands/command-needs.ts";
 import { OP_LEASE_RENEW, type CommandReader } from "../commands/command.ts";
-import type { RevisionedData } from "../state/state.ts";
+import type { MvccStore } from "../state/state.ts";
 import type { RecordRef } from "../table/table.ts";
 
-type LeaseNeed = Need & { readonly kind: "lease" };
+type LeasePermission = RequiredPermission & { readonly kind: "lease" };
 
-const NO_LEASES: readonly LeaseNeed[] = [];
+const NO_LEASES: readonly LeasePermission[] = [];
 const NONE_DENIED: ReadonlySet<string> = new Set();
 
-/** One per state machine. Call begin(), then step() while `isUnderWay` is true. */
-export class CommandJudging {
+/** One per state machine. Call begin(), then step() while `isInProgress` is true. */
+export class CommandAuthorizer {
   /** Why the last command was denied, or undefined. */
   denial: Denial | undefined = undefined;
   /**
@@ -27,66 +27,71 @@ export class CommandJudging {
    * them all over one.
    */
   deniedLeases: ReadonlySet<string> = NONE_DENIED;
-  readonly #data: RevisionedData;
+  readonly #data: MvccStore;
   #caller: Caller | undefined = undefined;
   #leases = NO_LEASES;
-  #at = 0;
+  #leaseIndex = 0;
   #keys: Iterator<RecordRef> | undefined = undefined;
   #denied: Set<string> | undefined = undefined;
 
-  constructor(data: RevisionedData) {
+  constructor(data: MvccStore) {
     this.#data = data;
   }
 
-  get isUnderWay(): boolean {
-    return this.#at < this.#leases.length;
+  get isInProgress(): boolean {
+    return this.#leaseIndex < this.#leases.length;
   }
 
   /** Checks everything except the keys of leases. `caller` is undefined for the application. */
   begin(command: CommandReader, caller: Caller | undefined): void {
-    const { accounts } = this.#data;
+    const { authStore } = this.#data;
     this.denial = undefined;
     this.deniedLeases = NONE_DENIED;
-    if (caller === undefined || !isJudged(accounts, caller)) return;
-    const needs = needsOfCommand(command);
-    this.denial = judge(accounts, caller, needs);
-    if (this.denial !== undefined || !needs.some(isOfLease) || judge(accounts, caller, NEEDS_ADMIN) === undefined) return;
+    if (caller === undefined || !requiresAuthorization(authStore, caller)) return;
+    const required = commandPermissions(command);
+    this.denial = authorize(authStore, caller, required);
+    if (
+      this.denial !== undefined ||
+      !required.some(isLeasePermission) ||
+      authorize(authStore, caller, REQUIRES_ADMIN) === undefined
+    )
+      return;
     this.#caller = caller;
     // Deduplicate, so that each lease is checked once.
-    this.#leases = [...new Map(needs.filter(isOfLease).map((need) => [need.id, need])).values()];
-    this.#at = 0;
+    this.#leases = [...new Map(required.filter(isLeasePermission).map((permission) => [permission.id, permission])).values()];
+    this.#leaseIndex = 0;
     this.#denied = command.op === OP_LEASE_RENEW ? new Set() : undefined;
     this.deniedLeases = this.#denied ?? NONE_DENIED;
   }
 
   /** Checks up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
-    const { accounts, leases, leaseWriters, table } = this.#data;
+    const { authStore, leases, leaseWriters, table } = this.#data;
     const caller = this.#caller!;
-    let left = budget;
-    for (; left > 0 && this.isUnderWay; left--) {
-      const need = this.#leases[this.#at]!;
-      if (this.#keys === undefined && (need.id === "" || leaseWriters.has(need.id, caller))) {
-        this.#at++;
+    let remaining = budget;
+    for (; remaining > 0 && this.isInProgress; remaining--) {
+      const permission = this.#leases[this.#leaseIndex]!;
+      if (this.#keys === undefined && (permission.id === "" || leaseWriters.has(permission.id, caller))) {
+        this.#leaseIndex++;
         continue;
       }
-      if (this.#keys === undefined && this.#isStillDenied(need.id)) {
-        this.#deny(need);
-        this.#at++;
+      if (this.#keys === undefined && this.#isStillDenied(permission.id)) {
+        this.#deny(permission);
+        this.#leaseIndex++;
         continue;
       }
-      this.#keys ??= leases.refs(need.id).refs[Symbol.iterator]();
+      this.#keys ??= leases.refs(permission.id).refs[Symbol.iterator]();
       const next = this.#keys.next();
-      if (next.done === true) leaseWriters.add(need.id, caller, leases.refs(need.id).count);
-      else if (judge(accounts, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) continue;
+      if (next.done === true) leaseWriters.add(permission.id, caller, leases.refs(permission.id).count);
+      else if (authorize(authStore, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) continue;
       else {
-        leaseWriters.noteDenied(need.id, table.key(next.value), leases.refs(need.id).count);
-        this.#deny(need);
+        leaseWriters.recordDenial(permission.id, table.key(next.value), leases.refs(permission.id).count);
+        this.#deny(permission);
       }
       this.#keys = undefined;
-      this.#at++;
+      this.#leaseIndex++;
     }
-    return left;
+    return remaining;
   }
 
   /**
@@ -99,16 +104,16 @@ export class CommandJudging {
     if (where === undefined) return false;
     const ref = data.live(where);
     if (ref === 0 || data.table.lease(ref) !== lease) return false;
-    return judge(data.accounts, this.#caller!, [{ kind: "write", where }]) !== undefined;
+    return authorize(data.authStore, this.#caller!, [{ kind: "write", where }]) !== undefined;
   }
 
-  #deny(need: LeaseNeed): void {
-    if (this.#denied !== undefined && this.#denied.add(need.id).size < this.#leases.length) return;
-    this.denial = { code: "denied", need };
+  #deny(permission: LeasePermission): void {
+    if (this.#denied !== undefined && this.#denied.add(permission.id).size < this.#leases.length) return;
+    this.denial = { code: "denied", permission };
     this.#leases = NO_LEASES;
   }
 }
 
-function isOfLease(need: Need): need is LeaseNeed {
-  return need.kind === "lease";
+function isLeasePermission(permission: RequiredPermission): permission is LeasePermission {
+  return permission.kind === "lease";
 }

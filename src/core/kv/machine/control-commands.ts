@@ -1,19 +1,19 @@
 /** The commands that write no keys: history retention, sessions, lease grants and the auth store. */
 import type { BatchSession } from "../../batch.ts";
-import { isTokenChange, readAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { isTokenChange, readAuthChange, type AuthChange } from "../accounts/account-change.ts";
 import { NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
-import { quotaOf } from "../accounts/user-quota.ts";
+import { getUserQuota } from "../accounts/user-quota.ts";
 import { OP_COMPACT, OP_FREE_HISTORY, OP_HISTORY_LIMITS, OP_LEASE_GRANT, OP_SESSION_CLOSE } from "../commands/command.ts";
 import { readNoSpace } from "../commands/no-space.ts";
-import { areSessionBounds, CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE } from "../limits.ts";
-import { dueAfter, LEASE_GRANTED } from "../state/lease-table.ts";
-import { areHistoryLimits } from "../table/history-ledger.ts";
-import { wordsOfCommand } from "../table/lease-id.ts";
+import { areValidSessionParams, CLIENT_SESSION_POSITION, CLIENT_SESSIONS_SHARE } from "../limits.ts";
+import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
+import { areValidHistoryLimits } from "../table/history-ledger.ts";
+import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
 import { checkNewLease } from "./lease-changes.ts";
 
 /** Called on each auth store change, before any later revision becomes readable. */
-export type AccountsListener = (change: AccountChange, caller: Caller | undefined) => void;
+export type AuthChangeListener = (change: AuthChange, caller: Caller | undefined) => void;
 
 /** Compacts history: revisions below the command's can no longer be read or watched. */
 export function compact(context: CommandContext): void {
@@ -43,8 +43,8 @@ export function freeHistory(context: CommandContext): void {
 
 export function limitHistory(context: CommandContext): void {
   const limits = { revisionsMax: context.commands.number(0), bytesMax: context.commands.number(1) };
-  if (!areHistoryLimits(limits)) return context.reject("malformed");
-  context.data.ledger.limit(limits);
+  if (!areValidHistoryLimits(limits)) return context.reject("malformed");
+  context.data.ledger.setLimits(limits);
   context.complete(OP_HISTORY_LIMITS);
 }
 
@@ -54,22 +54,22 @@ export function limitHistory(context: CommandContext): void {
  */
 export function openSession(context: CommandContext): void {
   const { commands, data, caller, command } = context;
-  const bounds = { window: commands.number(0), lifeMs: commands.number(1) };
-  if (!areSessionBounds(bounds)) return context.reject("malformed");
-  const quota = quotaOf(data.accounts, caller, "sessionsMax");
+  const params = { window: commands.number(0), lifeMs: commands.number(1) };
+  if (!areValidSessionParams(params)) return context.reject("malformed");
+  const quota = getUserQuota(data.authStore, caller, "sessionsMax");
   if (quota !== undefined && data.sessions.countOf(quota.owner) >= quota.max)
     return context.reject("userSessionsMax", undefined, quota.max);
-  const { high, low } = wordsOfCommand(context.index, command);
-  const share = command === CLIENT_SESSION_PLACE ? CLIENT_SESSIONS_SHARE : 1;
-  const full = data.sessions.open({ high, low, ...bounds }, context.clockMs, share);
-  if (full !== undefined) return context.reject(full);
+  const { high, low } = commandIdWords(context.index, command);
+  const share = command === CLIENT_SESSION_POSITION ? CLIENT_SESSIONS_SHARE : 1;
+  const rejection = data.sessions.open({ high, low, ...params }, context.clockMs, share);
+  if (rejection !== undefined) return context.reject(rejection);
   data.sessions.setOwner(high, low, sessionOwnerOf(caller));
   if (context.wantsResult) context.results.sessionOpened(context.revision, high, low);
 }
 
 export function closeSession(context: CommandContext): void {
   const id = { high: context.commands.word(0), low: context.commands.word(1) };
-  if (isForeignSession(context, id) || !context.data.sessions.close(id.high, id.low)) context.reject("sessionGone");
+  if (isForeignSession(context, id) || !context.data.sessions.close(id.high, id.low)) context.reject("sessionNotFound");
   else context.complete(OP_SESSION_CLOSE);
 }
 
@@ -78,30 +78,30 @@ export function closeSession(context: CommandContext): void {
  * IDs are guessable, and a session caches results that only its owner may see.
  */
 export function isForeignSession({ data, caller }: CommandContext, { high, low }: Pick<BatchSession, "high" | "low">): boolean {
-  return (low & 0xffff) === CLIENT_SESSION_PLACE && data.sessions.ownerOf(high, low) !== sessionOwnerOf(caller);
+  return (low & 0xffff) === CLIENT_SESSION_POSITION && data.sessions.ownerOf(high, low) !== sessionOwnerOf(caller);
 }
 
 export function grantLease(context: CommandContext): void {
   const { data, commands } = context;
   const { ttlMs } = commands;
   const id = commands.lease!;
-  const quota = quotaOf(data.accounts, context.caller, "leasesMax");
+  const quota = getUserQuota(data.authStore, context.caller, "leasesMax");
   const rejection = checkNewLease(data, id, quota, 1);
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
-  data.leases.add({ id, ttlMs, dueMs: dueAfter(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });
+  data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });
   context.complete(OP_LEASE_GRANT);
 }
 
-export function applyAccountChange(context: CommandContext, onChanged: AccountsListener): void {
+export function applyAccountChange(context: CommandContext, onChanged: AuthChangeListener): void {
   const { data } = context;
-  const change = readAccountChange(context.commands.value());
+  const change = readAuthChange(context.commands.value());
   if (change === undefined) return context.reject("malformed");
-  const refusal = data.accounts.apply(change);
-  if (refusal !== undefined) return context.reject(refusal);
-  if (!isTokenChange(change)) data.tallies.follow();
+  const rejection = data.authStore.apply(change);
+  if (rejection !== undefined) return context.reject(rejection);
+  if (!isTokenChange(change)) data.usageCounters.sync();
   if (change.kind === "deleteUser") disownSessions(context, change.user);
   onChanged(change, context.caller);
-  if (context.wantsResult) context.results.accountsChanged(context.revision, context.index);
+  if (context.wantsResult) context.results.authChanged(context.revision, context.index);
 }
 
 /**
@@ -115,7 +115,7 @@ function disownSessions({ data }: CommandContext, user: string): void {
 /** Responds to a command that the leader replaced with OP_NO_SPACE. */
 export function rejectForSpace(context: CommandContext): void {
   if (!context.wantsResult) return;
-  const refusal = readNoSpace(context.commands.value());
-  if (refusal === undefined) context.reject("malformed");
-  else context.results.refuseForSpace(context.revision, refusal);
+  const rejection = readNoSpace(context.commands.value());
+  if (rejection === undefined) context.reject("malformed");
+  else context.results.rejectNoSpace(context.revision, rejection);
 }

@@ -14,28 +14,28 @@ const DIGITS_MAX = 16;
  * of 0 means a missing key, which counts as 0.
  */
 export function counterSum(table: Table, ref: RecordRef, by: number): number | "notCounter" | "counterRange" {
-  const before = ref === 0 ? 0 : readCounter(table.value(ref));
-  if (before === undefined) return "notCounter";
-  return Number.isSafeInteger(before) && Number.isSafeInteger(before + by) ? before + by : "counterRange";
+  const current = ref === 0 ? 0 : parseCounter(table.value(ref));
+  if (current === undefined) return "notCounter";
+  return Number.isSafeInteger(current) && Number.isSafeInteger(current + by) ? current + by : "counterRange";
 }
 
 /** Encodes a safe integer as a counter value. */
-export function counterBytes(counter: number): Uint8Array {
+export function encodeCounter(counter: number): Uint8Array {
   const text = String(counter);
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
   return bytes;
 }
 
-function readCounter(value: Uint8Array): number | undefined {
-  const first = value[0] === MINUS ? 1 : 0;
-  if (value.length === first || value.length > first + DIGITS_MAX) return undefined;
+function parseCounter(value: Uint8Array): number | undefined {
+  const signLength = value[0] === MINUS ? 1 : 0;
+  if (value.length === signLength || value.length > signLength + DIGITS_MAX) return undefined;
   let counter = 0;
-  for (let i = first; i < value.length; i++) {
+  for (let i = signLength; i < value.length; i++) {
     const digit = value[i]! - ZERO;
     if (digit < 0 || digit > 9) return undefined;
     counter = counter * 10 + digit;
   }
   // Unlike negation, subtraction never yields negative zero.
-  return first === 1 ? 0 - counter : counter;
+  return signLength === 1 ? 0 - counter : counter;
 }

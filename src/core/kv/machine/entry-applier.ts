@@ -8,11 +8,11 @@
  */
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
-import { accountOf, CallerReader, type Caller } from "../accounts/caller.ts";
-import { refusalOfDenial } from "../accounts/judge.ts";
+import { localUserOf, CallerReader, type Caller } from "../accounts/caller.ts";
+import { denialToRejectionCode } from "../accounts/judge.ts";
 import {
   FLAG_PREV_KV,
-  OP_ACCOUNTS,
+  OP_AUTH,
   OP_COMPACT,
   OP_DELETE_KEY,
   OP_DELETE_RANGE,
@@ -34,7 +34,7 @@ import { TxnReader } from "../commands/txn-codec.ts";
 import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
-import { CommandJudging } from "./command-judging.ts";
+import { CommandAuthorizer } from "./command-judging.ts";
 import {
   applyAccountChange,
   closeSession,
@@ -45,13 +45,13 @@ import {
   limitHistory,
   openSession,
   rejectForSpace,
-  type AccountsListener,
+  type AuthChangeListener,
 } from "./control-commands.ts";
 import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
-import { COPIED_BYTES_A_RECORD_LOG2 } from "./key-writer.ts";
+import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "./key-writer.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
-import { TxnRun } from "./txn.ts";
+import { TxnExecutor } from "./txn.ts";
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the
@@ -81,12 +81,12 @@ export class EntryApplier {
   omittedRevision = 1;
   readonly #context: CommandContext;
   readonly #pins: Pins;
-  readonly #onAccountsChanged: AccountsListener;
+  readonly #onAccountsChanged: AuthChangeListener;
   readonly #callers: CallerReader = new CallerReader();
-  readonly #judging: CommandJudging;
+  readonly #authorizer: CommandAuthorizer;
   readonly #leaseChanges: LeaseChanges;
   readonly #txnReader: TxnReader = new TxnReader();
-  #txn: TxnRun | undefined = undefined;
+  #txn: TxnExecutor | undefined = undefined;
   /** Whether a caller is waiting for this entry's results. */
   #wantsResults = false;
   #revisionBeforeCommand = 0;
@@ -94,11 +94,11 @@ export class EntryApplier {
   #expiryDone = false;
   #expiredKeys = 0;
 
-  constructor(context: CommandContext, pins: Pins, onAccountsChanged: AccountsListener) {
+  constructor(context: CommandContext, pins: Pins, onAccountsChanged: AuthChangeListener) {
     this.#context = context;
     this.#pins = pins;
     this.#onAccountsChanged = onAccountsChanged;
-    this.#judging = new CommandJudging(context.data);
+    this.#authorizer = new CommandAuthorizer(context.data);
     this.#leaseChanges = new LeaseChanges(context.data);
   }
 
@@ -107,7 +107,7 @@ export class EntryApplier {
    * current revision.
    */
   get isInsideCommand(): boolean {
-    return this.#leaseChanges.isEnding || this.#context.writer.isDeleting || this.#txn !== undefined;
+    return this.#leaseChanges.isRemoving || this.#context.writer.isDeleting || this.#txn !== undefined;
   }
 
   begin(entry: MachineEntry, wantsResults: boolean): void {
@@ -137,26 +137,26 @@ export class EntryApplier {
     assert(entry !== undefined, "an entry was begun");
     let budget = Math.max(1, recordsMax);
     while (budget > 0) {
-      if (this.#leaseChanges.isEnding) {
-        budget = this.#endLease(budget);
+      if (this.#leaseChanges.isRemoving) {
+        budget = this.#removeLease(budget);
       } else if (this.#leaseChanges.isRenewing) {
         budget = this.#renewLeases(budget);
       } else if (this.#txn !== undefined) {
         budget = this.#runTxn(this.#txn, budget);
       } else if (context.writer.isDeleting) {
         budget = continueDeleteRange(context, budget);
-      } else if (this.#judging.isUnderWay) {
-        budget = this.#judging.step(budget);
-        if (!this.#judging.isUnderWay) this.#execute();
-      } else if (context.data.tallies.isCounting) {
-        budget = context.data.tallies.count(budget);
+      } else if (this.#authorizer.isInProgress) {
+        budget = this.#authorizer.step(budget);
+        if (!this.#authorizer.isInProgress) this.#execute();
+      } else if (context.data.usageCounters.isCounting) {
+        budget = context.data.usageCounters.count(budget);
       } else if (this.#expiryDone) {
         const { keptBytes } = context;
         if (!this.#runCommand(entry)) {
           this.#finish();
           return true;
         }
-        budget -= 1 + ((context.keptBytes - keptBytes) >>> COPIED_BYTES_A_RECORD_LOG2);
+        budget -= 1 + ((context.keptBytes - keptBytes) >>> TXN_COPY_BYTES_PER_RECORD_LOG2);
       } else {
         this.#beginExpiry();
       }
@@ -179,15 +179,15 @@ export class EntryApplier {
     const { data, clockMs } = this.#context;
     const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
     if (id === undefined) this.#expiryDone = true;
-    else this.#leaseChanges.beginEnding(id, "expiry");
+    else this.#leaseChanges.beginRemoval(id, "expiry");
   }
 
   /** Deletes keys of the lease being removed, all at the same revision. */
-  #endLease(budgetBefore: number): number {
+  #removeLease(initialBudget: number): number {
     const context = this.#context;
     const leaseChanges = this.#leaseChanges;
-    const budget = leaseChanges.endSome(budgetBefore, context.revision + 1);
-    if (leaseChanges.isEnding) return budget;
+    const budget = leaseChanges.stepRemoval(initialBudget, context.revision + 1);
+    if (leaseChanges.isRemoving) return budget;
     const { cause, deleted } = leaseChanges;
     if (deleted > 0) context.revision++;
     if (cause === "expiry") this.#expiredKeys += Math.max(1, deleted);
@@ -195,9 +195,9 @@ export class EntryApplier {
     return budget;
   }
 
-  #renewLeases(budgetBefore: number): number {
+  #renewLeases(initialBudget: number): number {
     const { results, wantsResult, clockMs, revision } = this.#context;
-    const budget = this.#leaseChanges.renewSome(budgetBefore, clockMs, wantsResult ? results : undefined);
+    const budget = this.#leaseChanges.stepRenewal(initialBudget, clockMs, wantsResult ? results : undefined);
     if (!this.#leaseChanges.isRenewing && wantsResult) results.endRenewal(revision);
     return budget;
   }
@@ -206,22 +206,22 @@ export class EntryApplier {
   #runCommand(entry: MachineEntry): boolean {
     const context = this.#context;
     const { commands, sessions, results } = context;
-    if (context.caller !== undefined) this.#noteAuthor(context.caller);
-    if (sessions.isUnderWay) {
+    if (context.caller !== undefined) this.#recordAuthor(context.caller);
+    if (sessions.isInProgress) {
       sessions.end(commands.op, context.revision);
       context.wantsResult = this.#wantsResults;
     }
     if (entry.commands === undefined || this.#commandsDone >= Math.min(entry.count, COMMANDS_MAX)) return false;
-    let fault = commands.next();
-    if (fault === "end") return false;
+    let rejection = commands.next();
+    if (rejection === "end") return false;
     context.command = this.#commandsDone++;
     if (this.#commandsDone === entry.count) results.beginLastCommand();
     context.caller = this.#callers.next();
     this.#revisionBeforeCommand = context.revision;
     if (context.caller !== undefined && entry.session !== undefined && isForeignSession(context, entry.session))
-      fault ??= "sessionGone";
-    if (fault !== undefined) {
-      context.reject(fault);
+      rejection ??= "sessionNotFound";
+    if (rejection !== undefined) {
+      context.reject(rejection);
       return true;
     }
     if (entry.session !== undefined) {
@@ -229,28 +229,28 @@ export class EntryApplier {
       // waiting. For a plain put, the revision is enough.
       const isPlain = commands.op === OP_PUT && (commands.flags & FLAG_PREV_KV) === 0;
       if (!sessions.begin(commands, context.command, isPlain, context.revision)) return true;
-      if (!isPlain) context.wantsResult ||= sessions.isUnderWay;
+      if (!isPlain) context.wantsResult ||= sessions.isInProgress;
     }
-    if (this.#wantsResults && !sessions.isUnderWay) results.beginAnswer(true, false);
-    this.#judging.begin(commands, context.caller);
-    if (!this.#judging.isUnderWay) this.#execute();
+    if (this.#wantsResults && !sessions.isInProgress) results.beginResult(true, false);
+    this.#authorizer.begin(commands, context.caller);
+    if (!this.#authorizer.isInProgress) this.#execute();
     return true;
   }
 
   /** Records the author of the last command's revision. A command writes at most one revision. */
-  #noteAuthor({ user }: Caller): void {
+  #recordAuthor({ user }: Caller): void {
     const context = this.#context;
     context.caller = undefined;
-    if (user !== "" && context.revision > this.#revisionBeforeCommand) context.data.authors.note(context.revision, user);
+    if (user !== "" && context.revision > this.#revisionBeforeCommand) context.data.authors.record(context.revision, user);
   }
 
   /** Executes the current command unless it was denied. */
   #execute(): void {
     const context = this.#context;
-    const { denial } = this.#judging;
-    if (denial !== undefined) return context.reject(refusalOfDenial(denial));
+    const { denial } = this.#authorizer;
+    if (denial !== undefined) return context.reject(denialToRejectionCode(denial));
     switch (context.commands.op) {
-      case OP_ACCOUNTS:
+      case OP_AUTH:
         return applyAccountChange(context, this.#onAccountsChanged);
       case OP_DELETE_RANGE:
         return beginDeleteRange(context);
@@ -285,7 +285,7 @@ export class EntryApplier {
 
   #beginRenewal(): void {
     const { commands, results, wantsResult } = this.#context;
-    this.#leaseChanges.beginRenewal(commands.value(), this.#judging.deniedLeases);
+    this.#leaseChanges.beginRenewal(commands.value(), this.#authorizer.deniedLeases);
     if (wantsResult) results.beginRenewal(commands.valueBytes / LEASE_ID_BYTES);
   }
 
@@ -293,7 +293,7 @@ export class EntryApplier {
   #beginRevocation(): void {
     const context = this.#context;
     const id = context.commands.lease!;
-    if (context.data.leases.has(id)) this.#leaseChanges.beginEnding(id, "revocation");
+    if (context.data.leases.has(id)) this.#leaseChanges.beginRemoval(id, "revocation");
     else context.reject("leaseNotFound", id);
   }
 
@@ -302,8 +302,8 @@ export class EntryApplier {
     const { data, results } = context;
     const txn = context.commands.txn(this.#txnReader);
     if (typeof txn === "string") return context.reject(txn);
-    const fault = checkTxn(txn, TXN_OPS_CEILING);
-    if (fault !== undefined) return context.reject(fault);
+    const rejection = checkTxn(txn, TXN_OPS_CEILING);
+    if (rejection !== undefined) return context.reject(rejection);
     const ground = {
       data,
       pins: this.#pins,
@@ -311,31 +311,35 @@ export class EntryApplier {
       readableFrom: context.readableFrom,
       writer: context.writer,
       keptBytesMax: KEPT_BYTES_MAX - context.keptBytes,
-      answers: context.wantsResult ? results.beginTxn() : undefined,
-      answersEnd: results.bytesMax,
+      results: context.wantsResult ? results.beginTxn() : undefined,
+      resultsEnd: results.bytesMax,
       inlineEnd: results.inlineEnd,
       isNewest: undefined,
     };
-    this.#txn = new TxnRun(ground, txn, data.tallies.isActive ? new TxnGrowth(data, accountOf(context.caller)) : undefined);
+    this.#txn = new TxnExecutor(
+      ground,
+      txn,
+      data.usageCounters.isActive ? new TxnGrowth(data, localUserOf(context.caller)) : undefined,
+    );
   }
 
-  #runTxn(run: TxnRun, budgetBefore: number): number {
+  #runTxn(executor: TxnExecutor, initialBudget: number): number {
     const context = this.#context;
     const { results } = context;
-    const budget = run.step(budgetBefore);
-    if (!run.isDone) return budget;
+    const budget = executor.step(initialBudget);
+    if (!executor.isDone) return budget;
     this.#txn = undefined;
-    this.omittedRevision = Math.min(this.omittedRevision, run.omittedRevision);
-    context.keptBytes += run.keptBytes;
-    context.revision = run.revision;
+    this.omittedRevision = Math.min(this.omittedRevision, executor.omittedRevision);
+    context.keptBytes += executor.keptBytes;
+    context.revision = executor.revision;
     if (!context.wantsResult) return budget;
-    if (run.refusal === undefined) {
-      results.endTxn(context.revision, run.succeeded, run.cut, run.omitsValues);
+    if (executor.rejection === undefined) {
+      results.endTxn(context.revision, executor.succeeded, executor.truncated, executor.omitsValues);
     } else {
-      const { code, lease, max, excess } = run.refusal;
-      results.abandonTxn();
-      if (excess !== undefined) results.refuseForSpace(context.revision, excess);
-      else results.refuse(OP_TXN, context.revision, code, lease, max);
+      const { code, lease, max, excess } = executor.rejection;
+      results.discardTxn();
+      if (excess !== undefined) results.rejectNoSpace(context.revision, excess);
+      else results.reject(OP_TXN, context.revision, code, lease, max);
     }
     return budget;
   }

@@ -4,7 +4,7 @@
  * session caches the rejection.
  */
 import { equalBytes } from "../../bytes.ts";
-import { accountOf } from "../accounts/caller.ts";
+import { localUserOf } from "../accounts/caller.ts";
 import {
   FLAG_COMMAND_LEASE,
   FLAG_EXPECTED,
@@ -32,21 +32,21 @@ export function put(context: CommandContext): void {
     return;
   }
   const value = (flags & FLAG_IGNORE_VALUE) !== 0 ? undefined : commands.value();
-  const fault = writer.preparePut(value, (flags & FLAG_IGNORE_LEASE) !== 0);
-  if (fault !== undefined) {
+  const rejection = writer.preparePut(value, (flags & FLAG_IGNORE_LEASE) !== 0);
+  if (rejection !== undefined) {
     // As in etcd, a missing lease takes precedence over a missing key.
     const missing = writer.lease === undefined ? undefined : writer.checkLease();
-    return context.reject(missing?.code ?? fault, missing?.lease);
+    return context.reject(missing?.code ?? rejection, missing?.lease);
   }
   if (writer.ignoreValue) {
     if (context.keptBytes + writer.keptBytes > KEPT_BYTES_MAX) return context.reject("keptBytes");
     context.keptBytes += writer.keptBytes;
   }
   if (!admitWrite(context)) return;
-  const before = writer.apply(context.revision + 1);
+  const previous = writer.apply(context.revision + 1);
   context.revision++;
   if (!context.wantsResult) return;
-  if (isPut) results.put(context.revision, context.data.table, (flags & FLAG_PREV_KV) === 0 ? 0 : before);
+  if (isPut) results.put(context.revision, context.data.table, (flags & FLAG_PREV_KV) === 0 ? 0 : previous);
   else results.compareAndSwap(commands.op, context.revision, true);
 }
 
@@ -54,8 +54,8 @@ export function increment(context: CommandContext): void {
   const { writer } = context;
   const by = context.commands.number(0);
   selectKey(context);
-  const fault = Number.isSafeInteger(by) ? writer.prepareIncrement(by) : "malformed";
-  if (fault !== undefined) return context.reject(fault);
+  const rejection = Number.isSafeInteger(by) ? writer.prepareIncrement(by) : "malformed";
+  if (rejection !== undefined) return context.reject(rejection);
   if (!admitWrite(context)) return;
   writer.apply(context.revision + 1);
   context.revision++;
@@ -78,9 +78,9 @@ export function beginDeleteRange(context: CommandContext): void {
 /** Deletes up to `budget` keys, and returns the remaining budget. */
 export function continueDeleteRange(context: CommandContext, budget: number): number {
   const { writer } = context;
-  const left = writer.deleteSome(budget, context.revision + 1);
+  const remaining = writer.deleteSome(budget, context.revision + 1);
   if (!writer.isDeleting) endDelete(context, writer.deleted);
-  return left;
+  return remaining;
 }
 
 function endDelete(context: CommandContext, deleted: number): void {
@@ -112,14 +112,16 @@ function expectationHolds({ commands, data, writer }: CommandContext): boolean {
  */
 function admitWrite(context: CommandContext): boolean {
   const { data, writer } = context;
-  const full = data.refusal(writer.key, writer.value.length);
+  const full = data.checkPutCapacity(writer.key, writer.value.length);
   if (full !== undefined) {
     context.reject(full);
     return false;
   }
-  const excess = data.tallies.isActive ? data.excess(writer.key, writer.value.length, accountOf(context.caller)) : undefined;
+  const excess = data.usageCounters.isActive
+    ? data.checkUsageLimits(writer.key, writer.value.length, localUserOf(context.caller))
+    : undefined;
   if (excess !== undefined) {
-    if (context.wantsRejection) context.results.refuseForSpace(context.revision, excess);
+    if (context.wantsRejection) context.results.rejectNoSpace(context.revision, excess);
     return false;
   }
   const rejection = writer.checkLease();

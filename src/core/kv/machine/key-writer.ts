@@ -10,16 +10,16 @@
 import { assert } from "../../assert.ts";
 import type { KeyInterval } from "../../bytes.ts";
 import type { Caller } from "../accounts/caller.ts";
-import { quotaOf, type UserQuota } from "../accounts/user-quota.ts";
-import type { RefusalCode } from "../refusals.ts";
-import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
-import type { RevisionedData } from "../state/state.ts";
+import { getUserQuota, type UserQuota } from "../accounts/user-quota.ts";
+import type { RejectionCode } from "../refusals.ts";
+import { leaseDeadline, LEASE_IMPLICIT } from "../state/lease-table.ts";
+import type { MvccStore } from "../state/state.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
-import { counterBytes, counterSum } from "./counter.ts";
+import { encodeCounter, counterSum } from "./counter.ts";
 import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
 
 /** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
-export const COPIED_BYTES_A_RECORD_LOG2 = 12;
+export const TXN_COPY_BYTES_PER_RECORD_LOG2 = 12;
 
 const NOTHING = new Uint8Array(0);
 
@@ -50,7 +50,7 @@ export class KeyWriter {
   sum = 0;
   /** The number of keys that the current or last range deletion has deleted. */
   deleted = 0;
-  readonly #data: RevisionedData;
+  readonly #data: MvccStore;
   readonly #position: WritePosition;
   #ttlMs: number | undefined = undefined;
   #ignoreLease = false;
@@ -65,7 +65,7 @@ export class KeyWriter {
   #cursor: TableCursor | undefined = undefined;
   #previous: PreviousSink | undefined = undefined;
 
-  constructor(data: RevisionedData, position: WritePosition) {
+  constructor(data: MvccStore, position: WritePosition) {
     this.#data = data;
     this.#position = position;
   }
@@ -98,17 +98,17 @@ export class KeyWriter {
   }
 
   /** An existing key keeps its lease, so an increment does not extend its TTL. */
-  prepareIncrement(by: number): RefusalCode | undefined {
-    const before = this.#data.live(this.key);
-    const sum = counterSum(this.#data.table, before, by);
+  prepareIncrement(by: number): RejectionCode | undefined {
+    const previous = this.#data.live(this.key);
+    const sum = counterSum(this.#data.table, previous, by);
     if (typeof sum === "string") return sum;
-    if (before !== 0) this.select(this.key, undefined, undefined);
+    if (previous !== 0) this.select(this.key, undefined, undefined);
     this.sum = sum;
-    this.value = counterBytes(sum);
+    this.value = encodeCounter(sum);
     this.ignoreValue = false;
     this.keptBytes = 0;
-    this.#ignoreLease = before !== 0;
-    this.#before = before;
+    this.#ignoreLease = previous !== 0;
+    this.#before = previous;
     return undefined;
   }
 
@@ -131,8 +131,8 @@ export class KeyWriter {
     let lease = this.#ignoreLease ? data.table.lease(this.#before) : this.lease;
     if (ttlMs !== undefined) {
       lease = this.#newLease ?? this.#chooseLease();
-      const dueMs = dueAfter(this.#position.clockMs, ttlMs);
-      data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_OF_PUT, owner: this.#quota?.owner });
+      const dueMs = leaseDeadline(this.#position.clockMs, ttlMs);
+      data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_IMPLICIT, owner: this.#quota?.owner });
     }
     // Copy a kept value, because the put would invalidate a view of it.
     const value = this.ignoreValue ? data.table.value(this.#before).slice() : this.value;
@@ -148,9 +148,9 @@ export class KeyWriter {
   #chooseLease(): string {
     const data = this.#data;
     const { index, command, caller } = this.#position;
-    this.#quota = quotaOf(data.accounts, caller, "leasesMax");
+    this.#quota = getUserQuota(data.authStore, caller, "leasesMax");
     this.#newLeases++;
-    this.#nthLease = data.freeNthLease(index, command, this.#nthLease);
+    this.#nthLease = data.nextFreeLeaseOrdinal(index, command, this.#nthLease);
     this.#newLease = data.leaseIdOf(index, command, this.#nthLease++);
     return this.#newLease;
   }
@@ -176,18 +176,18 @@ export class KeyWriter {
   }
 
   /** Deletes up to `budget` keys of the range, and returns the remaining budget. */
-  deleteSome(budgetBefore: number, revision: number): number {
+  deleteSome(initialBudget: number, revision: number): number {
     const cursor = this.#cursor;
     const previous = this.#previous;
     assert(cursor !== undefined, "a range deletion has begun");
-    for (let budget = budgetBefore; budget > 0; budget--) {
+    for (let budget = initialBudget; budget > 0; budget--) {
       const ref = cursor.next();
       if (ref === 0) {
         this.#cursor = undefined;
         this.#previous = undefined;
         return budget - 1;
       }
-      if (previous !== undefined) budget -= this.#data.table.valueBytes(ref) >>> COPIED_BYTES_A_RECORD_LOG2;
+      if (previous !== undefined) budget -= this.#data.table.valueBytes(ref) >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
       this.#deleteRecord(ref, revision, previous);
       this.deleted++;
     }

@@ -7,11 +7,11 @@ import { CommandBatch } from "../commands/command.ts";
 import { CommandError } from "../refusals.ts";
 import { TTL_MS_MAX } from "../limits.ts";
 import { RENEWED_LEASES_MAX } from "../limits.ts";
-import { LeaseReading, unpackLeaseKeys, type LeaseAnswer } from "../reads/lease-reads.ts";
+import { LeaseReader, unpackLeaseKeys, type LeaseReadResult } from "../reads/lease-reads.ts";
 import { EXPIRED_KEYS_MAX } from "../limits.ts";
 import { KvMachine } from "./machine.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotRestoring } from "../snapshots/restoring.ts";
+import { SnapshotRestorer } from "../snapshots/restoring.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 
@@ -26,7 +26,7 @@ function apply(machine: KvMachine, build: Build, clockMs = machine.clockMs, slic
   return applyBatch(machine, build, clockMs, slice);
 }
 
-const refusal = (reader: ResultReader): string | undefined => (reader.next() ? reader.refusal?.code : "no result");
+const rejection = (reader: ResultReader): string | undefined => (reader.next() ? reader.rejection?.code : "no result");
 
 const attach =
   (lease: string, ...keys: readonly string[]) =>
@@ -34,29 +34,29 @@ const attach =
     for (const key of keys) batch.put(bytesOf(key), bytesOf("x"), { lease });
   };
 
-function read(machine: KvMachine, lease: string): LeaseAnswer {
-  const reading = machine.lease(lease, true);
-  assert(reading !== undefined);
-  while (!reading.step(2));
-  const answer = reading.result();
-  assert(answer !== "tooLarge");
-  return answer;
+function read(machine: KvMachine, lease: string): LeaseReadResult {
+  const leaseReader = machine.lease(lease, true);
+  assert(leaseReader !== undefined);
+  while (!leaseReader.step(2));
+  const result = leaseReader.result();
+  assert(result !== "tooLarge");
+  return result;
 }
 
-const keysOf = (machine: KvMachine, lease: string): string[] => {
+const attachedKeys = (machine: KvMachine, lease: string): string[] => {
   const { keys, count } = read(machine, lease);
   return unpackLeaseKeys(keys, count).map(textOf);
 };
 
 test("a granted lease outlives its last key, and a duplicate grant is rejected", () => {
   const machine = create();
-  assert.equal(refusal(apply(machine, (batch) => batch.grantLease("ab", 100))), undefined);
+  assert.equal(rejection(apply(machine, (batch) => batch.grantLease("ab", 100))), undefined);
   assert.equal(machine.revision, 1, "a grant adds no revision");
-  assert.equal(refusal(apply(machine, (batch) => batch.grantLease(LEASE, 5))), "leaseExists");
+  assert.equal(rejection(apply(machine, (batch) => batch.grantLease(LEASE, 5))), "leaseExists");
   apply(machine, attach(LEASE, "b", "a"));
-  assert.deepEqual(keysOf(machine, LEASE), ["a", "b"]);
+  assert.deepEqual(attachedKeys(machine, LEASE), ["a", "b"]);
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
-  assert.deepEqual(keysOf(machine, LEASE), []);
+  assert.deepEqual(attachedKeys(machine, LEASE), []);
   assert.equal(machine.leases, 1);
   apply(machine, () => undefined, 99);
   assert.equal(machine.leases, 1);
@@ -68,9 +68,9 @@ test("a second put with the same lease does not attach the key twice, and a put 
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 100));
   apply(machine, attach(LEASE, "a", "a"));
-  assert.deepEqual(keysOf(machine, LEASE), ["a"]);
+  assert.deepEqual(attachedKeys(machine, LEASE), ["a"]);
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf("y")));
-  assert.deepEqual(keysOf(machine, LEASE), []);
+  assert.deepEqual(attachedKeys(machine, LEASE), []);
   const revision = machine.revision;
   apply(machine, (batch) => batch.revokeLease(LEASE));
   assert.equal(machine.revision, revision, "the key was no longer attached to the lease");
@@ -85,7 +85,7 @@ test("a revocation deletes all keys in byte order at one revision, regardless of
     apply(machine, (batch) => batch.put(bytesOf("other"), bytesOf("stays")));
     const before = machine.revision;
     const results = apply(machine, (batch) => batch.revokeLease(LEASE), 5, slice);
-    assert.equal(refusal(results), undefined);
+    assert.equal(rejection(results), undefined);
     assert.equal(results.revision, before + 1);
     const { table } = machine;
     const events: string[] = [];
@@ -97,7 +97,7 @@ test("a revocation deletes all keys in byte order at one revision, regardless of
     }
     assert.deepEqual(events, ["a", "aa", "b", "b\0", "c", "\xff"]);
     assert.equal(table.keys, 1);
-    assert.equal(refusal(apply(machine, (batch) => batch.revokeLease(LEASE))), "leaseNotFound");
+    assert.equal(rejection(apply(machine, (batch) => batch.revokeLease(LEASE))), "leaseNotFound");
   }
 });
 
@@ -105,7 +105,7 @@ test("revoking a lease without keys creates no revision", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 100));
   const results = apply(machine, (batch) => batch.revokeLease(LEASE));
-  assert.equal(refusal(results), undefined);
+  assert.equal(rejection(results), undefined);
   assert.equal(results.revision, 1);
 });
 
@@ -116,10 +116,10 @@ test("one renewal renews many leases and reports the result for each", () => {
     batch.grantLease(OTHER, 20);
   });
   const results = apply(machine, (batch) => batch.renewLeases([OTHER, "77", LEASE]), 10, 1);
-  assert.equal(refusal(results), undefined);
+  assert.equal(rejection(results), undefined);
   assert.equal(results.renewals, 3);
   assert.deepEqual(
-    [0, 1, 2, 3].map((place) => results.renewedTtlMs(place)),
+    [0, 1, 2, 3].map((position) => results.renewedTtlMs(position)),
     [20, 0, 100, 0],
   );
   assert.equal(machine.nextDue(), 30);
@@ -131,7 +131,7 @@ test("a renewal is too late if its entry's clock expires the lease", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 10), 0);
   const results = apply(machine, (batch) => batch.renewLeases([LEASE]), 10);
-  assert.equal(refusal(results), undefined);
+  assert.equal(rejection(results), undefined);
   assert.equal(results.renewedTtlMs(0), 0);
   assert.equal(machine.leases, 0);
 });
@@ -154,8 +154,8 @@ test("an expired lease that still has keys can be revoked, but not renewed, used
   );
   assert.equal(results.next(), true);
   assert.equal(results.renewedTtlMs(0), 0);
-  assert.equal(refusal(results), "leaseNotFound");
-  assert.equal(refusal(results), "leaseExists");
+  assert.equal(rejection(results), "leaseNotFound");
+  assert.equal(rejection(results), "leaseExists");
   assert.equal(machine.leases, 1, "the other entry's share of keys was used up");
   assert.equal(machine.lease(LEASE, false), undefined);
   assert.equal(machine.nextDue(), 10);
@@ -168,46 +168,46 @@ test("a put is rejected if a client already chose its lease ID, and nothing is w
     batch.put(bytesOf("a"), bytesOf("1"));
     batch.put(bytesOf("b"), bytesOf("2"), { ttlMs: 50 });
   });
-  assert.equal(refusal(results), undefined);
-  assert.equal(refusal(results), "leaseExists");
+  assert.equal(rejection(results), undefined);
+  assert.equal(rejection(results), "leaseExists");
   assert.equal(machine.table.keys, 1);
 });
 
 test("both the builder and the state machine reject a malformed lease command", () => {
-  const refused = (build: (batch: CommandBatch) => void): string | undefined => {
+  const rejectionCode = (build: (batch: CommandBatch) => void): string | undefined => {
     try {
       build(new CommandBatch());
       return undefined;
     } catch (error) {
       assert(error instanceof CommandError);
-      return error.refusal.code;
+      return error.rejection.code;
     }
   };
   for (const id of ["", "0", "AB", "12345678123456781"]) {
     assert.equal(
-      refused((batch) => batch.grantLease(id, 5)),
+      rejectionCode((batch) => batch.grantLease(id, 5)),
       "leaseId",
     );
     assert.equal(
-      refused((batch) => batch.revokeLease(id)),
+      rejectionCode((batch) => batch.revokeLease(id)),
       "leaseId",
     );
     assert.equal(
-      refused((batch) => batch.renewLeases([LEASE, id])),
+      rejectionCode((batch) => batch.renewLeases([LEASE, id])),
       "leaseId",
     );
   }
   for (const ttlMs of [0, -1, 1.5, Number.NaN, TTL_MS_MAX + 1])
     assert.equal(
-      refused((batch) => batch.grantLease(LEASE, ttlMs)),
+      rejectionCode((batch) => batch.grantLease(LEASE, ttlMs)),
       "ttlMs",
     );
   assert.equal(
-    refused((batch) => batch.renewLeases([])),
+    rejectionCode((batch) => batch.renewLeases([])),
     "malformed",
   );
   assert.equal(
-    refused((batch) => batch.renewLeases(Array.from({ length: RENEWED_LEASES_MAX + 1 }, () => LEASE))),
+    rejectionCode((batch) => batch.renewLeases(Array.from({ length: RENEWED_LEASES_MAX + 1 }, () => LEASE))),
     "malformed",
   );
   const batch = new CommandBatch();
@@ -217,57 +217,57 @@ test("both the builder and the state machine reject a malformed lease command", 
   const machine = create();
   machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands, count: 1 }, true);
   while (!machine.step(1));
-  assert.equal(refusal(new ResultReader(machine.results())), "malformed");
+  assert.equal(rejection(new ResultReader(machine.results())), "malformed");
 });
 
 test("a snapshot includes all leases, even empty ones and those with a reused ID", () => {
   // The put is command 1 of entry 3, so its lease gets ID 30000, which an earlier, revoked lease
   // also had.
-  const again = create();
-  apply(again, (batch) => batch.grantLease("30000", 1_000));
-  apply(again, (batch) => {
+  const original = create();
+  apply(original, (batch) => batch.grantLease("30000", 1_000));
+  apply(original, (batch) => {
     attach("30000", "old", "older")(batch);
     batch.revokeLease("30000");
   });
-  apply(again, (batch) => batch.put(bytesOf("new"), bytesOf("x"), { ttlMs: 500 }));
-  assert.deepEqual(keysOf(again, "0000000000030000"), ["new"]);
-  apply(again, (batch) => batch.grantLease(LEASE, 77), 5);
-  const reading = readSnapshot(again);
-  const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(50); slice !== undefined; slice = reading.read(50))
-    assert.equal(restoring.write(slice), undefined);
-  const restored = restoring.finish({ index: again.appliedIndex, term: 1 });
+  apply(original, (batch) => batch.put(bytesOf("new"), bytesOf("x"), { ttlMs: 500 }));
+  assert.deepEqual(attachedKeys(original, "0000000000030000"), ["new"]);
+  apply(original, (batch) => batch.grantLease(LEASE, 77), 5);
+  const snapshotReader = readSnapshot(original);
+  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  for (let slice = snapshotReader.read(50); slice !== undefined; slice = snapshotReader.read(50))
+    assert.equal(restorer.write(slice), undefined);
+  const restored = restorer.finish({ index: original.appliedIndex, term: 1 });
   assert(restored instanceof KvMachine);
-  assert.equal(stateHash(restored), stateHash(again));
+  assert.equal(stateHash(restored), stateHash(original));
   assert.deepEqual([read(restored, LEASE).ttlMs, read(restored, LEASE).dueMs], [77, 82]);
-  assert.deepEqual(keysOf(restored, "0000000000030000"), ["new"]);
-  for (const member of [again, restored]) apply(member, (batch) => batch.deleteKey(bytesOf("new")));
+  assert.deepEqual(attachedKeys(restored, "0000000000030000"), ["new"]);
+  for (const member of [original, restored]) apply(member, (batch) => batch.deleteKey(bytesOf("new")));
   assert.equal(restored.leases, 1, "the put's implicit lease was deleted with its key");
-  assert.equal(stateHash(restored), stateHash(again));
+  assert.equal(stateHash(restored), stateHash(original));
 });
 
 test("a lease's keys are listed as of the request, and rejected above a limit", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 100));
   apply(machine, attach(LEASE, "c", "a", "b"));
-  const reading = machine.lease(LEASE, true);
-  assert(reading !== undefined);
-  assert.equal(reading.step(1), false);
+  const leaseReader = machine.lease(LEASE, true);
+  assert(leaseReader !== undefined);
+  assert.equal(leaseReader.step(1), false);
   apply(machine, (batch) => batch.revokeLease(LEASE));
   for (let i = 0; i < 5; i++) apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf(String(i))));
   while (!machine.maintain(10));
-  while (!reading.step(1));
-  const answer = reading.result();
-  assert(answer !== "tooLarge");
-  assert.deepEqual(unpackLeaseKeys(answer.keys, answer.count).map(textOf), ["a", "b", "c"]);
+  while (!leaseReader.step(1));
+  const result = leaseReader.result();
+  assert(result !== "tooLarge");
+  assert.deepEqual(unpackLeaseKeys(result.keys, result.count).map(textOf), ["a", "b", "c"]);
 
   const other = create();
   apply(other, (batch) => batch.grantLease(LEASE, 100));
   apply(other, attach(LEASE, "key/1", "key/2"));
   const pin = other.pin();
   assert(pin !== undefined);
-  const { leases } = (other as unknown as { data: { leases: ConstructorParameters<typeof LeaseReading>[0]["leases"] } }).data;
-  const bounded = new LeaseReading({ table: other.table, leases, id: LEASE, withKeys: true, revision: 3, pin, bytesMax: 12 });
-  while (!bounded.step(10));
-  assert.equal(bounded.result(), "tooLarge");
+  const { leases } = (other as unknown as { data: { leases: ConstructorParameters<typeof LeaseReader>[0]["leases"] } }).data;
+  const limited = new LeaseReader({ table: other.table, leases, id: LEASE, withKeys: true, revision: 3, pin, bytesMax: 12 });
+  while (!limited.step(10));
+  assert.equal(limited.result(), "tooLarge");
 });

@@ -8,15 +8,15 @@
 import { assert } from "../../assert.ts";
 import type { UserQuota } from "../accounts/user-quota.ts";
 import { LEASES_MAX } from "../limits.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { RejectionCode } from "../refusals.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { ResultWriter } from "../results/result.ts";
-import type { RevisionedData } from "../state/state.ts";
+import type { MvccStore } from "../state/state.ts";
 import type { DeletionCause } from "../table/table.ts";
 
 export interface LeaseRejection {
-  readonly code: RefusalCode;
+  readonly code: RejectionCode;
   readonly lease: string | undefined;
   readonly max: number | undefined;
 }
@@ -26,7 +26,7 @@ export interface LeaseRejection {
  * generated ID of a put's lease can collide, because a client may have chosen that ID earlier.
  */
 export function checkNewLease(
-  data: RevisionedData,
+  data: MvccStore,
   id: string,
   quota: UserQuota | undefined,
   count: number,
@@ -38,7 +38,7 @@ export function checkNewLease(
 
 /** Expires, revokes and renews the leases of one state machine. */
 export class LeaseChanges {
-  readonly #data: RevisionedData;
+  readonly #data: MvccStore;
   #keys: LeaseKeys | undefined = undefined;
   #ids: Uint8Array | undefined = undefined;
   #denied: ReadonlySet<string> | undefined = undefined;
@@ -47,11 +47,11 @@ export class LeaseChanges {
   cause: DeletionCause = "expiry";
   deleted = 0;
 
-  constructor(data: RevisionedData) {
+  constructor(data: MvccStore) {
     this.#data = data;
   }
 
-  get isEnding(): boolean {
+  get isRemoving(): boolean {
     return this.#keys !== undefined;
   }
 
@@ -60,30 +60,30 @@ export class LeaseChanges {
   }
 
   /**
-   * Removes a lease, which must exist. The lease disappears immediately, and endSome() then deletes
+   * Removes a lease, which must exist. The lease disappears immediately, and stepRemoval() then deletes
    * its keys.
    */
-  beginEnding(id: string, cause: "expiry" | "revocation"): void {
+  beginRemoval(id: string, cause: "expiry" | "revocation"): void {
     const data = this.#data;
-    this.#keys = new LeaseKeys(data.table, data.leases.end(id));
+    this.#keys = new LeaseKeys(data.table, data.leases.remove(id));
     this.cause = cause;
     this.deleted = 0;
   }
 
   /**
    * Processes up to `budget` records and returns the remaining budget. All keys have been deleted
-   * once isEnding is false.
+   * once isRemoving is false.
    */
-  endSome(budget: number, revision: number): number {
+  stepRemoval(budget: number, revision: number): number {
     const keys = this.#keys;
     assert(keys !== undefined, "a lease removal must be in progress");
-    let left = keys.prepare(budget);
-    while (left > 0) {
-      left--;
+    let remaining = keys.prepare(budget);
+    while (remaining > 0) {
+      remaining--;
       const ref = keys.next();
       if (ref === 0) {
         this.#keys = undefined;
-        return left;
+        return remaining;
       }
       this.#data.delete(ref, revision, this.cause);
       this.deleted++;
@@ -105,18 +105,18 @@ export class LeaseChanges {
    * Renews up to `budget` leases and returns the remaining budget. `results` is undefined if no
    * caller is waiting for the result.
    */
-  renewSome(budget: number, clockMs: number, results: ResultWriter | undefined): number {
+  stepRenewal(budget: number, clockMs: number, results: ResultWriter | undefined): number {
     const ids = this.#ids;
     assert(ids !== undefined, "a lease renewal must be in progress");
     const count = ids.length / LEASE_ID_BYTES;
-    let left = budget;
-    while (left > 0 && this.#renewed < count) {
+    let remaining = budget;
+    while (remaining > 0 && this.#renewed < count) {
       const id = leaseIdAt(ids, this.#renewed++);
       const ttlMs = id === undefined || this.#denied!.has(id) ? 0 : this.#data.leases.renew(id, clockMs);
       results?.addRenewed(ttlMs);
-      left--;
+      remaining--;
     }
     if (this.#renewed === count) this.#ids = undefined;
-    return left;
+    return remaining;
   }
 }

@@ -3,14 +3,14 @@ import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KvMachine } from "./machine.ts";
-import { AnswerReader, ReadBatch } from "../reads/point-reads.ts";
-import { SnapshotRestoring } from "../snapshots/restoring.ts";
+import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
+import { SnapshotRestorer } from "../snapshots/restoring.ts";
 import { createTable } from "../table/packed-table.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 /** Creates a state machine with three 1 KB keys, then deletes them in one command. */
-function emptied(): KvMachine {
+function createEmptiedMachine(): KvMachine {
   const machine = newMachine();
   for (const key of ["a", "b", "c"]) apply(machine, (batch) => batch.put(bytes(key), new Uint8Array(1_000)));
   apply(machine, (batch) => batch.deleteRange({ start: bytes(""), end: undefined }));
@@ -18,7 +18,7 @@ function emptied(): KvMachine {
 }
 
 test("the current revision's history can be freed while it stays readable and writes continue", () => {
-  const machine = emptied();
+  const machine = createEmptiedMachine();
   assert.equal(machine.revision, 5);
   assert.ok(machine.usedBytes > 3_000);
   apply(machine, (batch) => batch.freeHistory(5));
@@ -26,9 +26,9 @@ test("the current revision's history can be freed while it stays readable and wr
   const reads = new ReadBatch();
   reads.get(bytes("a"));
   const packed = reads.finish();
-  assert.equal(new AnswerReader(machine.read(packed, 1)).next(), undefined);
+  assert.equal(new PointResultReader(machine.read(packed, 1)).next(), undefined);
   assert.ok(machine.readAt(packed, 1, 5) instanceof Uint8Array);
-  assert.deepEqual(machine.readAt(packed, 1, 4), { refused: "compacted", revision: 5 });
+  assert.deepEqual(machine.readAt(packed, 1, 4), { rejected: "compacted", revision: 5 });
   const pin = machine.pin();
   assert.ok(pin !== undefined);
   pin.release();
@@ -37,7 +37,7 @@ test("the current revision's history can be freed while it stays readable and wr
 });
 
 test("freeing history beyond the current revision frees all of it, and is idempotent", () => {
-  const machine = emptied();
+  const machine = createEmptiedMachine();
   apply(machine, (batch) => batch.freeHistory(3));
   assert.deepEqual([machine.revision, machine.compactRevision], [5, 3]);
   apply(machine, (batch) => batch.freeHistory(2));
@@ -47,14 +47,14 @@ test("freeing history beyond the current revision frees all of it, and is idempo
 });
 
 test("a state without history restores identically, and its memory is freed", () => {
-  const machine = emptied();
+  const machine = createEmptiedMachine();
   apply(machine, (batch) => batch.freeHistory(5));
   while (!machine.maintain(100));
   assert.equal(machine.table.dataBytes, 0);
-  const reading = readSnapshot(machine);
-  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) restoring.write(slice);
-  const restored = restoring.finish({ index: machine.appliedIndex, term: machine.appliedTerm });
+  const reader = readSnapshot(machine);
+  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
+  for (let slice = reader.read(1_000); slice !== undefined; slice = reader.read(1_000)) restorer.write(slice);
+  const restored = restorer.finish({ index: machine.appliedIndex, term: machine.appliedTerm });
   assert.ok(restored instanceof KvMachine);
   assert.equal(restored.revision, 5);
   apply(restored, (batch) => batch.put(bytes("d"), bytes("1")));

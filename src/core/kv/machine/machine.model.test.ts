@@ -3,7 +3,7 @@ import fc from "fast-check";
 import type { Table } from "../table/table.ts";
 import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
-import { actions, history, World } from "../test/world.ts";
+import { actions, history, ModelHarness } from "../test/world.ts";
 
 const TABLES: readonly { readonly name: string; readonly createTable: () => Table; readonly runs: number }[] = [
   { name: "simple", createTable: createSimpleTable, runs: 1_500 },
@@ -13,8 +13,8 @@ const TABLES: readonly { readonly name: string; readonly createTable: () => Tabl
 for (const { name, createTable: create, runs } of TABLES) {
   test(`state, ranges, watches and snapshots match the model after any actions, on a ${name} table`, () => {
     fc.assert(
-      fc.property(history, actions, (limits, done) => {
-        new World({ createTable: create, history: limits }).run(done);
+      fc.property(history, actions, (limits, steps) => {
+        new ModelHarness({ createTable: create, history: limits }).run(steps);
       }),
       { numRuns: runs },
     );

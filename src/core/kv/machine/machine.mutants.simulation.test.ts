@@ -2,34 +2,34 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
-import { CANARIES } from "../test/canaries.ts";
-import { openPrivates } from "../test/open-privates.ts";
+import { KV_MUTANTS } from "../test/canaries.ts";
+import { loadKvInternals } from "../test/open-privates.ts";
 import { actions, history } from "../test/world.ts";
 
-const opened = await openPrivates();
+const internals = await loadKvInternals();
 
 describe("the property rejects a state machine in which", () => {
-  for (const { name } of CANARIES) {
+  for (const { name } of KV_MUTANTS) {
     test(name, () => {
-      const canary = opened.CANARIES.find((each) => each.name === name)!;
-      const { createTable: create = opened.createSimpleTable, spoil = () => undefined, actions: directed } = canary;
+      const mutant = internals.KV_MUTANTS.find((candidate) => candidate.name === name)!;
+      const { createTable: create = internals.createSimpleTable, mutate = () => undefined, actions: directed } = mutant;
       if (directed !== undefined) {
         const limits = { revisionsMax: 1_000, bytesMax: 1_000_000 };
-        new opened.World({ createTable: create, history: limits }).run(directed);
+        new internals.ModelHarness({ createTable: create, history: limits }).run(directed);
         assert.throws(
-          () => new opened.World({ createTable: create, spoil, history: limits }).run(directed),
-          (error) => !(error instanceof opened.NothingToSpoil),
+          () => new internals.ModelHarness({ createTable: create, mutate, history: limits }).run(directed),
+          (error) => !(error instanceof internals.MissingMutationTarget),
         );
         return;
       }
       const outcome = fc.check(
-        fc.property(history, actions, (limits, done) => {
-          new opened.World({ createTable: create, spoil, history: limits }).run(done);
+        fc.property(history, actions, (limits, steps) => {
+          new internals.ModelHarness({ createTable: create, mutate, history: limits }).run(steps);
         }),
         { numRuns: 2_500, seed: 1, endOnFailure: true },
       );
       assert.ok(outcome.failed, "the property did not detect the mutant");
-      if (outcome.errorInstance instanceof opened.NothingToSpoil) throw outcome.errorInstance;
+      if (outcome.errorInstance instanceof internals.MissingMutationTarget) throw outcome.errorInstance;
     });
   }
 });

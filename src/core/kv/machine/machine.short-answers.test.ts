@@ -9,7 +9,7 @@ import { KvMachine } from "./machine.ts";
 test("every command can return a small result, even with no session and no result budget", () => {
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
   const machine = new KvMachine({ table, history: { revisionsMax: 10, bytesMax: 1 << 20 } });
-  machine.boundResults(0);
+  machine.setResultBytesMax(0);
   const batch = new CommandBatch();
   const rewrite = (bytes: number): void => batch.put(Uint8Array.of(1), new Uint8Array(bytes), { prevKv: true });
   for (let key = 0; key < 256; key++) batch.put(Uint8Array.of(2, key), new Uint8Array(10));
@@ -22,7 +22,7 @@ test("every command can return a small result, even with no session and no resul
   machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, true);
   while (!machine.step(1_000));
   const reader = new ResultReader(machine.results());
-  const areCut = Array.from({ length: count }, () => reader.next() && reader.cut);
+  const areCut = Array.from({ length: count }, () => reader.next() && reader.truncated);
   assert.deepEqual(areCut.slice(256), [false, false, false, true, false]);
   assert.equal(reader.prevKv()?.value.length, 5_000);
 });

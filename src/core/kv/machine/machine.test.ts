@@ -6,7 +6,7 @@ import { CommandBatch } from "../commands/command.ts";
 import { EXPIRED_KEYS_MAX } from "../limits.ts";
 import { KvMachine } from "./machine.ts";
 import { PINS_MAX } from "../table/pins.ts";
-import { AnswerReader, ReadBatch, type RangeAnswer, type ReadRefused } from "../reads/point-reads.ts";
+import { PointResultReader, ReadBatch, type PackedRangeResult, type ReadRejection } from "../reads/point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { ResultReader, ResultWriter } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
@@ -16,8 +16,8 @@ function create(history?: { revisionsMax: number; bytesMax: number }): KvMachine
   return new KvMachine({ table: createSimpleTable(), history });
 }
 
-function range(machine: KvMachine, request: Partial<RangeRequest>, options = {}): RangeAnswer | ReadRefused {
-  const all: RangeRequest = {
+function range(machine: KvMachine, request: Partial<RangeRequest>, options = {}): PackedRangeResult | ReadRejection {
+  const defaults: RangeRequest = {
     interval: intervalOf("", undefined),
     limit: 0,
     order: "ascending",
@@ -26,9 +26,9 @@ function range(machine: KvMachine, request: Partial<RangeRequest>, options = {})
     countOnly: false,
     revision: undefined,
   };
-  const reading = machine.range({ ...all, ...request }, options);
-  while (!reading.step(10));
-  return reading.result();
+  const reader = machine.range({ ...defaults, ...request }, options);
+  while (!reader.step(10));
+  return reader.result();
 }
 
 const put =
@@ -72,16 +72,16 @@ test("a sliced deletion is atomic to readers", () => {
   while (!machine.step(3)) {
     steps++;
     if (machine.revision > before) break;
-    const answer = range(machine, {});
-    assert("kvs" in answer);
-    assert.equal(answer.returned, 20);
-    assert.equal(answer.count, 20);
+    const result = range(machine, {});
+    assert("kvs" in result);
+    assert.equal(result.returned, 20);
+    assert.equal(result.count, 20);
     assert.equal(range(machine, { countOnly: true }).revision, before);
   }
   assert(steps > 3);
   while (machine.applying) machine.step(3);
-  const answer = range(machine, {});
-  assert("kvs" in answer && answer.count === 0);
+  const result = range(machine, {});
+  assert("kvs" in result && result.count === 0);
   assert.equal(machine.revision, before + 1);
 });
 
@@ -145,14 +145,14 @@ test("a compacted revision can be read only by the holder of a pin", () => {
   for (let i = 0; i < 5; i++) apply(machine, put("a", String(i)));
   assert.equal(machine.compactRevision, 5);
   while (!machine.maintain(1));
-  assert.deepEqual(range(machine, { revision: 3 }), { refused: "compacted", revision: 6 });
-  assert.deepEqual(range(machine, { revision: 99 }), { refused: "future", revision: 7 });
-  assert.deepEqual(range(machine, { revision: 2 }), { refused: "compacted", revision: 6 });
+  assert.deepEqual(range(machine, { revision: 3 }), { rejected: "compacted", revision: 6 });
+  assert.deepEqual(range(machine, { revision: 99 }), { rejected: "future", revision: 7 });
+  assert.deepEqual(range(machine, { revision: 2 }), { rejected: "compacted", revision: 6 });
   const pinned = range(machine, { revision: 2 }, { pinned: true });
   assert("kvs" in pinned && pinned.returned === 1);
   pin?.release();
   pin?.release();
-  assert.deepEqual(range(machine, { revision: 2 }, { pinned: true }), { refused: "compacted", revision: 6 });
+  assert.deepEqual(range(machine, { revision: 2 }, { pinned: true }), { rejected: "compacted", revision: 6 });
   while (!machine.maintain(1));
   assert.equal(machine.pin(2), undefined);
   assert.equal(machine.pin(5)?.revision, 5);
@@ -174,7 +174,7 @@ test("pins are limited, and a range that cannot get one is rejected", () => {
   const pins = Array.from({ length: PINS_MAX }, () => machine.pin());
   assert(pins.every((pin) => pin !== undefined));
   assert.equal(machine.pin(), undefined);
-  assert.deepEqual(range(machine, {}), { refused: "pins", revision: 1 });
+  assert.deepEqual(range(machine, {}), { rejected: "pins", revision: 1 });
   stateHash(machine);
   for (const pin of pins) pin?.release();
   assert("kvs" in range(machine, {}));
@@ -186,21 +186,21 @@ test("a range above the size limit is rejected, and a page stops at its limit", 
     for (let i = 0; i < 9; i++) put(`k${i}`, "x".repeat(60))(batch);
   });
   for (const sortBy of ["key", "value"] as const) {
-    assert.deepEqual(range(machine, { sortBy }, { answerBytesMax: 300 }), { refused: "tooLarge", revision: 10 });
+    assert.deepEqual(range(machine, { sortBy }, { responseBytesMax: 300 }), { rejected: "tooLarge", revision: 10 });
     const page = range(machine, { sortBy }, { bytesMax: 300 });
     assert("kvs" in page);
     assert.deepEqual([page.returned, page.more], [3, true]);
   }
-  const limited = range(machine, { limit: 2 }, { answerBytesMax: 300 });
+  const limited = range(machine, { limit: 2 }, { responseBytesMax: 300 });
   assert("kvs" in limited && limited.more && limited.count === 9);
-  const one = range(machine, {}, { bytesMax: 1 });
-  assert("kvs" in one && one.returned === 1, "a page is never empty while keys remain");
+  const firstPage = range(machine, {}, { bytesMax: 1 });
+  assert("kvs" in firstPage && firstPage.returned === 1, "a page is never empty while keys remain");
 });
 
 test("a canceled range releases its pin", () => {
   const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
   apply(machine, put("a"));
-  const reading = machine.range({
+  const reader = machine.range({
     interval: intervalOf("", undefined),
     limit: 0,
     order: "ascending",
@@ -212,7 +212,7 @@ test("a canceled range releases its pin", () => {
   for (let i = 0; i < 4; i++) apply(machine, put("a"));
   while (!machine.maintain(10));
   assert.equal(machine.freedRevision, 2);
-  reading.cancel();
+  reader.cancel();
   while (!machine.maintain(10));
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
@@ -223,17 +223,17 @@ test("point reads are served in order at one revision, and malformed bytes also 
   const batch = new ReadBatch();
   for (const key of ["b", "a", ""]) batch.get(bytesOf(key));
   assert.equal(batch.count, 3);
-  const answers = new AnswerReader(machine.read(batch.finish(), 3));
-  assert.equal(answers.revision, 2);
-  assert.equal(answers.next(), undefined);
-  const found = answers.next();
-  assert(typeof found === "object" && textOf(found.value) === "1");
-  assert.equal(answers.next(), undefined);
-  const odd = new AnswerReader(machine.read(Uint8Array.of(255, 255, 255, 255, 1), 4_000_000_000));
-  assert.equal(odd.next(), undefined);
+  const results = new PointResultReader(machine.read(batch.finish(), 3));
+  assert.equal(results.revision, 2);
+  assert.equal(results.next(), undefined);
+  const kv = results.next();
+  assert(typeof kv === "object" && textOf(kv.value) === "1");
+  assert.equal(results.next(), undefined);
+  const malformed = new PointResultReader(machine.read(Uint8Array.of(255, 255, 255, 255, 1), 4_000_000_000));
+  assert.equal(malformed.next(), undefined);
   const past = machine.readAt(batch.finish(), 0, 1);
   assert(past instanceof Uint8Array);
-  assert.deepEqual(machine.readAt(batch.finish(), 0, 9), { refused: "future", revision: 2 });
+  assert.deepEqual(machine.readAt(batch.finish(), 0, 9), { rejected: "future", revision: 2 });
 });
 
 test("previous key-values beyond the result size limit are omitted, and the result says so", () => {
@@ -247,9 +247,9 @@ test("previous key-values beyond the result size limit are omitted, and the resu
   writer.compareAndSwap(4, 6, true);
   const reader = new ResultReader(writer.take());
   assert.equal(reader.next(), true);
-  assert.deepEqual([reader.deleted, reader.cut, reader.prevKvs().length, reader.revision], [2, true, 1, 5]);
+  assert.deepEqual([reader.deleted, reader.truncated, reader.prevKvs().length, reader.revision], [2, true, 1, 5]);
   assert.equal(reader.next(), true);
-  assert.deepEqual([reader.succeeded, reader.cut, reader.revision], [true, false, 6]);
+  assert.deepEqual([reader.succeeded, reader.truncated, reader.revision], [true, false, 6]);
   assert.equal(reader.next(), false);
 });
 

@@ -16,39 +16,39 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import type { AccountLimit } from "../accounts/account-limits.ts";
-import type { Accounts } from "../accounts/accounts.ts";
+import type { UsageLimit } from "../accounts/account-limits.ts";
+import type { AuthStore } from "../accounts/accounts.ts";
 import { NO_OWNER, sessionOwnerOf } from "../accounts/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-check.ts";
 import { readTxn } from "../commands/txn-codec.ts";
-import { isReadOnly, oldestRead } from "../commands/txn-command.ts";
-import { ANSWER_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import { HashReading } from "../reads/hash.ts";
-import { LeaseReading } from "../reads/lease-reads.ts";
+import { isReadOnly, oldestReadRevision } from "../commands/txn-command.ts";
+import { RESULT_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
+import { KvHasher } from "../reads/hash.ts";
+import { LeaseReader } from "../reads/lease-reads.ts";
 import { lookUpPoints, recordAt } from "../reads/point-lookup.ts";
-import type { ReadRefused } from "../reads/point-reads.ts";
-import { RangeReading, type RangeBasis, type RangeReadingOptions } from "../reads/range.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { ReadRejection } from "../reads/point-reads.ts";
+import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range.ts";
+import type { RejectionCode } from "../refusals.ts";
 import { withAllValues } from "../results/omitted-values.ts";
 import type { LeaseColumns } from "../state/lease-table.ts";
-import type { Amount } from "../state/limit-tallies.ts";
-import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-import { RevisionedData } from "../state/state.ts";
-import { HISTORY_LIMITS, type HistoryLimits } from "../table/history-ledger.ts";
+import type { StorageUsage } from "../state/limit-tallies.ts";
+import type { SnapshotView } from "../state/snapshot-basis.ts";
+import { MvccStore } from "../state/state.ts";
+import { DEFAULT_HISTORY_LIMITS, type HistoryLimits } from "../table/history-ledger.ts";
 import { Pins, type Pin } from "../table/pins.ts";
 import type { Table } from "../table/table.ts";
 import { CommandContext } from "./command-context.ts";
-import type { AccountsListener } from "./control-commands.ts";
+import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
-import { TxnReading } from "./txn-reading.ts";
+import { ReadOnlyTxn } from "./txn-reading.ts";
 
 export type { Pin } from "../table/pins.ts";
 export type { MachineEntry } from "./entry-applier.ts";
 
 /** The initial state of a machine that does not start empty. */
 export interface MachineState {
-  readonly data: RevisionedData;
+  readonly data: MvccStore;
   readonly revision: number;
   readonly clockMs: number;
   readonly appliedIndex: number;
@@ -74,28 +74,28 @@ export interface KvMachineOptions {
  */
 export class KvMachine {
   readonly table: Table;
-  onAccountsChanged: AccountsListener | undefined = undefined;
-  protected readonly data: RevisionedData;
+  onAuthChanged: AuthChangeListener | undefined = undefined;
+  protected readonly data: MvccStore;
   readonly #context: CommandContext;
   readonly #applier: EntryApplier;
   readonly #pins: Pins = new Pins();
-  #wantedHistory: () => number = () => Number.POSITIVE_INFINITY;
+  #oldestNeededRevision: () => number = () => Number.POSITIVE_INFINITY;
   /** Sizes each point-read response buffer from the previous response. */
-  readonly #answerWriter = new ByteWriter();
+  readonly #readResultWriter = new ByteWriter();
   #publishedRevision = 0;
-  #freed: number;
+  #freedRevision: number;
   #index: number;
   #term: number;
 
   constructor(options: KvMachineOptions) {
     const { state, applied } = options;
     this.table = options.table;
-    this.data = state?.data ?? new RevisionedData(options.table, options.history ?? HISTORY_LIMITS, 0);
+    this.data = state?.data ?? new MvccStore(options.table, options.history ?? DEFAULT_HISTORY_LIMITS, 0);
     this.#context = new CommandContext(this.data);
     this.#context.revision = state?.revision ?? 1;
     this.#context.clockMs = state?.clockMs ?? applied?.clockMs ?? 0;
-    this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAccountsChanged?.(change, caller));
-    this.#freed = this.data.ledger.compactRevision;
+    this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAuthChanged?.(change, caller));
+    this.#freedRevision = this.data.ledger.compactRevision;
     this.#index = state?.appliedIndex ?? applied?.index ?? 0;
     this.#term = state?.appliedTerm ?? applied?.term ?? 0;
     this.#publish();
@@ -138,7 +138,7 @@ export class KvMachine {
    * Logical size of the compacted history still in this member's memory, because it is pinned or
    * has not been freed yet.
    */
-  get heldBytes(): number {
+  get retainedBytes(): number {
     return Math.max(0, this.table.historyBytes - this.data.ledger.historyBytes);
   }
 
@@ -157,8 +157,8 @@ export class KvMachine {
    * Returns the revision through which history must be compacted to free this many logical bytes,
    * or to free all of it if history is smaller. Returns 0 if there is no history.
    */
-  revisionFreeing(bytes: number): number {
-    return this.data.ledger.revisionFreeing(bytes);
+  revisionToFree(bytes: number): number {
+    return this.data.ledger.revisionToFree(bytes);
   }
 
   /**
@@ -166,7 +166,7 @@ export class KvMachine {
    * Never exceeds the compact revision.
    */
   get freedRevision(): number {
-    return this.#freed;
+    return this.#freedRevision;
   }
 
   get appliedIndex(): number {
@@ -187,17 +187,17 @@ export class KvMachine {
   }
 
   /** Only the machine may modify the auth store. */
-  get accounts(): Accounts {
-    return this.data.accounts;
+  get authStore(): AuthStore {
+    return this.data.authStore;
   }
 
   /** Returns the current usage under a key or byte limit (state/limit-tallies.ts). */
-  amountOf(limit: AccountLimit): Readonly<Amount> | undefined {
-    return this.data.tallies.amountOf(limit);
+  usageOf(limit: UsageLimit): Readonly<StorageUsage> | undefined {
+    return this.data.usageCounters.usageOf(limit);
   }
 
   /** Returns a user's leases and sessions, as far as the limit sets a maximum for them. */
-  heldUnder({ of, values }: AccountLimit): { readonly leases?: number; readonly sessions?: number } {
+  ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
     const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
     return {
       ...(values.leasesMax === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
@@ -207,7 +207,7 @@ export class KvMachine {
 
   /** Returns the user who wrote a revision, or "" (accounts/authors.ts). */
   authorOf(revision: number): string {
-    return this.data.authors.of(revision);
+    return this.data.authors.get(revision);
   }
 
   get leases(): number {
@@ -246,18 +246,18 @@ export class KvMachine {
   }
 
   /**
-   * Lowers the limit on one entry's results below ANSWER_BYTES_MAX. This affects only the
+   * Lowers the limit on one entry's results below RESULT_BYTES_MAX. This affects only the
    * responses, never the state.
    */
-  boundResults(bytesMax: number): void {
-    this.#context.results.boundAll(bytesMax);
+  setResultBytesMax(bytesMax: number): void {
+    this.#context.results.setEntryBytesMax(bytesMax);
   }
 
   /**
    * Returns the results of the entry that was just finished, if they were wanted. It can be called
    * once. Omitted values are added if they have at most `valueBytesMax` bytes together.
    */
-  results(valueBytesMax: number = ANSWER_BYTES_MAX): Uint8Array<ArrayBuffer> {
+  results(valueBytesMax: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
     const writer = this.#context.results;
     const results = writer.take();
     if (!writer.omitsValues) return results;
@@ -271,7 +271,7 @@ export class KvMachine {
 
   /** If the results that were just returned lack values, pins the history that has them. */
   pinOmittedValues(): Pin | undefined {
-    return this.#context.results.omitsValues ? this.pin(Math.max(this.#freed, this.#applier.omittedRevision)) : undefined;
+    return this.#context.results.omitsValues ? this.pin(Math.max(this.#freedRevision, this.#applier.omittedRevision)) : undefined;
   }
 
   /**
@@ -280,15 +280,15 @@ export class KvMachine {
    */
   readVersions(reads: Uint8Array, modRevisions: readonly number[], bytesMax: number): Uint8Array<ArrayBuffer> {
     const lookup = { reads, count: modRevisions.length, revision: this.#context.revision, bytesMax, modRevisions };
-    return lookUpPoints(this.table, lookup, this.#answerWriter);
+    return lookUpPoints(this.table, lookup, this.#readResultWriter);
   }
 
   /**
    * Serves encoded point reads at the current revision. Malformed reads are reported as "absent".
    * Once the response exceeds `bytesMax`, further values are omitted.
    */
-  read(reads: Uint8Array, count: number, bytesMax: number = ANSWER_BYTES_MAX): Uint8Array<ArrayBuffer> {
-    return lookUpPoints(this.table, { reads, count, revision: this.#context.revision, bytesMax }, this.#answerWriter);
+  read(reads: Uint8Array, count: number, bytesMax: number = RESULT_BYTES_MAX): Uint8Array<ArrayBuffer> {
+    return lookUpPoints(this.table, { reads, count, revision: this.#context.revision, bytesMax }, this.#readResultWriter);
   }
 
   /** Serves encoded point reads at a past revision, or returns why that revision cannot be read. */
@@ -296,15 +296,17 @@ export class KvMachine {
     reads: Uint8Array,
     count: number,
     revision: number,
-    bytesMax: number = ANSWER_BYTES_MAX,
-  ): Uint8Array<ArrayBuffer> | ReadRefused {
-    return this.#refusal(revision) ?? lookUpPoints(this.table, { reads, count, revision, bytesMax }, this.#answerWriter);
+    bytesMax: number = RESULT_BYTES_MAX,
+  ): Uint8Array<ArrayBuffer> | ReadRejection {
+    return (
+      this.#checkRevision(revision) ?? lookUpPoints(this.table, { reads, count, revision, bytesMax }, this.#readResultWriter)
+    );
   }
 
   /** Starts a range read. The caller must finish or cancel it. */
-  range(request: RangeRequest, options: RangeReadingOptions = {}): RangeReading {
-    return new RangeReading(
-      this.#basis(request.revision ?? this.#context.revision, options.pinned),
+  range(request: RangeRequest, options: RangeReaderOptions = {}): RangeReader {
+    return new RangeReader(
+      this.#openReadView(request.revision ?? this.#context.revision, options.pinned),
       this.table,
       request,
       options,
@@ -315,23 +317,23 @@ export class KvMachine {
    * Starts an encoded read-only transaction (isReadOnly), or returns a rejection if it is not one.
    * The caller must finish or cancel it.
    */
-  readTxn(packed: Uint8Array, answerBytesMax?: number): TxnReading | RefusalCode {
+  readTxn(packed: Uint8Array, responseBytesMax?: number): ReadOnlyTxn | RejectionCode {
     const txn = readTxn(packed);
     if (typeof txn === "string") return txn;
-    const fault = checkTxn(txn, TXN_OPS_CEILING) ?? (isReadOnly(txn) ? undefined : "unsupported");
-    if (fault !== undefined) return fault;
+    const rejection = checkTxn(txn, TXN_OPS_CEILING) ?? (isReadOnly(txn) ? undefined : "unsupported");
+    if (rejection !== undefined) return rejection;
     const revision = this.#context.revision;
     const isNewest = (): boolean => revision === this.#context.revision && !this.#applier.isInsideCommand;
     const pins = this.#pins;
     const { data, readableFrom } = this;
     // Pin the past revisions that the transaction reads, in case they are compacted before it
     // reaches them.
-    const pin = pins.hold(Math.min(revision, oldestRead(txn, readableFrom)));
-    return new TxnReading(
+    const pin = pins.tryAcquire(Math.min(revision, oldestReadRevision(txn, readableFrom)));
+    return new ReadOnlyTxn(
       { data, pins, revision, readableFrom, writer: undefined, keptBytesMax: 0, isNewest },
       txn,
       pin,
-      answerBytesMax,
+      responseBytesMax,
     );
   }
 
@@ -339,12 +341,12 @@ export class KvMachine {
    * Returns a lease, optionally with its keys, or undefined if no live lease has this ID.
    * `bytesMax` limits the size of the keys. Must be called between entries.
    */
-  lease(id: string, withKeys: boolean, bytesMax: number = ANSWER_BYTES_MAX): LeaseReading | undefined {
+  lease(id: string, withKeys: boolean, bytesMax: number = RESULT_BYTES_MAX): LeaseReader | undefined {
     assert(!this.applying, "leases must be read between entries");
     const { leases } = this.data;
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
-    const pin = this.#pins.holdAnyway(this.#context.revision);
-    return new LeaseReading({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, bytesMax });
+    const pin = this.#pins.acquire(this.#context.revision);
+    return new LeaseReader({ table: this.table, leases, id, withKeys, revision: this.#context.revision, pin, bytesMax });
   }
 
   /**
@@ -362,7 +364,7 @@ export class KvMachine {
    * PINS_MAX pins are already held.
    */
   pin(revision: number = this.#context.revision): Pin | undefined {
-    return revision < this.#freed || revision > this.#context.revision ? undefined : this.#pins.hold(revision);
+    return revision < this.#freedRevision || revision > this.#context.revision ? undefined : this.#pins.tryAcquire(revision);
   }
 
   /**
@@ -370,32 +372,32 @@ export class KvMachine {
    * whose writes lag behind the data.
    */
   holdHistory(): Pin {
-    return this.#pins.holdAnyway(this.compactRevision);
+    return this.#pins.acquire(this.compactRevision);
   }
 
   /**
    * Returns the revision through which compacted history is freed even if watches are still reading
    * it. Watches may hold back up to `limits`, plus two revisions of any size
-   * (HistoryLedger.freedAnyway).
+   * (HistoryLedger.forcedFreeRevision).
    */
-  freedAnyway(limits: HistoryLimits): number {
-    if (this.heldBytes <= limits.bytesMax) return Math.max(0, this.compactRevision - limits.revisionsMax);
-    return this.data.ledger.freedAnyway(limits);
+  forcedFreeRevision(limits: HistoryLimits): number {
+    if (this.retainedBytes <= limits.bytesMax) return Math.max(0, this.compactRevision - limits.revisionsMax);
+    return this.data.ledger.forcedFreeRevision(limits);
   }
 
   /**
    * Registers a function that returns the oldest revision whose history is still needed. Watches
    * use this because they read history without pins. Only one function can be registered.
    */
-  keepHistoryFor(wanted: () => number): void {
-    this.#wantedHistory = wanted;
+  retainHistoryFor(oldestNeeded: () => number): void {
+    this.#oldestNeededRevision = oldestNeeded;
   }
 
   /**
    * Captures the current state for a snapshot. Must be called between entries, and the caller must
    * release the returned pin.
    */
-  copy(): SnapshotBasis {
+  copy(): SnapshotView {
     assert(!this.applying, "a snapshot must be taken between entries");
     return {
       table: this.table,
@@ -405,16 +407,16 @@ export class KvMachine {
       limits: this.history,
       leases: this.data.leases.copyColumns(),
       sessions: this.data.sessions.copy(),
-      accounts: this.data.accounts.copy(),
+      authStore: this.data.authStore.copy(),
       authors: this.data.authors.copy(),
-      pin: this.#pins.holdAnyway(this.compactRevision),
+      pin: this.#pins.acquire(this.compactRevision),
     };
   }
 
   /** Starts hashing the data at a revision. The caller must finish or cancel it. */
-  hash(revision: number = this.#context.revision): HashReading | ReadRefused {
-    const basis = this.#basis(revision);
-    return "refused" in basis ? basis : new HashReading(basis);
+  hash(revision: number = this.#context.revision): KvHasher | ReadRejection {
+    const view = this.#openReadView(revision);
+    return "rejected" in view ? view : new KvHasher(view);
   }
 
   /**
@@ -422,10 +424,10 @@ export class KvMachine {
    * for now.
    */
   maintain(recordsMax: number): boolean {
-    const wanted = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#wantedHistory());
-    this.#freed = Math.max(this.#freed, wanted);
-    this.data.ledger.forget(this.#freed);
-    return this.table.compact(this.#freed, Math.max(1, recordsMax));
+    const freeThrough = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#oldestNeededRevision());
+    this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
+    this.data.ledger.forget(this.#freedRevision);
+    return this.table.compact(this.#freedRevision, Math.max(1, recordsMax));
   }
 
   #publish(): void {
@@ -438,18 +440,18 @@ export class KvMachine {
    * revision in memory, but only the pin's holder may read it, so that every other reader gets the
    * same response from all members.
    */
-  #refusal(revision: number, pinned = false): ReadRefused | undefined {
-    if (revision > this.#context.revision) return { refused: "future", revision: this.#context.revision };
-    if (revision >= this.readableFrom || (pinned && this.#pins.holds(revision))) return undefined;
-    return { refused: "compacted", revision: this.readableFrom };
+  #checkRevision(revision: number, pinned = false): ReadRejection | undefined {
+    if (revision > this.#context.revision) return { rejected: "future", revision: this.#context.revision };
+    if (revision >= this.readableFrom || (pinned && this.#pins.isPinned(revision))) return undefined;
+    return { rejected: "compacted", revision: this.readableFrom };
   }
 
-  #basis(revision: number, pinned = false): RangeBasis | ReadRefused {
-    const refusal = this.#refusal(revision, pinned);
-    if (refusal !== undefined) return refusal;
-    const own = this.#pins.hold(revision);
-    if (own === undefined) return { refused: "pins", revision: this.#context.revision };
+  #openReadView(revision: number, pinned = false): ReadView | ReadRejection {
+    const rejection = this.#checkRevision(revision, pinned);
+    if (rejection !== undefined) return rejection;
+    const pin = this.#pins.tryAcquire(revision);
+    if (pin === undefined) return { rejected: "pins", revision: this.#context.revision };
     const newest = revision === this.#context.revision && !this.#applier.isInsideCommand;
-    return { table: this.table, revision, newest, pin: own };
+    return { table: this.table, revision, newest, pin };
   }
 }

@@ -1,16 +1,16 @@
-import { readFounding, readSnapshot, stateHash } from "../snapshots/writing.ts";
+import { readBootstrapSnapshot, readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
-import type { RefusalCode } from "../refusals.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../limits.ts";
+import type { RejectionCode } from "../refusals.ts";
 import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
-import { withoutGrowth } from "../commands/no-space.ts";
+import { rejectGrowth } from "../commands/no-space.ts";
 import { KvMachine } from "./machine.ts";
-import { AnswerReader, ReadBatch } from "../reads/point-reads.ts";
+import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotFault, SnapshotRestoring } from "../snapshots/restoring.ts";
+import { SnapshotFault, SnapshotRestorer } from "../snapshots/restoring.ts";
 import { bytesOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
@@ -22,13 +22,13 @@ interface Id {
 
 /** Two members that apply the same entries. Callers wait for results on only one of them. */
 class Pair {
-  asked: KvMachine = new KvMachine({ table: createSimpleTable() });
+  responder: KvMachine = new KvMachine({ table: createSimpleTable() });
   silent: KvMachine = new KvMachine({ table: createSimpleTable() });
 
-  apply({ record, count, session }: Numbered, clockMs = 0): ResultReader {
+  apply({ record, count, session }: SequencedBatch, clockMs = 0): ResultReader {
     const commands = record.subarray(BATCH_PREFIX_BYTES);
     const entry = {
-      index: this.asked.appliedIndex + 1,
+      index: this.responder.appliedIndex + 1,
       term: 1,
       clockMs,
       featureLevel: 1,
@@ -36,12 +36,12 @@ class Pair {
       count,
       session,
     };
-    for (const machine of [this.asked, this.silent]) {
-      machine.begin(entry, machine === this.asked);
+    for (const machine of [this.responder, this.silent]) {
+      machine.begin(entry, machine === this.responder);
       while (!machine.step(1));
     }
-    const results = new ResultReader(this.asked.results());
-    assert.equal(stateHash(this.asked), stateHash(this.silent), "both members hold the same state");
+    const results = new ResultReader(this.responder.results());
+    assert.equal(stateHash(this.responder), stateHash(this.silent), "both members hold the same state");
     return results;
   }
 
@@ -62,56 +62,56 @@ class Pair {
 
   /** Applies one command with the given session sequence numbers. */
   once(id: Id, sequence: number, fill: (batch: CommandBatch) => void, { acked = 0, clockMs = 0 } = {}): ResultReader {
-    const results = this.apply(numbered(id, sequence, fill, acked), clockMs);
+    const results = this.apply(sequencedBatch(id, sequence, fill, acked), clockMs);
     assert(results.next());
     return results;
   }
 
   /** Replaces the silent member with one restored from the other's snapshot. */
   restore(): void {
-    this.silent = restored(streamOf(this.asked), this.asked.appliedIndex) as KvMachine;
+    this.silent = restore(snapshotStream(this.responder), this.responder.appliedIndex) as KvMachine;
     assert(this.silent instanceof KvMachine);
-    assert.equal(stateHash(this.silent), stateHash(this.asked));
+    assert.equal(stateHash(this.silent), stateHash(this.responder));
   }
 
   swap(): void {
-    [this.asked, this.silent] = [this.silent, this.asked];
+    [this.responder, this.silent] = [this.silent, this.responder];
   }
 
   value(key: string): string | undefined {
     const batch = new ReadBatch();
     batch.get(bytesOf(key));
-    const answer = new AnswerReader(this.asked.read(batch.finish(), 1)).next();
-    assert(answer !== "leftOut");
-    return answer === undefined ? undefined : textOf(answer.value);
+    const result = new PointResultReader(this.responder.read(batch.finish(), 1)).next();
+    assert(result !== "leftOut");
+    return result === undefined ? undefined : textOf(result.value);
   }
 }
 
 /** A batch and the session sequence numbers of its commands. */
-interface Numbered {
+interface SequencedBatch {
   readonly record: Uint8Array;
   readonly count: number;
   readonly session?: BatchSession | undefined;
 }
 
-function numbered(id: Id, sequence: number, fill: (batch: CommandBatch) => void, acked = 0): Numbered {
+function sequencedBatch(id: Id, sequence: number, fill: (batch: CommandBatch) => void, acked = 0): SequencedBatch {
   const batch = new CommandBatch();
   fill(batch);
   const { count } = batch;
   return { record: batch.finish(), count, session: { ...id, sequence, acked } };
 }
 
-function streamOf(machine: KvMachine): Uint8Array {
+function snapshotStream(machine: KvMachine): Uint8Array {
   const parts: number[] = [];
   const reading = readSnapshot(machine);
   for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(...slice);
   return Uint8Array.from(parts);
 }
 
-function restored(stream: Uint8Array, index: number): KvMachine | SnapshotFault {
-  const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  restoring.write(stream);
-  return restoring.finish({ index, term: 1 });
+function restore(stream: Uint8Array, index: number): KvMachine | SnapshotFault {
+  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  restorer.write(stream);
+  return restorer.finish({ index, term: 1 });
 }
 
 const put = (batch: CommandBatch): void => batch.put(bytesOf("a"), bytesOf("1"));
@@ -126,10 +126,10 @@ test("a retried put returns its original revision and changes nothing", () => {
   const id = pair.open();
   assert.equal(pair.once(id, 1, put).revision, 2);
   assert.equal(pair.once(id, 2, (batch) => batch.put(bytesOf("a"), bytesOf("2"))).revision, 3);
-  const again = pair.once(id, 1, put);
-  assert.deepEqual([again.op, again.refusal, again.revision], [OP_PUT, undefined, 2]);
+  const retried = pair.once(id, 1, put);
+  assert.deepEqual([retried.op, retried.rejection, retried.revision], [OP_PUT, undefined, 2]);
   assert.equal(pair.value("a"), "2");
-  assert.equal(pair.asked.revision, 3);
+  assert.equal(pair.responder.revision, 3);
 });
 
 test("every kind of retried command gets its original response, on every member and after a snapshot", () => {
@@ -170,23 +170,23 @@ test("every kind of retried command gets its original response, on every member 
   ];
   const pair = new Pair();
   const id = pair.open(64);
-  const first = commands.map((fill, at) => bodyOf(pair.once(id, at + 1, fill)));
-  const { revision } = pair.asked;
-  for (const way of ["the same members", "restored from a snapshot"]) {
+  const first = commands.map((fill, at) => resultFields(pair.once(id, at + 1, fill)));
+  const { revision } = pair.responder;
+  for (const scenario of ["the same members", "restored from a snapshot"]) {
     for (const [at, fill] of commands.entries())
-      assert.deepEqual(bodyOf(pair.once(id, at + 1, fill)), first[at], `${way}, command ${at + 1}`);
-    assert.equal(pair.asked.revision, revision);
+      assert.deepEqual(resultFields(pair.once(id, at + 1, fill)), first[at], `${scenario}, command ${at + 1}`);
+    assert.equal(pair.responder.revision, revision);
     pair.restore();
     pair.swap();
   }
 });
 
 /** Returns all fields of a result. */
-function bodyOf(reader: ResultReader): unknown {
-  const { op, refusal, revision, succeeded, deleted, cut, renewals } = reader;
+function resultFields(reader: ResultReader): unknown {
+  const { op, rejection, revision, succeeded, deleted, truncated, renewals } = reader;
   const renewed = Array.from({ length: renewals }, (_, at) => reader.renewedTtlMs(at));
   const kvs = reader.prevKvs().map(({ key, value, modRevision }) => [textOf(key), textOf(value), modRevision]);
-  return { op, refusal, revision, succeeded, deleted, cut, renewed, kvs };
+  return { op, refusal: rejection, revision, succeeded, deleted, cut: truncated, renewed, kvs };
 }
 
 test("a batch's commands can be retried individually, in any order and alongside new ones", () => {
@@ -195,56 +195,56 @@ test("a batch's commands can be retried individually, in any order and alongside
   const fill = (batch: CommandBatch): void => {
     for (let i = 0; i < 4; i++) batch.put(bytesOf(`k${i}`), bytesOf("1"));
   };
-  pair.apply(numbered(id, 3, fill));
-  assert.equal(pair.asked.revision, 5);
-  const results = pair.apply(numbered(id, 1, fill));
+  pair.apply(sequencedBatch(id, 3, fill));
+  assert.equal(pair.responder.revision, 5);
+  const results = pair.apply(sequencedBatch(id, 1, fill));
   const revisions = Array.from({ length: 4 }, () => (results.next(), results.revision));
   assert.deepEqual(revisions, [6, 7, 2, 3], "1 and 2 are new, 3 and 4 are duplicates");
 });
 
-function refusalOf(reader: ResultReader): RefusalCode | undefined {
-  return reader.refusal?.code;
+function rejectionCode(reader: ResultReader): RejectionCode | undefined {
+  return reader.rejection?.code;
 }
 
 test("a command outside the window is rejected and never applied", () => {
   const pair = new Pair();
   const id = pair.open(4);
-  assert.equal(refusalOf(pair.once(id, 5, put)), "sessionWindow");
-  assert.equal(refusalOf(pair.once(id, 4, put)), undefined);
-  assert.equal(refusalOf(pair.once(id, 5, put, { acked: 4 })), undefined);
-  assert.equal(refusalOf(pair.once(id, 4, put)), "sessionWindow");
-  assert.equal(refusalOf(pair.once(id, 6, put, { acked: 6 })), "malformed");
-  assert.equal(pair.asked.revision, 3);
+  assert.equal(rejectionCode(pair.once(id, 5, put)), "sessionWindow");
+  assert.equal(rejectionCode(pair.once(id, 4, put)), undefined);
+  assert.equal(rejectionCode(pair.once(id, 5, put, { acked: 4 })), undefined);
+  assert.equal(rejectionCode(pair.once(id, 4, put)), "sessionWindow");
+  assert.equal(rejectionCode(pair.once(id, 6, put, { acked: 6 })), "malformed");
+  assert.equal(pair.responder.revision, 3);
 });
 
 test("an ended session never comes back, even after a snapshot", () => {
   const pair = new Pair();
   const id = pair.open(4, 1_000);
-  assert.equal(refusalOf(pair.once(id, 1, put, { clockMs: 999 })), undefined);
-  assert.equal(refusalOf(pair.once(id, 2, put, { clockMs: 1_998 })), undefined, "each command renews the session");
+  assert.equal(rejectionCode(pair.once(id, 1, put, { clockMs: 999 })), undefined);
+  assert.equal(rejectionCode(pair.once(id, 2, put, { clockMs: 1_998 })), undefined, "each command renews the session");
   pair.restore();
-  assert.equal(refusalOf(pair.once(id, 2, put, { clockMs: 2_998 })), "sessionGone");
-  assert.equal(refusalOf(pair.once(id, 3, put, { clockMs: 2_998 })), "sessionGone");
+  assert.equal(rejectionCode(pair.once(id, 2, put, { clockMs: 2_998 })), "sessionNotFound");
+  assert.equal(rejectionCode(pair.once(id, 3, put, { clockMs: 2_998 })), "sessionNotFound");
   pair.restore();
-  assert.equal(refusalOf(pair.once(id, 3, put, { clockMs: 2_998 })), "sessionGone");
+  assert.equal(rejectionCode(pair.once(id, 3, put, { clockMs: 2_998 })), "sessionNotFound");
   const next = pair.open(4, 1_000);
   assert.notDeepEqual(next, id);
-  assert.equal(pair.asked.revision, 3);
-  assert.equal(pair.run((batch) => batch.closeSession(next), 2_998).refusal, undefined);
-  assert.equal(refusalOf(pair.once(next, 1, put, { clockMs: 2_998 })), "sessionGone");
-  assert.equal(refusalOf(pair.run((batch) => batch.closeSession(next), 2_998)), "sessionGone");
+  assert.equal(pair.responder.revision, 3);
+  assert.equal(pair.run((batch) => batch.closeSession(next), 2_998).rejection, undefined);
+  assert.equal(rejectionCode(pair.once(next, 1, put, { clockMs: 2_998 })), "sessionNotFound");
+  assert.equal(rejectionCode(pair.run((batch) => batch.closeSession(next), 2_998)), "sessionNotFound");
 });
 
 test("a new cluster's bootstrap state has no sessions", () => {
   const pair = new Pair();
   const id = pair.open();
   pair.once(id, 1, put);
-  const reading = readFounding(pair.asked, 0);
+  const reading = readBootstrapSnapshot(pair.responder, 0);
   const parts: number[] = [];
   for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(...slice);
-  pair.asked = restored(Uint8Array.from(parts), pair.asked.appliedIndex) as KvMachine;
-  pair.silent = restored(Uint8Array.from(parts), pair.silent.appliedIndex) as KvMachine;
-  assert.equal(refusalOf(pair.once(id, 2, put)), "sessionGone");
+  pair.responder = restore(Uint8Array.from(parts), pair.responder.appliedIndex) as KvMachine;
+  pair.silent = restore(Uint8Array.from(parts), pair.silent.appliedIndex) as KvMachine;
+  assert.equal(rejectionCode(pair.once(id, 2, put)), "sessionNotFound");
 });
 
 test("a batch's session applies to all its commands except session commands", () => {
@@ -266,32 +266,32 @@ test("a batch's session applies to all its commands except session commands", ()
     count: 3,
     session: { ...id, sequence: 4, acked: 2 },
   };
-  for (const time of ["first", "second"]) {
-    pair.asked.begin({ index: pair.asked.appliedIndex + 1, ...entry }, true);
-    while (!pair.asked.step(1));
-    const results = new ResultReader(pair.asked.results());
-    assert.deepEqual([results.next(), results.revision], [true, 2], time);
+  for (const attempt of ["first", "second"]) {
+    pair.responder.begin({ index: pair.responder.appliedIndex + 1, ...entry }, true);
+    while (!pair.responder.step(1));
+    const results = new ResultReader(pair.responder.results());
+    assert.deepEqual([results.next(), results.revision], [true, 2], attempt);
     assert.deepEqual([results.next(), results.session !== undefined], [true, true], "the session is opened each time");
-    assert.deepEqual([results.next(), results.revision], [true, 3], time);
-    assert.equal(pair.asked.revision, 3);
+    assert.deepEqual([results.next(), results.revision], [true, 3], attempt);
+    assert.equal(pair.responder.revision, 3);
   }
 });
 
 test("a long value is repeated from history, and only the outcome once that is compacted", () => {
   const pair = new Pair();
   const id = pair.open();
-  const longest = "x".repeat(ANSWER_BYTES_KEPT_MAX);
+  const longest = "x".repeat(CACHED_RESULT_BYTES_MAX);
   pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
   assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
-  const again = pair.once(id, 2, (batch) => increment(batch, "2"));
-  assert.deepEqual([again.revision, textOf(again.prevKv()!.value), again.prevKv()!.version], [3, longest, 1]);
+  const retried = pair.once(id, 2, (batch) => increment(batch, "2"));
+  assert.deepEqual([retried.revision, textOf(retried.prevKv()!.value), retried.prevKv()!.version], [3, longest, 1]);
   pair.restore();
   pair.swap();
   assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
   pair.run((batch) => batch.freeHistory(3));
-  while (!pair.asked.maintain(1_000));
+  while (!pair.responder.maintain(1_000));
   const late = pair.once(id, 2, (batch) => increment(batch, "2"));
-  assert.deepEqual([late.revision, late.cut, late.prevKv()], [3, true, undefined]);
+  assert.deepEqual([late.revision, late.truncated, late.prevKv()], [3, true, undefined]);
 });
 
 test("only the outcome of a result is remembered if it has too many keys", () => {
@@ -301,11 +301,11 @@ test("only the outcome of a result is remembered if it has too many keys", () =>
   for (const key of keys) pair.run((batch) => batch.put(key, key));
   const reading = packTxn({ compare: [], success: keys.map((key) => ({ kind: "get", key })), failure: [] }).slice();
   const deleteAll = (batch: CommandBatch): void => batch.deleteRange({ start: bytesOf("k"), end: undefined }, { prevKv: true });
-  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).cut, false);
+  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).truncated, false);
   assert.equal(pair.once(id, 2, deleteAll).prevKvs().length, 100);
-  const again = pair.once(id, 1, (batch) => batch.txn(reading));
-  assert.deepEqual([again.cut, again.succeeded], [true, true]);
-  assert.deepEqual(pair.once(id, 2, deleteAll).refusal, { code: "answerNotKept", max: 102, lease: undefined });
+  const retried = pair.once(id, 1, (batch) => batch.txn(reading));
+  assert.deepEqual([retried.truncated, retried.succeeded], [true, true]);
+  assert.deepEqual(pair.once(id, 2, deleteAll).rejection, { code: "resultNotCached", max: 102, lease: undefined });
 });
 
 test("a session caches the same responses on a member whose result budget is exhausted", () => {
@@ -316,36 +316,36 @@ test("a session caches the same responses on a member whose result budget is exh
   pair.run((batch) => batch.put(bytesOf("small"), new Uint8Array(2_000)));
   const deleteAll = (batch: CommandBatch): void =>
     batch.deleteRange({ start: bytesOf("k"), end: bytesOf("l") }, { prevKv: true });
-  pair.asked.boundResults(0);
+  pair.responder.setResultBytesMax(0);
   const results = pair.apply(
-    numbered(id, 1, (batch) => {
+    sequencedBatch(id, 1, (batch) => {
       deleteAll(batch);
       batch.put(bytesOf("small"), bytesOf("1"), { prevKv: true });
     }),
   );
-  assert(results.next() && results.cut, "the first result exceeds the budget");
+  assert(results.next() && results.truncated, "the first result exceeds the budget");
   assert(results.next() && results.prevKv()!.value.length === 2_000);
-  assert.equal(refusalOf(pair.once(id, 1, deleteAll)), "answerNotKept");
+  assert.equal(rejectionCode(pair.once(id, 1, deleteAll)), "resultNotCached");
   assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 2_000);
 });
 
 test("a command rejected for lack of space is rejected again on retry", () => {
   const pair = new Pair();
   const id = pair.open();
-  const written = numbered(id, 1, (batch) => {
+  const written = sequencedBatch(id, 1, (batch) => {
     put(batch);
     batch.deleteKey(bytesOf("a"));
   });
-  const refused = withoutGrowth(written.record, written.count, { of: "quota", used: 5, max: 4 });
-  const first = pair.apply({ ...written, record: refused });
+  const rejected = rejectGrowth(written.record, written.count, { of: "quota", used: 5, max: 4 });
+  const first = pair.apply({ ...written, record: rejected });
   assert(first.next());
-  assert.deepEqual(first.refusal, { code: "quotaFull", max: 4, lease: undefined, used: 5 });
+  assert.deepEqual(first.rejection, { code: "quotaFull", max: 4, lease: undefined, used: 5 });
   assert(first.next());
   assert.equal(first.op, OP_DELETE_KEY);
-  const again = pair.apply(written);
-  assert(again.next());
-  assert.deepEqual(again.refusal, { code: "quotaFull", max: 4, lease: undefined, used: 5 });
-  assert.equal(pair.asked.revision, 1);
+  const retried = pair.apply(written);
+  assert(retried.next());
+  assert.deepEqual(retried.rejection, { code: "quotaFull", max: 4, lease: undefined, used: 5 });
+  assert.equal(pair.responder.revision, 1);
 });
 
 test("arbitrary bytes in a session's command get a response that members agree on", () => {
@@ -357,9 +357,9 @@ test("arbitrary bytes in a session's command get a response that members agree o
         const pair = new Pair();
         const id = pair.open(4);
         for (const [sequence, acked] of numbers) {
-          assert(pair.apply(numbered(id, sequence, put, acked)).next());
+          assert(pair.apply(sequencedBatch(id, sequence, put, acked)).next());
         }
-        const { record, session } = numbered(id, 1, (batch) => {
+        const { record, session } = sequencedBatch(id, 1, (batch) => {
           put(batch);
           batch.deleteRange(prefix);
           batch.put(bytesOf("b"), bytesOf("1"), { ttlMs: 5 });
@@ -377,12 +377,12 @@ test("a stream with corrupt or missing sessions is rejected", () => {
   const pair = new Pair();
   const id = pair.open(16);
   for (let sequence = 1; sequence < 6; sequence++) pair.once(id, sequence, (batch) => increment(batch, `${sequence}`));
-  const stream = streamOf(pair.asked);
-  for (let cut = 0; cut < stream.length; cut += 3) assert(restored(stream.subarray(0, cut), 9) instanceof SnapshotFault);
+  const stream = snapshotStream(pair.responder);
+  for (let cut = 0; cut < stream.length; cut += 3) assert(restore(stream.subarray(0, cut), 9) instanceof SnapshotFault);
   for (let at = 64; at < stream.length; at++) {
-    const damaged = stream.slice();
-    damaged[at]! ^= 0x41;
-    assert(restored(damaged, 9) instanceof SnapshotFault, `byte ${at}`);
+    const corrupt = stream.slice();
+    corrupt[at]! ^= 0x41;
+    assert(restore(corrupt, 9) instanceof SnapshotFault, `byte ${at}`);
   }
 });
 
@@ -391,7 +391,7 @@ test("sessions without a valid checksum are either rejected or yield a usable st
   const id = pair.open(16);
   pair.open(4);
   for (let sequence = 1; sequence < 6; sequence++) pair.once(id, sequence, (batch) => increment(batch, `${sequence}`));
-  const reading = readSnapshot(pair.asked).onlyPreamble();
+  const reading = readSnapshot(pair.responder).onlyPreamble();
   const parts: number[] = [];
   for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(...slice);
   reading.cancel();
@@ -400,18 +400,18 @@ test("sessions without a valid checksum are either rejected or yield a usable st
   new DataView(preamble.buffer).setFloat64(8, 1, true);
   new DataView(preamble.buffer).setFloat64(16, 0, true);
   const change = fc.tuple(fc.nat(preamble.length - 65), fc.oneof(fc.nat(255), fc.constantFrom(0, 255, 0x7f, 0x40)));
-  let restoredAnyway = 0;
+  let restoredCount = 0;
   fc.assert(
     fc.property(fc.array(change, { maxLength: 3 }), (changes) => {
-      const damaged = preamble.slice();
-      for (const [at, byte] of changes) damaged[64 + at] = byte;
-      const restoring = new SnapshotRestoring({ table: createSimpleTable(), isStored: true });
-      restoring.write(damaged);
-      const machine = restoring.finish({ index: 9, term: 1 });
+      const corrupt = preamble.slice();
+      for (const [at, byte] of changes) corrupt[64 + at] = byte;
+      const restorer = new SnapshotRestorer({ table: createSimpleTable(), isStored: true });
+      restorer.write(corrupt);
+      const machine = restorer.finish({ index: 9, term: 1 });
       if (machine instanceof SnapshotFault) return;
-      restoredAnyway++;
+      restoredCount++;
       stateHash(machine);
-      const { record, count, session } = numbered(id, 3, put);
+      const { record, count, session } = sequencedBatch(id, 3, put);
       machine.begin(
         { index: 10, term: 1, clockMs: 0, featureLevel: 1, commands: record.subarray(BATCH_PREFIX_BYTES), count, session },
         true,
@@ -421,13 +421,13 @@ test("sessions without a valid checksum are either rejected or yield a usable st
     }),
     { numRuns: 2_000 },
   );
-  assert(restoredAnyway > 0);
+  assert(restoredCount > 0);
 });
 
 test("clients cannot exhaust the sessions reserved for members", () => {
   for (const window of [1, 2_048]) {
     const machine = new KvMachine({ table: createSimpleTable() });
-    const opens = (owner: "client" | "member"): boolean => {
+    const tryOpen = (owner: "client" | "member"): boolean => {
       const batch = new CommandBatch(256);
       if (owner === "client") batch.closeSession({ high: 0, low: 1 });
       batch.openSession({ window: owner === "client" ? window : 16_384, lifeMs: 10_000 });
@@ -440,8 +440,8 @@ test("clients cannot exhaust the sessions reserved for members", () => {
       return results.session !== undefined;
     };
     let clients = 0;
-    while (opens("client")) clients++;
+    while (tryOpen("client")) clients++;
     assert.ok(clients > 1_000);
-    for (let members = 0; members < 64; members++) assert.ok(opens("member"));
+    for (let members = 0; members < 64; members++) assert.ok(tryOpen("member"));
   }
 });

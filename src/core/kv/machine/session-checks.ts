@@ -3,36 +3,36 @@
  * of its result the session caches. A command applied in slices is in progress until the machine
  * starts the next one.
  */
-import { FLAG_RESULT_CUT, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
+import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
 import type { BatchSession } from "../../batch.ts";
 import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
-import type { RefusalCode } from "../refusals.ts";
-import { ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
+import type { RejectionCode } from "../refusals.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../limits.ts";
 import {
-  KEPT_BYTES,
-  KEPT_NOT,
-  SESSION_ANSWERED,
+  FLAG_BODY_CACHED,
+  FLAG_BODY_DROPPED,
+  SESSION_DUPLICATE,
   SESSION_APPLY,
-  SESSION_GONE,
+  SESSION_NOT_FOUND,
   SESSION_MALFORMED,
   type SessionTable,
 } from "../state/session-table.ts";
 
 /** The result flag that carries the command's outcome. The other flags describe the result's body. */
-const ENDED_FLAGS = 2;
+const OUTCOME_FLAGS = 2;
 /** The command belongs to no session. */
 const SESSION_NONE = -1;
 const NO_BODY = new Uint8Array(0);
 
 /** Handles session commands. One per state machine. */
-export class SessionApplying {
+export class SessionDeduplicator {
   /** Whether a session command is being applied and its result must be cached. */
-  isUnderWay = false;
+  isInProgress = false;
   #isPlain = false;
-  #isWanted = false;
+  #hasWaiter = false;
   #clockMs = 0;
   #batch: BatchSession | undefined = undefined;
-  #isBatchBegun = false;
+  #isBatchValidated = false;
   readonly #table: SessionTable;
   readonly #results: ResultWriter;
 
@@ -42,14 +42,14 @@ export class SessionApplying {
   }
 
   /**
-   * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `isWanted`
+   * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `hasWaiter`
    * is whether a caller is waiting for the results.
    */
-  beginEntry(batch: BatchSession | undefined, clockMs: number, isWanted: boolean): void {
+  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean): void {
     this.#batch = batch;
-    this.#isBatchBegun = false;
+    this.#isBatchValidated = false;
     this.#clockMs = clockMs;
-    this.#isWanted = isWanted;
+    this.#hasWaiter = hasWaiter;
     this.#table.expire(clockMs);
   }
 
@@ -57,23 +57,23 @@ export class SessionApplying {
    * Returns whether the command should be applied. If not, its result is written here, provided
    * that a caller is waiting.
    *
-   * `place` is the command's position in its batch. `isPlain` means that only the result's revision
+   * `position` is the command's position in its batch. `isPlain` means that only the result's revision
    * needs to be cached, unless the command is rejected.
    */
-  begin(command: CommandReader, place: number, isPlain: boolean, revision: number): boolean {
+  begin(command: CommandReader, position: number, isPlain: boolean, revision: number): boolean {
     const table = this.#table;
     const results = this.#results;
-    const verdict = this.#judge(command, place);
+    const verdict = this.#check(command, position);
     if (verdict === SESSION_APPLY) {
-      this.isUnderWay = true;
+      this.isInProgress = true;
       this.#isPlain = isPlain;
-      results.beginAnswer(this.#isWanted, isPlain);
+      results.beginResult(this.#hasWaiter, isPlain);
       return true;
     }
     if (verdict === SESSION_NONE) return true;
-    if (!this.#isWanted) return false;
-    if (verdict === SESSION_ANSWERED) this.#repeat(table);
-    else results.refuse(command.op, revision, refusalOf(verdict), undefined);
+    if (!this.#hasWaiter) return false;
+    if (verdict === SESSION_DUPLICATE) this.#replay(table);
+    else results.reject(command.op, revision, verdictToRejectionCode(verdict), undefined);
     return false;
   }
 
@@ -81,50 +81,50 @@ export class SessionApplying {
   end(op: number, revision: number): void {
     const table = this.#table;
     const results = this.#results;
-    this.isUnderWay = false;
+    this.isInProgress = false;
     // A rejection is larger than a plain result, so the length distinguishes them.
-    if (this.#isPlain && results.answerBytes <= RESULT_HEADER_BYTES) {
-      table.rememberRevision(op, revision);
+    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) {
+      table.cacheRevision(op, revision);
       return;
     }
-    const answer = results.answer();
-    const flags = answer[6]!;
-    const bytes = answer.length - RESULT_HEADER_BYTES;
-    const isKept = bytes <= ANSWER_BYTES_KEPT_MAX && (flags & FLAG_RESULT_CUT) === 0;
-    if (!isKept) table.remember(op, answer[4]!, (flags & ENDED_FLAGS) | KEPT_NOT, revision);
-    else if (bytes === 0) table.remember(op, answer[4]!, flags, revision);
-    else table.remember(op, answer[4]!, flags, revision, answer.slice(RESULT_HEADER_BYTES));
-    results.endAnswer(this.#isWanted);
+    const result = results.currentResult();
+    const flags = result[6]!;
+    const bytes = result.length - RESULT_HEADER_BYTES;
+    const isCached = bytes <= CACHED_RESULT_BYTES_MAX && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    if (!isCached) table.cacheResult(op, result[4]!, (flags & OUTCOME_FLAGS) | FLAG_BODY_DROPPED, revision);
+    else if (bytes === 0) table.cacheResult(op, result[4]!, flags, revision);
+    else table.cacheResult(op, result[4]!, flags, revision, result.slice(RESULT_HEADER_BYTES));
+    results.endResult(this.#hasWaiter);
   }
 
-  #judge(command: CommandReader, place: number): number {
+  #check(command: CommandReader, position: number): number {
     const table = this.#table;
     const batch = this.#batch;
     if (batch === undefined || command.op === OP_SESSION_OPEN || command.op === OP_SESSION_CLOSE) return SESSION_NONE;
     // The first command of a batch validated the session. The rest need only a sequence check.
-    if (this.#isBatchBegun && table.isLast(batch.high, batch.low)) return table.beginNext(batch.sequence + place);
-    const verdict = table.begin(place === 0 ? batch : { ...batch, sequence: batch.sequence + place }, this.#clockMs);
-    this.#isBatchBegun = verdict !== SESSION_GONE && verdict !== SESSION_MALFORMED;
+    if (this.#isBatchValidated && table.isLast(batch.high, batch.low)) return table.beginNext(batch.sequence + position);
+    const verdict = table.begin(position === 0 ? batch : { ...batch, sequence: batch.sequence + position }, this.#clockMs);
+    this.#isBatchValidated = verdict !== SESSION_NOT_FOUND && verdict !== SESSION_MALFORMED;
     return verdict;
   }
 
-  #repeat(table: SessionTable): void {
-    const { answeredOp: op, answeredRefusal: refusal, answeredFlags: flags, answeredRevision: revision, answeredBytes } = table;
-    const isLost = refusal === 0 && (flags & KEPT_NOT) !== 0;
+  #replay(table: SessionTable): void {
+    const { cachedOp: op, cachedRejection: rejection, cachedFlags: flags, cachedRevision: revision, cachedBytes } = table;
+    const isLost = rejection === 0 && (flags & FLAG_BODY_DROPPED) !== 0;
     // The caller of a transaction must still learn which branch was taken, and so whether it has written.
-    if (isLost && op === OP_TXN) this.#results.repeat(op, 0, (flags & ENDED_FLAGS) | FLAG_RESULT_CUT, revision, NO_BODY);
-    else if (isLost) this.#results.refuse(op, revision, "answerNotKept", undefined, revision);
+    if (isLost && op === OP_TXN) this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, NO_BODY);
+    else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);
     else
-      this.#results.repeat(
+      this.#results.replay(
         op,
-        refusal,
-        flags & ~(KEPT_BYTES | KEPT_NOT),
+        rejection,
+        flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED),
         revision,
-        (flags & KEPT_BYTES) === 0 ? NO_BODY : answeredBytes,
+        (flags & FLAG_BODY_CACHED) === 0 ? NO_BODY : cachedBytes,
       );
   }
 }
 
-function refusalOf(verdict: number): RefusalCode {
-  return verdict === SESSION_GONE ? "sessionGone" : verdict === SESSION_MALFORMED ? "malformed" : "sessionWindow";
+function verdictToRejectionCode(verdict: number): RejectionCode {
+  return verdict === SESSION_NOT_FOUND ? "sessionNotFound" : verdict === SESSION_MALFORMED ? "malformed" : "sessionWindow";
 }

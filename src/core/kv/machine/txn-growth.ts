@@ -4,24 +4,31 @@
  * only until they free enough capacity.
  */
 import type { KeyInterval } from "../../bytes.ts";
-import { boundsOf, type Span } from "../accounts/grants.ts";
+import { intervalToSpan, type Span } from "../accounts/grants.ts";
 import { isOneKey, type TxnPut } from "../commands/txn-command.ts";
 import type { LimitExcess } from "../refusals.ts";
-import { excessOf, grow, holdsFor, SpanWalk, type Amount, type LimitTally } from "../state/limit-tallies.ts";
-import type { RevisionedData } from "../state/state.ts";
+import {
+  findLimitExcess,
+  addUsage,
+  limitAppliesTo,
+  SpanIterator,
+  type StorageUsage,
+  type UsageCounter,
+} from "../state/limit-tallies.ts";
+import type { MvccStore } from "../state/state.ts";
 
 /** Call put() and delete() for each operation on the chosen path, then step() until `isDone`. */
 export class TxnGrowth {
   isDone = false;
-  readonly #data: RevisionedData;
+  readonly #data: MvccStore;
   readonly #user: string | undefined;
   /** The growth of each tally. After the first step, only tallies that would exceed their limit remain. */
-  readonly #growths = new Map<LimitTally, Amount>();
+  readonly #growths = new Map<UsageCounter, StorageUsage>();
   readonly #deleted: (Uint8Array | KeyInterval)[] = [];
-  #walk: SpanWalk | undefined = undefined;
+  #iterator: SpanIterator | undefined = undefined;
 
   /** `user` is undefined unless the writer is a user in the auth store. */
-  constructor(data: RevisionedData, user: string | undefined) {
+  constructor(data: MvccStore, user: string | undefined) {
     this.#data = data;
     this.#user = user;
   }
@@ -30,11 +37,11 @@ export class TxnGrowth {
   put({ key, value, ignoreValue }: Pick<TxnPut, "key" | "value" | "ignoreValue">): void {
     if (ignoreValue) return;
     const { keys, bytes } = this.#data.growthOf(key, value.length);
-    for (const tally of this.#data.tallies.of(key)) {
-      if (!holdsFor(tally, this.#user)) continue;
-      const growth = this.#growths.get(tally);
-      if (growth === undefined) this.#growths.set(tally, { keys, bytes });
-      else grow(growth, keys, bytes);
+    for (const counter of this.#data.usageCounters.forKey(key)) {
+      if (!limitAppliesTo(counter, this.#user)) continue;
+      const growth = this.#growths.get(counter);
+      if (growth === undefined) this.#growths.set(counter, { keys, bytes });
+      else addUsage(growth, keys, bytes);
     }
   }
 
@@ -44,35 +51,35 @@ export class TxnGrowth {
 
   /** Scans up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
-    const { table, tallies } = this.#data;
+    const { table, usageCounters } = this.#data;
     const growths = this.#growths;
-    if (this.#walk === undefined) {
-      for (const [tally, growth] of growths) if (excessOf(tally, growth) === undefined) growths.delete(tally);
-      this.#walk = new SpanWalk(table, growths.size === 0 ? [] : this.#deleted.map(spanOf));
+    if (this.#iterator === undefined) {
+      for (const [counter, growth] of growths) if (findLimitExcess(counter, growth) === undefined) growths.delete(counter);
+      this.#iterator = new SpanIterator(table, growths.size === 0 ? [] : this.#deleted.map(toSpan));
     }
-    let left = budget;
-    for (; left > 0 && growths.size > 0 && !this.#walk.isDone; left--) {
-      const ref = this.#walk.next();
-      for (const tally of ref === 0 ? [] : tallies.of(table.key(ref))) {
-        const growth = growths.get(tally);
+    let remaining = budget;
+    for (; remaining > 0 && growths.size > 0 && !this.#iterator.isDone; remaining--) {
+      const ref = this.#iterator.next();
+      for (const counter of ref === 0 ? [] : usageCounters.forKey(table.key(ref))) {
+        const growth = growths.get(counter);
         if (growth === undefined) continue;
-        grow(growth, -1, -table.keyBytes(ref) - table.valueBytes(ref));
-        if (excessOf(tally, growth) === undefined) growths.delete(tally);
+        addUsage(growth, -1, -table.keyBytes(ref) - table.valueBytes(ref));
+        if (findLimitExcess(counter, growth) === undefined) growths.delete(counter);
       }
     }
-    this.isDone = growths.size === 0 || this.#walk.isDone;
-    return left;
+    this.isDone = growths.size === 0 || this.#iterator.isDone;
+    return remaining;
   }
 
   /** Returns the limit that the transaction would exceed, if any. Valid once `isDone` is true. */
   excess(): LimitExcess | undefined {
-    const [first] = [...this.#growths].toSorted(([one], [other]) => one.limit.slot - other.limit.slot);
-    return first && excessOf(...first);
+    const [first] = [...this.#growths].toSorted(([a], [b]) => a.limit.slot - b.limit.slot);
+    return first && findLimitExcess(...first);
   }
 }
 
-function spanOf(where: Uint8Array | KeyInterval): Span {
-  if (!isOneKey(where)) return boundsOf(where);
-  const [key] = boundsOf({ start: where, end: undefined });
+function toSpan(where: Uint8Array | KeyInterval): Span {
+  if (!isOneKey(where)) return intervalToSpan(where);
+  const [key] = intervalToSpan({ start: where, end: undefined });
   return [key, `${key}\0`];
 }

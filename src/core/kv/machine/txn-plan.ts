@@ -3,7 +3,7 @@
  * single revision. Nested transactions are evaluated only along the chosen path, and against the
  * same state: the one before the transaction.
  */
-import { compareBytes, sharedBytes } from "../../bytes.ts";
+import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
@@ -20,63 +20,67 @@ export interface PlannedTxn {
 }
 
 /** Comparing this many bytes (2 ** 10) costs about as much as handling one record. */
-const COMPARED_BYTES_A_RECORD_LOG2 = 10;
+const TXN_COMPARE_BYTES_PER_RECORD_LOG2 = 10;
 const NO_OPS: readonly TxnCommandOp[] = [];
 const NO_PLANS: readonly PlannedTxn[] = [];
 
 /** Call step() until `isDone` is true. `root` then holds the whole plan. */
-export class TxnPlanning {
+export class TxnPlanner {
   readonly root: PlannedTxn;
   /**
    * The number of keys scanned in intervals, plus the cost of comparing their values. Identical on
-   * all members if `isAlone` is true.
+   * all members if `isExclusive` is true.
    */
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
-  readonly #isAlone: boolean;
+  readonly #isExclusive: boolean;
   /** Stack of undecided transactions. The last one is being evaluated. */
-  readonly #waiting: PlannedTxn[];
-  #at = 0;
-  /** Set while the comparison at `#at` is partway through scanning an interval. */
+  readonly #undecided: PlannedTxn[];
+  #compareIndex = 0;
+  /** Set while the comparison at `#compareIndex` is partway through scanning an interval. */
   #cursor: TableCursor | undefined = undefined;
-  #cursorFound = false;
+  #hasMatchedKey = false;
   /** The number of value bytes that the last comparison examined. */
-  #compared = 0;
+  #comparedBytes = 0;
 
   /**
-   * `isAlone` means that nothing is written during planning, so the newest records are the ones at
+   * `isExclusive` means that nothing is written during planning, so the newest records are the ones at
    * `revision`.
    */
-  constructor(table: Table, txn: TxnCommand, { revision, isAlone }: { readonly revision: number; readonly isAlone: boolean }) {
+  constructor(
+    table: Table,
+    txn: TxnCommand,
+    { revision, isExclusive }: { readonly revision: number; readonly isExclusive: boolean },
+  ) {
     this.#table = table;
     this.#revision = revision;
-    this.#isAlone = isAlone;
-    this.root = plan(txn);
-    this.#waiting = [this.root];
+    this.#isExclusive = isExclusive;
+    this.root = createPlan(txn);
+    this.#undecided = [this.root];
   }
 
   get isDone(): boolean {
-    return this.#waiting.length === 0;
+    return this.#undecided.length === 0;
   }
 
   /** Processes up to `budget` keys and comparisons, and returns the remaining budget. */
-  step(budgetBefore: number): number {
-    let budget = budgetBefore;
-    while (budget > 0 && this.#waiting.length > 0) {
-      const current = this.#waiting.at(-1)!;
-      const compare = current.txn.compare[this.#at];
+  step(initialBudget: number): number {
+    let budget = initialBudget;
+    while (budget > 0 && this.#undecided.length > 0) {
+      const current = this.#undecided.at(-1)!;
+      const compare = current.txn.compare[this.#compareIndex];
       budget--;
       if (compare === undefined) this.#decide(current, true);
       else {
         const holds = this.#evaluate(compare);
-        const cost = this.#compared >>> COMPARED_BYTES_A_RECORD_LOG2;
-        this.#compared = 0;
+        const cost = this.#comparedBytes >>> TXN_COMPARE_BYTES_PER_RECORD_LOG2;
+        this.#comparedBytes = 0;
         budget -= cost;
         if (this.#cursor !== undefined) this.keys += 1 + cost;
         if (holds === undefined) continue;
         this.#cursor = undefined;
-        if (holds) this.#at++;
+        if (holds) this.#compareIndex++;
         else this.#decide(current, false);
       }
     }
@@ -84,17 +88,17 @@ export class TxnPlanning {
   }
 
   #decide(current: PlannedTxn, succeeded: boolean): void {
-    this.#at = 0;
-    this.#waiting.pop();
+    this.#compareIndex = 0;
+    this.#undecided.pop();
     current.succeeded = succeeded;
     current.ops = succeeded ? current.txn.success : current.txn.failure;
     let nested: PlannedTxn[] | undefined;
     for (const op of current.ops) {
       if (op.kind !== "txn") continue;
-      const each = plan(op.txn);
+      const nestedPlan = createPlan(op.txn);
       nested ??= [];
-      nested.push(each);
-      this.#waiting.push(each);
+      nested.push(nestedPlan);
+      this.#undecided.push(nestedPlan);
     }
     if (nested !== undefined) current.nested = nested;
   }
@@ -104,15 +108,15 @@ export class TxnPlanning {
     const table = this.#table;
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
     if (this.#cursor === undefined) {
-      this.#cursor = table.cursor(compare.where, "ascending", this.#isAlone ? "live" : "all");
-      this.#cursorFound = false;
+      this.#cursor = table.cursor(compare.where, "ascending", this.#isExclusive ? "live" : "all");
+      this.#hasMatchedKey = false;
     }
     const newest = this.#cursor.next();
     // An interval with no keys compares like a single missing key.
-    if (newest === 0) return this.#cursorFound || this.#holds(compare, 0);
+    if (newest === 0) return this.#hasMatchedKey || this.#holds(compare, 0);
     const ref = this.#asOf(newest);
     if (ref === 0) return undefined;
-    this.#cursorFound = true;
+    this.#hasMatchedKey = true;
     return this.#holds(compare, ref) ? undefined : false;
   }
 
@@ -129,27 +133,27 @@ export class TxnPlanning {
       case "value": {
         if (ref === 0) return false;
         const value = table.value(ref);
-        const shared = sharedBytes(value, compare.value);
-        this.#compared += shared;
-        return isSo(result, compareBytes(value.subarray(shared), compare.value.subarray(shared)));
+        const prefixLength = commonPrefixLength(value, compare.value);
+        this.#comparedBytes += prefixLength;
+        return matchesResult(result, compareBytes(value.subarray(prefixLength), compare.value.subarray(prefixLength)));
       }
       case "lease":
-        return isSo(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
+        return matchesResult(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
       case "version":
-        return isSo(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
+        return matchesResult(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
       case "createRevision":
-        return isSo(result, (ref === 0 ? 0 : table.createRevision(ref)) - compare.number);
+        return matchesResult(result, (ref === 0 ? 0 : table.createRevision(ref)) - compare.number);
       case "modRevision":
-        return isSo(result, (ref === 0 ? 0 : table.revision(ref)) - compare.number);
+        return matchesResult(result, (ref === 0 ? 0 : table.revision(ref)) - compare.number);
     }
   }
 }
 
-function plan(txn: TxnCommand): PlannedTxn {
+function createPlan(txn: TxnCommand): PlannedTxn {
   return { txn, succeeded: false, ops: NO_OPS, nested: NO_PLANS };
 }
 
-function isSo(result: CompareResult, difference: number): boolean {
+function matchesResult(result: CompareResult, difference: number): boolean {
   switch (result) {
     case "equal":
       return difference === 0;

@@ -7,7 +7,7 @@ import { packTxn } from "../commands/txn-codec.ts";
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
-function everything(revision: number): RangeRequest {
+function fullRange(revision: number): RangeRequest {
   return {
     interval: { start: text(""), end: undefined },
     limit: 0,
@@ -23,22 +23,22 @@ test("a read-only transaction finishes reading past revisions that are compacted
   const machine = newMachine();
   for (const value of ["first", "second"])
     for (let i = 0; i < 20; i++) apply(machine, (batch) => batch.put(text(`key ${i}`), text(value)));
-  const ranges = [30, 21].map((revision) => ({ kind: "range" as const, request: everything(revision) }));
-  const reading = machine.readTxn(packTxn({ compare: [], success: ranges, failure: [] }).slice());
-  assert.ok(typeof reading !== "string");
-  reading.step(3);
+  const ranges = [30, 21].map((revision) => ({ kind: "range" as const, request: fullRange(revision) }));
+  const txnReader = machine.readTxn(packTxn({ compare: [], success: ranges, failure: [] }).slice());
+  assert.ok(typeof txnReader !== "string");
+  txnReader.step(3);
   apply(machine, (batch) => batch.compact(machine.revision));
   while (!machine.maintain(1_000));
-  while (!reading.step(3));
-  const result = reading.result();
+  while (!txnReader.step(3));
+  const result = txnReader.result();
   assert.ok(result instanceof Uint8Array);
   const reader = new ResultReader(result);
   assert.ok(reader.next());
-  const answers = reader.answers();
+  const opResults = reader.opResults();
   for (const revision of [30, 21]) {
-    answers.next();
-    const kvs = answers.kvs();
-    assert.equal(answers.number, 20);
+    opResults.next();
+    const kvs = opResults.kvs();
+    assert.equal(opResults.number, 20);
     assert.equal(kvs.length, 20);
     assert.ok(kvs.every(({ modRevision }) => modRevision <= revision));
   }

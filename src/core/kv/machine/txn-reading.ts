@@ -4,68 +4,68 @@
  */
 import { assert } from "../../assert.ts";
 import type { Pin } from "../table/pins.ts";
-import { ANSWER_BYTES_MAX } from "../limits.ts";
-import type { ReadRefused } from "../reads/point-reads.ts";
+import { RESULT_BYTES_MAX } from "../limits.ts";
+import type { ReadRejection } from "../reads/point-reads.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { TxnCommand } from "../commands/txn-command.ts";
-import { TxnRun, type TxnGround } from "./txn.ts";
+import { TxnExecutor, type TxnContext } from "./txn.ts";
 
 /** Created by KvMachine.readTxn(). Call step() until it returns true and then result(), or cancel(). */
-export class TxnReading {
+export class ReadOnlyTxn {
   readonly #results: ResultWriter;
-  readonly #run: TxnRun | undefined;
+  readonly #executor: TxnExecutor | undefined;
   readonly #pin: Pin | undefined;
-  #refused: ReadRefused | undefined;
+  #rejection: ReadRejection | undefined;
   #isDone = false;
 
   /**
-   * `ground` omits the result buffer, which this object creates. `pin` holds the revision and is
+   * `context` omits the result buffer, which this object creates. `pin` holds the revision and is
    * released on completion.
    */
   constructor(
-    ground: Omit<TxnGround, "answers" | "answersEnd">,
+    context: Omit<TxnContext, "results" | "resultsEnd">,
     txn: TxnCommand,
     pin: Pin | undefined,
-    answerBytesMax: number = ANSWER_BYTES_MAX,
+    responseBytesMax: number = RESULT_BYTES_MAX,
   ) {
-    this.#results = new ResultWriter(answerBytesMax);
+    this.#results = new ResultWriter(responseBytesMax);
     this.#pin = pin;
     if (pin === undefined) {
-      this.#refused = { refused: "pins", revision: ground.revision };
-      this.#run = undefined;
+      this.#rejection = { rejected: "pins", revision: context.revision };
+      this.#executor = undefined;
       this.#isDone = true;
       return;
     }
-    const answers = this.#results.beginTxn();
-    this.#run = new TxnRun({ ...ground, answers, answersEnd: answerBytesMax }, txn);
+    const results = this.#results.beginTxn();
+    this.#executor = new TxnExecutor({ ...context, results, resultsEnd: responseBytesMax }, txn);
   }
 
   /** Processes up to `recordsMax` comparisons, operations and keys. Returns true when the result is ready. */
   step(recordsMax: number): boolean {
-    const run = this.#run;
-    if (this.#isDone || run === undefined) return true;
-    run.step(Math.max(1, recordsMax));
-    if (!run.isDone) return false;
+    const executor = this.#executor;
+    if (this.#isDone || executor === undefined) return true;
+    executor.step(Math.max(1, recordsMax));
+    if (!executor.isDone) return false;
     this.#isDone = true;
     this.#pin?.release();
-    if (run.cut) this.#refused = { refused: "tooLarge", revision: run.revision };
-    else if (run.refusal !== undefined) {
-      this.#refused = {
-        refused: run.refusal.code === "future" ? "future" : "compacted",
-        revision: run.refusal.max ?? run.revision,
+    if (executor.truncated) this.#rejection = { rejected: "tooLarge", revision: executor.revision };
+    else if (executor.rejection !== undefined) {
+      this.#rejection = {
+        rejected: executor.rejection.code === "future" ? "future" : "compacted",
+        revision: executor.rejection.max ?? executor.revision,
       };
-    } else this.#results.endTxn(run.revision, run.succeeded, false);
+    } else this.#results.endTxn(executor.revision, executor.succeeded, false);
     return true;
   }
 
   /** Returns the result, encoded for ResultReader. */
-  result(): Uint8Array<ArrayBuffer> | ReadRefused {
+  result(): Uint8Array<ArrayBuffer> | ReadRejection {
     assert(this.#isDone, "step() must finish the transaction before result() is called");
-    return this.#refused ?? this.#results.take();
+    return this.#rejection ?? this.#results.take();
   }
 
   cancel(): void {
-    this.#run?.cancel();
+    this.#executor?.cancel();
     this.#pin?.release();
     this.#isDone = true;
   }

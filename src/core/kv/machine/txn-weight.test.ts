@@ -8,10 +8,10 @@ import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand } from "../commands/txn-command.ts";
 import { TXN_KEYS_MAX } from "../limits.ts";
 import { ResultReader } from "../results/result.ts";
-import type { RevisionedData } from "../state/state.ts";
+import type { MvccStore } from "../state/state.ts";
 import { bytesOf, intervalOf } from "../test/model.ts";
 import { KvMachine } from "./machine.ts";
-import { TxnWeight } from "./txn-weight.ts";
+import { TxnScanCost } from "./txn-weight.ts";
 
 const KEYS = 30_000;
 /** Enough full-keyspace ranges to exceed the limit for one transaction. */
@@ -55,7 +55,7 @@ const range = (request: Partial<RangeRequest>): RangeRequest => ({
 });
 
 /** Creates a transaction that writes one key and reads `count` ranges. */
-const writing = (count: number, request: RangeRequest): Uint8Array =>
+const writeTxn = (count: number, request: RangeRequest): Uint8Array =>
   packTxn(
     {
       compare: [],
@@ -88,20 +88,21 @@ test("every member rejects a write transaction that would scan too many keys", (
     value: bytesOf(""),
     lease: undefined,
   };
-  const many = { compare: Array.from({ length: RANGES }, () => compare), success: [], failure: [] };
+  const manyCompares = { compare: Array.from({ length: RANGES }, () => compare), success: [], failure: [] };
   for (const txn of [
-    writing(RANGES, range({ sortBy: "modRevision" })),
-    writing(RANGES, range({ sortBy: "value" })),
-    writing(RANGES, range({ minModRevision: 1_000_000 })),
-    writing(RANGES, range({ revision: revision - 1 })),
-    writing(RANGES, range({ revision: revision - 1, countOnly: true })),
-    writing(RANGES, range({ limit: 0 })),
-    packTxn(many, 10_000).slice(),
+    writeTxn(RANGES, range({ sortBy: "modRevision" })),
+    writeTxn(RANGES, range({ sortBy: "value" })),
+    writeTxn(RANGES, range({ minModRevision: 1_000_000 })),
+    writeTxn(RANGES, range({ revision: revision - 1 })),
+    writeTxn(RANGES, range({ revision: revision - 1, countOnly: true })),
+    writeTxn(RANGES, range({ limit: 0 })),
+    packTxn(manyCompares, 10_000).slice(),
   ]) {
     for (const options of [{ slice: 1_000 }, { slice: 1_000_000 }, { isWanted: false }]) {
       const reader = apply(machine, (batch) => batch.txn(txn), options);
       assert.equal(machine.revision, revision, "nothing was written");
-      if (options.isWanted !== false) assert.deepEqual(reader?.refusal, { code: "txnKeys", max: TXN_KEYS_MAX, lease: undefined });
+      if (options.isWanted !== false)
+        assert.deepEqual(reader?.rejection, { code: "txnKeys", max: TXN_KEYS_MAX, lease: undefined });
     }
   }
 });
@@ -115,8 +116,8 @@ test("single keys, counts, short ranges and one full range are allowed regardles
     [1, range({ sortBy: "value", limit: 2 })],
   ] as const) {
     const before = machine.revision;
-    const reader = apply(machine, (batch) => batch.txn(writing(count, request)));
-    assert.equal(reader?.refusal, undefined);
+    const reader = apply(machine, (batch) => batch.txn(writeTxn(count, request)));
+    assert.equal(reader?.rejection, undefined);
     assert.equal(machine.revision, before + 1);
   }
 });
@@ -127,10 +128,10 @@ test("members compute the same weight whether or not they have freed compacted t
   apply(machine, (batch) => batch.deleteRange(intervalOf("k7", "k8")));
   apply(machine, (batch) => batch.put(bytesOf("k0"), bytesOf("again")));
   apply(machine, (batch) => batch.compact(machine.revision - 1));
-  const { data } = machine as unknown as { readonly data: RevisionedData };
+  const { data } = machine as unknown as { readonly data: MvccStore };
   const weigh = (): number[] =>
     [range({ revision: machine.revision - 1 }), range({ sortBy: "value" }), range({ limit: 0 })].map((request) => {
-      const weight = new TxnWeight(data, machine.revision);
+      const weight = new TxnScanCost(data, machine.revision);
       weight.add(request);
       while (!weight.isDone) weight.step(10);
       return weight.keys;

@@ -8,33 +8,33 @@
 import type { RangeRequest } from "../commands/range-request.ts";
 import { TXN_KEYS_MAX } from "../limits.ts";
 import { isFiltered } from "../reads/range.ts";
-import type { RevisionedData } from "../state/state.ts";
+import type { MvccStore } from "../state/state.ts";
 import type { TableCursor } from "../table/table.ts";
 
 /** When sorting by value, comparing this many bytes (2 ** 10) costs about as much as one more key. */
-const COMPARED_BYTES_A_KEY_LOG2 = 10;
+const TXN_SORT_BYTES_PER_KEY_LOG2 = 10;
 /** Sorting by a number is cheap: a comparison costs a quarter (2 ** -2) of advancing to the next key. */
-const NUMBERS_A_KEY_LOG2 = 2;
+const TXN_SORT_COMPARISONS_PER_KEY_LOG2 = 2;
 
 /** For each range, call add() and then step() until `isDone` is true. */
-export class TxnWeight {
+export class TxnScanCost {
   /** The weight of all ranges so far. */
   keys = 0;
-  readonly #data: RevisionedData;
+  readonly #data: MvccStore;
   readonly #revision: number;
   /** Set if the keys of the current range must be scanned individually. */
-  #walk: TableCursor | undefined = undefined;
-  #walkRevision = 0;
+  #cursor: TableCursor | undefined = undefined;
+  #scanRevision = 0;
   #factor = 1;
 
   /** `revision` is the revision at which the transaction starts, which is the latest. */
-  constructor(data: RevisionedData, revision: number) {
+  constructor(data: MvccStore, revision: number) {
     this.#data = data;
     this.#revision = revision;
   }
 
   get isDone(): boolean {
-    return this.#walk === undefined;
+    return this.#cursor === undefined;
   }
 
   /** Adds a range. Its revision must be readable. */
@@ -43,33 +43,33 @@ export class TxnWeight {
     const { table } = this.#data;
     const isPast = request.revision !== undefined && request.revision < this.#revision;
     if (countOnly && !isPast) return;
-    const live = table.count(interval);
-    const kept = limit === 0 ? live : Math.min(limit, live);
-    const comparisons = sortBy === "key" || countOnly ? 0 : 32 - Math.clz32(kept);
-    this.#factor = 1 + (sortBy === "value" ? comparisons : comparisons >>> NUMBERS_A_KEY_LOG2);
+    const liveCount = table.count(interval);
+    const resultCount = limit === 0 ? liveCount : Math.min(limit, liveCount);
+    const comparisons = sortBy === "key" || countOnly ? 0 : 32 - Math.clz32(resultCount);
+    this.#factor = 1 + (sortBy === "value" ? comparisons : comparisons >>> TXN_SORT_COMPARISONS_PER_KEY_LOG2);
     // Each value costs at least one key, so skip the scan if that alone exceeds the limit.
-    const isTooLarge = !isPast && this.keys + this.#factor * live > TXN_KEYS_MAX;
+    const isTooLarge = !isPast && this.keys + this.#factor * liveCount > TXN_KEYS_MAX;
     if (isPast || (sortBy === "value" && !isTooLarge)) {
-      this.#walk = table.cursor(interval, "ascending");
-      this.#walkRevision = request.revision ?? this.#revision;
-    } else this.keys += this.#factor * (sortBy === "key" && !isFiltered(request) ? kept : live);
+      this.#cursor = table.cursor(interval, "ascending");
+      this.#scanRevision = request.revision ?? this.#revision;
+    } else this.keys += this.#factor * (sortBy === "key" && !isFiltered(request) ? resultCount : liveCount);
   }
 
   /** Scans up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
     const { table, ledger } = this.#data;
-    const walk = this.#walk;
-    for (let left = budget; left > 0 && walk !== undefined; left--) {
-      const newest = walk.next();
+    const cursor = this.#cursor;
+    for (let remaining = budget; remaining > 0 && cursor !== undefined; remaining--) {
+      const newest = cursor.next();
       if (newest === 0 || this.keys > TXN_KEYS_MAX) {
-        this.#walk = undefined;
-        return left - 1;
+        this.#cursor = undefined;
+        return remaining - 1;
       }
       // Skip compacted tombstones, because some members may already have freed them.
       if (table.version(newest) === 0 && table.revision(newest) <= ledger.compactRevision) continue;
-      const ref = table.asOf(newest, this.#walkRevision);
+      const ref = table.asOf(newest, this.#scanRevision);
       const comparedBytes = ref === 0 ? 0 : table.valueBytes(ref);
-      this.keys += this.#factor * (1 + (comparedBytes >>> COMPARED_BYTES_A_KEY_LOG2));
+      this.keys += this.#factor * (1 + (comparedBytes >>> TXN_SORT_BYTES_PER_KEY_LOG2));
     }
     return 0;
   }

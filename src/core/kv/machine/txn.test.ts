@@ -1,16 +1,16 @@
 import { apply as applyBatch, type Build } from "../test/applying.ts";
-import { hubOf } from "../test/hub-of.ts";
+import { getHub } from "../test/hub-of.ts";
 import { stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { CommandError, type RefusalCode } from "../refusals.ts";
+import { CommandError, type RejectionCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import { KvMachine } from "./machine.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
-import type { ReadRefused } from "../reads/point-reads.ts";
+import type { ReadRejection } from "../reads/point-reads.ts";
 import { ResultReader } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
@@ -32,10 +32,10 @@ function apply(
   return reader;
 }
 
-const txnOf = (parts: Partial<TxnCommand>): TxnCommand => ({ compare: [], success: [], failure: [], ...parts });
+const createTxn = (parts: Partial<TxnCommand>): TxnCommand => ({ compare: [], success: [], failure: [], ...parts });
 
 const run = (machine: KvMachine, parts: Partial<TxnCommand>, options = {}): ResultReader =>
-  apply(machine, (batch) => batch.txn(packTxn(txnOf(parts), TXN_OPS_CEILING)), options);
+  apply(machine, (batch) => batch.txn(packTxn(createTxn(parts), TXN_OPS_CEILING)), options);
 
 const put = (key: string, value = "", options: Partial<TxnCommandOp & { kind: "put" }> = {}): TxnCommandOp => ({
   kind: "put",
@@ -48,8 +48,8 @@ const put = (key: string, value = "", options: Partial<TxnCommandOp & { kind: "p
   prevKv: false,
   ...options,
 });
-const drop = (key: string, prevKv = false): TxnCommandOp => ({ kind: "delete", where: bytesOf(key), prevKv });
-const dropRange = (start: string, end: string | undefined, prevKv = false): TxnCommandOp => ({
+const del = (key: string, prevKv = false): TxnCommandOp => ({ kind: "delete", where: bytesOf(key), prevKv });
+const deleteRange = (start: string, end: string | undefined, prevKv = false): TxnCommandOp => ({
   kind: "delete",
   where: intervalOf(start, end),
   prevKv,
@@ -68,7 +68,7 @@ const range = (start: string, end: string | undefined, request: Partial<RangeReq
     ...request,
   },
 });
-const nested = (parts: Partial<TxnCommand>): TxnCommandOp => ({ kind: "txn", txn: txnOf(parts) });
+const nested = (parts: Partial<TxnCommand>): TxnCommandOp => ({ kind: "txn", txn: createTxn(parts) });
 const compare = (where: string | [string, string | undefined], parts: Partial<TxnCompare>): TxnCompare => ({
   where: typeof where === "string" ? bytesOf(where) : intervalOf(...where),
   target: "version",
@@ -80,54 +80,55 @@ const compare = (where: string | [string, string | undefined], parts: Partial<Tx
 });
 
 /** Formats the responses as text: kind, revision, number and key-values. */
-function answers(reader: ResultReader): string[] {
-  const read = reader.answers();
+function formatResults(reader: ResultReader): string[] {
+  const results = reader.opResults();
   const walk = (count: number): string[] => {
     const lines: string[] = [];
     for (let i = 0; i < count; i++) {
-      read.next();
-      const kvs = read.kind === KIND_TXN ? [] : read.kvs().map((kv) => `${textOf(kv.key)}=${textOf(kv.value)}@${kv.modRevision}`);
-      const flags = (read.more ? " more" : "") + (read.succeeded ? " succeeded" : "");
-      const head = `${["", "put", "delete", "get", "range", "txn"][read.kind]} ${read.revision} ${read.number}${flags}`;
-      const inner = read.kind === KIND_TXN ? walk(read.items) : kvs;
+      results.next();
+      const kvs =
+        results.kind === KIND_TXN ? [] : results.kvs().map((kv) => `${textOf(kv.key)}=${textOf(kv.value)}@${kv.modRevision}`);
+      const flags = (results.more ? " more" : "") + (results.succeeded ? " succeeded" : "");
+      const head = `${["", "put", "delete", "get", "range", "txn"][results.kind]} ${results.revision} ${results.number}${flags}`;
+      const inner = results.kind === KIND_TXN ? walk(results.items) : kvs;
       lines.push(`${head} [${inner.join(", ")}]`);
     }
     return lines;
   };
-  return walk(read.operations);
+  return walk(results.operations);
 }
 
-function refusedAs(parts: Partial<TxnCommand>, opsMax?: number): RefusalCode | undefined {
+function rejectionCode(parts: Partial<TxnCommand>, opsMax?: number): RejectionCode | undefined {
   try {
-    packTxn(txnOf(parts), opsMax);
+    packTxn(createTxn(parts), opsMax);
     return undefined;
   } catch (error) {
     assert(error instanceof CommandError);
-    return error.refusal.code;
+    return error.rejection.code;
   }
 }
 
 test("a transaction creates one revision with events in operation order, or none if it changes nothing", () => {
   const machine = create();
-  const result = run(machine, { success: [put("b", "1"), put("a", "2"), drop("missing"), put("c", "3")] });
+  const result = run(machine, { success: [put("b", "1"), put("a", "2"), del("missing"), put("c", "3")] });
   assert.equal(result.succeeded, true);
   assert.equal(result.revision, 2);
   const keys: string[] = [];
   for (let at = machine.table.firstEvent; at < machine.table.endEvent; at++)
     keys.push(textOf(machine.table.key(machine.table.event(at))));
   assert.deepEqual(keys, ["b", "a", "c"]);
-  assert.equal(run(machine, { success: [drop("missing"), get("a")] }).revision, 2);
+  assert.equal(run(machine, { success: [del("missing"), get("a")] }).revision, 2);
   const empty = run(machine, {});
-  assert.deepEqual([empty.succeeded, empty.revision, answers(empty)], [true, 2, []]);
+  assert.deepEqual([empty.succeeded, empty.revision, formatResults(empty)], [true, 2, []]);
 });
 
 test("responses before the first change carry the old revision, and later ones the new", () => {
   const machine = create();
   run(machine, { success: [put("a", "0")] });
   const result = run(machine, {
-    success: [drop("missing"), get("a"), put("a", "1", { prevKv: true }), get("a"), range("", undefined)],
+    success: [del("missing"), get("a"), put("a", "1", { prevKv: true }), get("a"), range("", undefined)],
   });
-  assert.deepEqual(answers(result), [
+  assert.deepEqual(formatResults(result), [
     "delete 2 0 []",
     "get 2 1 [a=0@2]",
     "put 3 0 [a=0@2]",
@@ -158,10 +159,10 @@ test("version, revisions, value and lease can each be compared in four ways", ()
     // IDs are compared as signed 64-bit integers, so this one is negative.
     [{ target: "lease", lease: "8000000000000000" }, "not greater"],
   ];
-  for (const [parts, holding] of cases) {
+  for (const [parts, holdingResults] of cases) {
     for (const result of ["equal", "not", "less", "greater"] as const) {
       const { succeeded } = run(machine, { compare: [compare("a", { ...parts, result })] });
-      assert.equal(succeeded, holding.includes(result), `${JSON.stringify(parts)} ${result}`);
+      assert.equal(succeeded, holdingResults.includes(result), `${JSON.stringify(parts)} ${result}`);
     }
   }
 });
@@ -185,7 +186,7 @@ test("a missing key has zero version, revisions and lease, and fails every value
 test("a range comparison must hold for every key, and an empty range counts as a missing key", () => {
   const machine = create();
   run(machine, { success: [put("a", "1"), put("b", "1"), put("c", "2")] });
-  run(machine, { success: [drop("b")] });
+  run(machine, { success: [del("b")] });
   const holds = (parts: Partial<TxnCompare>, end: string | undefined): boolean =>
     run(machine, { compare: [compare(["a", end], parts)] }, { slice: 1 }).succeeded;
   assert.equal(holds({ target: "value", value: bytesOf("1") }, "c"), true, "deleted keys are not compared");
@@ -216,14 +217,14 @@ test("nested comparisons see the state before the transaction, and only those on
       }),
     ],
   });
-  assert.deepEqual(answers(result), ["put 2 0 []", "txn 2 0 succeeded [put 2 0 [], txn 2 0 [get 2 1 [a=1@2]]]"]);
+  assert.deepEqual(formatResults(result), ["put 2 0 []", "txn 2 0 succeeded [put 2 0 [], txn 2 0 [get 2 1 [a=1@2]]]"]);
 });
 
 test("everything on the path is checked before anything is written", () => {
   const machine = create({ revisionsMax: 2, bytesMax: 1_000_000 });
   for (let i = 0; i < 6; i++) run(machine, { success: [put("a", String(i))] });
   assert.equal(machine.readableFrom, 6);
-  const cases: [TxnCommandOp, RefusalCode, number][] = [
+  const cases: [TxnCommandOp, RejectionCode, number][] = [
     [range("", undefined, { revision: 8 }), "future", 7],
     [range("", undefined, { revision: 5 }), "compacted", 6],
     [put("b", "", { lease: "99" }), "leaseNotFound", 0],
@@ -235,14 +236,14 @@ test("everything on the path is checked before anything is written", () => {
       [put("first"), op],
       [put("first"), nested({ success: [op] })],
     ]) {
-      const { refusal } = run(machine, { success: ops });
-      assert.deepEqual([refusal?.code, refusal?.max], [code, max]);
+      const { rejection } = run(machine, { success: ops });
+      assert.deepEqual([rejection?.code, rejection?.max], [code, max]);
       assert.equal(machine.revision, 7);
       assert.equal(machine.table.find(bytesOf("first")), 0, "nothing was written");
     }
-    assert.equal(run(machine, { failure: [op] }).refusal, undefined, "the branch that does not run is not checked");
+    assert.equal(run(machine, { failure: [op] }).rejection, undefined, "the branch that does not run is not checked");
   }
-  assert.equal(run(machine, { success: [put("b", "", { lease: "99" })] }).refusal?.lease, "0000000000000099");
+  assert.equal(run(machine, { success: [put("b", "", { lease: "99" })] }).rejection?.lease, "0000000000000099");
 });
 
 test("a range in a transaction can read a past revision, and a current range sees the transaction's own writes", () => {
@@ -251,7 +252,7 @@ test("a range in a transaction can read a past revision, and a current range see
   const result = run(machine, {
     success: [
       put("a", "2"),
-      drop("b"),
+      del("b"),
       range("", undefined, { revision: 2 }),
       range("", undefined, { limit: 1, sortBy: "value", order: "descending" }),
       range("", undefined, { countOnly: true, revision: 2 }),
@@ -262,7 +263,7 @@ test("a range in a transaction can read a past revision, and a current range see
       range("", undefined, { minModRevision: 0 }),
     ],
   });
-  assert.deepEqual(answers(result).slice(2), [
+  assert.deepEqual(formatResults(result).slice(2), [
     "range 3 2 [a=1@2, b=1@2]",
     "range 3 1 [a=2@3]",
     "range 3 2 []",
@@ -278,20 +279,20 @@ test("a put can keep the key's value or its lease, both inside and outside a tra
   const machine = create();
   apply(machine, (batch) => batch.grantLease("7", 1_000));
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf("1"), { lease: "7" }));
-  const newest = (): (string | undefined)[] => {
+  const latest = (): (string | undefined)[] => {
     const ref = machine.table.find(bytesOf("a"));
     return [textOf(machine.table.value(ref)), machine.table.lease(ref), String(machine.table.version(ref))];
   };
   run(machine, { success: [put("a", "2", { ignoreLease: true })] });
-  assert.deepEqual(newest(), ["2", "0000000000000007", "2"]);
+  assert.deepEqual(latest(), ["2", "0000000000000007", "2"]);
   run(machine, { success: [put("a", "", { ignoreValue: true })] });
-  assert.deepEqual(newest(), ["2", undefined, "3"], "a put without a lease detaches the key");
+  assert.deepEqual(latest(), ["2", undefined, "3"], "a put without a lease detaches the key");
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf(""), { ignoreValue: true, lease: "7" }));
-  assert.deepEqual(newest(), ["2", "0000000000000007", "4"]);
+  assert.deepEqual(latest(), ["2", "0000000000000007", "4"]);
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf("3"), { ignoreLease: true }));
-  assert.deepEqual(newest(), ["3", "0000000000000007", "5"]);
-  const { refusal } = apply(machine, (batch) => batch.put(bytesOf("b"), bytesOf(""), { ignoreValue: true }));
-  assert.equal(refusal?.code, "keyNotFound");
+  assert.deepEqual(latest(), ["3", "0000000000000007", "5"]);
+  const { rejection } = apply(machine, (batch) => batch.put(bytesOf("b"), bytesOf(""), { ignoreValue: true }));
+  assert.equal(rejection?.code, "keyNotFound");
 });
 
 test("a put's lease survives a transaction that removes its last key and attaches another", () => {
@@ -301,77 +302,77 @@ test("a put's lease survives a transaction that removes its last key and attache
   run(machine, { success: [put("a", "2"), put("b", "3", { lease })] });
   assert.equal(machine.leases, 1);
   assert.equal(machine.nextDue(), 50);
-  run(machine, { success: [drop("b")] });
+  run(machine, { success: [del("b")] });
   assert.equal(machine.leases, 0);
 });
 
 describe("a key is written at most once on a path", () => {
   const duplicates: [string, TxnCommandOp[]][] = [
     ["two puts", [put("a"), put("a")]],
-    ["a put and a deletion", [put("a"), drop("a")]],
-    ["a deletion and a put", [drop("a"), put("a")]],
-    ["a deletion of a range over a put", [put("b"), dropRange("a", "c")]],
-    ["a deletion of everything", [dropRange("", undefined), put("x")]],
+    ["a put and a deletion", [put("a"), del("a")]],
+    ["a deletion and a put", [del("a"), put("a")]],
+    ["a deletion of a range over a put", [put("b"), deleteRange("a", "c")]],
+    ["a deletion of everything", [deleteRange("", undefined), put("x")]],
     ["a put and a nested put", [put("a"), nested({ success: [put("a")] })]],
     ["a put and a put nested in the other branch", [nested({ failure: [put("a")] }), put("a")]],
     ["sibling puts", [nested({ success: [put("a")] }), nested({ failure: [put("a")] })]],
-    ["a nested put and a sibling's deletion", [nested({ success: [put("a")] }), nested({ success: [drop("a")] })]],
-    ["a nested deletion and a put", [nested({ success: [dropRange("a", "b")] }), put("aa")]],
+    ["a nested put and a sibling's deletion", [nested({ success: [put("a")] }), nested({ success: [del("a")] })]],
+    ["a nested deletion and a put", [nested({ success: [deleteRange("a", "b")] }), put("aa")]],
     ["within a nested transaction", [nested({ success: [put("a"), put("a")] })]],
-    ["two levels apart", [put("a"), nested({ success: [nested({ failure: [drop("a")] })] })]],
+    ["two levels apart", [put("a"), nested({ success: [nested({ failure: [del("a")] })] })]],
   ];
   for (const [name, success] of duplicates) {
     test(name, () => {
-      assert.equal(refusedAs({ success }), "duplicateKey");
-      assert.equal(refusedAs({ failure: success }), "duplicateKey", "both branches are checked");
+      assert.equal(rejectionCode({ success }), "duplicateKey");
+      assert.equal(rejectionCode({ failure: success }), "duplicateKey", "both branches are checked");
     });
   }
   const allowed: [string, Partial<TxnCommand>][] = [
-    ["deletions overlap", { success: [drop("a"), dropRange("", undefined), drop("a")] }],
-    ["a deletion next to a put", { success: [dropRange("a", "b"), put("b"), dropRange("c", undefined)] }],
-    ["the same key in both branches", { success: [put("a")], failure: [put("a"), drop("b")] }],
+    ["deletions overlap", { success: [del("a"), deleteRange("", undefined), del("a")] }],
+    ["a deletion next to a put", { success: [deleteRange("a", "b"), put("b"), deleteRange("c", undefined)] }],
+    ["the same key in both branches", { success: [put("a")], failure: [put("a"), del("b")] }],
     [
       "the same key in both branches of a nested transaction",
-      { success: [nested({ success: [put("a")], failure: [drop("a")] })] },
+      { success: [nested({ success: [put("a")], failure: [del("a")] })] },
     ],
-    ["an interval that ends before it starts", { success: [put("b"), dropRange("c", "a")] }],
+    ["an interval that ends before it starts", { success: [put("b"), deleteRange("c", "a")] }],
     ["reads of written keys", { success: [put("a"), get("a"), range("", undefined)] }],
   ];
   for (const [name, parts] of allowed) {
     test(`but ${name}`, () => {
-      assert.equal(refusedAs(parts), undefined);
-      assert.equal(run(create(), parts).refusal, undefined);
+      assert.equal(rejectionCode(parts), undefined);
+      assert.equal(run(create(), parts).rejection, undefined);
     });
   }
 });
 
 test("the longest of the three lists is limited, and a nested transaction gets its parent's remaining budget", () => {
   const puts = (count: number, from = 0): TxnCommandOp[] => Array.from({ length: count }, (_, i) => put(`k${from + i}`));
-  assert.equal(refusedAs({ success: puts(128) }), undefined);
-  assert.equal(refusedAs({ success: puts(129) }), "txnOps");
-  assert.equal(refusedAs({ failure: puts(3) }, 2), "txnOps");
-  assert.equal(refusedAs({ compare: [compare("a", {}), compare("b", {})] }, 1), "txnOps");
-  assert.equal(refusedAs({ success: [...puts(63), nested({ success: puts(64, 100) })] }), undefined);
-  assert.equal(refusedAs({ success: [...puts(63), nested({ success: puts(65, 100) })] }), "txnOps");
-  assert.equal(refusedAs({ success: puts(TXN_OPS_CEILING + 1) }, 1_000_000), "txnOps");
+  assert.equal(rejectionCode({ success: puts(128) }), undefined);
+  assert.equal(rejectionCode({ success: puts(129) }), "txnOps");
+  assert.equal(rejectionCode({ failure: puts(3) }, 2), "txnOps");
+  assert.equal(rejectionCode({ compare: [compare("a", {}), compare("b", {})] }, 1), "txnOps");
+  assert.equal(rejectionCode({ success: [...puts(63), nested({ success: puts(64, 100) })] }), undefined);
+  assert.equal(rejectionCode({ success: [...puts(63), nested({ success: puts(65, 100) })] }), "txnOps");
+  assert.equal(rejectionCode({ success: puts(TXN_OPS_CEILING + 1) }, 1_000_000), "txnOps");
   let deep = nested({ success: [put("a")] });
   for (let i = 0; i < TXN_DEPTH_MAX - 2; i++) deep = nested({ success: [deep] });
-  assert.equal(refusedAs({ success: [deep] }), undefined);
-  assert.equal(refusedAs({ success: [nested({ success: [deep] })] }), "txnDepth");
+  assert.equal(rejectionCode({ success: [deep] }), undefined);
+  assert.equal(rejectionCode({ success: [nested({ success: [deep] })] }), "txnDepth");
 });
 
 test("every key, interval, value, lease and number is validated in both branches", () => {
   const long = "k".repeat(32_769);
-  const cases: [Partial<TxnCommand>, RefusalCode][] = [
+  const cases: [Partial<TxnCommand>, RejectionCode][] = [
     [{ compare: [compare("", {})] }, "keyBytes"],
     [{ compare: [compare(["a", `${long}k`], {})] }, "keyBytes"],
     [{ compare: [compare("a", { number: Number.NaN })] }, "malformed"],
     [{ compare: [compare("a", { target: "lease", lease: "xyz" })] }, "leaseId"],
     [{ failure: [put("")] }, "keyBytes"],
     [{ failure: [put(long)] }, "keyBytes"],
-    [{ failure: [drop("")] }, "keyBytes"],
+    [{ failure: [del("")] }, "keyBytes"],
     [{ failure: [get("")] }, "keyBytes"],
-    [{ failure: [dropRange(`${long}k`, undefined)] }, "keyBytes"],
+    [{ failure: [deleteRange(`${long}k`, undefined)] }, "keyBytes"],
     [{ failure: [put("a", "x", { ignoreValue: true })] }, "malformed"],
     [{ failure: [put("a", "", { lease: "0" })] }, "leaseId"],
     [{ failure: [put("a", "", { ttlMs: 0 })] }, "ttlMs"],
@@ -382,11 +383,11 @@ test("every key, interval, value, lease and number is validated in both branches
     [{ failure: [range("a", undefined, { revision: 0 })] }, "malformed"],
     [{ failure: [nested({ success: [put("")] })] }, "keyBytes"],
   ];
-  for (const [parts, code] of cases) assert.equal(refusedAs(parts), code, JSON.stringify(parts).slice(0, 80));
+  for (const [parts, code] of cases) assert.equal(rejectionCode(parts), code, JSON.stringify(parts).slice(0, 80));
 });
 
 test("a transaction round-trips through packing", () => {
-  const txn = txnOf({
+  const txn = createTxn({
     compare: [
       compare("a", { target: "value", result: "less", value: bytesOf("v") }),
       compare(["", undefined], { target: "lease", result: "not", lease: "00000000000000ff" }),
@@ -396,9 +397,9 @@ test("a transaction round-trips through packing", () => {
       put("a", "1", { lease: "8000000000000001", prevKv: true }),
       put("b", "", { ttlMs: 5, ignoreValue: true }),
       put("b2", "x", { ignoreLease: true }),
-      drop("c", true),
-      dropRange("d", "e"),
-      dropRange("f", undefined, true),
+      del("c", true),
+      deleteRange("d", "e"),
+      deleteRange("f", undefined, true),
     ],
     failure: [
       get("a"),
@@ -407,9 +408,9 @@ test("a transaction round-trips through packing", () => {
       nested({ success: [nested({})], failure: [put("z")] }),
     ],
   });
-  const plain = (value: unknown): unknown =>
+  const toPlain = (value: unknown): unknown =>
     JSON.parse(JSON.stringify(value, (_, part: unknown) => (part instanceof Uint8Array ? textOf(part) : part)));
-  assert.deepEqual(plain(readTxn(packTxn(txn).slice())), plain(txn));
+  assert.deepEqual(toPlain(readTxn(packTxn(txn).slice())), toPlain(txn));
 });
 
 test("a transaction runs once regardless of slicing, and is atomic to readers", () => {
@@ -419,9 +420,13 @@ test("a transaction runs once regardless of slicing, and is atomic to readers", 
     const batch = new CommandBatch();
     batch.txn(
       packTxn(
-        txnOf({
+        createTxn({
           compare: [compare(["k0", "l"], { target: "value", value: bytesOf("old") })],
-          success: [put("a", "new"), dropRange("k0", "k5"), nested({ success: [dropRange("k7", "k9"), range("", undefined)] })],
+          success: [
+            put("a", "new"),
+            deleteRange("k0", "k5"),
+            nested({ success: [deleteRange("k7", "k9"), range("", undefined)] }),
+          ],
         }),
       ),
     );
@@ -429,18 +434,18 @@ test("a transaction runs once regardless of slicing, and is atomic to readers", 
     machine.begin({ index: 2, term: 1, clockMs: 0, featureLevel: 1, commands, count: 1 }, true);
     for (;;) {
       const done = machine.step(slice);
-      const reading = machine.range((range("", undefined) as TxnCommandOp & { kind: "range" }).request);
-      while (!reading.step(100));
-      const answer = reading.result();
-      assert("kvs" in answer);
-      assert.equal(answer.count, machine.revision === 2 ? 9 : 3);
-      assert.equal(answer.returned, answer.count);
+      const rangeReader = machine.range((range("", undefined) as TxnCommandOp & { kind: "range" }).request);
+      while (!rangeReader.step(100));
+      const result = rangeReader.result();
+      assert("kvs" in result);
+      assert.equal(result.count, machine.revision === 2 ? 9 : 3);
+      assert.equal(result.returned, result.count);
       if (done) break;
     }
     assert.equal(machine.revision, 3);
     const reader = new ResultReader(machine.results());
     assert(reader.next() && reader.succeeded);
-    assert.deepEqual(answers(reader), [
+    assert.deepEqual(formatResults(reader), [
       "put 3 0 []",
       "delete 3 5 []",
       "txn 3 0 succeeded [delete 3 2 [], range 3 3 [a=new@3, k5=old@2, k6=old@2]]",
@@ -451,15 +456,15 @@ test("a transaction runs once regardless of slicing, and is atomic to readers", 
 test("responses beyond the result size limit are omitted and flagged, but the transaction is applied", () => {
   // Each command is granted 7 KiB, whatever the limit is, and only keys cannot be omitted.
   const long = "a".repeat(8_000);
-  for (const op of [range("", undefined), get(long), drop(long, true), dropRange("", "z", true)]) {
+  for (const op of [range("", undefined), get(long), del(long, true), deleteRange("", "z", true)]) {
     const machine = create();
-    machine.boundResults(400);
+    machine.setResultBytesMax(400);
     run(machine, { success: [put(long, "x")] });
     const result = run(machine, { success: [put("zz", "1"), op, get("zz")] });
-    assert.deepEqual([result.cut, result.succeeded, result.revision], [true, true, 3]);
+    assert.deepEqual([result.truncated, result.succeeded, result.revision], [true, true, 3]);
     assert.equal(machine.table.version(machine.table.find(bytesOf("zz"))), 1);
     const after = run(machine, { success: [get("zz")] });
-    assert.deepEqual([after.cut, answers(after)], [false, ["get 3 1 [zz=1@3]"]]);
+    assert.deepEqual([after.truncated, formatResults(after)], [false, ["get 3 1 [zz=1@3]"]]);
   }
 });
 
@@ -467,12 +472,12 @@ describe("a read-only transaction", () => {
   const read = (
     machine: KvMachine,
     parts: Partial<TxnCommand>,
-    between: () => void = () => undefined,
-  ): ResultReader | ReadRefused => {
-    const reading = machine.readTxn(packTxn(txnOf(parts)).slice());
-    assert(typeof reading !== "string");
-    while (!reading.step(1)) between();
-    const result = reading.result();
+    betweenSteps: () => void = () => undefined,
+  ): ResultReader | ReadRejection => {
+    const txnReader = machine.readTxn(packTxn(createTxn(parts)).slice());
+    assert(typeof txnReader !== "string");
+    while (!txnReader.step(1)) betweenSteps();
+    const result = txnReader.result();
     if (!(result instanceof Uint8Array)) return result;
     const reader = new ResultReader(result);
     assert(reader.next());
@@ -489,33 +494,33 @@ describe("a read-only transaction", () => {
         success: [get("a"), range("", undefined), range("", undefined, { countOnly: true })],
       },
       () => {
-        run(machine, { success: [put("a", "2"), drop("b"), put("c", "3")] });
-        run(machine, { success: [drop("a"), put("b", "2"), drop("c")] });
+        run(machine, { success: [put("a", "2"), del("b"), put("c", "3")] });
+        run(machine, { success: [del("a"), put("b", "2"), del("c")] });
       },
     );
     assert(result instanceof ResultReader);
     assert.deepEqual([result.succeeded, result.revision], [true, 2]);
-    assert.deepEqual(answers(result), ["get 2 1 [a=1@2]", "range 2 2 [a=1@2, b=1@2]", "range 2 2 []"]);
+    assert.deepEqual(formatResults(result), ["get 2 1 [a=1@2]", "range 2 2 [a=1@2, b=1@2]", "range 2 2 []"]);
   });
 
   test("is rejected if a revision is unreadable, and writes nothing", () => {
     const machine = create();
-    assert.deepEqual(read(machine, { success: [range("", undefined, { revision: 9 })] }), { refused: "future", revision: 1 });
-    assert.equal(machine.readTxn(packTxn(txnOf({ success: [put("a")] })).slice()), "unsupported");
-    assert.equal(machine.readTxn(packTxn(txnOf({ failure: [nested({})] })).slice()), "unsupported");
+    assert.deepEqual(read(machine, { success: [range("", undefined, { revision: 9 })] }), { rejected: "future", revision: 1 });
+    assert.equal(machine.readTxn(packTxn(createTxn({ success: [put("a")] })).slice()), "unsupported");
+    assert.equal(machine.readTxn(packTxn(createTxn({ failure: [nested({})] })).slice()), "unsupported");
     assert.equal(machine.readTxn(bytesOf("nonsense")), "malformed");
   });
 
   test("releases its pin when canceled", () => {
     const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
     run(machine, { success: [put("a")] });
-    const reading = machine.readTxn(packTxn(txnOf({ success: [range("", undefined)] })).slice());
-    assert(typeof reading !== "string");
-    reading.step(1);
+    const txnReader = machine.readTxn(packTxn(createTxn({ success: [range("", undefined)] })).slice());
+    assert(typeof txnReader !== "string");
+    txnReader.step(1);
     for (let i = 0; i < 4; i++) run(machine, { success: [put("a")] });
     while (!machine.maintain(10));
     assert.equal(machine.freedRevision, 2);
-    reading.cancel();
+    txnReader.cancel();
     while (!machine.maintain(10));
     assert.equal(machine.freedRevision, machine.compactRevision);
   });
@@ -559,40 +564,40 @@ test("bytes that are not a transaction are rejected", () => {
 
 describe("compaction", () => {
   const compact = (machine: KvMachine, revision: number): ResultReader => apply(machine, (batch) => batch.compact(revision));
-  const readable = (machine: KvMachine, revision: number): boolean => {
-    const reading = machine.range((range("", undefined, { revision }) as TxnCommandOp & { kind: "range" }).request);
-    while (!reading.step(10));
-    return "kvs" in reading.result();
+  const isReadable = (machine: KvMachine, revision: number): boolean => {
+    const rangeReader = machine.range((range("", undefined, { revision }) as TxnCommandOp & { kind: "range" }).request);
+    while (!rangeReader.step(10));
+    return "kvs" in rangeReader.result();
   };
 
   test("makes revisions below the given one unreadable, and keeps the given one", () => {
     const machine = create();
     for (let i = 0; i < 5; i++) run(machine, { success: [put("a", String(i))] });
     const result = compact(machine, 4);
-    assert.deepEqual([result.refusal, result.revision], [undefined, 6], "a compaction adds no revision");
-    assert.deepEqual([readable(machine, 3), readable(machine, 4), machine.readableFrom], [false, true, 4]);
+    assert.deepEqual([result.rejection, result.revision], [undefined, 6], "a compaction adds no revision");
+    assert.deepEqual([isReadable(machine, 3), isReadable(machine, 4), machine.readableFrom], [false, true, 4]);
     while (!machine.maintain(1));
-    assert.deepEqual([readable(machine, 3), readable(machine, 4)], [false, true]);
+    assert.deepEqual([isReadable(machine, 3), isReadable(machine, 4)], [false, true]);
   });
 
   test("is rejected for a future or already compacted revision, and reports the valid one", () => {
     const machine = create();
     for (let i = 0; i < 5; i++) run(machine, { success: [put("a", String(i))] });
-    assert.deepEqual(compact(machine, 7).refusal, { code: "future", max: 6, lease: undefined });
-    assert.equal(compact(machine, 6).refusal, undefined);
-    assert.deepEqual(compact(machine, 6).refusal, { code: "compacted", max: 6, lease: undefined });
-    assert.deepEqual(compact(machine, 2).refusal, { code: "compacted", max: 6, lease: undefined });
-    assert.equal(compact(create(), 1).refusal, undefined, "an empty store can be compacted");
+    assert.deepEqual(compact(machine, 7).rejection, { code: "future", max: 6, lease: undefined });
+    assert.equal(compact(machine, 6).rejection, undefined);
+    assert.deepEqual(compact(machine, 6).rejection, { code: "compacted", max: 6, lease: undefined });
+    assert.deepEqual(compact(machine, 2).rejection, { code: "compacted", max: 6, lease: undefined });
+    assert.equal(compact(create(), 1).rejection, undefined, "an empty store can be compacted");
   });
 
   test("keeps the event of the given revision, even if it is a deletion", () => {
     const machine = create();
     run(machine, { success: [put("a")] });
-    run(machine, { success: [drop("a")] });
+    run(machine, { success: [del("a")] });
     run(machine, { success: [put("b")] });
     compact(machine, 3);
     while (!machine.maintain(100));
-    const { revision } = hubOf(machine).add({
+    const { revision } = getHub(machine).add({
       id: 1,
       interval: intervalOf("", undefined),
       fromRevision: 3,
@@ -602,9 +607,9 @@ describe("compaction", () => {
       onGap: "throw",
     });
     assert.equal(revision, 2);
-    hubOf(machine).credit(1, 10_000);
+    getHub(machine).credit(1, 10_000);
     const kinds: string[] = [];
-    for (let i = 0; i < 3; i++) for (const output of hubOf(machine).pump(100)) kinds.push(`${output.kind} ${output.revision}`);
+    for (let i = 0; i < 3; i++) for (const output of getHub(machine).pump(100)) kinds.push(`${output.kind} ${output.revision}`);
     assert.deepEqual(kinds, ["events 3", "events 4"]);
   });
 
@@ -615,7 +620,7 @@ describe("compaction", () => {
     apply(machine, (batch) => batch.limitHistory({ revisionsMax: 3, bytesMax: 1_000_000 }));
     assert.equal(machine.readableFrom, 8);
     assert.deepEqual(machine.history, { revisionsMax: 3, bytesMax: 1_000_000 });
-    const { refusal } = apply(machine, (batch) => batch.limitHistory({ revisionsMax: 0, bytesMax: 1 }));
-    assert.equal(refusal?.code, "malformed");
+    const { rejection } = apply(machine, (batch) => batch.limitHistory({ revisionsMax: 0, bytesMax: 1 }));
+    assert.equal(rejection?.code, "malformed");
   });
 });

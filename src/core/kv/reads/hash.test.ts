@@ -2,7 +2,7 @@ import { apply, type Build } from "../test/applying.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { HashReading } from "./hash.ts";
+import { KvHasher } from "./hash.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { createTable, type PackedTable } from "../table/packed-table.ts";
 import { bytesOf } from "../test/model.ts";
@@ -12,16 +12,16 @@ function create(): { readonly machine: KvMachine; readonly table: PackedTable } 
   return { table, machine: new KvMachine({ table }) };
 }
 
-function begin(machine: KvMachine, revision?: number): HashReading {
-  const reading = machine.hash(revision);
-  assert.ok(reading instanceof HashReading);
-  return reading;
+function startHash(machine: KvMachine, revision?: number): KvHasher {
+  const hasher = machine.hash(revision);
+  assert.ok(hasher instanceof KvHasher);
+  return hasher;
 }
 
-function hashOf(machine: KvMachine, revision?: number, slice = 1_000): number {
-  const reading = begin(machine, revision);
-  while (!reading.step(slice));
-  return reading.hash;
+function computeHash(machine: KvMachine, revision?: number, slice = 1_000): number {
+  const hasher = startHash(machine, revision);
+  while (!hasher.step(slice));
+  return hasher.hash;
 }
 
 const changes = fc.array(
@@ -41,45 +41,45 @@ const changes = fc.array(
 test("members that applied the same entries have the same hash at each revision, despite slicing, compaction and later writes", () => {
   fc.assert(
     fc.property(changes, fc.integer({ min: 1, max: 7 }), (list, slice) => {
-      const one = create().machine;
-      const other = create().machine;
+      const first = create().machine;
+      const second = create().machine;
       const hashes = new Map<number, number>();
-      const under: { readonly revision: number; readonly reading: HashReading }[] = [];
+      const inFlight: { readonly revision: number; readonly hasher: KvHasher }[] = [];
       for (const change of list) {
         const build: Build = (batch) => {
           if (change.kind === "put")
             batch.put(bytesOf(`k${change.key}`), bytesOf(change.value), change.ttl ? { ttlMs: 1e6 } : {});
           else if (change.kind === "delete") batch.deleteKey(bytesOf(`k${change.key}`));
         };
-        for (const machine of [one, other]) if (change.kind !== "compact") apply(machine, build);
+        for (const machine of [first, second]) if (change.kind !== "compact") apply(machine, build);
         if (change.kind === "compact") {
           // Only one member compacts, because retained history is not part of the hash.
-          apply(other, (batch) => batch.compact(Math.max(1, other.revision - change.by)));
-          apply(one, () => undefined);
-          while (!other.maintain(100));
+          apply(second, (batch) => batch.compact(Math.max(1, second.revision - change.by)));
+          apply(first, () => undefined);
+          while (!second.maintain(100));
         }
-        hashes.set(one.revision, hashOf(one));
-        if (under.length < 3) under.push({ revision: other.revision, reading: begin(other) });
-        for (const { reading } of under) reading.step(slice);
+        hashes.set(first.revision, computeHash(first));
+        if (inFlight.length < 3) inFlight.push({ revision: second.revision, hasher: startHash(second) });
+        for (const { hasher } of inFlight) hasher.step(slice);
       }
-      for (const { revision, reading } of under) {
-        while (!reading.step(slice));
-        assert.equal(reading.hash, hashes.get(revision));
+      for (const { revision, hasher } of inFlight) {
+        while (!hasher.step(slice));
+        assert.equal(hasher.hash, hashes.get(revision));
       }
       for (const [revision, hash] of hashes) {
-        assert.equal(hashOf(one, revision, slice), hash);
-        if (revision >= other.readableFrom) assert.equal(hashOf(other, revision, slice), hash);
-        else assert.deepEqual(other.hash(revision), { refused: "compacted", revision: other.readableFrom });
+        assert.equal(computeHash(first, revision, slice), hash);
+        if (revision >= second.readableFrom) assert.equal(computeHash(second, revision, slice), hash);
+        else assert.deepEqual(second.hash(revision), { rejected: "compacted", revision: second.readableFrom });
       }
     }),
   );
 });
 
 test("the hash changes with keys, values, revisions, versions and leases", () => {
-  const state = (...entries: readonly Build[]): number => {
+  const hashAfter = (...entries: readonly Build[]): number => {
     const { machine } = create();
     for (const build of entries) apply(machine, build);
-    return hashOf(machine);
+    return computeHash(machine);
   };
   const put =
     (key: string, value: string, lease?: string): Build =>
@@ -90,43 +90,43 @@ test("the hash changes with keys, values, revisions, versions and leases", () =>
     batch.grantLease("b", 1_000);
   };
   const hashes = [
-    state(),
-    state(put("a", "1")),
-    state(put("a", "2")),
-    state(put("b", "1")),
-    state(put("a", "1"), put("a", "1")),
-    state(put("x", "1"), put("a", "1")),
-    state(put("x", "1"), (batch) => batch.deleteKey(bytesOf("x")), put("a", "1")),
-    state(grant, put("a", "1", "a")),
-    state(grant, put("a", "1", "b")),
-    state(put("a", ""), put("b", "")),
-    state(put("ab", "")),
+    hashAfter(),
+    hashAfter(put("a", "1")),
+    hashAfter(put("a", "2")),
+    hashAfter(put("b", "1")),
+    hashAfter(put("a", "1"), put("a", "1")),
+    hashAfter(put("x", "1"), put("a", "1")),
+    hashAfter(put("x", "1"), (batch) => batch.deleteKey(bytesOf("x")), put("a", "1")),
+    hashAfter(grant, put("a", "1", "a")),
+    hashAfter(grant, put("a", "1", "b")),
+    hashAfter(put("a", ""), put("b", "")),
+    hashAfter(put("ab", "")),
   ];
   assert.equal(new Set(hashes).size, hashes.length);
-  assert.equal(state(grant, put("a", "1")), state(put("a", "1")), "leases without keys do not change the hash");
+  assert.equal(hashAfter(grant, put("a", "1")), hashAfter(put("a", "1")), "leases without keys do not change the hash");
 });
 
 test("the hash changes if one bit of one value changes in memory", () => {
   const { machine, table } = create();
   for (let i = 0; i < 100; i++) apply(machine, (batch) => batch.put(bytesOf(`k${i}`), bytesOf(`value ${i}`)));
-  const hash = hashOf(machine);
+  const hash = computeHash(machine);
   table.value(table.find(bytesOf("k50")))[3]! ^= 1;
-  assert.notEqual(hashOf(machine), hash);
+  assert.notEqual(computeHash(machine), hash);
 });
 
 test("a hash pins its revision until it is read or canceled", () => {
   const { machine } = create();
   for (let i = 0; i < 10; i++) apply(machine, (batch) => batch.put(bytesOf("k"), bytesOf(`${i}`)));
-  const given = begin(machine, 3);
-  const read = begin(machine, 4);
+  const canceled = startHash(machine, 3);
+  const completed = startHash(machine, 4);
   apply(machine, (batch) => batch.compact(machine.revision));
   while (!machine.maintain(100));
   assert.equal(machine.freedRevision, 3);
-  given.cancel();
+  canceled.cancel();
   while (!machine.maintain(100));
   assert.equal(machine.freedRevision, 4);
-  while (!read.step(1));
+  while (!completed.step(1));
   while (!machine.maintain(100));
   assert.equal(machine.freedRevision, machine.compactRevision);
-  assert.deepEqual(machine.hash(machine.revision + 1), { refused: "future", revision: machine.revision });
+  assert.deepEqual(machine.hash(machine.revision + 1), { rejected: "future", revision: machine.revision });
 });

@@ -13,23 +13,23 @@ import type { Pin } from "../table/pins.ts";
 import type { Table, TableCursor } from "../table/table.ts";
 
 /** The number of bytes buffered before each checksum update. */
-const DIGEST_BYTES = 16_384;
+const KV_HASH_BUFFER_BYTES = 16_384;
 
 /** Created by KvMachine.hash(). Call step() until it returns true and then read `hash`, or cancel(). */
-export class HashReading {
+export class KvHasher {
   readonly revision: number;
   readonly #table: Table;
   readonly #pin: Pin;
   readonly #cursor: TableCursor;
-  readonly #writer: ByteWriter = new ByteWriter(2 * DIGEST_BYTES);
+  readonly #writer: ByteWriter = new ByteWriter(2 * KV_HASH_BUFFER_BYTES);
   #crc = 0;
 
   /** The pin is released on completion. */
-  constructor(basis: { readonly table: Table; readonly revision: number; readonly pin: Pin }) {
-    this.#table = basis.table;
-    this.revision = basis.revision;
-    this.#pin = basis.pin;
-    this.#cursor = basis.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+  constructor(view: { readonly table: Table; readonly revision: number; readonly pin: Pin }) {
+    this.#table = view.table;
+    this.revision = view.revision;
+    this.#pin = view.pin;
+    this.#cursor = view.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
   }
 
   /** Hashes up to `recordsMax` keys or half a megabyte. Returns true when the hash is complete. */
@@ -37,8 +37,8 @@ export class HashReading {
     const table = this.#table;
     const writer = this.#writer;
     const { revision } = this;
-    let bytes = 1 << 19;
-    for (let budget = Math.max(1, recordsMax); budget > 0 && bytes > 0; budget--) {
+    let byteBudget = 1 << 19;
+    for (let budget = Math.max(1, recordsMax); budget > 0 && byteBudget > 0; budget--) {
       const newest = this.#cursor.next();
       if (newest === 0) {
         this.#digest();
@@ -47,10 +47,10 @@ export class HashReading {
       }
       const ref = table.asOf(newest, revision);
       if (ref === 0 || table.version(ref) === 0) continue;
-      const before = writer.length;
+      const start = writer.length;
       writeKv(writer, table, ref, false);
-      bytes -= writer.length - before;
-      if (writer.length >= DIGEST_BYTES) this.#digest();
+      byteBudget -= writer.length - start;
+      if (writer.length >= KV_HASH_BUFFER_BYTES) this.#digest();
     }
     return false;
   }

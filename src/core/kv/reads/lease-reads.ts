@@ -1,21 +1,21 @@
 /**
  * Lease reads.
  *
- * LeaseReading reads one lease: its TTL and deadline immediately, and its keys in slices, in byte
+ * LeaseReader reads one lease: its TTL and deadline immediately, and its keys in slices, in byte
  * order. The keys come from one pinned revision, regardless of concurrent writes, and are
- * concatenated as u32 keyBytes | key. LeaseListing sorts the IDs of all leases.
+ * concatenated as u32 keyBytes | key. LeaseLister sorts the IDs of all leases.
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
 import type { Pin } from "../table/pins.ts";
-import { ANSWER_BYTES_MAX } from "../limits.ts";
-import { SlicedSort } from "../table/sliced-sort.ts";
+import { RESULT_BYTES_MAX } from "../limits.ts";
+import { IncrementalSort } from "../table/sliced-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
 /** A lease's TTL and deadline, and its keys if they were requested. */
-export interface LeaseAnswer {
+export interface LeaseReadResult {
   readonly ttlMs: number;
   /** When the lease expires, on the lease clock. */
   readonly dueMs: number;
@@ -24,7 +24,7 @@ export interface LeaseAnswer {
 }
 
 /** Created by KvMachine.lease(). Call step() until it returns true and then result(), or cancel(). */
-export class LeaseReading {
+export class LeaseReader {
   readonly #table: Table;
   readonly #keys: LeaseKeys;
   readonly #pin: Pin;
@@ -32,11 +32,11 @@ export class LeaseReading {
   readonly #dueMs: number;
   readonly #bytesMax: number;
   readonly #writer: ByteWriter = new ByteWriter();
-  #packed = 0;
+  #keyCount = 0;
   #tooLarge = false;
   #done = false;
 
-  constructor(basis: {
+  constructor(options: {
     readonly table: Table;
     readonly leases: LeaseTable;
     /** The ID of an existing lease. */
@@ -47,15 +47,15 @@ export class LeaseReading {
     readonly pin: Pin;
     readonly bytesMax?: number;
   }) {
-    const { table, leases, id, withKeys, pin } = basis;
+    const { table, leases, id, withKeys, pin } = options;
     this.#table = table;
     this.#pin = pin;
     this.#ttlMs = leases.ttlOf(id)!;
     this.#dueMs = leases.dueOf(id)!;
-    this.#bytesMax = basis.bytesMax ?? ANSWER_BYTES_MAX;
+    this.#bytesMax = options.bytesMax ?? RESULT_BYTES_MAX;
     const refs: readonly RecordRef[] = [];
     this.#keys = new LeaseKeys(table, withKeys ? leases.refs(id) : { count: 0, refs });
-    this.#keys.gather();
+    this.#keys.collect();
   }
 
   /** Processes up to `recordsMax` records and comparisons. Returns true when the result is ready. */
@@ -75,16 +75,16 @@ export class LeaseReading {
       }
       this.#writer.u32(key.length);
       this.#writer.raw(key);
-      this.#packed++;
+      this.#keyCount++;
     }
     return this.#done;
   }
 
   /** Returns the lease, or "tooLarge" if its keys exceed the response size limit. */
-  result(): LeaseAnswer | "tooLarge" {
+  result(): LeaseReadResult | "tooLarge" {
     assert(this.#done, "step() must finish the lease read before result() is called");
     if (this.#tooLarge) return "tooLarge";
-    return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#packed };
+    return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#keyCount };
   }
 
   cancel(): void {
@@ -101,18 +101,15 @@ export interface LeaseIds {
 }
 
 /** Sorts all leases by deadline, earliest first. Call step() until it returns true, then result(). */
-export class LeaseListing {
+export class LeaseLister {
   readonly #columns: LeaseColumns;
-  readonly #sort: SlicedSort;
+  readonly #sort: IncrementalSort;
 
   /** Takes ownership of the columns. The caller must not modify them. */
   constructor(columns: LeaseColumns) {
     const { count, idHigh, idLow, dueMs } = columns;
     this.#columns = columns;
-    this.#sort = new SlicedSort(
-      count,
-      (one, other) => dueMs[one]! - dueMs[other]! || idHigh[one]! - idHigh[other]! || idLow[one]! - idLow[other]!,
-    );
+    this.#sort = new IncrementalSort(count, (a, b) => dueMs[a]! - dueMs[b]! || idHigh[a]! - idHigh[b]! || idLow[a]! - idLow[b]!);
   }
 
   /** Makes up to this many comparisons. Returns true when the result is ready. */
@@ -131,11 +128,11 @@ export class LeaseListing {
     return sorted;
   }
 
-  /** A no-op, since a listing holds no pin. Makes a listing interchangeable with a LeaseReading. */
+  /** A no-op, since a listing holds no pin. Makes a listing interchangeable with a LeaseReader. */
   cancel(): void {}
 }
 
-/** Returns the keys of a LeaseAnswer as views into it. */
+/** Returns the keys of a LeaseReadResult as views into it. */
 export function unpackLeaseKeys(keys: Uint8Array, count: number): Uint8Array[] {
   const view = new DataView(keys.buffer, keys.byteOffset, keys.byteLength);
   const unpacked: Uint8Array[] = [];

@@ -2,7 +2,7 @@
 import type { ByteWriter } from "../../bytes.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { ANSWER_ABSENT, ANSWER_FOUND, ANSWER_LEFT_OUT, READS_MAX, ReadReader } from "./point-reads.ts";
+import { READ_ABSENT, READ_FOUND, READ_OMITTED, POINT_READS_MAX, PointReadDecoder } from "./point-reads.ts";
 
 export interface PointLookup {
   readonly reads: Uint8Array;
@@ -18,8 +18,8 @@ export interface PointLookup {
 export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWriter): Uint8Array<ArrayBuffer> {
   const { count, revision, bytesMax, modRevisions } = lookup;
   writer.f64(revision);
-  const reader = new ReadReader(lookup.reads);
-  for (let left = Math.min(count, READS_MAX); left > 0; left--) {
+  const reader = new PointReadDecoder(lookup.reads);
+  for (let left = Math.min(count, POINT_READS_MAX); left > 0; left--) {
     const key = reader.next();
     const newest = key === undefined || key.length === 0 ? 0 : table.find(key);
     const ref =
@@ -29,11 +29,11 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
           ? table.asOf(newest, revision)
           : recordAt(table, key!, modRevisions[count - left]!, revision);
     if (ref === 0 || table.version(ref) === 0) {
-      writer.u8(ANSWER_ABSENT);
+      writer.u8(READ_ABSENT);
     } else if (writer.length >= bytesMax) {
-      writer.u8(ANSWER_LEFT_OUT);
+      writer.u8(READ_OMITTED);
     } else {
-      writer.u8(ANSWER_FOUND);
+      writer.u8(READ_FOUND);
       writeKv(writer, table, ref, false);
     }
   }

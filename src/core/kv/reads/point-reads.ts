@@ -10,7 +10,7 @@ import { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
 /** The result of a range. */
-export interface RangeAnswer {
+export interface PackedRangeResult {
   /**
    * The encoded key-value pairs, concatenated in a dedicated ArrayBuffer that may have unused space
    * at the end.
@@ -24,22 +24,22 @@ export interface RangeAnswer {
 }
 
 /** The reason that a read was rejected. */
-export interface ReadRefused {
+export interface ReadRejection {
   /**
    * "tooLarge": the result would exceed the size limit, so the caller should set a limit or
    * paginate. "pins": too many long-running reads are in flight.
    */
-  readonly refused: "compacted" | "future" | "tooLarge" | "pins";
+  readonly rejected: "compacted" | "future" | "tooLarge" | "pins";
   /** The oldest readable revision for "compacted", otherwise the current revision. */
   readonly revision: number;
 }
 
 /** Maximum number of point reads in a batch. */
-export const READS_MAX = 65_536;
+export const POINT_READS_MAX = 65_536;
 
-export const ANSWER_ABSENT = 0;
-export const ANSWER_FOUND = 1;
-export const ANSWER_LEFT_OUT = 2;
+export const READ_ABSENT = 0;
+export const READ_FOUND = 1;
+export const READ_OMITTED = 2;
 
 /**
  * Encodes point reads in the caller's thread. A key that is empty or larger than KEY_BYTES_MAX is
@@ -49,7 +49,7 @@ export class ReadBatch {
   readonly #writer: ByteWriter = new ByteWriter();
   #reads = 0;
 
-  /** The number of reads so far. The caller must keep it at or below READS_MAX. */
+  /** The number of reads so far. The caller must keep it at or below POINT_READS_MAX. */
   get count(): number {
     return this.#reads;
   }
@@ -75,7 +75,7 @@ export class ReadBatch {
 }
 
 /** Decodes point reads one at a time, on the side that serves them. */
-export class ReadReader {
+export class PointReadDecoder {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   #at = 0;
@@ -90,10 +90,10 @@ export class ReadReader {
    * which no more keys follow.
    */
   next(): Uint8Array | undefined {
-    const left = this.#bytes.length - this.#at - 4;
-    if (left < 0) return undefined;
+    const remaining = this.#bytes.length - this.#at - 4;
+    if (remaining < 0) return undefined;
     const length = this.#view.getUint32(this.#at, true);
-    if (length > left) return undefined;
+    if (length > remaining) return undefined;
     const keyAt = this.#at + 4;
     this.#at = keyAt + length;
     return this.#bytes.subarray(keyAt, this.#at);
@@ -101,15 +101,15 @@ export class ReadReader {
 }
 
 /** Decodes results one at a time, in the caller's thread. */
-export class AnswerReader {
+export class PointResultReader {
   /** The revision at which all reads were served. */
   readonly revision: number;
   readonly #bytes: Uint8Array;
   #at = 8;
 
-  constructor(answers: Uint8Array) {
-    this.#bytes = answers;
-    this.revision = new DataView(answers.buffer, answers.byteOffset, answers.byteLength).getFloat64(0, true);
+  constructor(results: Uint8Array) {
+    this.#bytes = results;
+    this.revision = new DataView(results.buffer, results.byteOffset, results.byteLength).getFloat64(0, true);
   }
 
   /**
@@ -119,11 +119,11 @@ export class AnswerReader {
    */
   next(): UnpackedKv | "leftOut" | undefined {
     const flag = this.#bytes[this.#at];
-    if (flag === undefined || flag === ANSWER_LEFT_OUT) {
+    if (flag === undefined || flag === READ_OMITTED) {
       this.#at++;
       return "leftOut";
     }
-    if (flag === ANSWER_ABSENT) {
+    if (flag === READ_ABSENT) {
       this.#at++;
       return undefined;
     }
@@ -134,13 +134,13 @@ export class AnswerReader {
 }
 
 /** Re-encodes the reads whose results were omitted. Returns undefined if there are none. */
-export function leftOutOf(reads: Uint8Array, count: number, answers: Uint8Array): Uint8Array<ArrayBuffer> | undefined {
-  const asked = new ReadReader(reads);
-  const answered = new AnswerReader(answers);
-  const again = new ReadBatch();
+export function omittedReads(reads: Uint8Array, count: number, results: Uint8Array): Uint8Array<ArrayBuffer> | undefined {
+  const readDecoder = new PointReadDecoder(reads);
+  const resultReader = new PointResultReader(results);
+  const retryBatch = new ReadBatch();
   for (let i = 0; i < count; i++) {
-    const key = asked.next();
-    if (answered.next() === "leftOut" && key !== undefined) again.get(key);
+    const key = readDecoder.next();
+    if (resultReader.next() === "leftOut" && key !== undefined) retryBatch.get(key);
   }
-  return again.count === 0 ? undefined : again.finish();
+  return retryBatch.count === 0 ? undefined : retryBatch.finish();
 }

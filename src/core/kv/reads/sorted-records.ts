@@ -1,39 +1,39 @@
 /**
- * A stable top-k sort of records by a field other than the key. Only the first `most` records are
+ * A stable top-k sort of records by a field other than the key. Only the first `capacity` records are
  * retained, so finding the newest few of a million keys takes about a million comparisons instead
  * of a full sort.
  */
-import { compareBytes, sharedBytes } from "../../bytes.ts";
+import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
-import { SlicedSort } from "../table/sliced-sort.ts";
+import { IncrementalSort } from "../table/sliced-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
 /** Comparing this many bytes (2 ** 10) costs about as much as handling one record. */
-const COMPARED_BYTES_A_RECORD_LOG2 = 10;
+const SORT_BYTES_PER_RECORD_LOG2 = 10;
 
 /** Call add() for every record, then step() until it returns true. at() then returns them in order. */
 export class SortedRecords {
   readonly #table: Table;
   readonly #sortBy: RangeRequest["sortBy"];
   readonly #sign: number;
-  readonly #most: number;
+  readonly #capacity: number;
   /**
-   * The retained records, stored by column. Once there are `#most`, they form a binary heap whose
+   * The retained records, stored by column. Once there are `#capacity`, they form a binary heap whose
    * root is the next to be evicted.
    */
   readonly #refs: RecordRef[] = [];
-  readonly #numbers: number[] = [];
-  readonly #came: number[] = [];
+  readonly #sortKeys: number[] = [];
+  readonly #arrivalOrder: number[] = [];
   #added = 0;
   /** The extra cost of the last comparisons, in records. */
   #cost = 0;
-  #sort: SlicedSort | undefined = undefined;
+  #sort: IncrementalSort | undefined = undefined;
 
-  constructor(table: Table, { sortBy, order }: Pick<RangeRequest, "sortBy" | "order">, most: number) {
+  constructor(table: Table, { sortBy, order }: Pick<RangeRequest, "sortBy" | "order">, capacity: number) {
     this.#table = table;
     this.#sortBy = sortBy;
     this.#sign = order === "ascending" ? 1 : -1;
-    this.#most = most;
+    this.#capacity = capacity;
   }
 
   /** The number of retained records. */
@@ -45,11 +45,11 @@ export class SortedRecords {
   add(ref: RecordRef): number {
     const at = this.#refs.length;
     this.#cost = 0;
-    if (at < this.#most) {
+    if (at < this.#capacity) {
       this.#set(at, ref);
       // No heap is needed if all records are kept.
-      if (this.#most !== Number.POSITIVE_INFINITY) this.#siftUp(at);
-    } else if (this.#isBeforeFirst(ref)) {
+      if (this.#capacity !== Number.POSITIVE_INFINITY) this.#siftUp(at);
+    } else if (this.#sortsBeforeRoot(ref)) {
       this.#set(0, ref);
       this.#siftDown();
     }
@@ -59,26 +59,26 @@ export class SortedRecords {
 
   /** Makes up to `comparisonsMax` comparisons. Returns true when all records are in order. */
   step(comparisonsMax: number): boolean {
-    this.#sort ??= new SlicedSort(this.#refs.length, (left, right) => {
+    this.#sort ??= new IncrementalSort(this.#refs.length, (left, right) => {
       this.#cost = 0;
-      const compared = this.#compare(left, right);
+      const comparison = this.#compare(left, right);
       this.#sort!.extraCost = this.#cost;
-      return compared;
+      return comparison;
     });
     return this.#sort.step(comparisonsMax);
   }
 
-  at(place: number): RecordRef {
-    return this.#refs[this.#sort!.order[place]!]!;
+  at(index: number): RecordRef {
+    return this.#refs[this.#sort!.order[index]!]!;
   }
 
   #set(at: number, ref: RecordRef): void {
     this.#refs[at] = ref;
-    this.#numbers[at] = this.#number(ref);
-    this.#came[at] = this.#added;
+    this.#sortKeys[at] = this.#sortKey(ref);
+    this.#arrivalOrder[at] = this.#added;
   }
 
-  #number(ref: RecordRef): number {
+  #sortKey(ref: RecordRef): number {
     switch (this.#sortBy) {
       case "version":
         return this.#sign * this.#table.version(ref);
@@ -95,24 +95,24 @@ export class SortedRecords {
    * Returns whether a new record sorts before the heap's root. On a tie it does not, because it was
    * added later.
    */
-  #isBeforeFirst(ref: RecordRef): boolean {
-    return this.#sortBy === "value" ? this.#compareValues(ref, this.#refs[0]!) < 0 : this.#number(ref) < this.#numbers[0]!;
+  #sortsBeforeRoot(ref: RecordRef): boolean {
+    return this.#sortBy === "value" ? this.#compareValues(ref, this.#refs[0]!) < 0 : this.#sortKey(ref) < this.#sortKeys[0]!;
   }
 
   #compare(left: number, right: number): number {
-    const compared =
+    const comparison =
       this.#sortBy === "value"
         ? this.#compareValues(this.#refs[left]!, this.#refs[right]!)
-        : this.#numbers[left]! - this.#numbers[right]!;
-    return compared === 0 ? this.#came[left]! - this.#came[right]! : compared;
+        : this.#sortKeys[left]! - this.#sortKeys[right]!;
+    return comparison === 0 ? this.#arrivalOrder[left]! - this.#arrivalOrder[right]! : comparison;
   }
 
   #compareValues(left: RecordRef, right: RecordRef): number {
-    const one = this.#table.value(left);
-    const other = this.#table.value(right);
-    const shared = sharedBytes(one, other);
-    this.#cost += shared >>> COMPARED_BYTES_A_RECORD_LOG2;
-    return this.#sign * compareBytes(one.subarray(shared), other.subarray(shared));
+    const a = this.#table.value(left);
+    const b = this.#table.value(right);
+    const prefixLength = commonPrefixLength(a, b);
+    this.#cost += prefixLength >>> SORT_BYTES_PER_RECORD_LOG2;
+    return this.#sign * compareBytes(a.subarray(prefixLength), b.subarray(prefixLength));
   }
 
   #siftUp(from: number): void {
@@ -136,11 +136,11 @@ export class SortedRecords {
     }
   }
 
-  #swap(one: number, other: number): void {
-    for (const column of [this.#refs, this.#numbers, this.#came]) {
-      const kept = column[one]!;
-      column[one] = column[other]!;
-      column[other] = kept;
+  #swap(a: number, b: number): void {
+    for (const column of [this.#refs, this.#sortKeys, this.#arrivalOrder]) {
+      const saved = column[a]!;
+      column[a] = column[b]!;
+      column[b] = saved;
     }
   }
 }

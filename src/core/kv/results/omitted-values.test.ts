@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { packTxn } from "../commands/txn-codec.ts";
-import { AnswerReader, ReadBatch } from "../reads/point-reads.ts";
+import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { apply, begin, newMachine } from "../test/applying.ts";
-import { omittedValuesOf } from "./omitted-values.ts";
+import { listOmittedValues } from "./omitted-values.ts";
 
 test("a value that a transaction read at an earlier revision and omitted survives a compaction", () => {
   const machine = newMachine();
@@ -23,7 +23,7 @@ test("a value that a transaction read at an earlier revision and omitted survive
   } as const;
   begin(machine, (batch) => batch.txn(packTxn({ compare: [], success: [{ kind: "range", request }, write], failure: [] })));
   while (!machine.step(1_000));
-  const modRevisions = omittedValuesOf(machine.results(0)).map(({ kv }) => kv.modRevision);
+  const modRevisions = listOmittedValues(machine.results(0)).map(({ kv }) => kv.modRevision);
   assert.deepEqual(modRevisions, [2]);
   const pin = machine.pinOmittedValues()!;
   apply(machine, (batch) => batch.compact(machine.revision));
@@ -31,7 +31,7 @@ test("a value that a transaction read at an earlier revision and omitted survive
     while (!machine.maintain(1_000));
     const batch = new ReadBatch();
     batch.get(key);
-    const kv = new AnswerReader(machine.readVersions(batch.finish(), modRevisions, 1 << 20)).next();
+    const kv = new PointResultReader(machine.readVersions(batch.finish(), modRevisions, 1 << 20)).next();
     return typeof kv === "object" ? kv.value.length : undefined;
   };
   assert.equal(fetchedBytes(), value.length);

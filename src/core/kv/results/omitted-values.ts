@@ -8,8 +8,8 @@ import { ByteWriter } from "../../bytes.ts";
 import { OP_PUT, OP_TXN } from "../commands/command.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
-import { FLAG_RESULT_CUT, FLAG_RESULT_OMITS, FLAG_SUCCEEDED, RESULT_HEADER_BYTES } from "./result.ts";
-import { ANSWER_HEADER_BYTES } from "./txn-result.ts";
+import { FLAG_RESULT_TRUNCATED, FLAG_RESULT_OMITS, FLAG_SUCCEEDED, RESULT_HEADER_BYTES } from "./result.ts";
+import { OP_RESULT_HEADER_BYTES } from "./txn-result.ts";
 
 /** A deletion has its counts of deleted and of returned keys before its key-values. */
 const DELETION_BYTES = 12;
@@ -23,10 +23,10 @@ export interface OmittedValue {
 /** Returns a view of each result of a batch. */
 export function splitResults(results: Uint8Array): Uint8Array[] {
   const view = viewOf(results);
-  const split: Uint8Array[] = [];
-  for (let at = 0; at + RESULT_HEADER_BYTES <= results.length; at += split.at(-1)!.length)
-    split.push(results.subarray(at, at + Math.max(RESULT_HEADER_BYTES, view.getUint32(at, true))));
-  return split;
+  const views: Uint8Array[] = [];
+  for (let at = 0; at + RESULT_HEADER_BYTES <= results.length; at += views.at(-1)!.length)
+    views.push(results.subarray(at, at + Math.max(RESULT_HEADER_BYTES, view.getUint32(at, true))));
+  return views;
 }
 
 export function omitsValues(result: Uint8Array): boolean {
@@ -34,7 +34,7 @@ export function omitsValues(result: Uint8Array): boolean {
 }
 
 /** Lists the values that one result lacks, in order. */
-export function omittedValuesOf(result: Uint8Array): OmittedValue[] {
+export function listOmittedValues(result: Uint8Array): OmittedValue[] {
   const omitted: OmittedValue[] = [];
   const op = result[5];
   let at = RESULT_HEADER_BYTES + (op === OP_PUT ? 0 : op === OP_TXN ? 4 : DELETION_BYTES);
@@ -42,7 +42,7 @@ export function omittedValuesOf(result: Uint8Array): OmittedValue[] {
     let kvs = 1;
     if (op === OP_TXN) {
       kvs = result[at] === KIND_TXN ? 0 : viewOf(result).getUint32(at + 4, true);
-      at += ANSWER_HEADER_BYTES;
+      at += OP_RESULT_HEADER_BYTES;
     }
     for (; kvs > 0; kvs--) {
       const kv = decodeKv(result, at);
@@ -57,9 +57,9 @@ export function omittedValuesOf(result: Uint8Array): OmittedValue[] {
 export function withValues(result: Uint8Array, omitted: readonly OmittedValue[], values: readonly Uint8Array[]): Uint8Array {
   const writer = new ByteWriter(values.reduce((bytes, value) => bytes + value.length, result.length));
   let copied = 0;
-  for (const [place, { kv, at }] of omitted.entries()) {
+  for (const [index, { kv, at }] of omitted.entries()) {
     writer.raw(result.subarray(copied, at));
-    writeUnpackedKv(writer, { ...kv, version: -kv.version, value: values[place]! });
+    writeUnpackedKv(writer, { ...kv, version: -kv.version, value: values[index]! });
     copied = kv.next;
   }
   writer.raw(result.subarray(copied));
@@ -71,28 +71,28 @@ export function withValues(result: Uint8Array, omitted: readonly OmittedValue[],
 /** Returns only the outcome of a result whose values are too large or no longer in history. */
 export function withoutKvs(result: Uint8Array): Uint8Array {
   const isDeletion = result[5] !== OP_PUT && result[5] !== OP_TXN;
-  const cut = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
-  cut.set(result.subarray(0, cut.length));
-  const view = viewOf(cut);
-  view.setUint32(0, cut.length, true);
-  view.setUint8(6, (result[6]! & FLAG_SUCCEEDED) | FLAG_RESULT_CUT);
+  const truncated = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
+  truncated.set(result.subarray(0, truncated.length));
+  const view = viewOf(truncated);
+  view.setUint32(0, truncated.length, true);
+  view.setUint8(6, (result[6]! & FLAG_SUCCEEDED) | FLAG_RESULT_TRUNCATED);
   if (isDeletion) view.setUint32(RESULT_HEADER_BYTES + 8, 0, true);
-  return cut;
+  return truncated;
 }
 
 /** Completes all results of a batch. Returns undefined if their omitted values exceed `bytesMax`. */
 export function withAllValues(
   results: Uint8Array,
   bytesMax: number,
-  valueOf: (kv: UnpackedKv) => Uint8Array | undefined,
+  getValue: (kv: UnpackedKv) => Uint8Array | undefined,
 ): Uint8Array<ArrayBuffer> | undefined {
   const writer = new ByteWriter(results.length);
   let bytes = 0;
   for (const result of splitResults(results)) {
-    const omitted = omitsValues(result) ? omittedValuesOf(result) : [];
+    const omitted = omitsValues(result) ? listOmittedValues(result) : [];
     const values: Uint8Array[] = [];
     for (const { kv } of omitted) {
-      const value = valueOf(kv);
+      const value = getValue(kv);
       if (value === undefined) break;
       if ((bytes += value.length) > bytesMax) return undefined;
       values.push(value);

@@ -22,11 +22,11 @@
  * The revision is the store's revision after the command. If a batch could not be decoded to its
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
-import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX, RESULT_BYTES_GRANTED, RESULT_INLINE_BYTES } from "../limits.ts";
-import { isLimitRefusal, limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
-import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
+import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../limits.ts";
+import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../refusals.ts";
+import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import {
-  OP_ACCOUNTS,
+  OP_AUTH,
   OP_DELETE_KEY,
   OP_DELETE_RANGE,
   OP_INCREMENT,
@@ -36,13 +36,13 @@ import {
   OP_SESSION_OPEN,
   OP_TXN,
 } from "../commands/command.ts";
-import { shortageOf, type NoSpace } from "../commands/no-space.ts";
+import { shortageOf, type NoSpaceResult } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { TxnAnswerReader } from "./txn-result.ts";
+import { OpResultReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
-import { readSubject } from "../accounts/account-limits.ts";
+import { readLimitSubject } from "../accounts/account-limits.ts";
 
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
@@ -51,19 +51,19 @@ export const RESULT_HEADER_BYTES = 16;
 const FLAG_RESULT_PREV_KV = 1;
 export const FLAG_SUCCEEDED = 2;
 /** Set if the result would have exceeded the size limit, so its key-value pairs were omitted. */
-export const FLAG_RESULT_CUT = 4;
+export const FLAG_RESULT_TRUNCATED = 4;
 /** Set if some key-values lack their values (omitted-values.ts). */
 export const FLAG_RESULT_OMITS = 8;
 
 /** A ByteWriter can start out this large, so this much slack is not worth a copy. */
-const SPARE_BYTES_MAX = 65_536;
+const RESULT_SLACK_BYTES_MAX = 65_536;
 
 /** Encodes results. Each state machine reuses one instance for all entries. */
 export class ResultWriter {
   readonly #writer: ByteWriter = new ByteWriter();
   #start = 0;
   #kvs = 0;
-  #cut = false;
+  #truncated = false;
   #omits = false;
   #mayOmit = false;
   /** The results before the last command, which do not count against its limit. */
@@ -71,20 +71,20 @@ export class ResultWriter {
   /** Some result since beginEntry() lacks values. */
   omitsValues = false;
   /**
-   * Size limit for an entry's results, beyond which large parts are omitted. See beginAnswer() for
+   * Size limit for an entry's results, beyond which large parts are omitted. See beginResult() for
    * an exception.
    */
   bytesMax: number;
-  #allBytesMax: number;
+  #entryBytesMax: number;
 
-  constructor(bytesMax: number = ANSWER_BYTES_MAX) {
+  constructor(bytesMax: number = RESULT_BYTES_MAX) {
     this.bytesMax = bytesMax;
-    this.#allBytesMax = bytesMax;
+    this.#entryBytesMax = bytesMax;
   }
 
   /** Sets the size limit for an entry's results. Must be called between entries. */
-  boundAll(bytesMax: number): void {
-    this.#allBytesMax = bytesMax;
+  setEntryBytesMax(bytesMax: number): void {
+    this.#entryBytesMax = bytesMax;
     this.bytesMax = bytesMax;
   }
 
@@ -93,14 +93,15 @@ export class ResultWriter {
    *
    * Whether a session caches a result depends on its size. All members must make the same decision,
    * yet other members may not have encoded the preceding results, so there is always space for a
-   * result that is small enough to cache. If `isWanted` is false, the result is only cached and
+   * result that is small enough to cache. If `hasWaiter` is false, the result is only cached and
    * gets no more space than that. `isPlain` means that the result has no part that could be large.
    */
-  beginAnswer(isWanted: boolean, isPlain: boolean): void {
+  beginResult(hasWaiter: boolean, isPlain: boolean): void {
     this.#start = this.#writer.length;
     if (isPlain) return;
-    const least = this.#start + RESULT_HEADER_BYTES + (isWanted && this.#mayOmit ? RESULT_BYTES_GRANTED : ANSWER_BYTES_KEPT_MAX);
-    this.bytesMax = isWanted ? Math.max(this.#earlierBytes + this.#allBytesMax, least) : least;
+    const guaranteedEnd =
+      this.#start + RESULT_HEADER_BYTES + (hasWaiter && this.#mayOmit ? RESULT_BYTES_GUARANTEED : CACHED_RESULT_BYTES_MAX);
+    this.bytesMax = hasWaiter ? Math.max(this.#earlierBytes + this.#entryBytesMax, guaranteedEnd) : guaranteedEnd;
   }
 
   /** Gives the last command of an entry the whole limit for itself. A wide command is always the last. */
@@ -113,34 +114,34 @@ export class ResultWriter {
     return this.#mayOmit ? this.#start + RESULT_INLINE_BYTES : undefined;
   }
 
-  /** The size of the result started by beginAnswer(), or 0 if nothing has been written. */
-  get answerBytes(): number {
+  /** The size of the result started by beginResult(), or 0 if nothing has been written. */
+  get resultBytes(): number {
     return this.#writer.length - this.#start;
   }
 
   /**
-   * Returns the result started by beginAnswer(), including its header. The view is valid until the
+   * Returns the result started by beginResult(), including its header. The view is valid until the
    * next write.
    */
-  answer(): Uint8Array<ArrayBuffer> {
+  currentResult(): Uint8Array<ArrayBuffer> {
     return this.#writer.written(this.#start);
   }
 
-  /** Finishes the result started by beginAnswer(), and discards it if `isWanted` is false. */
-  endAnswer(isWanted: boolean): void {
-    if (!isWanted) this.#writer.length = this.#start;
-    this.bytesMax = this.#allBytesMax;
+  /** Finishes the result started by beginResult(), and discards it if `hasWaiter` is false. */
+  endResult(hasWaiter: boolean): void {
+    if (!hasWaiter) this.#writer.length = this.#start;
+    this.bytesMax = this.#entryBytesMax;
   }
 
   /**
-   * Replays the cached result of a duplicate command. `refusal` is the numeric rejection code, or 0
+   * Replays the cached result of a duplicate command. `rejection` is the numeric rejection code, or 0
    * if the command was applied.
    */
-  repeat(op: number, refusal: number, flags: number, revision: number, body: Uint8Array): void {
-    this.#open(op, refusal);
+  replay(op: number, rejection: number, flags: number, revision: number, body: Uint8Array): void {
+    this.#open(op, rejection);
     this.#writer.raw(body);
     // Zero-pad a rejection whose details were not cached.
-    for (let left = refusal === 0 ? 0 : 16 - body.length; left > 0; left--) this.#writer.u8(0);
+    for (let padding = rejection === 0 ? 0 : 16 - body.length; padding > 0; padding--) this.#writer.u8(0);
     this.#close(revision, flags);
   }
 
@@ -152,35 +153,35 @@ export class ResultWriter {
   }
 
   /** Writes the result of an auth store change. `index` is the index of its entry. */
-  accountsChanged(revision: number, index: number): void {
-    this.#open(OP_ACCOUNTS, 0);
+  authChanged(revision: number, index: number): void {
+    this.#open(OP_AUTH, 0);
     this.#writer.f64(index);
     this.#close(revision, 0);
   }
 
-  refuse(op: number, revision: number, code: RefusalCode, lease: string | undefined, max: number = limitOf(code)): void {
-    this.#open(op, REFUSALS.indexOf(code) + 1);
+  reject(op: number, revision: number, code: RejectionCode, lease: string | undefined, max: number = limitForCode(code)): void {
+    this.#open(op, REJECTION_CODES.indexOf(code) + 1);
     this.#writer.f64(max);
     this.#writer.u32(lease === undefined ? 0 : leaseHigh(lease));
     this.#writer.u32(lease === undefined ? 0 : leaseLow(lease));
     this.#close(revision, 0);
   }
 
-  refuseForSpace(revision: number, { code, used, max, of }: NoSpace): void {
-    this.#open(OP_NO_SPACE, REFUSALS.indexOf(code) + 1);
+  rejectNoSpace(revision: number, { code, used, max, of }: NoSpaceResult): void {
+    this.#open(OP_NO_SPACE, REJECTION_CODES.indexOf(code) + 1);
     this.#writer.f64(max);
     this.#writer.f64(used);
-    if (of !== undefined) this.#writer.raw(bytesOfMapKey(asciiJson(of)));
+    if (of !== undefined) this.#writer.raw(mapKeyToBytes(asciiJson(of)));
     this.#close(revision, 0);
   }
 
   /**
-   * Writes the result of a put. `before` is 0 if the key did not exist or the previous key-value
+   * Writes the result of a put. `previous` is 0 if the key did not exist or the previous key-value
    * pair was not requested.
    */
-  put(revision: number, table: Table, before: RecordRef): void {
+  put(revision: number, table: Table, previous: RecordRef): void {
     this.#open(OP_PUT, 0);
-    if (before !== 0) this.addPrevious(table, before);
+    if (previous !== 0) this.addPrevious(table, previous);
     this.#close(revision, this.#kvs > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
@@ -191,15 +192,15 @@ export class ResultWriter {
   }
 
   /** Like put(), for a previous key-value pair that is not in a table. */
-  putUnpacked(revision: number, before: Omit<UnpackedKv, "next"> | undefined): void {
+  putUnpacked(revision: number, previous: Omit<UnpackedKv, "next"> | undefined): void {
     this.#open(OP_PUT, 0);
-    if (before !== undefined) this.addUnpacked(before);
-    this.#close(revision, before === undefined ? 0 : FLAG_RESULT_PREV_KV);
+    if (previous !== undefined) this.addUnpacked(previous);
+    this.#close(revision, previous === undefined ? 0 : FLAG_RESULT_PREV_KV);
   }
 
   /** Like addPrevious(), for a key-value pair that is not in a table. Ignores the size limit. */
-  addUnpacked(before: Omit<UnpackedKv, "next">): void {
-    writeUnpackedKv(this.#writer, before);
+  addUnpacked(previous: Omit<UnpackedKv, "next">): void {
+    writeUnpackedKv(this.#writer, previous);
     this.#kvs++;
   }
 
@@ -218,13 +219,13 @@ export class ResultWriter {
     this.#writer.u32(0);
   }
 
-  addPrevious(table: Table, before: RecordRef): void {
-    const omitsValue = this.#mayOmit && isOmitted(this.#writer, table, before, this.inlineEnd!);
-    if (this.#cut || this.#writer.length + (omitsValue ? 0 : table.valueBytes(before)) > this.bytesMax) {
-      this.#cut = true;
+  addPrevious(table: Table, previous: RecordRef): void {
+    const omitsValue = this.#mayOmit && isOmitted(this.#writer, table, previous, this.inlineEnd!);
+    if (this.#truncated || this.#writer.length + (omitsValue ? 0 : table.valueBytes(previous)) > this.bytesMax) {
+      this.#truncated = true;
       return;
     }
-    writeResultKv(this.#writer, table, before, omitsValue);
+    writeResultKv(this.#writer, table, previous, omitsValue);
     this.#omits ||= omitsValue;
     this.#kvs++;
   }
@@ -239,17 +240,17 @@ export class ResultWriter {
   }
 
   /**
-   * Finishes the result of a transaction. `cut` means that the results of its operations exceeded
+   * Finishes the result of a transaction. `truncated` means that the results of its operations exceeded
    * the size limit and were omitted.
    */
-  endTxn(revision: number, succeeded: boolean, cut: boolean, omitsValues = false): void {
-    this.#cut = cut;
+  endTxn(revision: number, succeeded: boolean, truncated: boolean, omitsValues = false): void {
+    this.#truncated = truncated;
     this.#omits = omitsValues;
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
   /** Discards the partial result of a transaction that was rejected. */
-  abandonTxn(): void {
+  discardTxn(): void {
     this.#writer.length = this.#start;
   }
 
@@ -288,7 +289,7 @@ export class ResultWriter {
     const results = this.#writer.take();
     // A truncated result leaves a large buffer behind, but results are accounted for only by
     // length.
-    return results.buffer.byteLength > 2 * results.length + SPARE_BYTES_MAX ? results.slice() : results;
+    return results.buffer.byteLength > 2 * results.length + RESULT_SLACK_BYTES_MAX ? results.slice() : results;
   }
 
   /** Starts the results of a log entry, which omit long values. Removes any that nobody has taken. */
@@ -297,24 +298,24 @@ export class ResultWriter {
     this.#earlierBytes = 0;
     this.omitsValues = false;
     this.#writer.length = 0;
-    this.bytesMax = this.#allBytesMax;
+    this.bytesMax = this.#entryBytesMax;
   }
 
-  #open(op: number, refusal: number): void {
+  #open(op: number, rejection: number): void {
     this.#start = this.#writer.length;
     this.#kvs = 0;
-    this.#cut = false;
+    this.#truncated = false;
     this.#omits = false;
     this.#writer.reserve(RESULT_HEADER_BYTES + 16);
     this.#writer.length += RESULT_HEADER_BYTES;
-    this.#writer.setU32(this.#start + 4, refusal | (op << 8));
+    this.#writer.setU32(this.#start + 4, rejection | (op << 8));
   }
 
   #close(revision: number, flags: number): void {
     this.#writer.setU32(this.#start, this.#writer.length - this.#start);
-    const all = flags | (this.#cut ? FLAG_RESULT_CUT : this.#omits ? FLAG_RESULT_OMITS : 0);
-    if ((all & FLAG_RESULT_OMITS) !== 0) this.omitsValues = true;
-    this.#writer.setU8(this.#start + 6, all);
+    const allFlags = flags | (this.#truncated ? FLAG_RESULT_TRUNCATED : this.#omits ? FLAG_RESULT_OMITS : 0);
+    if ((allFlags & FLAG_RESULT_OMITS) !== 0) this.omitsValues = true;
+    this.#writer.setU8(this.#start + 6, allFlags);
     this.#writer.setF64(this.#start + 8, revision);
   }
 }
@@ -326,7 +327,7 @@ export class ResultWriter {
 export class ResultReader {
   op = 0;
   /** Why the command was rejected, or undefined if it was applied. */
-  refusal: Refusal | undefined = undefined;
+  rejection: Rejection | undefined = undefined;
   revision = 0;
   /** For a compare-and-swap or a transaction: whether the comparison held. */
   succeeded = false;
@@ -336,7 +337,7 @@ export class ResultReader {
    * Whether the previous key-value pairs, or a transaction's results, were omitted for exceeding
    * the size limit.
    */
-  cut = false;
+  truncated = false;
   /** Values must be added before the result can be used (omitted-values.ts). */
   omitsValues = false;
   readonly #bytes: Uint8Array;
@@ -364,7 +365,7 @@ export class ResultReader {
     const flags = view.getUint8(at + 6);
     this.revision = view.getFloat64(at + 8, true);
     this.succeeded = (flags & FLAG_SUCCEEDED) !== 0;
-    this.cut = (flags & FLAG_RESULT_CUT) !== 0;
+    this.truncated = (flags & FLAG_RESULT_TRUNCATED) !== 0;
     this.omitsValues = (flags & FLAG_RESULT_OMITS) !== 0;
     this.#startAt = at;
     this.#kvsAt = at + RESULT_HEADER_BYTES;
@@ -372,24 +373,24 @@ export class ResultReader {
     this.deleted = 0;
     const code = view.getUint8(at + 4);
     // V8 treats index -1 as a named property lookup, which takes several microseconds.
-    const refusal = code === 0 ? undefined : REFUSALS[code - 1];
-    if (refusal !== undefined) {
+    const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1];
+    if (rejection !== undefined) {
       const bodyAt = at + RESULT_HEADER_BYTES;
       const max = view.getFloat64(bodyAt, true);
-      if (isLimitRefusal(refusal)) {
-        const of = readSubject(parseAsciiJson(this.#bytes.subarray(bodyAt + 16, this.#at)));
-        this.refusal = { code: refusal, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true), of };
+      if (isLimitRejection(rejection)) {
+        const of = readLimitSubject(parseAsciiJson(this.#bytes.subarray(bodyAt + 16, this.#at)));
+        this.rejection = { code: rejection, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true), of };
         return true;
       }
-      if (shortageOf(refusal) !== undefined) {
-        this.refusal = { code: refusal, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true) };
+      if (shortageOf(rejection) !== undefined) {
+        this.rejection = { code: rejection, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true) };
         return true;
       }
       const lease = leaseFromWords(view.getUint32(bodyAt + 8, true), view.getUint32(bodyAt + 12, true));
-      this.refusal = { code: refusal, max, lease };
+      this.rejection = { code: rejection, max, lease };
       return true;
     }
-    this.refusal = undefined;
+    this.rejection = undefined;
     if (this.op === OP_DELETE_RANGE || this.op === OP_DELETE_KEY) {
       this.deleted = view.getFloat64(at + RESULT_HEADER_BYTES, true);
       this.#kvs = view.getUint32(at + RESULT_HEADER_BYTES + 8, true);
@@ -404,34 +405,34 @@ export class ResultReader {
   }
 
   /** Returns the per-operation results of a transaction that was applied and not truncated. */
-  answers(): TxnAnswerReader {
-    return new TxnAnswerReader(this.#bytes, this.#view, this.#kvsAt);
+  opResults(): OpResultReader {
+    return new OpResultReader(this.#bytes, this.#view, this.#kvsAt);
   }
 
   /** The ID of the opened session, as two 32-bit words. */
   get session(): { readonly high: number; readonly low: number } | undefined {
-    if (this.op !== OP_SESSION_OPEN || this.refusal !== undefined) return undefined;
+    if (this.op !== OP_SESSION_OPEN || this.rejection !== undefined) return undefined;
     return { high: this.#view.getUint32(this.#kvsAt, true), low: this.#view.getUint32(this.#kvsAt + 4, true) };
   }
 
   /** The counter's value after an increment. */
   get counter(): number {
-    return this.op === OP_INCREMENT && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
+    return this.op === OP_INCREMENT && this.rejection === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
   /** The index of the entry that changed the auth store. */
   get index(): number {
-    return this.op === OP_ACCOUNTS && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
+    return this.op === OP_AUTH && this.rejection === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
   /** The number of leases listed in a renewal. */
   get renewals(): number {
-    return this.op === OP_LEASE_RENEW && this.refusal === undefined ? this.#view.getUint32(this.#kvsAt, true) : 0;
+    return this.op === OP_LEASE_RENEW && this.rejection === undefined ? this.#view.getUint32(this.#kvsAt, true) : 0;
   }
 
   /** Returns the TTL of the lease at this position in the renewal, or 0 if the lease does not exist. */
-  renewedTtlMs(place: number): number {
-    return place < this.renewals ? this.#view.getFloat64(this.#kvsAt + 4 + place * 8, true) : 0;
+  renewedTtlMs(index: number): number {
+    return index < this.renewals ? this.#view.getFloat64(this.#kvsAt + 4 + index * 8, true) : 0;
   }
 
   /** Returns the previous key-value pairs as views into the results. A put has at most one. */

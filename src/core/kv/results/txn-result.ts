@@ -15,38 +15,38 @@ import type { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 
-export const ANSWER_HEADER_BYTES = 24;
+export const OP_RESULT_HEADER_BYTES = 24;
 /** For a range: more key-value pairs match than the limit allows. */
-export const ANSWER_MORE = 1;
+export const OP_RESULT_MORE = 1;
 /** For a nested transaction: every comparison held. */
-export const ANSWER_SUCCEEDED = 2;
+export const OP_RESULT_SUCCEEDED = 2;
 
-/** Starts a result and returns its offset. closeAnswer() fills in the header. */
-export function openAnswer(writer: ByteWriter, kind: number): number {
+/** Starts a result and returns its offset. closeOpResult() fills in the header. */
+export function openOpResult(writer: ByteWriter, kind: number): number {
   const at = writer.length;
   writer.u32(kind);
-  writer.reserve(ANSWER_HEADER_BYTES);
-  writer.length = at + ANSWER_HEADER_BYTES;
+  writer.reserve(OP_RESULT_HEADER_BYTES);
+  writer.length = at + OP_RESULT_HEADER_BYTES;
   return at;
 }
 
 /** Fills in the header of the result at offset `at`. */
-export function closeAnswer(
+export function closeOpResult(
   writer: ByteWriter,
   at: number,
-  answer: { readonly flags: number; readonly items: number; readonly revision: number; readonly number: number },
+  header: { readonly flags: number; readonly items: number; readonly revision: number; readonly number: number },
 ): void {
-  writer.setU8(at + 1, answer.flags);
-  writer.setU32(at + 4, answer.items);
-  writer.setF64(at + 8, answer.revision);
-  writer.setF64(at + 16, answer.number);
+  writer.setU8(at + 1, header.flags);
+  writer.setU32(at + 4, header.items);
+  writer.setF64(at + 8, header.revision);
+  writer.setF64(at + 16, header.number);
 }
 
 /**
  * Decodes per-operation results one at a time in the caller's thread. The fields describe the most
  * recently read result.
  */
-export class TxnAnswerReader {
+export class OpResultReader {
   /** KIND_PUT or another kind from txn-codec.ts. */
   kind = 0;
   /**
@@ -84,9 +84,9 @@ export class TxnAnswerReader {
     this.items = view.getUint32(at + 4, true);
     this.revision = view.getFloat64(at + 8, true);
     this.number = view.getFloat64(at + 16, true);
-    this.more = (flags & ANSWER_MORE) !== 0;
-    this.succeeded = (flags & ANSWER_SUCCEEDED) !== 0;
-    this.#kvsAt = at + ANSWER_HEADER_BYTES;
+    this.more = (flags & OP_RESULT_MORE) !== 0;
+    this.succeeded = (flags & OP_RESULT_SUCCEEDED) !== 0;
+    this.#kvsAt = at + OP_RESULT_HEADER_BYTES;
     this.#at = this.#kvsAt;
     if (this.kind === KIND_TXN) return;
     for (let i = 0; i < this.items; i++) this.#at = decodeKv(this.#bytes, this.#at).next;

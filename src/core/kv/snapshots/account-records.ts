@@ -2,32 +2,32 @@
  * Users, roles, authors and session owners in the portable snapshot stream (snapshots/format.ts),
  * each stored as one JSON record.
  */
-import { bytesOfMapKey, type ByteWriter } from "../../bytes.ts";
+import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, parseAsciiJson } from "../accounts/ascii-json.ts";
 import { isSessionOwner } from "../accounts/caller.ts";
-import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-import type { RevisionedData } from "../state/state.ts";
-import { TAG_ACCOUNT } from "./format.ts";
+import type { SnapshotView } from "../state/snapshot-basis.ts";
+import type { MvccStore } from "../state/state.ts";
+import { TAG_AUTH } from "./format.ts";
 
 /** Yields the JSON of every such record. There are none if no user was ever added. */
-export function* accountTexts({ accounts, authors, sessions }: SnapshotBasis): Generator<string, undefined> {
-  yield* accounts;
+export function* authRecordTexts({ authStore, authors, sessions }: SnapshotView): Generator<string, undefined> {
+  yield* authStore;
   for (const page of authors) yield page();
   for (const { high, low, owner } of sessions.sessions) if (owner !== "") yield asciiJson({ owner, high, low });
 }
 
-export function writeAccountRecord(writer: ByteWriter, text: string): void {
-  writer.u32(TAG_ACCOUNT);
+export function writeAuthRecord(writer: ByteWriter, text: string): void {
+  writer.u32(TAG_AUTH);
   writer.u32(text.length);
-  writer.raw(bytesOfMapKey(text));
+  writer.raw(mapKeyToBytes(text));
 }
 
 /** Restores one JSON record. Returns false if it is invalid. */
-export function restoreAccountRecord({ accounts, authors, sessions }: RevisionedData, json: Uint8Array): boolean {
+export function restoreAuthRecord({ authStore, authors, sessions }: MvccStore, json: Uint8Array): boolean {
   const parsed = parseAsciiJson(json);
   const { page, owner, high, low } = parsedFields(parsed);
-  if (owner === undefined) return page === undefined ? accounts.restore(parsed) : authors.restore(parsed);
+  if (owner === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);
   return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
 }
 

@@ -40,13 +40,13 @@ export const TAG_PUT = 3;
 export const TAG_DELETE = 4;
 export const TAG_END = 5;
 export const TAG_SESSION = 6;
-export const TAG_ANSWER = 7;
-export const TAG_ACCOUNT = 8;
+export const TAG_RESULT = 7;
+export const TAG_AUTH = 8;
 
 export const LEASE_RECORD_BYTES = 26;
 export const DELETE_HEADER_BYTES = 16;
 export const SESSION_HEADER_BYTES = 44;
 export const SESSION_SLOT_BYTES = 16;
-export const KEPT_ANSWER_HEADER_BYTES = 24;
-export const ACCOUNT_HEADER_BYTES = 8;
+export const CACHED_RESULT_HEADER_BYTES = 24;
+export const AUTH_HEADER_BYTES = 8;
 export const END_BYTES = 24;

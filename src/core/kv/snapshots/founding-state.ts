@@ -11,34 +11,34 @@
  * holds. It finds the revisions that it has seen compacted, and does not find other events under
  * the same numbers.
  */
-import { Accounts, RESTORE_REVISION_STEP } from "../accounts/accounts.ts";
+import { AuthStore, RESTORE_REVISION_STEP } from "../accounts/accounts.ts";
 import { parseAsciiJson } from "../accounts/ascii-json.ts";
-import { dueAfter } from "../state/lease-table.ts";
-import type { SnapshotBasis } from "../state/snapshot-basis.ts";
+import { leaseDeadline } from "../state/lease-table.ts";
+import type { SnapshotView } from "../state/snapshot-basis.ts";
 
 /** The first text of the accounts has their revision (Accounts.copy). */
 function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
   if (head === undefined) return [];
-  const accounts = new Accounts();
-  accounts.restore(parseAsciiJson(head));
-  accounts.invalidateTokens(RESTORE_REVISION_STEP);
-  return [...accounts.copy(), ...rest];
+  const authStore = new AuthStore();
+  authStore.restore(parseAsciiJson(head));
+  authStore.invalidateTokens(RESTORE_REVISION_STEP);
+  return [...authStore.copy(), ...rest];
 }
 
 /**
  * Creates the bootstrap state. It is deterministic, so members that bootstrap from the same backup
  * start with the same state.
  */
-export function foundingState(basis: Omit<SnapshotBasis, "sessions">, bumpRevision: number): SnapshotBasis {
-  const { leases, clockMs } = basis;
-  const dueMs = leases.ttlMs.map((ttlMs) => dueAfter(clockMs, ttlMs));
+export function createBootstrapState(source: Omit<SnapshotView, "sessions">, bumpRevision: number): SnapshotView {
+  const { leases, clockMs } = source;
+  const dueMs = leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs));
   const state = {
-    ...basis,
+    ...source,
     leases: { ...leases, dueMs },
-    sessions: { sessions: [], answers: [] },
-    accounts: withoutTokens(basis.accounts),
+    sessions: { sessions: [], results: [] },
+    authStore: withoutTokens(source.authStore),
   };
   if (bumpRevision === 0) return state;
-  const revision = basis.revision + bumpRevision;
+  const revision = source.revision + bumpRevision;
   return { ...state, revision, compactRevision: revision };
 }

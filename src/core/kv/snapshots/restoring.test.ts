@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { KvMachine } from "../machine/machine.ts";
-import { SnapshotFault, SnapshotRestoring } from "./restoring.ts";
+import { SnapshotFault, SnapshotRestorer } from "./restoring.ts";
 import { bytesOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 
@@ -26,23 +26,23 @@ function createFilled(): KvMachine {
   return machine;
 }
 
-function streamOf(machine: KvMachine, bytesMax = 1_000): Uint8Array {
+function snapshotStream(machine: KvMachine, bytesMax = 1_000): Uint8Array {
   const parts: number[] = [];
-  const reading = readSnapshot(machine);
-  for (let slice = reading.read(bytesMax); slice !== undefined; slice = reading.read(bytesMax)) parts.push(...slice);
+  const serializer = readSnapshot(machine);
+  for (let slice = serializer.read(bytesMax); slice !== undefined; slice = serializer.read(bytesMax)) parts.push(...slice);
   return Uint8Array.from(parts);
 }
 
 function restore(stream: Uint8Array, sliceBytes = stream.length): KvMachine | SnapshotFault {
-  const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let at = 0; at < stream.length; at += sliceBytes) restoring.write(stream.subarray(at, at + sliceBytes));
-  return restoring.finish({ index: 9, term: 2 });
+  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  for (let at = 0; at < stream.length; at += sliceBytes) restorer.write(stream.subarray(at, at + sliceBytes));
+  return restorer.finish({ index: 9, term: 2 });
 }
 
 test("a stream restores to an identical state regardless of slicing", () => {
   const machine = createFilled();
-  const stream = streamOf(machine);
-  assert.deepEqual(streamOf(machine, 1), stream);
+  const stream = snapshotStream(machine);
+  assert.deepEqual(snapshotStream(machine, 1), stream);
   for (const sliceBytes of [1, 7, 64, stream.length]) {
     const restored = restore(stream, sliceBytes);
     assert(restored instanceof KvMachine);
@@ -60,14 +60,14 @@ test("a stream restores to an identical state regardless of slicing", () => {
 
 test("an empty state can be written and restored", () => {
   const machine = new KvMachine({ table: createSimpleTable() });
-  const restored = restore(streamOf(machine));
+  const restored = restore(snapshotStream(machine));
   assert(restored instanceof KvMachine);
   assert.equal(restored.revision, 1);
   assert.equal(stateHash(restored), stateHash(machine));
 });
 
 test("a stream truncated at any point is rejected", () => {
-  const stream = streamOf(createFilled());
+  const stream = snapshotStream(createFilled());
   for (let length = 0; length < stream.length; length++) {
     const fault = restore(stream.subarray(0, length), 13);
     assert(fault instanceof SnapshotFault, `truncated at ${length}`);
@@ -75,33 +75,33 @@ test("a stream truncated at any point is rejected", () => {
 });
 
 test("a stream with any single byte changed is rejected", () => {
-  const stream = streamOf(createFilled());
+  const stream = snapshotStream(createFilled());
   for (let at = 0; at < stream.length; at++) {
     for (const flip of [1, 128]) {
-      const damaged = stream.slice();
-      damaged[at]! ^= flip;
-      assert(restore(damaged, 100) instanceof SnapshotFault, `byte ${at}`);
+      const corrupt = stream.slice();
+      corrupt[at]! ^= flip;
+      assert(restore(corrupt, 100) instanceof SnapshotFault, `byte ${at}`);
     }
   }
 });
 
 test("trailing bytes, a bad magic number and a later version each have their own reason", () => {
-  const stream = streamOf(createFilled());
-  const reasonOf = (bytes: Uint8Array): string => {
+  const stream = snapshotStream(createFilled());
+  const faultReason = (bytes: Uint8Array): string => {
     const fault = restore(bytes);
     assert(fault instanceof SnapshotFault);
     return fault.reason;
   };
-  assert.equal(reasonOf(Uint8Array.from([...stream, ...stream.subarray(-24)])), "trailing");
-  assert.equal(reasonOf(Uint8Array.from([0, ...stream.subarray(1)])), "magic");
-  const later = stream.slice();
-  later[4] = 2;
-  assert.equal(reasonOf(later), "version");
-  assert.equal(reasonOf(stream.subarray(0, -1)), "truncated");
+  assert.equal(faultReason(Uint8Array.from([...stream, ...stream.subarray(-24)])), "trailing");
+  assert.equal(faultReason(Uint8Array.from([0, ...stream.subarray(1)])), "magic");
+  const laterVersion = stream.slice();
+  laterVersion[4] = 2;
+  assert.equal(faultReason(laterVersion), "version");
+  assert.equal(faultReason(stream.subarray(0, -1)), "truncated");
 });
 
 test("random bytes are rejected safely", () => {
-  const stream = streamOf(createFilled());
+  const stream = snapshotStream(createFilled());
   fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 300 }),
@@ -117,7 +117,7 @@ test("random bytes are rejected safely", () => {
 
 test("a canceled snapshot releases history", () => {
   const machine = createFilled();
-  const reading = readSnapshot(machine);
+  const serializer = readSnapshot(machine);
   const { compactRevision } = machine;
   apply(machine, (batch) => {
     for (let i = 0; i < 20; i++) batch.put(bytesOf("k"), bytesOf("v"));
@@ -125,8 +125,8 @@ test("a canceled snapshot releases history", () => {
   apply(machine, () => undefined);
   while (!machine.maintain(10));
   assert.equal(machine.freedRevision, compactRevision);
-  reading.cancel();
+  serializer.cancel();
   while (!machine.maintain(10));
   assert(machine.freedRevision > compactRevision);
-  assert.equal(reading.read(100), undefined);
+  assert.equal(serializer.read(100), undefined);
 });

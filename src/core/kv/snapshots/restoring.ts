@@ -9,14 +9,14 @@ import { ByteWriter, compareBytes } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
 import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
-import { LEASE_GRANTED, LEASE_OF_PUT } from "../state/lease-table.ts";
+import { LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../table/packed-kv.ts";
-import { RevisionedData } from "../state/state.ts";
-import { restoreAnswer, restoreSession } from "./session-records.ts";
+import { MvccStore } from "../state/state.ts";
+import { restoreCachedResult, restoreSession } from "./session-records.ts";
 import {
-  ACCOUNT_HEADER_BYTES,
-  KEPT_ANSWER_HEADER_BYTES,
+  AUTH_HEADER_BYTES,
+  CACHED_RESULT_HEADER_BYTES,
   DELETE_HEADER_BYTES,
   END_BYTES,
   LEASE_RECORD_BYTES,
@@ -25,8 +25,8 @@ import {
   SNAPSHOT_HEADER_BYTES,
   SNAPSHOT_MAGIC,
   SNAPSHOT_VERSION,
-  TAG_ACCOUNT,
-  TAG_ANSWER,
+  TAG_AUTH,
+  TAG_RESULT,
   TAG_BASE,
   TAG_DELETE,
   TAG_END,
@@ -36,9 +36,9 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { Table } from "../table/table.ts";
-import { readLeaseOwner, restoreAccountRecord } from "./account-records.ts";
+import { readLeaseOwner, restoreAuthRecord } from "./account-records.ts";
 
-export { SnapshotReading } from "./writing.ts";
+export { SnapshotSerializer } from "./writing.ts";
 
 /**
  * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
@@ -69,13 +69,13 @@ export class SnapshotFault {
 }
 
 const RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + KV_HEADER_BYTES + 1;
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 /** Call write() for each slice, then finish(). */
-export class SnapshotRestoring {
+export class SnapshotRestorer {
   readonly #table: Table;
-  readonly #isStored: boolean;
-  #data: RevisionedData | undefined = undefined;
+  readonly #isFromRecordStore: boolean;
+  #data: MvccStore | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
   /** The start of a partially received record. */
   readonly #pending: ByteWriter = new ByteWriter();
@@ -84,29 +84,29 @@ export class SnapshotRestoring {
   #ended = false;
   /** Whether the limit tallies have yet to pick up the restored auth store. */
   #leaseOwner: string | undefined = undefined;
-  #hasNewAccounts = false;
+  #hasAuthChanges = false;
   #revision = 0;
   #compactRevision = 0;
   #clockMs = 0;
-  #leasesLeft = 0;
-  #sessionsLeft = 0;
+  #leasesRemaining = 0;
+  #sessionsRemaining = 0;
   #bases = 0;
   #events = 0;
-  #lastKey: Uint8Array = NOTHING;
+  #lastKey: Uint8Array = EMPTY_BYTES;
   #lastRevision = 0;
-  #bytes: Uint8Array = NOTHING;
-  #view: DataView = new DataView(NOTHING.buffer);
+  #bytes: Uint8Array = EMPTY_BYTES;
+  #view: DataView = new DataView(EMPTY_BYTES.buffer);
 
   /**
    * Takes an empty table, which will belong to the restored state machine.
    *
-   * `isStored` means that the stream comes from a record store, which has already verified its
+   * `isFromRecordStore` means that the stream comes from a record store, which has already verified its
    * integrity. The base records are then ordered by revision instead of by key, and there is no end
    * record.
    */
   constructor(options: { readonly table: Table; readonly isStored?: boolean }) {
     this.#table = options.table;
-    this.#isStored = options.isStored ?? false;
+    this.#isFromRecordStore = options.isStored ?? false;
   }
 
   /**
@@ -117,14 +117,14 @@ export class SnapshotRestoring {
     if (this.#fault !== undefined || slice.length === 0) return this.#fault;
     const pending = this.#pending;
     if (pending.length === 0) {
-      const taken = this.#take(slice);
-      if (this.#fault === undefined) pending.raw(slice.subarray(taken));
+      const consumed = this.#consume(slice);
+      if (this.#fault === undefined) pending.raw(slice.subarray(consumed));
       return this.#fault;
     }
     pending.raw(slice);
-    const taken = this.#take(pending.written());
-    if (taken > 0) {
-      const rest = pending.written(taken).slice();
+    const consumed = this.#consume(pending.written());
+    if (consumed > 0) {
+      const rest = pending.written(consumed).slice();
       pending.length = 0;
       pending.raw(rest);
     }
@@ -137,14 +137,17 @@ export class SnapshotRestoring {
    */
   finish(applied: { readonly index: number; readonly term: number }): KvMachine | SnapshotFault {
     const data = this.#data;
-    if (this.#isStored)
+    if (this.#isFromRecordStore)
       this.#ended =
-        this.#pending.length === 0 && this.#leasesLeft === 0 && this.#sessionsLeft === 0 && this.#lastRevision === this.#revision;
+        this.#pending.length === 0 &&
+        this.#leasesRemaining === 0 &&
+        this.#sessionsRemaining === 0 &&
+        this.#lastRevision === this.#revision;
     if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated", this.#offset);
-    if (this.#fault === undefined && !data!.leases.settle()) this.#fail("lease", this.#offset);
-    if (this.#fault === undefined && !data!.sessions.isWhole) this.#fail("session", this.#offset);
+    if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease", this.#offset);
+    if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session", this.#offset);
     if (this.#fault !== undefined) return this.#fault;
-    this.#followAccounts();
+    this.#syncUsageCounters();
     return new KvMachine({
       table: this.#table,
       state: {
@@ -158,7 +161,7 @@ export class SnapshotRestoring {
   }
 
   /** Consumes the complete records at the start of `bytes` and returns their total size. */
-  #take(bytes: Uint8Array): number {
+  #consume(bytes: Uint8Array): number {
     this.#bytes = bytes;
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let at = 0;
@@ -173,19 +176,19 @@ export class SnapshotRestoring {
         this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
         digested = at + length;
       }
-      const reason = this.#data === undefined ? this.#header(at) : this.#record(at);
+      const reason = this.#data === undefined ? this.#readHeader(at) : this.#readRecord(at);
       if (reason !== undefined) this.#fail(reason, this.#offset);
       at += length;
       this.#offset += length;
     }
-    if (digested < at && !this.#isStored) this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
-    this.#bytes = NOTHING;
+    if (digested < at && !this.#isFromRecordStore) this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
+    this.#bytes = EMPTY_BYTES;
     return at;
   }
 
   /** Returns the length of the record at `at`, or 0 if too little of it has arrived to know. */
   #recordBytes(at: number): number {
-    const left = this.#bytes.length - at;
+    const remaining = this.#bytes.length - at;
     if (this.#data === undefined) return SNAPSHOT_HEADER_BYTES;
     switch (this.#bytes[at]) {
       case TAG_LEASE:
@@ -196,16 +199,16 @@ export class SnapshotRestoring {
         return kvBytes === 0 ? 0 : kvBytes + 1;
       }
       case TAG_DELETE:
-        return left < DELETE_HEADER_BYTES ? 0 : DELETE_HEADER_BYTES + this.#view.getUint32(at + 12, true);
+        return remaining < DELETE_HEADER_BYTES ? 0 : DELETE_HEADER_BYTES + this.#view.getUint32(at + 12, true);
       case TAG_SESSION: {
-        if (left < SESSION_HEADER_BYTES) return 0;
-        const answers = this.#view.getUint32(at + 40, true);
-        return answers > SESSION_WINDOW_MAX ? RECORD_BYTES_MAX + 1 : SESSION_HEADER_BYTES + answers * SESSION_SLOT_BYTES;
+        if (remaining < SESSION_HEADER_BYTES) return 0;
+        const resultCount = this.#view.getUint32(at + 40, true);
+        return resultCount > SESSION_WINDOW_MAX ? RECORD_BYTES_MAX + 1 : SESSION_HEADER_BYTES + resultCount * SESSION_SLOT_BYTES;
       }
-      case TAG_ANSWER:
-        return left < KEPT_ANSWER_HEADER_BYTES ? 0 : KEPT_ANSWER_HEADER_BYTES + this.#view.getUint32(at + 20, true);
-      case TAG_ACCOUNT:
-        return left < ACCOUNT_HEADER_BYTES ? 0 : ACCOUNT_HEADER_BYTES + this.#view.getUint32(at + 4, true);
+      case TAG_RESULT:
+        return remaining < CACHED_RESULT_HEADER_BYTES ? 0 : CACHED_RESULT_HEADER_BYTES + this.#view.getUint32(at + 20, true);
+      case TAG_AUTH:
+        return remaining < AUTH_HEADER_BYTES ? 0 : AUTH_HEADER_BYTES + this.#view.getUint32(at + 4, true);
       case TAG_END:
         return END_BYTES;
       default:
@@ -214,7 +217,7 @@ export class SnapshotRestoring {
     }
   }
 
-  #header(at: number): SnapshotFaultReason | undefined {
+  #readHeader(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
     if (view.getUint32(at, true) !== SNAPSHOT_MAGIC) return "magic";
     if (view.getUint32(at + 4, true) !== SNAPSHOT_VERSION) return "version";
@@ -235,96 +238,96 @@ export class SnapshotRestoring {
     this.#revision = revision;
     this.#compactRevision = compactRevision;
     this.#clockMs = clockMs;
-    this.#leasesLeft = leases;
-    this.#sessionsLeft = sessions;
+    this.#leasesRemaining = leases;
+    this.#sessionsRemaining = sessions;
     // An empty store is at revision 1, so the first change is revision 2.
     this.#lastRevision = Math.max(1, compactRevision);
-    this.#data = new RevisionedData(this.#table, { revisionsMax, bytesMax }, compactRevision);
-    this.#data.leases.restore();
+    this.#data = new MvccStore(this.#table, { revisionsMax, bytesMax }, compactRevision);
+    this.#data.leases.beginRestore();
     return undefined;
   }
 
-  #record(at: number): SnapshotFaultReason | undefined {
+  #readRecord(at: number): SnapshotFaultReason | undefined {
     if (this.#ended) return "trailing";
-    if (this.#hasNewAccounts && this.#bytes[at] !== TAG_ACCOUNT) this.#followAccounts();
+    if (this.#hasAuthChanges && this.#bytes[at] !== TAG_AUTH) this.#syncUsageCounters();
     switch (this.#bytes[at]) {
       case TAG_LEASE:
-        return this.#lease(at);
+        return this.#readLease(at);
       case TAG_SESSION:
-        if (this.#sessionsLeft-- === 0 || this.#leasesLeft > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
         return restoreSession(this.#data!.sessions, this.#view, at) ? undefined : "session";
-      case TAG_ANSWER:
-        if (this.#sessionsLeft > 0 || this.#bases > 0 || this.#events > 0) return "order";
-        return restoreAnswer(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
-      case TAG_ACCOUNT: {
+      case TAG_RESULT:
+        if (this.#sessionsRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        return restoreCachedResult(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
+      case TAG_AUTH: {
         if (this.#bases > 0 || this.#events > 0) return "order";
-        const json = this.#bytes.subarray(at + ACCOUNT_HEADER_BYTES, at + this.#recordBytes(at));
-        if (this.#leasesLeft > 0) {
+        const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
+        if (this.#leasesRemaining > 0) {
           const owner = readLeaseOwner(json);
           if (owner === false) return "lease";
           this.#leaseOwner = owner;
           return undefined;
         }
-        this.#hasNewAccounts = true;
-        return restoreAccountRecord(this.#data!, json) ? undefined : "account";
+        this.#hasAuthChanges = true;
+        return restoreAuthRecord(this.#data!, json) ? undefined : "account";
       }
       case TAG_BASE:
-        return this.#base(decodeKv(this.#bytes, at + 1));
+        return this.#readBase(decodeKv(this.#bytes, at + 1));
       case TAG_PUT:
-        return this.#put(decodeKv(this.#bytes, at + 1));
+        return this.#readPut(decodeKv(this.#bytes, at + 1));
       case TAG_DELETE:
-        return this.#delete(at);
+        return this.#readDelete(at);
       default:
-        return this.#end(at);
+        return this.#readEnd(at);
     }
   }
 
   /** Auth records precede all keys, so the limit tallies start empty and count each key as it arrives. */
-  #followAccounts(): void {
-    if (!this.#hasNewAccounts) return;
-    this.#hasNewAccounts = false;
-    const { tallies } = this.#data!;
-    tallies.follow();
-    if (tallies.isCounting) tallies.count(Number.POSITIVE_INFINITY);
+  #syncUsageCounters(): void {
+    if (!this.#hasAuthChanges) return;
+    this.#hasAuthChanges = false;
+    const { usageCounters } = this.#data!;
+    usageCounters.sync();
+    if (usageCounters.isCounting) usageCounters.count(Number.POSITIVE_INFINITY);
   }
 
-  #lease(at: number): SnapshotFaultReason | undefined {
+  #readLease(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
     const { leases } = this.#data!;
     const kind = view.getUint8(at + 1);
     const id = leaseFromWords(view.getUint32(at + 2, true), view.getUint32(at + 6, true));
     const ttlMs = view.getFloat64(at + 10, true);
     const dueMs = view.getFloat64(at + 18, true);
-    if (this.#leasesLeft-- === 0 || this.#bases > 0 || this.#events > 0) return "order";
-    if (id === undefined || leases.has(id) || !isTime(ttlMs) || !isTime(dueMs)) return "lease";
-    if (kind !== LEASE_GRANTED && kind !== LEASE_OF_PUT) return "lease";
+    if (this.#leasesRemaining-- === 0 || this.#bases > 0 || this.#events > 0) return "order";
+    if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
+    if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT) return "lease";
     leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
     return undefined;
   }
 
-  #base(kv: UnpackedKv): SnapshotFaultReason | undefined {
-    if (!isSound(kv)) return "malformed";
-    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
+  #readBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    if (!isValidKv(kv)) return "malformed";
+    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
       return "order";
-    if (this.#isStored ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
+    if (this.#isFromRecordStore ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
     if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
     const data = this.#data;
     const table = this.#table;
     const { key, value, createRevision, version, lease } = kv;
     const ref = table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
-    data!.restored(key, value);
+    data!.onRestored(key, value);
     if (lease !== undefined) data!.leases.attach(lease, ref);
-    if (!this.#isStored) this.#lastKey = kv.key.slice();
+    if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
     this.#bases++;
     return undefined;
   }
 
-  #put(kv: UnpackedKv): SnapshotFaultReason | undefined {
-    if (!isSound(kv)) return "malformed";
+  #readPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    if (!isValidKv(kv)) return "malformed";
     const data = this.#data;
     const table = this.#table;
     const newest = table.find(kv.key);
-    if (!this.#isNext(kv.modRevision, newest)) return "order";
+    if (!this.#acceptRevision(kv.modRevision, newest)) return "order";
     const isLive = newest !== 0 && table.version(newest) > 0;
     const version = isLive ? table.version(newest) + 1 : 1;
     const createRevision = isLive ? table.createRevision(newest) : kv.modRevision;
@@ -334,7 +337,7 @@ export class SnapshotRestoring {
     return undefined;
   }
 
-  #delete(at: number): SnapshotFaultReason | undefined {
+  #readDelete(at: number): SnapshotFaultReason | undefined {
     const data = this.#data;
     const table = this.#table;
     const view = this.#view;
@@ -344,7 +347,7 @@ export class SnapshotRestoring {
     const key = this.#bytes.subarray(keyAt, keyAt + view.getUint32(at + 12, true));
     if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
     const newest = table.find(key);
-    if (!this.#isNext(revision, newest)) return "order";
+    if (!this.#acceptRevision(revision, newest)) return "order";
     if (newest === 0 || table.version(newest) === 0) return "malformed";
     data!.delete(newest, revision, cause);
     this.#events++;
@@ -355,8 +358,13 @@ export class SnapshotRestoring {
    * Returns whether the next event may have this revision. Revisions have no gaps, and a key has at
    * most one event per revision.
    */
-  #isNext(revision: number, newest: number): boolean {
-    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || revision > this.#revision || revision <= this.#compactRevision)
+  #acceptRevision(revision: number, newest: number): boolean {
+    if (
+      this.#leasesRemaining > 0 ||
+      this.#sessionsRemaining > 0 ||
+      revision > this.#revision ||
+      revision <= this.#compactRevision
+    )
       return false;
     if (revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
     if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
@@ -364,12 +372,12 @@ export class SnapshotRestoring {
     return true;
   }
 
-  #end(at: number): SnapshotFaultReason | undefined {
+  #readEnd(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
     if (view.getUint32(at + 20, true) !== this.#crc) return "checksum";
     if (view.getUint32(at, true) !== TAG_END) return "malformed";
     if (view.getFloat64(at + 4, true) !== this.#bases || view.getFloat64(at + 12, true) !== this.#events) return "count";
-    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || this.#lastRevision !== this.#revision) return "count";
+    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#lastRevision !== this.#revision) return "count";
     this.#ended = true;
     return undefined;
   }
@@ -380,11 +388,11 @@ export class SnapshotRestoring {
   }
 }
 
-function isTime(ms: number): boolean {
+function isValidTime(ms: number): boolean {
   return ms >= 0 && ms <= Number.MAX_SAFE_INTEGER;
 }
 
-function isSound(kv: UnpackedKv): boolean {
+function isValidKv(kv: UnpackedKv): boolean {
   if (kv.key.length === 0 || kv.key.length > KEY_BYTES_MAX || kv.value.length > COMMAND_BYTES_MAX) return false;
   if (!Number.isSafeInteger(kv.modRevision) || !Number.isSafeInteger(kv.createRevision) || !Number.isSafeInteger(kv.version))
     return false;

@@ -4,12 +4,12 @@
  * compact revision is pinned so that the base and all later events stay readable.
  */
 import type { KvMachine } from "../machine/machine.ts";
-import { foundingState } from "./founding-state.ts";
-import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-import { bytesOfMapKey, ByteWriter } from "../../bytes.ts";
+import { createBootstrapState } from "./founding-state.ts";
+import type { SnapshotView } from "../state/snapshot-basis.ts";
+import { mapKeyToBytes, ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
-import { writeAnswer, writeSession } from "./session-records.ts";
+import { writeCachedResult, writeSession } from "./session-records.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import {
   SNAPSHOT_HEADER_BYTES,
@@ -22,21 +22,21 @@ import {
   TAG_PUT,
 } from "./format.ts";
 import type { TableCursor } from "../table/table.ts";
-import { accountTexts, leaseOwnerText, writeAccountRecord } from "./account-records.ts";
+import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./account-records.ts";
 
 /**
  * Maximum number of records visited per slice. A slice can therefore be smaller than requested, or
  * even empty.
  */
-const RECORDS_MAX = 1_024;
+const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
 
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
-export class SnapshotReading {
-  readonly #basis: SnapshotBasis;
+export class SnapshotSerializer {
+  readonly #source: SnapshotView;
   readonly #cursor: TableCursor;
-  readonly #accountTexts: Iterator<string, undefined>;
+  readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
-  #phase: "header" | "leases" | "sessions" | "answers" | "accounts" | "base" | "events" | "end" | "done" = "header";
+  #phase: "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "end" | "done" = "header";
   #isPreamble = false;
   #sent = 0;
   #crc = 0;
@@ -48,32 +48,32 @@ export class SnapshotReading {
   #leasesSum = 0;
   #lease = 0;
   #session = 0;
-  #answer = 0;
+  #result = 0;
   #bases = 0;
   #event: number;
   #events = 0;
 
-  constructor(basis: SnapshotBasis) {
-    this.#basis = basis;
-    this.#accountTexts = accountTexts(basis);
-    this.#cursor = basis.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
-    this.#event = basis.table.seekEvent(basis.compactRevision + 1);
+  constructor(source: SnapshotView) {
+    this.#source = source;
+    this.#authTexts = authRecordTexts(source);
+    this.#cursor = source.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
+    this.#event = source.table.seekEvent(source.compactRevision + 1);
   }
 
   /**
    * Returns the next slice in a dedicated ArrayBuffer. It has at most `bytesMax` bytes and may be
    * empty. After the last slice, returns undefined, and the pin has been released.
    *
-   * No new record is started after `bytesWanted` bytes. Setting it below `bytesMax` means that
+   * No new record is started after `targetBytes` bytes. Setting it below `bytesMax` means that
    * records are rarely split across slices.
    */
-  read(bytesMax: number, bytesWanted: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
+  read(bytesMax: number, targetBytes: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
     if (this.#sent === writer.length) {
       if (this.#phase === "done" || this.#isAtRecords) return undefined;
       this.#sent = 0;
       writer.length = 0;
-      this.#fill(bytesWanted);
+      this.#fill(targetBytes);
     }
     const slice = writer.written(this.#sent).slice(0, bytesMax);
     this.#sent += slice.length;
@@ -97,7 +97,7 @@ export class SnapshotReading {
     this.#phase = "done";
     this.#sent = 0;
     this.#writer.length = 0;
-    this.#basis.pin.release();
+    this.#source.pin.release();
   }
 
   /**
@@ -113,35 +113,35 @@ export class SnapshotReading {
     const writer = this.#writer;
     let digested = 0;
     for (
-      let budget = RECORDS_MAX;
+      let budget = SNAPSHOT_SLICE_RECORDS_MAX;
       budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isAtRecords;
       budget--
     ) {
       switch (this.#phase) {
         case "header":
-          this.#header();
+          this.#writeHeader();
           break;
         case "leases":
-          this.#oneLease();
+          this.#writeNextLease();
           break;
         case "sessions":
-          this.#oneSession();
+          this.#writeNextSession();
           break;
-        case "answers":
-          this.#oneAnswer();
+        case "results":
+          this.#writeNextResult();
           break;
-        case "accounts":
-          this.#oneAccount();
+        case "auth":
+          this.#writeNextAuthRecord();
           break;
         case "base":
-          this.#oneBase();
+          this.#writeNextBase();
           break;
         case "events":
-          this.#oneEvent();
+          this.#writeNextEvent();
           break;
         case "end":
           this.#crc = crc32(writer.written(digested), this.#crc);
-          this.#end();
+          this.#writeEnd();
           digested = writer.length;
           break;
       }
@@ -149,33 +149,33 @@ export class SnapshotReading {
     this.#crc = crc32(writer.written(digested), this.#crc);
   }
 
-  #header(): void {
+  #writeHeader(): void {
     const writer = this.#writer;
-    const basis = this.#basis;
+    const source = this.#source;
     writer.reserve(SNAPSHOT_HEADER_BYTES);
     writer.u32(SNAPSHOT_MAGIC);
     writer.u32(SNAPSHOT_VERSION);
-    writer.f64(basis.revision);
-    writer.f64(basis.compactRevision);
-    writer.f64(basis.clockMs);
-    writer.f64(basis.limits.revisionsMax);
-    writer.f64(basis.limits.bytesMax);
-    writer.f64(basis.leases.count);
-    writer.f64(basis.sessions.sessions.length);
+    writer.f64(source.revision);
+    writer.f64(source.compactRevision);
+    writer.f64(source.clockMs);
+    writer.f64(source.limits.revisionsMax);
+    writer.f64(source.limits.bytesMax);
+    writer.f64(source.leases.count);
+    writer.f64(source.sessions.sessions.length);
     this.#recordsCrc = crc32(writer.written());
     this.#phase = "leases";
   }
 
-  #oneLease(): void {
+  #writeNextLease(): void {
     const writer = this.#writer;
-    const { leases } = this.#basis;
+    const { leases } = this.#source;
     if (this.#lease >= leases.count) {
       this.#phase = "sessions";
       return;
     }
     const at = this.#lease++;
     const owner = leases.owners[at];
-    if (owner !== leases.owners[at - 1]) writeAccountRecord(writer, leaseOwnerText(owner));
+    if (owner !== leases.owners[at - 1]) writeAuthRecord(writer, leaseOwnerText(owner));
     const start = writer.length;
     writer.u8(TAG_LEASE);
     writer.u8(leases.kind[at]!);
@@ -184,14 +184,14 @@ export class SnapshotReading {
     writer.f64(leases.ttlMs[at]!);
     writer.f64(leases.dueMs[at]!);
     const crc = crc32(writer.written(start));
-    this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(bytesOfMapKey(owner), crc))) >>> 0;
+    this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(mapKeyToBytes(owner), crc))) >>> 0;
   }
 
-  #oneSession(): void {
+  #writeNextSession(): void {
     const writer = this.#writer;
-    const session = this.#basis.sessions.sessions[this.#session++];
+    const session = this.#source.sessions.sessions[this.#session++];
     if (session === undefined) {
-      this.#phase = "answers";
+      this.#phase = "results";
       return;
     }
     const start = writer.length;
@@ -199,33 +199,33 @@ export class SnapshotReading {
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
-  #oneAnswer(): void {
+  #writeNextResult(): void {
     const writer = this.#writer;
-    const answer = this.#basis.sessions.answers[this.#answer++];
-    if (answer === undefined) {
-      this.#phase = "accounts";
+    const result = this.#source.sessions.results[this.#result++];
+    if (result === undefined) {
+      this.#phase = "auth";
       return;
     }
     const start = writer.length;
-    writeAnswer(writer, answer);
+    writeCachedResult(writer, result);
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
-  #oneAccount(): void {
+  #writeNextAuthRecord(): void {
     const writer = this.#writer;
-    const text = this.#accountTexts.next().value;
+    const text = this.#authTexts.next().value;
     if (text === undefined) {
       this.#phase = "base";
       return;
     }
     const start = writer.length;
-    writeAccountRecord(writer, text);
+    writeAuthRecord(writer, text);
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
-  #oneBase(): void {
+  #writeNextBase(): void {
     const writer = this.#writer;
-    const { table, compactRevision } = this.#basis;
+    const { table, compactRevision } = this.#source;
     const newest = this.#cursor.next();
     if (newest === 0) {
       this.#phase = "events";
@@ -240,9 +240,9 @@ export class SnapshotReading {
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
-  #oneEvent(): void {
+  #writeNextEvent(): void {
     const writer = this.#writer;
-    const { table, revision } = this.#basis;
+    const { table, revision } = this.#source;
     const ref = this.#event < table.endEvent ? table.event(this.#event) : 0;
     if (ref === 0 || table.revision(ref) > revision) {
       this.#phase = "end";
@@ -265,28 +265,28 @@ export class SnapshotReading {
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
-  #end(): void {
+  #writeEnd(): void {
     const writer = this.#writer;
     writer.u32(TAG_END);
     writer.f64(this.#bases);
     writer.f64(this.#events);
     writer.u32(this.#crc);
     this.#phase = "done";
-    this.#basis.pin.release();
+    this.#source.pin.release();
   }
 }
 
 /** Starts reading the current state in slices. Must be called between entries. */
-export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotReading {
-  return new SnapshotReading(machine.copy());
+export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializer {
+  return new SnapshotSerializer(machine.copy());
 }
 
 /**
  * Starts reading the bootstrap state for a new cluster (founding-state.ts). Must be called between
  * entries.
  */
-export function readFounding(machine: KvMachine, bumpRevision: number): SnapshotReading {
-  return new SnapshotReading(foundingState(machine.copy(), bumpRevision));
+export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number): SnapshotSerializer {
+  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision));
 }
 
 /**
@@ -294,7 +294,7 @@ export function readFounding(machine: KvMachine, bumpRevision: number): Snapshot
  * whole state synchronously, so use it only in tests and checks. Must be called between entries.
  */
 export function stateHash(machine: Pick<KvMachine, "copy">): number {
-  const reading = readSnapshot(machine);
-  while (reading.read(65_536) !== undefined);
-  return reading.hash;
+  const serializer = readSnapshot(machine);
+  while (serializer.read(65_536) !== undefined);
+  return serializer.hash;
 }

@@ -5,30 +5,30 @@
  */
 import { compareBytes } from "../../bytes.ts";
 import type { LeaseRefs } from "./lease-table.ts";
-import { SlicedSort } from "../table/sliced-sort.ts";
+import { IncrementalSort } from "../table/sliced-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
 /** Call prepare() until it returns more than 0, then next() until it returns 0. */
 export class LeaseKeys {
   readonly count: number;
   readonly #table: Table;
-  readonly #gathering: Iterator<RecordRef>;
-  readonly #gathered: Float64Array;
-  #got = 0;
-  #sort: SlicedSort | undefined = undefined;
+  readonly #iterator: Iterator<RecordRef>;
+  readonly #refs: Float64Array;
+  #collected = 0;
+  #sort: IncrementalSort | undefined = undefined;
   #sorted = false;
-  #taken = 0;
+  #consumed = 0;
 
   constructor(table: Table, refs: LeaseRefs) {
     this.#table = table;
     this.count = refs.count;
-    this.#gathering = refs.refs[Symbol.iterator]();
-    this.#gathered = new Float64Array(refs.count);
+    this.#iterator = refs.refs[Symbol.iterator]();
+    this.#refs = new Float64Array(refs.count);
   }
 
   /** Collects all records immediately, so that the lease is free to change afterward. */
-  gather(): void {
-    this.#gatherSome(this.count);
+  collect(): void {
+    this.#collect(this.count);
   }
 
   /**
@@ -36,37 +36,35 @@ export class LeaseKeys {
    * positive, next() may be called.
    */
   prepare(budget: number): number {
-    let left = budget;
-    if (this.#got < this.count) left = this.#gatherSome(left);
-    if (left <= 0 || this.#sorted) return left;
+    let remaining = budget;
+    if (this.#collected < this.count) remaining = this.#collect(remaining);
+    if (remaining <= 0 || this.#sorted) return remaining;
     if (this.count > 1) {
       const table = this.#table;
-      const gathered = this.#gathered;
-      this.#sort ??= new SlicedSort(this.count, (one, other) =>
-        compareBytes(table.key(gathered[one]!), table.key(gathered[other]!)),
-      );
+      const refs = this.#refs;
+      this.#sort ??= new IncrementalSort(this.count, (a, b) => compareBytes(table.key(refs[a]!), table.key(refs[b]!)));
       // The sort does not report its comparison count. If it is unfinished, it used the whole
       // budget.
-      if (!this.#sort.step(left)) return 0;
+      if (!this.#sort.step(remaining)) return 0;
     }
     this.#sorted = true;
-    return left;
+    return remaining;
   }
 
   /** Returns the next record, or 0 at the end. */
   next(): RecordRef {
-    if (this.#taken === this.count) return 0;
-    const at = this.#taken++;
-    return this.#gathered[this.#sort === undefined ? at : this.#sort.order[at]!]!;
+    if (this.#consumed === this.count) return 0;
+    const at = this.#consumed++;
+    return this.#refs[this.#sort === undefined ? at : this.#sort.order[at]!]!;
   }
 
-  #gatherSome(budget: number): number {
-    let left = budget;
-    while (left > 0 && this.#got < this.count) {
-      const { value } = this.#gathering.next();
-      this.#gathered[this.#got++] = value as RecordRef;
-      left--;
+  #collect(budget: number): number {
+    let remaining = budget;
+    while (remaining > 0 && this.#collected < this.count) {
+      const { value } = this.#iterator.next();
+      this.#refs[this.#collected++] = value as RecordRef;
+      remaining--;
     }
-    return left;
+    return remaining;
   }
 }

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { LEASE_GRANTED, LEASE_OF_PUT, LeaseTable } from "./lease-table.ts";
+import { LEASE_GRANTED, LEASE_IMPLICIT, LeaseTable } from "./lease-table.ts";
 
-const idOf = (number: number): string => (number + 1).toString(16).padStart(16, "0");
+const leaseId = (number: number): string => (number + 1).toString(16).padStart(16, "0");
 
 test("leases expire in order of deadline and ID after any additions and removals", () => {
   const step = fc.record({ id: fc.nat(30), dueMs: fc.nat(10), remove: fc.boolean() });
@@ -13,15 +13,15 @@ test("leases expire in order of deadline and ID after any additions and removals
       const model = new Map<string, { dueMs: number; ref: number }>();
       let refs = 0;
       for (const { id: number, dueMs, remove } of steps) {
-        const id = idOf(number);
-        const held = model.get(id);
-        assert.equal(table.has(id), held !== undefined);
-        if (held !== undefined && remove) {
-          table.detach(id, held.ref);
+        const id = leaseId(number);
+        const existing = model.get(id);
+        assert.equal(table.has(id), existing !== undefined);
+        if (existing !== undefined && remove) {
+          table.detach(id, existing.ref);
           model.delete(id);
-        } else if (held === undefined) {
+        } else if (existing === undefined) {
           const ref = ++refs;
-          table.add({ id, ttlMs: 1, dueMs, kind: LEASE_OF_PUT });
+          table.add({ id, ttlMs: 1, dueMs, kind: LEASE_IMPLICIT });
           table.attach(id, ref);
           model.set(id, { dueMs, ref });
         }
@@ -30,13 +30,13 @@ test("leases expire in order of deadline and ID after any additions and removals
         assert.equal(table.copyColumns().count, model.size);
       }
       const expected = [...model].sort(([left, { dueMs: a }], [right, { dueMs: b }]) => a - b || (left < right ? -1 : 1));
-      const ended: [string, number][] = [];
+      const expired: [string, number][] = [];
       for (let id = table.due(10); id !== undefined; id = table.due(10)) {
-        const [first] = table.end(id).refs;
-        ended.push([id, first!]);
+        const [first] = table.remove(id).refs;
+        expired.push([id, first!]);
       }
       assert.deepEqual(
-        ended,
+        expired,
         expected.map(([id, { ref }]) => [id, ref]),
       );
     }),
@@ -44,16 +44,16 @@ test("leases expire in order of deadline and ID after any additions and removals
 });
 
 test("a lease created by a put ends with its last key, but a granted one does not", () => {
-  for (const kind of [LEASE_OF_PUT, LEASE_GRANTED]) {
+  for (const kind of [LEASE_IMPLICIT, LEASE_GRANTED]) {
     const table = new LeaseTable();
-    const id = idOf(1);
+    const id = leaseId(1);
     table.add({ id, ttlMs: 1, dueMs: 1, kind });
-    assert.equal(table.settle(), kind === LEASE_GRANTED, "a put's implicit lease does not exist without a key");
+    assert.equal(table.finishRestore(), kind === LEASE_GRANTED, "a put's implicit lease does not exist without a key");
     for (const ref of [7, 5, 9]) table.attach(id, ref);
     table.detach(id, 5);
     table.detach(id, 5);
     table.attach(id, 4);
-    assert.equal(table.settle(), true);
+    assert.equal(table.finishRestore(), true);
     const { count, refs } = table.refs(id);
     assert.equal(count, 3);
     assert.deepEqual([...refs].sort(), [4, 7, 9]);
@@ -65,19 +65,19 @@ test("a lease created by a put ends with its last key, but a granted one does no
 
 test("no lease ends while a state is being restored", () => {
   const table = new LeaseTable();
-  table.restore();
-  table.add({ id: idOf(1), ttlMs: 1, dueMs: 1, kind: LEASE_OF_PUT });
-  table.attach(idOf(1), 7);
-  table.detach(idOf(1), 7);
-  table.attach(idOf(1), 9);
-  assert.equal(table.settle(), true);
-  table.detach(idOf(1), 9);
-  assert.equal(table.has(idOf(1)), false);
+  table.beginRestore();
+  table.add({ id: leaseId(1), ttlMs: 1, dueMs: 1, kind: LEASE_IMPLICIT });
+  table.attach(leaseId(1), 7);
+  table.detach(leaseId(1), 7);
+  table.attach(leaseId(1), 9);
+  assert.equal(table.finishRestore(), true);
+  table.detach(leaseId(1), 9);
+  assert.equal(table.has(leaseId(1)), false);
 });
 
 test("renewal restores the full TTL and preserves expiry order, and an expired lease cannot be renewed", () => {
-  const ids = Array.from({ length: 50 }, (_, at) => idOf(at));
-  const renewal = fc.record({ id: fc.constantFrom(...ids), passMs: fc.nat(3) });
+  const ids = Array.from({ length: 50 }, (_, at) => leaseId(at));
+  const renewal = fc.record({ id: fc.constantFrom(...ids), elapsedMs: fc.nat(3) });
   fc.assert(
     fc.property(fc.array(renewal, { maxLength: 200 }), (renewals) => {
       const table = new LeaseTable();
@@ -87,8 +87,8 @@ test("renewal restores the full TTL and preserves expiry order, and an expired l
         due.set(id, 5 + (at % 7));
       }
       let clockMs = 0;
-      for (const { id, passMs } of renewals) {
-        clockMs += passMs;
+      for (const { id, elapsedMs } of renewals) {
+        clockMs += elapsedMs;
         const ttlMs = 5 + (ids.indexOf(id) % 7);
         const isLive = due.get(id)! > clockMs;
         assert.equal(table.isLive(id, clockMs), isLive);
@@ -98,12 +98,12 @@ test("renewal restores the full TTL and preserves expiry order, and an expired l
         assert.equal(table.nextDue, Math.min(...due.values()));
       }
       const expected = [...due].sort(([left, a], [right, b]) => a - b || (left < right ? -1 : 1)).map(([id]) => id);
-      const found: string[] = [];
+      const expired: string[] = [];
       for (let id = table.due(1_000_000); id !== undefined; id = table.due(1_000_000)) {
-        table.end(id);
-        found.push(id);
+        table.remove(id);
+        expired.push(id);
       }
-      assert.deepEqual(found, expected);
+      assert.deepEqual(expired, expected);
     }),
     { numRuns: 50 },
   );
@@ -111,13 +111,13 @@ test("renewal restores the full TTL and preserves expiry order, and an expired l
 
 test("a lease can hold more keys than a single set could without a long pause", () => {
   const table = new LeaseTable();
-  const id = idOf(1);
+  const id = leaseId(1);
   table.add({ id, ttlMs: 1, dueMs: 1, kind: LEASE_GRANTED });
   const count = 40_000;
   for (let at = 1; at <= count; at++) table.attach(id, at * 8);
   for (let at = 1; at <= count; at += 2) table.detach(id, at * 8);
-  const { count: left, refs } = table.end(id);
-  assert.equal(left, count / 2);
-  const found = [...refs].sort((one, other) => one - other);
-  assert.deepEqual([found.length, found[0], found.at(-1)], [count / 2, 16, count * 8]);
+  const { count: remaining, refs } = table.remove(id);
+  assert.equal(remaining, count / 2);
+  const sortedRefs = [...refs].sort((a, b) => a - b);
+  assert.deepEqual([sortedRefs.length, sortedRefs[0], sortedRefs.at(-1)], [count / 2, 16, count * 8]);
 });

@@ -15,19 +15,19 @@ import { RecordSet } from "../table/record-set.ts";
 import type { RecordRef } from "../table/table.ts";
 
 /** The lookup map is sharded because a single large map would cause a long pause on every resize. */
-const SHARDS = 64;
+const LEASE_TABLE_SHARDS = 64;
 const NO_SLOT = 0xffff_ffff;
 const NO_REFS: readonly RecordRef[] = [];
 
 /** How a lease was created, which determines when it is removed. Also the codes used in snapshots. */
 export const LEASE_GRANTED = 0;
-export const LEASE_OF_PUT = 1;
+export const LEASE_IMPLICIT = 1;
 
 export interface NewLease {
   readonly id: string;
   readonly ttlMs: number;
   readonly dueMs: number;
-  /** LEASE_GRANTED or LEASE_OF_PUT. */
+  /** LEASE_GRANTED or LEASE_IMPLICIT. */
   readonly kind: number;
   /** The user who has created it (accounts/user-quota.ts), if any. */
   readonly owner?: string | undefined;
@@ -45,7 +45,7 @@ export interface LeaseColumns {
   readonly owners: readonly (string | undefined)[];
 }
 
-interface OwnerTally {
+interface OwnerUsage {
   readonly owner: string;
   leases: number;
 }
@@ -73,12 +73,12 @@ export class LeaseTable {
   #dueMs: Float64Array = new Float64Array(0);
   #kinds: Uint8Array = new Uint8Array(0);
   /** The newest record of the lease's only key, or 0 if it has none or several. */
-  #only: Float64Array = new Float64Array(0);
+  #singleRef: Float64Array = new Float64Array(0);
   /** The newest records of the keys, for a lease that has had more than one. */
-  readonly #several: Map<number, RecordSet> = new Map();
+  readonly #refSets: Map<number, RecordSet> = new Map();
   /** By slot. It is only filled as far as leases have had owners. */
-  readonly #owners: (OwnerTally | undefined)[] = [];
-  readonly #tallies: Map<string, OwnerTally> = new Map();
+  readonly #owners: (OwnerUsage | undefined)[] = [];
+  readonly #usageByOwner: Map<string, OwnerUsage> = new Map();
   #size = 0;
   /**
    * True during a restore. The table then holds the leases of the final state, so none may be
@@ -87,7 +87,7 @@ export class LeaseTable {
   #restoring = false;
 
   constructor() {
-    for (let i = 0; i < SHARDS; i++) this.#slots.push(new Map());
+    for (let i = 0; i < LEASE_TABLE_SHARDS; i++) this.#slots.push(new Map());
   }
 
   get count(): number {
@@ -95,7 +95,7 @@ export class LeaseTable {
   }
 
   countOf(owner: string): number {
-    return this.#tallies.get(owner)?.leases ?? 0;
+    return this.#usageByOwner.get(owner)?.leases ?? 0;
   }
 
   ownerOf(id: string): string | undefined {
@@ -136,7 +136,7 @@ export class LeaseTable {
     const slot = this.#shard(id).get(id);
     if (slot === undefined || this.#dueMs[slot]! <= clockMs) return 0;
     const ttlMs = this.#ttlMs[slot]!;
-    this.#dueMs[slot] = dueAfter(clockMs, ttlMs);
+    this.#dueMs[slot] = leaseDeadline(clockMs, ttlMs);
     this.#siftDown(this.#siftUp(this.#heapAt[slot]!));
     return ttlMs;
   }
@@ -159,23 +159,23 @@ export class LeaseTable {
     this.#ttlMs[slot] = lease.ttlMs;
     this.#dueMs[slot] = lease.dueMs;
     this.#kinds[slot] = lease.kind;
-    this.#only[slot] = 0;
+    this.#singleRef[slot] = 0;
     this.#siftUp(at);
-    if (lease.owner !== undefined) this.#own(slot, lease.owner);
+    if (lease.owner !== undefined) this.#setOwner(slot, lease.owner);
   }
 
-  #own(slot: number, owner: string): void {
-    const tally = this.#tallies.get(owner) ?? { owner, leases: 0 };
-    if (tally.leases++ === 0) this.#tallies.set(owner, tally);
+  #setOwner(slot: number, owner: string): void {
+    const usage = this.#usageByOwner.get(owner) ?? { owner, leases: 0 };
+    if (usage.leases++ === 0) this.#usageByOwner.set(owner, usage);
     while (this.#owners.length < slot) this.#owners.push(undefined);
-    this.#owners[slot] = tally;
+    this.#owners[slot] = usage;
   }
 
-  #disown(slot: number): void {
-    const tally = this.#owners[slot];
-    if (tally === undefined) return;
+  #clearOwner(slot: number): void {
+    const usage = this.#owners[slot];
+    if (usage === undefined) return;
     this.#owners[slot] = undefined;
-    if (--tally.leases === 0) this.#tallies.delete(tally.owner);
+    if (--usage.leases === 0) this.#usageByOwner.delete(usage.owner);
   }
 
   /**
@@ -185,21 +185,21 @@ export class LeaseTable {
   attach(id: string, ref: RecordRef): void {
     const slot = this.#shard(id).get(id);
     if (slot === undefined) return;
-    const set = this.#several.get(slot);
+    const set = this.#refSets.get(slot);
     if (set !== undefined) {
       set.add(ref);
       return;
     }
-    const only = this.#only[slot]!;
-    if (only === 0) {
-      this.#only[slot] = ref;
+    const singleRef = this.#singleRef[slot]!;
+    if (singleRef === 0) {
+      this.#singleRef[slot] = ref;
       return;
     }
-    this.#only[slot] = 0;
-    const both = new RecordSet();
-    both.add(only);
-    both.add(ref);
-    this.#several.set(slot, both);
+    this.#singleRef[slot] = 0;
+    const refSet = new RecordSet();
+    refSet.add(singleRef);
+    refSet.add(ref);
+    this.#refSets.set(slot, refSet);
   }
 
   /**
@@ -209,15 +209,15 @@ export class LeaseTable {
   detach(id: string, ref: RecordRef): void {
     const slot = this.#shard(id).get(id);
     if (slot === undefined) return;
-    const set = this.#several.get(slot);
+    const set = this.#refSets.get(slot);
     if (set === undefined) {
-      if (this.#only[slot] !== ref) return;
-      this.#only[slot] = 0;
+      if (this.#singleRef[slot] !== ref) return;
+      this.#singleRef[slot] = 0;
     } else {
       if (!set.delete(ref) || set.size > 0) return;
-      this.#several.delete(slot);
+      this.#refSets.delete(slot);
     }
-    if (this.#kinds[slot] === LEASE_OF_PUT && !this.#restoring) this.#remove(id, slot);
+    if (this.#kinds[slot] === LEASE_IMPLICIT && !this.#restoring) this.#remove(id, slot);
   }
 
   /** Returns the first lease that is due at this clock reading, or undefined. */
@@ -228,7 +228,7 @@ export class LeaseTable {
   }
 
   /** Removes the lease. Returns the newest records of its keys, in no particular order. */
-  end(id: string): LeaseRefs {
+  remove(id: string): LeaseRefs {
     const slot = this.#shard(id).get(id);
     assert(slot !== undefined, "a removed lease must exist");
     const refs = this.#refsOf(slot);
@@ -264,7 +264,7 @@ export class LeaseTable {
       columns.ttlMs[to] = this.#ttlMs[slot]!;
       columns.dueMs[to] = this.#dueMs[slot]!;
       columns.kind[to] = this.#kinds[slot]!;
-      if (this.#tallies.size > 0) owners.push(this.#owners[slot]?.owner);
+      if (this.#usageByOwner.size > 0) owners.push(this.#owners[slot]?.owner);
       to++;
     }
     return columns;
@@ -272,9 +272,9 @@ export class LeaseTable {
 
   /**
    * Starts a restore from a snapshot, during which leases are added and keys are attached and
-   * detached. settle() completes it.
+   * detached. finishRestore() completes it.
    */
-  restore(): void {
+  beginRestore(): void {
     this.#restoring = true;
   }
 
@@ -282,32 +282,32 @@ export class LeaseTable {
    * Completes a restore. Returns false if a lease created by a put has no keys, which cannot happen
    * in a valid state.
    */
-  settle(): boolean {
+  finishRestore(): boolean {
     this.#restoring = false;
     for (let at = 0; at < this.#size; at++) {
       const slot = this.#heap[at]!;
-      if (this.#kinds[slot] === LEASE_OF_PUT && this.#only[slot] === 0 && !this.#several.has(slot)) return false;
+      if (this.#kinds[slot] === LEASE_IMPLICIT && this.#singleRef[slot] === 0 && !this.#refSets.has(slot)) return false;
     }
     return true;
   }
 
   #refsOf(slot: number): LeaseRefs {
-    const set = this.#several.get(slot);
+    const set = this.#refSets.get(slot);
     if (set !== undefined) return { count: set.size, refs: set.values() };
-    const only = this.#only[slot]!;
-    return only === 0 ? NO_LEASE_REFS : { count: 1, refs: [only] };
+    const singleRef = this.#singleRef[slot]!;
+    return singleRef === 0 ? NO_LEASE_REFS : { count: 1, refs: [singleRef] };
   }
 
   #shard(id: string): Map<string, number> {
     const low = leaseLow(id);
-    return this.#slots[(low ^ (low >>> 16)) & (SHARDS - 1)]!;
+    return this.#slots[(low ^ (low >>> 16)) & (LEASE_TABLE_SHARDS - 1)]!;
   }
 
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
-    if (this.#tallies.size > 0) this.#disown(slot);
-    this.#several.delete(slot);
-    this.#only[slot] = 0;
+    if (this.#usageByOwner.size > 0) this.#clearOwner(slot);
+    this.#refSets.delete(slot);
+    this.#singleRef[slot] = 0;
     const at = this.#heapAt[slot]!;
     const last = --this.#size;
     const moved = this.#heap[last]!;
@@ -320,42 +320,42 @@ export class LeaseTable {
   }
 
   #grow(): void {
-    const before = this.#heap.length;
-    const length = Math.max(16, before * 2);
-    const words = (from: Uint32Array): Uint32Array => {
+    const oldLength = this.#heap.length;
+    const length = Math.max(16, oldLength * 2);
+    const growWords = (from: Uint32Array): Uint32Array => {
       const to = new Uint32Array(length);
       to.set(from);
       return to;
     };
-    const numbers = (from: Float64Array): Float64Array => {
+    const growFloats = (from: Float64Array): Float64Array => {
       const to = new Float64Array(length);
       to.set(from);
       return to;
     };
-    this.#heap = words(this.#heap);
-    this.#heapAt = words(this.#heapAt);
-    this.#idHigh = words(this.#idHigh);
-    this.#idLow = words(this.#idLow);
-    this.#ttlMs = numbers(this.#ttlMs);
-    this.#dueMs = numbers(this.#dueMs);
+    this.#heap = growWords(this.#heap);
+    this.#heapAt = growWords(this.#heapAt);
+    this.#idHigh = growWords(this.#idHigh);
+    this.#idLow = growWords(this.#idLow);
+    this.#ttlMs = growFloats(this.#ttlMs);
+    this.#dueMs = growFloats(this.#dueMs);
     const kinds = new Uint8Array(length);
     kinds.set(this.#kinds);
     this.#kinds = kinds;
-    this.#only = numbers(this.#only);
-    for (let slot = before; slot < length; slot++) {
+    this.#singleRef = growFloats(this.#singleRef);
+    for (let slot = oldLength; slot < length; slot++) {
       this.#heap[slot] = slot;
       this.#heapAt[slot] = NO_SLOT;
     }
   }
 
-  #earlier(left: number, right: number): boolean {
+  #isEarlier(left: number, right: number): boolean {
     const byDue = this.#dueMs[left]! - this.#dueMs[right]!;
     if (byDue !== 0) return byDue < 0;
     const byHigh = this.#idHigh[left]! - this.#idHigh[right]!;
     return byHigh !== 0 ? byHigh < 0 : this.#idLow[left]! < this.#idLow[right]!;
   }
 
-  #place(slot: number, at: number): void {
+  #setHeapSlot(slot: number, at: number): void {
     this.#heap[at] = slot;
     this.#heapAt[slot] = at;
   }
@@ -365,12 +365,12 @@ export class LeaseTable {
     let at = from;
     while (at > 0) {
       const parent = (at - 1) >>> 1;
-      const above = this.#heap[parent]!;
-      if (!this.#earlier(slot, above)) break;
-      this.#place(above, at);
+      const parentSlot = this.#heap[parent]!;
+      if (!this.#isEarlier(slot, parentSlot)) break;
+      this.#setHeapSlot(parentSlot, at);
       at = parent;
     }
-    this.#place(slot, at);
+    this.#setHeapSlot(slot, at);
     return at;
   }
 
@@ -380,17 +380,17 @@ export class LeaseTable {
     for (;;) {
       let child = at * 2 + 1;
       if (child >= this.#size) break;
-      if (child + 1 < this.#size && this.#earlier(this.#heap[child + 1]!, this.#heap[child]!)) child++;
-      const below = this.#heap[child]!;
-      if (!this.#earlier(below, slot)) break;
-      this.#place(below, at);
+      if (child + 1 < this.#size && this.#isEarlier(this.#heap[child + 1]!, this.#heap[child]!)) child++;
+      const childSlot = this.#heap[child]!;
+      if (!this.#isEarlier(childSlot, slot)) break;
+      this.#setHeapSlot(childSlot, at);
       at = child;
     }
-    this.#place(slot, at);
+    this.#setHeapSlot(slot, at);
   }
 }
 
 /** Returns the deadline of a lease that is granted or renewed now. */
-export function dueAfter(clockMs: number, ttlMs: number): number {
+export function leaseDeadline(clockMs: number, ttlMs: number): number {
   return Math.min(clockMs + ttlMs, Number.MAX_SAFE_INTEGER);
 }

@@ -1,23 +1,23 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
-import { bytesOfMapKey as bytes, mapKey } from "../../bytes.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
+import { mapKeyToBytes as bytes, mapKey } from "../../bytes.ts";
 import { FEATURE_LEVEL } from "../../levels.ts";
-import type { AccountChange } from "../accounts/account-change.ts";
-import { intervalOfPrefix, type AccountLimit } from "../accounts/account-limits.ts";
+import type { AuthChange } from "../accounts/account-change.ts";
+import { prefixInterval, type UsageLimit } from "../accounts/account-limits.ts";
 import { createCaller } from "../accounts/caller.ts";
 import type { Grant } from "../accounts/grants.ts";
-import { judge } from "../accounts/judge.ts";
+import { authorize } from "../accounts/judge.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommandOp } from "../commands/txn-command.ts";
-import { LIMITED_MAX } from "../limits.ts";
+import { USAGE_LIMITS_MAX } from "../limits.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import { isLimitRefusal, type Refusal } from "../refusals.ts";
+import { isLimitRejection, type Rejection } from "../refusals.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotFault, SnapshotReading, SnapshotRestoring } from "../snapshots/restoring.ts";
+import { SnapshotFault, SnapshotSerializer, SnapshotRestorer } from "../snapshots/restoring.ts";
 import { createTable } from "../table/packed-table.ts";
-import { apply, batchOf, begin, newMachine, type Build } from "../test/applying.ts";
+import { apply, packBatch, begin, newMachine, type Build } from "../test/applying.ts";
 import { checkTxn } from "../commands/txn-check.ts";
 
 const USERS = ["u", "v"];
@@ -28,10 +28,10 @@ const value = fc.constantFrom("", "1", "99", "12345").map(bytes);
 const user = fc.constantFrom(...USERS);
 const role = fc.constantFrom(...ROLES);
 const grant = fc.tuple(key, fc.constantFrom("key", "prefix", "rest")).map(([start, kind]): Grant => {
-  const { end = Uint8Array.of(0) } = intervalOfPrefix(start);
+  const { end = Uint8Array.of(0) } = prefixInterval(start);
   return ["readwrite", start, kind === "key" ? "" : kind === "rest" ? "\0" : mapKey(end)];
 });
-const change: fc.Arbitrary<AccountChange> = fc.oneof(
+const change: fc.Arbitrary<AuthChange> = fc.oneof(
   {
     weight: 5,
     arbitrary: fc.record({
@@ -46,8 +46,8 @@ const change: fc.Arbitrary<AccountChange> = fc.oneof(
   fc.record({ kind: fc.constant("addUser"), user, hash: fc.constant(undefined), roles: fc.constant(["p"]) }),
   fc.record({ kind: fc.constant("deleteRole"), role: fc.constant("q") }),
   // This many ranges are indexed as a single span.
-  fc.uniqueArray(key, { minLength: 18, maxLength: 22 }).map((keys): AccountChange => {
-    return { kind: "addRole", role: "q", grants: keys.map((one) => ["readwrite", one, ""]) };
+  fc.uniqueArray(key, { minLength: 18, maxLength: 22 }).map((keys): AuthChange => {
+    return { kind: "addRole", role: "q", grants: keys.map((start) => ["readwrite", start, ""]) };
   }),
 );
 const put = (name: string, content: Uint8Array): TxnCommandOp => {
@@ -64,13 +64,13 @@ const put = (name: string, content: Uint8Array): TxnCommandOp => {
 };
 const op: fc.Arbitrary<TxnCommandOp> = fc.oneof(
   fc.tuple(key, value).map(([name, content]) => put(name, content)),
-  fc.tuple(key, fc.boolean()).map(([name, isOne]): TxnCommandOp => ({
+  fc.tuple(key, fc.boolean()).map(([name, isSingleKey]): TxnCommandOp => ({
     kind: "delete",
-    where: isOne ? bytes(name) : intervalOfPrefix(name),
+    where: isSingleKey ? bytes(name) : prefixInterval(name),
     prevKv: false,
   })),
 );
-const txnOf =
+const txnCommand =
   (success: readonly TxnCommandOp[]): Build =>
   (batch) =>
     batch.txn(packTxn({ compare: [], success, failure: [] }));
@@ -88,7 +88,7 @@ const write: fc.Arbitrary<Build> = fc.oneof(
     arbitrary: fc
       .array(op, { maxLength: 5 })
       .filter((success) => checkTxn({ compare: [], success, failure: [] }, 10) === undefined)
-      .map(txnOf),
+      .map(txnCommand),
   },
   fc.tuple(key, value).map(
     ([name, content]): Build =>
@@ -108,7 +108,7 @@ const write: fc.Arbitrary<Build> = fc.oneof(
   key.map(
     (name): Build =>
       (batch) =>
-        batch.deleteRange(intervalOfPrefix(name)),
+        batch.deleteRange(prefixInterval(name)),
   ),
 );
 const action = fc.oneof(
@@ -121,120 +121,121 @@ const action = fc.oneof(
  * Applies one command a record at a time and returns its rejection. Auth is disabled, so no
  * permissions are required.
  */
-function run(machine: KvMachine, build: Build, name?: string): Refusal | undefined {
-  const { record, count } = batchOf((batch) => {
+function run(machine: KvMachine, build: Build, name?: string): Rejection | undefined {
+  const { record, count } = packBatch((batch) => {
     build(batch);
-    if (name !== undefined) batch.calledBy(createCaller({ user: name }));
+    if (name !== undefined) batch.setCaller(createCaller({ user: name }));
   });
-  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
-  const place = { index: machine.appliedIndex + 1, term: 1, clockMs: machine.clockMs, featureLevel: FEATURE_LEVEL };
-  machine.begin({ ...place, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers }, true);
+  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const position = { index: machine.appliedIndex + 1, term: 1, clockMs: machine.clockMs, featureLevel: FEATURE_LEVEL };
+  machine.begin({ ...position, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers }, true);
   while (!machine.step(1));
   const reader = new ResultReader(machine.results());
   assert.ok(reader.next());
-  return reader.refusal;
+  return reader.rejection;
 }
 
-const changing =
-  (what: AccountChange): Build =>
+const authCommand =
+  (authChange: AuthChange): Build =>
   (batch) =>
-    batch.changeAccounts(what);
+    batch.changeAuth(authChange);
 
-function restored(machine: KvMachine): KvMachine {
-  const reading = new SnapshotReading(machine.copy());
-  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
-  for (let slice = reading.read(200); slice !== undefined; slice = reading.read(200)) restoring.write(slice);
-  const copy = restoring.finish({ index: machine.appliedIndex, term: 1 });
+function restoreCopy(machine: KvMachine): KvMachine {
+  const serializer = new SnapshotSerializer(machine.copy());
+  const restorer = new SnapshotRestorer({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
+  for (let slice = serializer.read(200); slice !== undefined; slice = serializer.read(200)) restorer.write(slice);
+  const copy = restorer.finish({ index: machine.appliedIndex, term: 1 });
   assert.ok(!(copy instanceof SnapshotFault));
   return copy;
 }
 
-/** Counts by scanning every key. `accounts` is the auth store that determines a user's keys. */
-function recount({ table }: KvMachine, { accounts }: KvMachine, { of }: AccountLimit): { keys: number; bytes: number } {
-  const amount = { keys: 0, bytes: 0 };
+/** Counts by scanning every key. `authStore` is the auth store that determines a user's keys. */
+function recount({ table }: KvMachine, { authStore }: KvMachine, { of }: UsageLimit): { keys: number; bytes: number } {
+  const usage = { keys: 0, bytes: 0 };
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", "live");
   for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
-    const where = table.key(ref);
+    const keyBytes = table.key(ref);
     const isCounted =
       "prefix" in of
-        ? mapKey(where).startsWith(of.prefix)
-        : judge(accounts, createCaller({ user: of.user, isAlwaysJudged: true }), [{ kind: "write", where }]) === undefined;
-    if (isCounted) Object.assign(amount, { keys: amount.keys + 1, bytes: amount.bytes + where.length + table.valueBytes(ref) });
+        ? mapKey(keyBytes).startsWith(of.prefix)
+        : authorize(authStore, createCaller({ user: of.user, alwaysAuthorize: true }), [{ kind: "write", where: keyBytes }]) ===
+          undefined;
+    if (isCounted) Object.assign(usage, { keys: usage.keys + 1, bytes: usage.bytes + keyBytes.length + table.valueBytes(ref) });
   }
-  return amount;
+  return usage;
 }
 
 /** Determines which limit a write would exceed by applying it to a copy without limits. */
-function expectedExcess(machine: KvMachine, build: Build, name: string | undefined): Refusal | undefined {
-  const limits = [...machine.accounts.limits.all()].toSorted((one, other) => one.slot - other.slot);
+function expectedRejection(machine: KvMachine, build: Build, name: string | undefined): Rejection | undefined {
+  const limits = [...machine.authStore.limits.all()].toSorted((left, right) => left.slot - right.slot);
   if (limits.length === 0) return undefined;
-  const free = restored(machine);
-  for (const { of } of limits) run(free, changing({ kind: "setLimits", of, values: {} }));
-  run(free, build, name);
+  const unlimited = restoreCopy(machine);
+  for (const { of } of limits) run(unlimited, authCommand({ kind: "setLimits", of, values: {} }));
+  run(unlimited, build, name);
   for (const limit of limits) {
     const { of, values } = limit;
-    const [before, after] = [recount(machine, machine, limit), recount(free, machine, limit)];
+    const [before, after] = [recount(machine, machine, limit), recount(unlimited, machine, limit)];
     if ("user" in of && of.user !== name) continue;
-    for (const what of ["keys", "bytes"] as const) {
-      const max = values[`${what}Max`] ?? Infinity;
-      if (after[what] > Math.max(before[what], max))
-        return { code: `${what}Limit`, max, lease: undefined, used: before[what], of };
+    for (const resource of ["keys", "bytes"] as const) {
+      const max = values[`${resource}Max`] ?? Infinity;
+      if (after[resource] > Math.max(before[resource], max))
+        return { code: `${resource}Limit`, max, lease: undefined, used: before[resource], of };
     }
   }
   return undefined;
 }
 
 test("usage matches a full recount, and exactly the writes that would exceed a limit are rejected", () => {
-  const refused = new Set<string>();
+  const rejected = new Set<string>();
   const property = fc.property(fc.array(action, { minLength: 30, maxLength: 60 }), grant, (actions, first) => {
     let machine = newMachine();
-    run(machine, changing({ kind: "addRole", role: "p", grants: [first] }));
-    for (const name of USERS) run(machine, changing({ kind: "addUser", user: name, hash: undefined, roles: ["p"] }));
+    run(machine, authCommand({ kind: "addRole", role: "p", grants: [first] }));
+    for (const name of USERS) run(machine, authCommand({ kind: "addUser", user: name, hash: undefined, roles: ["p"] }));
     for (const next of actions) {
-      if (next === "restore") machine = restored(machine);
+      if (next === "restore") machine = restoreCopy(machine);
       else if (next === "expire") apply(machine, () => {}, machine.clockMs + 10);
       else if (next === "compact") run(machine, (batch) => batch.compact(machine.revision));
-      else if ("change" in next) run(machine, changing(next.change));
+      else if ("change" in next) run(machine, authCommand(next.change));
       else {
-        const expected = expectedExcess(machine, next.write, next.user);
+        const expected = expectedRejection(machine, next.write, next.user);
         const { revision, leases } = machine;
-        const refusal = run(machine, next.write, next.user);
-        assert.deepEqual(refusal && isLimitRefusal(refusal.code) ? refusal : undefined, expected);
+        const rejection = run(machine, next.write, next.user);
+        assert.deepEqual(rejection && isLimitRejection(rejection.code) ? rejection : undefined, expected);
         if (expected !== undefined) assert.deepEqual([machine.revision, machine.leases], [revision, leases]);
-        if (expected !== undefined) refused.add(`${expected.code} ${Object.keys(expected.of!)[0]}`);
+        if (expected !== undefined) rejected.add(`${expected.code} ${Object.keys(expected.of!)[0]}`);
       }
-      for (const limit of machine.accounts.limits.all()) {
-        const amount = machine.amountOf(limit);
+      for (const limit of machine.authStore.limits.all()) {
+        const usage = machine.usageOf(limit);
         const isCounted = (limit.values.keysMax ?? limit.values.bytesMax) !== undefined;
         assert.deepEqual(
-          amount && { keys: amount.keys, bytes: amount.bytes },
+          usage && { keys: usage.keys, bytes: usage.bytes },
           isCounted ? recount(machine, machine, limit) : undefined,
         );
       }
     }
   });
   fc.assert(property, { numRuns: Number(process.env["D_ENGINE_LIMIT_RUNS"] ?? 40), endOnFailure: true, seed: 15 });
-  assert.equal(refused.size, 4, "keys and bytes of users and of prefixes were all exceeded");
+  assert.equal(rejected.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 
 test("a transaction can replace the keys of a full prefix, and a key deleted twice is credited once", () => {
   const machine = newMachine();
-  run(machine, txnOf([put("a1", bytes("")), put("a2", bytes(""))]));
-  run(machine, changing({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 2 } }));
-  const remove = (prefix: string): TxnCommandOp => ({ kind: "delete", where: intervalOfPrefix(prefix), prevKv: false });
+  run(machine, txnCommand([put("a1", bytes("")), put("a2", bytes(""))]));
+  run(machine, authCommand({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 2 } }));
+  const remove = (prefix: string): TxnCommandOp => ({ kind: "delete", where: prefixInterval(prefix), prevKv: false });
   const puts = [put("a3", bytes("")), put("a4", bytes(""))];
-  assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a1")]))?.code, "keysLimit");
-  assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a2")])), undefined);
+  assert.equal(run(machine, txnCommand([...puts, remove("a1"), remove("a1")]))?.code, "keysLimit");
+  assert.equal(run(machine, txnCommand([...puts, remove("a1"), remove("a2")])), undefined);
 });
 
 test("a user with many ranges is not charged for the keys between them", () => {
   const machine = newMachine();
   const grants = Array.from({ length: 20 }, (_, at): Grant => ["write", `k${at}`, ""]);
-  run(machine, changing({ kind: "addRole", role: "many", grants }));
-  run(machine, changing({ kind: "addUser", user: "u", hash: undefined, roles: ["many"] }));
-  run(machine, txnOf([put("k1", bytes("")), put("k1 between", bytes(""))]));
-  run(machine, changing({ kind: "setLimits", of: { user: "u" }, values: { keysMax: 2 } }));
-  const codes = ["k2 between", "k2", "k3"].map((name) => run(machine, txnOf([put(name, bytes(""))]), "u")?.code);
+  run(machine, authCommand({ kind: "addRole", role: "many", grants }));
+  run(machine, authCommand({ kind: "addUser", user: "u", hash: undefined, roles: ["many"] }));
+  run(machine, txnCommand([put("k1", bytes("")), put("k1 between", bytes(""))]));
+  run(machine, authCommand({ kind: "setLimits", of: { user: "u" }, values: { keysMax: 2 } }));
+  const codes = ["k2 between", "k2", "k3"].map((name) => run(machine, txnCommand([put(name, bytes(""))]), "u")?.code);
   assert.deepEqual(codes, [undefined, undefined, "keysLimit"]);
 });
 
@@ -244,23 +245,23 @@ test("existing keys under a new limit are counted in slices before the next comm
     for (let at = 0; at < 5_000; at++) batch.put(bytes(`a${at}`), bytes(""));
   });
   begin(machine, (batch) => {
-    batch.changeAccounts({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 5_000 } });
+    batch.changeAuth({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 5_000 } });
     batch.put(bytes("another"), bytes(""));
   });
   let steps = 0;
   for (; !machine.step(100); steps++)
-    if (steps < 40) assert.equal(machine.amountOf(machine.accounts.limits.get({ prefix: "a" })!), undefined);
+    if (steps < 40) assert.equal(machine.usageOf(machine.authStore.limits.get({ prefix: "a" })!), undefined);
   assert.ok(steps >= 50);
   const reader = new ResultReader(machine.results());
   assert.ok(reader.next() && reader.next());
-  assert.equal(reader.refusal?.used, 5_000);
+  assert.equal(reader.rejection?.used, 5_000);
 });
 
 test("the number of limits is capped, and removing one frees its slot", () => {
   const machine = newMachine();
   const set = (prefix: string, keysMax?: number): string | undefined =>
-    run(machine, changing({ kind: "setLimits", of: { prefix }, values: { keysMax } }))?.code;
-  for (let at = 0; at < LIMITED_MAX; at++) assert.equal(set(`p${at}/`, 1), undefined);
+    run(machine, authCommand({ kind: "setLimits", of: { prefix }, values: { keysMax } }))?.code;
+  for (let at = 0; at < USAGE_LIMITS_MAX; at++) assert.equal(set(`p${at}/`, 1), undefined);
   assert.deepEqual([set("more", 1), set("p7/", 2), set("p7/"), set("more", 1)], ["limitsFull", undefined, undefined, undefined]);
   assert.deepEqual([set("", 1), set("x".repeat(257), 1), set("more", -1)], ["malformed", "malformed", "malformed"]);
 });

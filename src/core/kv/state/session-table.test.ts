@@ -1,20 +1,26 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ANSWER_OVERHEAD_BYTES, ANSWERS_BYTES_MAX, SESSION_SLOTS_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../limits.ts";
 import {
-  KEPT_BYTES,
-  KEPT_NOT,
-  SESSION_ANSWERED,
+  CACHED_RESULT_OVERHEAD_BYTES,
+  RESULT_CACHE_BYTES_MAX,
+  SESSION_SLOTS_MAX,
+  SESSION_WINDOW_MAX,
+  SESSIONS_MAX,
+} from "../limits.ts";
+import {
+  FLAG_BODY_CACHED,
+  FLAG_BODY_DROPPED,
+  SESSION_DUPLICATE,
   SESSION_APPLY,
-  SESSION_GONE,
+  SESSION_NOT_FOUND,
   SESSION_MALFORMED,
-  SESSION_WINDOW,
+  SESSION_OUTSIDE_WINDOW,
   SessionTable,
 } from "./session-table.ts";
 
 const LIFE_MS = 10_000;
 
-function opened(window: number, high = 0, low = 1): SessionTable {
+function tableWithSession(window: number, high = 0, low = 1): SessionTable {
   const table = new SessionTable();
   assert.equal(table.open({ high, low, window, lifeMs: LIFE_MS }, 0), undefined);
   return table;
@@ -24,48 +30,48 @@ function begin(table: SessionTable, sequence: number, acked = 0, clockMs = 0, lo
   return table.begin({ high: 0, low, sequence, acked }, clockMs);
 }
 
-function applied(table: SessionTable, sequence: number, acked = 0, bytes?: Uint8Array): void {
+function applyCommand(table: SessionTable, sequence: number, acked = 0, bytes?: Uint8Array): void {
   assert.equal(begin(table, sequence, acked), SESSION_APPLY);
-  table.remember(1, 0, 0, 100 + sequence, bytes);
+  table.cacheResult(1, 0, 0, 100 + sequence, bytes);
 }
 
 test("a command is applied once, and a retry gets the same response", () => {
-  const table = opened(8);
+  const table = tableWithSession(8);
   assert.equal(begin(table, 3), SESSION_APPLY);
-  table.remember(2, 5, 3, 77, Uint8Array.of(1, 2));
-  assert.equal(begin(table, 3), SESSION_ANSWERED);
-  const { answeredOp, answeredRefusal, answeredFlags, answeredRevision, answeredBytes } = table;
-  assert.deepEqual([answeredOp, answeredRefusal, answeredFlags, answeredRevision], [2, 5, 3 | KEPT_BYTES, 77]);
-  assert.deepEqual(answeredBytes, Uint8Array.of(1, 2));
+  table.cacheResult(2, 5, 3, 77, Uint8Array.of(1, 2));
+  assert.equal(begin(table, 3), SESSION_DUPLICATE);
+  const { cachedOp, cachedRejection, cachedFlags, cachedRevision, cachedBytes } = table;
+  assert.deepEqual([cachedOp, cachedRejection, cachedFlags, cachedRevision], [2, 5, 3 | FLAG_BODY_CACHED, 77]);
+  assert.deepEqual(cachedBytes, Uint8Array.of(1, 2));
   assert.equal(begin(table, 2), SESSION_APPLY, "a command with a lower number may still arrive");
 });
 
 test("the window is bounded, and advances as responses are acknowledged", () => {
-  const table = opened(8);
+  const table = tableWithSession(8);
   assert.equal(begin(table, 8), SESSION_APPLY);
-  assert.equal(begin(table, 9), SESSION_WINDOW);
+  assert.equal(begin(table, 9), SESSION_OUTSIDE_WINDOW);
   assert.equal(begin(table, 9, 1), SESSION_APPLY, "acknowledging one response frees one slot");
-  assert.equal(begin(table, 10, 1), SESSION_WINDOW);
-  assert.equal(begin(table, 1), SESSION_WINDOW, "an acknowledged command is not applied again");
+  assert.equal(begin(table, 10, 1), SESSION_OUTSIDE_WINDOW);
+  assert.equal(begin(table, 1), SESSION_OUTSIDE_WINDOW, "an acknowledged command is not applied again");
   assert.equal(begin(table, 2), SESSION_APPLY, "a lower acknowledgement does not move the window back");
 });
 
 test("an acknowledged command and its response are discarded", () => {
-  const table = opened(4);
-  applied(table, 1, 0, new Uint8Array(100));
-  applied(table, 2, 0, new Uint8Array(10));
-  assert.equal(table.answerBytes, 110 + 2 * ANSWER_OVERHEAD_BYTES);
-  applied(table, 3, 1);
-  assert.equal(table.answerBytes, 10 + ANSWER_OVERHEAD_BYTES);
-  assert.equal(begin(table, 2), SESSION_ANSWERED);
+  const table = tableWithSession(4);
+  applyCommand(table, 1, 0, new Uint8Array(100));
+  applyCommand(table, 2, 0, new Uint8Array(10));
+  assert.equal(table.resultBytes, 110 + 2 * CACHED_RESULT_OVERHEAD_BYTES);
+  applyCommand(table, 3, 1);
+  assert.equal(table.resultBytes, 10 + CACHED_RESULT_OVERHEAD_BYTES);
+  assert.equal(begin(table, 2), SESSION_DUPLICATE);
   // A sequence number far above all earlier ones.
   assert.equal(begin(table, 1e15, 1e15 - 1), SESSION_APPLY);
-  assert.equal(table.answerBytes, 0);
-  assert.equal(begin(table, 2), SESSION_WINDOW);
+  assert.equal(table.resultBytes, 0);
+  assert.equal(begin(table, 2), SESSION_OUTSIDE_WINDOW);
 });
 
 test("invalid sequence numbers are rejected and change nothing", () => {
-  const table = opened(4);
+  const table = tableWithSession(4);
   for (const [sequence, acked] of [
     [0, 0],
     [1, 1],
@@ -86,28 +92,28 @@ test("invalid sequence numbers are rejected and change nothing", () => {
 });
 
 test("a session expires for good once it has been idle for its lifetime", () => {
-  const table = opened(4);
+  const table = tableWithSession(4);
   assert.equal(begin(table, 1, 0, 9_999), SESSION_APPLY);
   table.expire(19_998);
   assert.equal(begin(table, 1, 0, 9_999), SESSION_APPLY);
   table.expire(19_999);
-  assert.equal(begin(table, 1, 0, 19_999), SESSION_GONE);
-  assert.deepEqual([table.count, table.slots, table.answerBytes], [0, 0, 0]);
+  assert.equal(begin(table, 1, 0, 19_999), SESSION_NOT_FOUND);
+  assert.deepEqual([table.count, table.slots, table.resultBytes], [0, 0, 0]);
   table.expire(50_000);
-  assert.equal(begin(table, 1, 0, 1), SESSION_GONE);
+  assert.equal(begin(table, 1, 0, 1), SESSION_NOT_FOUND);
 });
 
 test("closing a session removes it and its responses, leaving other sessions intact", () => {
-  const table = opened(4);
+  const table = tableWithSession(4);
   table.open({ high: 7, low: 1, window: 8, lifeMs: LIFE_MS }, 0);
-  applied(table, 1, 0, new Uint8Array(50));
+  applyCommand(table, 1, 0, new Uint8Array(50));
   assert.equal(table.begin({ high: 7, low: 1, sequence: 2, acked: 0 }, 0), SESSION_APPLY);
-  table.remember(1, 0, 0, 9, new Uint8Array(5));
+  table.cacheResult(1, 0, 0, 9, new Uint8Array(5));
   assert.equal(table.close(0, 1), true);
   assert.equal(table.close(0, 1), false);
-  assert.equal(begin(table, 1), SESSION_GONE);
-  assert.deepEqual([table.count, table.slots, table.answerBytes], [1, 8, 5 + ANSWER_OVERHEAD_BYTES]);
-  assert.equal(table.begin({ high: 7, low: 1, sequence: 2, acked: 0 }, 0), SESSION_ANSWERED);
+  assert.equal(begin(table, 1), SESSION_NOT_FOUND);
+  assert.deepEqual([table.count, table.slots, table.resultBytes], [1, 8, 5 + CACHED_RESULT_OVERHEAD_BYTES]);
+  assert.equal(table.begin({ high: 7, low: 1, sequence: 2, acked: 0 }, 0), SESSION_DUPLICATE);
 });
 
 test("the numbers of sessions and slots are limited", () => {
@@ -126,33 +132,33 @@ test("the numbers of sessions and slots are limited", () => {
 });
 
 test("the oldest responses across all sessions are evicted first and marked as dropped", () => {
-  const table = opened(SESSION_WINDOW_MAX);
+  const table = tableWithSession(SESSION_WINDOW_MAX);
   table.open({ high: 0, low: 2, window: SESSION_WINDOW_MAX, lifeMs: LIFE_MS }, 0);
   const bytes = new Uint8Array(4_096);
-  const most = Math.floor(ANSWERS_BYTES_MAX / (bytes.length + ANSWER_OVERHEAD_BYTES));
-  applied(table, 1, 0, bytes);
-  for (let sequence = 1; sequence < most; sequence++) {
+  const capacity = Math.floor(RESULT_CACHE_BYTES_MAX / (bytes.length + CACHED_RESULT_OVERHEAD_BYTES));
+  applyCommand(table, 1, 0, bytes);
+  for (let sequence = 1; sequence < capacity; sequence++) {
     assert.equal(begin(table, sequence, 0, 0, 2), SESSION_APPLY);
-    table.remember(1, 0, 0, sequence, bytes);
+    table.cacheResult(1, 0, 0, sequence, bytes);
   }
-  assert.equal(begin(table, 1), SESSION_ANSWERED);
-  assert.equal(table.answeredFlags, KEPT_BYTES, "the first response is still cached, because all responses fit exactly");
-  applied(table, 2, 0, bytes);
-  assert.equal(begin(table, 1), SESSION_ANSWERED);
-  assert.deepEqual([table.answeredFlags, table.answeredBytes.length, table.answeredRevision], [KEPT_NOT, 0, 101]);
-  assert.equal(begin(table, 1, 0, 0, 2), SESSION_ANSWERED);
-  assert.equal(table.answeredFlags, KEPT_BYTES);
-  assert(table.answerBytes <= ANSWERS_BYTES_MAX);
+  assert.equal(begin(table, 1), SESSION_DUPLICATE);
+  assert.equal(table.cachedFlags, FLAG_BODY_CACHED, "the first response is still cached, because all responses fit exactly");
+  applyCommand(table, 2, 0, bytes);
+  assert.equal(begin(table, 1), SESSION_DUPLICATE);
+  assert.deepEqual([table.cachedFlags, table.cachedBytes.length, table.cachedRevision], [FLAG_BODY_DROPPED, 0, 101]);
+  assert.equal(begin(table, 1, 0, 0, 2), SESSION_DUPLICATE);
+  assert.equal(table.cachedFlags, FLAG_BODY_CACHED);
+  assert(table.resultBytes <= RESULT_CACHE_BYTES_MAX);
 });
 
 test("each command keeps its response while the window fills in any order", () => {
-  const table = opened(SESSION_WINDOW_MAX);
+  const table = tableWithSession(SESSION_WINDOW_MAX);
   const order = [70, 3, 200, 64, 65, 1, 1_000, 40_000, SESSION_WINDOW_MAX, 2];
-  for (const sequence of order) applied(table, sequence, 0, Uint8Array.of(sequence & 0xff, sequence >> 8));
+  for (const sequence of order) applyCommand(table, sequence, 0, Uint8Array.of(sequence & 0xff, sequence >> 8));
   for (const sequence of order) {
-    assert.equal(begin(table, sequence), SESSION_ANSWERED);
-    assert.equal(table.answeredRevision, 100 + sequence);
-    assert.deepEqual(table.answeredBytes, Uint8Array.of(sequence & 0xff, sequence >> 8));
+    assert.equal(begin(table, sequence), SESSION_DUPLICATE);
+    assert.equal(table.cachedRevision, 100 + sequence);
+    assert.deepEqual(table.cachedBytes, Uint8Array.of(sequence & 0xff, sequence >> 8));
   }
   assert.equal(begin(table, 4), SESSION_APPLY);
 });

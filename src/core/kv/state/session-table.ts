@@ -20,21 +20,27 @@
  */
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
-import { dueAfter } from "./lease-table.ts";
-import { ANSWER_OVERHEAD_BYTES, ANSWERS_BYTES_MAX, SESSION_SLOTS_MAX, SESSIONS_MAX, COMMANDS_MAX } from "../limits.ts";
+import { leaseDeadline } from "./lease-table.ts";
+import {
+  CACHED_RESULT_OVERHEAD_BYTES,
+  RESULT_CACHE_BYTES_MAX,
+  SESSION_SLOTS_MAX,
+  SESSIONS_MAX,
+  COMMANDS_MAX,
+} from "../limits.ts";
 
 /** The possible verdicts on a command. */
 export const SESSION_APPLY = 0;
-export const SESSION_ANSWERED = 1;
-export const SESSION_GONE = 2;
-export const SESSION_WINDOW = 3;
+export const SESSION_DUPLICATE = 1;
+export const SESSION_NOT_FOUND = 2;
+export const SESSION_OUTSIDE_WINDOW = 3;
 export const SESSION_MALFORMED = 4;
 
 /** Slot flags: the result's body is cached, or was too large to cache. */
-export const KEPT_BYTES = 64;
-export const KEPT_NOT = 128;
+export const FLAG_BODY_CACHED = 64;
+export const FLAG_BODY_DROPPED = 128;
 
-const CAPACITY_MIN = 64;
+const SESSION_RING_SLOTS_MIN = 64;
 /**
  * The highest valid sequence number, chosen so that the numbers of the remaining commands in its
  * batch are still safe integers.
@@ -43,12 +49,12 @@ export const SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
 const NO_BYTES = new Uint8Array(0);
 
 /** The immutable body of a cached result, as a node in the list of all such bodies. */
-export interface KeptAnswer {
+export interface CachedResult {
   readonly session: Session;
   readonly sequence: number;
   readonly bytes: Uint8Array;
-  older: KeptAnswer | undefined;
-  newer: KeptAnswer | undefined;
+  older: CachedResult | undefined;
+  newer: CachedResult | undefined;
 }
 
 /** A session. Only its table may modify it. */
@@ -67,9 +73,9 @@ export interface Session {
    * A ring buffer for the sequence numbers above `acked`. Its length is a power of two, just large
    * enough for the numbers seen so far.
    */
-  what: Uint32Array;
+  outcomes: Uint32Array;
   revision: Float64Array;
-  answers: (KeptAnswer | undefined)[];
+  results: (CachedResult | undefined)[];
   /** The next session whose ID has the same low word. */
   next: Session | undefined;
 }
@@ -77,13 +83,13 @@ export interface Session {
 /** A point-in-time copy of the table. Results are ordered oldest first. */
 export interface SessionsCopy {
   readonly sessions: readonly Readonly<Session>[];
-  readonly answers: readonly KeptAnswer[];
+  readonly results: readonly CachedResult[];
 }
 
 /** All sessions of one state. */
 export class SessionTable {
   /** The sessions in the order in which they were opened. */
-  readonly #all: Set<Session> = new Set();
+  readonly #sessions: Set<Session> = new Set();
   readonly #byLow: Map<number, Session> = new Map();
   /** The most recently used session. */
   #last: Session | undefined = undefined;
@@ -94,14 +100,14 @@ export class SessionTable {
   #sequence = 0;
   #at = 0;
   #slotsUsed = 0;
-  #oldest: KeptAnswer | undefined = undefined;
-  #newest: KeptAnswer | undefined = undefined;
-  #answersUsed = 0;
+  #oldest: CachedResult | undefined = undefined;
+  #newest: CachedResult | undefined = undefined;
+  #resultBytes = 0;
   /** No session expires before this clock reading. */
-  #dueFrom: number = Number.POSITIVE_INFINITY;
+  #earliestDueMs: number = Number.POSITIVE_INFINITY;
 
   get count(): number {
-    return this.#all.size;
+    return this.#sessions.size;
   }
 
   /** The sum of all session windows. */
@@ -110,8 +116,8 @@ export class SessionTable {
   }
 
   /** The size of the cached results in bytes, including overhead. */
-  get answerBytes(): number {
-    return this.#answersUsed;
+  get resultBytes(): number {
+    return this.#resultBytes;
   }
 
   /**
@@ -128,9 +134,9 @@ export class SessionTable {
     clockMs: number,
     share = 1,
   ): "sessionsMax" | "sessionSlotsMax" | undefined {
-    if (this.#all.size >= SESSIONS_MAX * share) return "sessionsMax";
+    if (this.#sessions.size >= SESSIONS_MAX * share) return "sessionsMax";
     if (this.#slotsUsed + window > SESSION_SLOTS_MAX * share) return "sessionSlotsMax";
-    this.#add({ high, low, window, lifeMs, dueMs: dueAfter(clockMs, lifeMs), acked: 0 });
+    this.#add({ high, low, window, lifeMs, dueMs: leaseDeadline(clockMs, lifeMs), acked: 0 });
     return undefined;
   }
 
@@ -156,36 +162,36 @@ export class SessionTable {
 
   countOf(owner: string): number {
     let count = 0;
-    for (const session of this.#all) if (session.owner === owner) count++;
+    for (const session of this.#sessions) if (session.owner === owner) count++;
     return count;
   }
 
   /** Transfers all of one owner's sessions to another owner. */
-  replaceOwner(owner: string, by: string): void {
-    for (const session of this.#all) if (session.owner === owner) session.owner = by;
+  replaceOwner(owner: string, newOwner: string): void {
+    for (const session of this.#sessions) if (session.owner === owner) session.owner = newOwner;
   }
 
   /** Expires the sessions that are due. */
   expire(clockMs: number): void {
-    if (clockMs < this.#dueFrom) return;
-    this.#dueFrom = Number.POSITIVE_INFINITY;
-    for (const session of this.#all) {
+    if (clockMs < this.#earliestDueMs) return;
+    this.#earliestDueMs = Number.POSITIVE_INFINITY;
+    for (const session of this.#sessions) {
       if (session.dueMs <= clockMs) this.#remove(session);
-      else this.#dueFrom = Math.min(this.#dueFrom, session.dueMs);
+      else this.#earliestDueMs = Math.min(this.#earliestDueMs, session.dueMs);
     }
   }
 
   /**
    * Checks a command against its session. On SESSION_APPLY, the caller applies it and then calls
-   * remember(). SESSION_ANSWERED means a duplicate, whose result is in the answered* fields. Any
+   * cacheResult(). SESSION_DUPLICATE means a duplicate, whose result is in the answered* fields. Any
    * other verdict is a reason not to apply it.
    */
   begin({ high, low, sequence, acked }: BatchSession, clockMs: number): number {
     const session = this.#find(high, low);
-    if (session === undefined) return SESSION_GONE;
+    if (session === undefined) return SESSION_NOT_FOUND;
     if (!(acked >= 0 && acked < sequence && sequence <= SEQUENCE_MAX)) return SESSION_MALFORMED;
     if (!Number.isSafeInteger(sequence) || !Number.isSafeInteger(acked)) return SESSION_MALFORMED;
-    session.dueMs = dueAfter(clockMs, session.lifeMs);
+    session.dueMs = leaseDeadline(clockMs, session.lifeMs);
     if (acked > session.acked) this.#acknowledge(session, acked);
     return this.beginNext(sequence);
   }
@@ -196,14 +202,14 @@ export class SessionTable {
    */
   beginNext(sequence: number): number {
     const session = this.#last!;
-    const place = sequence - session.acked;
-    if (place < 1 || place > session.window) return SESSION_WINDOW;
-    if (place > session.what.length) grow(session, place);
-    const { what } = session;
-    const at = sequence & (what.length - 1);
+    const position = sequence - session.acked;
+    if (position < 1 || position > session.window) return SESSION_OUTSIDE_WINDOW;
+    if (position > session.outcomes.length) grow(session, position);
+    const { outcomes } = session;
+    const at = sequence & (outcomes.length - 1);
     this.#sequence = sequence;
     this.#at = at;
-    return what[at] === 0 ? SESSION_APPLY : SESSION_ANSWERED;
+    return outcomes[at] === 0 ? SESSION_APPLY : SESSION_DUPLICATE;
   }
 
   /** Returns whether this is the most recently used session, in which case beginNext() may be called. */
@@ -216,59 +222,59 @@ export class SessionTable {
    * Caches the result of the last command that begin() checked. The table takes ownership of
    * `bytes`, which is empty if the other arguments describe the whole result.
    */
-  remember(op: number, refusal: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
+  cacheResult(op: number, rejection: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
     const session = this.#last;
     assert(session !== undefined, "begin() must be called before cacheResult()");
     const at = this.#at;
     const sequence = this.#sequence;
-    session.what[at] = op | (refusal << 8) | (flags << 16);
+    session.outcomes[at] = op | (rejection << 8) | (flags << 16);
     session.revision[at] = revision;
     if (sequence > session.highest) session.highest = sequence;
-    if (bytes.length > 0) this.#keep(session, sequence, bytes);
+    if (bytes.length > 0) this.#cacheBody(session, sequence, bytes);
   }
 
   /** Caches the result of an applied command that consists of only a revision. */
-  rememberRevision(op: number, revision: number): void {
+  cacheRevision(op: number, revision: number): void {
     const session = this.#last!;
     const at = this.#at;
     const sequence = this.#sequence;
-    session.what[at] = op;
+    session.outcomes[at] = op;
     session.revision[at] = revision;
     if (sequence > session.highest) session.highest = sequence;
   }
 
-  get answeredOp(): number {
-    return this.#last!.what[this.#at]! & 0xff;
+  get cachedOp(): number {
+    return this.#last!.outcomes[this.#at]! & 0xff;
   }
 
   /** The numeric rejection code, or 0 if the command was applied. */
-  get answeredRefusal(): number {
-    return (this.#last!.what[this.#at]! >>> 8) & 0xff;
+  get cachedRejection(): number {
+    return (this.#last!.outcomes[this.#at]! >>> 8) & 0xff;
   }
 
-  /** The cached flags, including KEPT_BYTES or KEPT_NOT. */
-  get answeredFlags(): number {
-    return this.#last!.what[this.#at]! >>> 16;
+  /** The cached flags, including FLAG_BODY_CACHED or FLAG_BODY_DROPPED. */
+  get cachedFlags(): number {
+    return this.#last!.outcomes[this.#at]! >>> 16;
   }
 
-  get answeredRevision(): number {
+  get cachedRevision(): number {
     return this.#last!.revision[this.#at]!;
   }
 
-  get answeredBytes(): Uint8Array {
-    return this.#last!.answers[this.#at]?.bytes ?? NO_BYTES;
+  get cachedBytes(): Uint8Array {
+    return this.#last!.results[this.#at]?.bytes ?? NO_BYTES;
   }
 
   /** Returns a copy of the current state that is unaffected by later changes. */
   copy(): SessionsCopy {
     const sessions: Session[] = [];
-    for (const session of this.#all) {
-      const { what, revision } = session;
-      sessions.push({ ...session, what: what.slice(), revision: revision.slice(), answers: [], next: undefined });
+    for (const session of this.#sessions) {
+      const { outcomes, revision } = session;
+      sessions.push({ ...session, outcomes: outcomes.slice(), revision: revision.slice(), results: [], next: undefined });
     }
-    const answers: KeptAnswer[] = [];
-    for (let answer = this.#oldest; answer !== undefined; answer = answer.newer) answers.push(answer);
-    return { sessions, answers };
+    const results: CachedResult[] = [];
+    for (let result = this.#oldest; result !== undefined; result = result.newer) results.push(result);
+    return { sessions, results };
   }
 
   /** Restores a session from a snapshot, without its results. Returns undefined if it is invalid. */
@@ -282,38 +288,42 @@ export class SessionTable {
   }): Session | undefined {
     const { high, low, window } = session;
     if ((high === 0 && low === 0) || this.#find(high, low) !== undefined) return undefined;
-    if (this.#all.size >= SESSIONS_MAX || this.#slotsUsed + window > SESSION_SLOTS_MAX) return undefined;
+    if (this.#sessions.size >= SESSIONS_MAX || this.#slotsUsed + window > SESSION_SLOTS_MAX) return undefined;
     return this.#add(session);
   }
 
   /** Restores a result slot. Slots must be restored in ascending order. Returns false if it is invalid. */
-  restoreSlot(session: Session, sequence: number, what: number, revision: number): boolean {
-    if (sequence <= Math.max(session.acked, session.highest) || sequence > session.acked + session.window || (what & 0xff) === 0)
+  restoreSlot(session: Session, sequence: number, outcome: number, revision: number): boolean {
+    if (
+      sequence <= Math.max(session.acked, session.highest) ||
+      sequence > session.acked + session.window ||
+      (outcome & 0xff) === 0
+    )
       return false;
-    if (sequence - session.acked > session.what.length) grow(session, sequence - session.acked);
-    const at = sequence & (session.what.length - 1);
-    session.what[at] = what;
+    if (sequence - session.acked > session.outcomes.length) grow(session, sequence - session.acked);
+    const at = sequence & (session.outcomes.length - 1);
+    session.outcomes[at] = outcome;
     session.revision[at] = revision;
     session.highest = sequence;
     return true;
   }
 
   /** Restores the body of a cached result. Returns false if it is invalid. */
-  restoreAnswer(high: number, low: number, sequence: number, bytes: Uint8Array): boolean {
+  restoreResult(high: number, low: number, sequence: number, bytes: Uint8Array): boolean {
     const session = this.#find(high, low);
     if (session === undefined || sequence <= session.acked || sequence > session.highest || bytes.length === 0) return false;
-    const at = sequence & (session.what.length - 1);
-    if (((session.what[at]! >>> 16) & KEPT_BYTES) === 0 || session.answers[at] !== undefined) return false;
-    this.#keep(session, sequence, bytes);
-    return ((session.what[at]! >>> 16) & KEPT_BYTES) !== 0;
+    const at = sequence & (session.outcomes.length - 1);
+    if (((session.outcomes[at]! >>> 16) & FLAG_BODY_CACHED) === 0 || session.results[at] !== undefined) return false;
+    this.#cacheBody(session, sequence, bytes);
+    return ((session.outcomes[at]! >>> 16) & FLAG_BODY_CACHED) !== 0;
   }
 
   /** Whether every slot that claims a cached body actually has one. */
-  get isWhole(): boolean {
-    for (const session of this.#all) {
+  get isComplete(): boolean {
+    for (const session of this.#sessions) {
       for (let sequence = session.acked + 1; sequence <= session.highest; sequence++) {
-        const at = sequence & (session.what.length - 1);
-        if (((session.what[at]! >>> 16) & KEPT_BYTES) !== 0 && session.answers[at] === undefined) return false;
+        const at = sequence & (session.outcomes.length - 1);
+        if (((session.outcomes[at]! >>> 16) & FLAG_BODY_CACHED) !== 0 && session.results[at] === undefined) return false;
       }
     }
     return true;
@@ -337,15 +347,15 @@ export class SessionTable {
       dueMs,
       acked,
       highest: acked,
-      what: new Uint32Array(CAPACITY_MIN),
-      revision: new Float64Array(CAPACITY_MIN),
-      answers: [],
+      outcomes: new Uint32Array(SESSION_RING_SLOTS_MIN),
+      revision: new Float64Array(SESSION_RING_SLOTS_MIN),
+      results: [],
       next: this.#byLow.get(low),
     };
     this.#byLow.set(low, added);
-    this.#all.add(added);
+    this.#sessions.add(added);
     this.#slotsUsed += window;
-    this.#dueFrom = Math.min(this.#dueFrom, dueMs);
+    this.#earliestDueMs = Math.min(this.#earliestDueMs, dueMs);
     return added;
   }
 
@@ -359,83 +369,83 @@ export class SessionTable {
   }
 
   #remove(session: Session): void {
-    this.#all.delete(session);
+    this.#sessions.delete(session);
     this.#slotsUsed -= session.window;
     if (this.#last === session) this.#last = undefined;
     const first = this.#byLow.get(session.low);
     if (first !== session) {
-      let before = first!;
-      while (before.next !== session) before = before.next!;
-      before.next = session.next;
+      let previous = first!;
+      while (previous.next !== session) previous = previous.next!;
+      previous.next = session.next;
     } else if (session.next === undefined) this.#byLow.delete(session.low);
     else this.#byLow.set(session.low, session.next);
-    for (const answer of session.answers) if (answer !== undefined) this.#drop(answer);
+    for (const result of session.results) if (result !== undefined) this.#evictBody(result);
   }
 
   #acknowledge(session: Session, acked: number): void {
-    const { what, answers } = session;
+    const { outcomes, results } = session;
     const through = Math.min(acked, session.highest);
     for (let sequence = session.acked + 1; sequence <= through; sequence++) {
-      const at = sequence & (what.length - 1);
-      if (what[at]! >>> 16 >= KEPT_BYTES) {
-        const answer = answers[at];
-        if (answer !== undefined) this.#drop(answer);
+      const at = sequence & (outcomes.length - 1);
+      if (outcomes[at]! >>> 16 >= FLAG_BODY_CACHED) {
+        const result = results[at];
+        if (result !== undefined) this.#evictBody(result);
       }
-      what[at] = 0;
+      outcomes[at] = 0;
     }
     session.acked = acked;
     if (session.highest < acked) session.highest = acked;
   }
 
-  #keep(session: Session, sequence: number, bytes: Uint8Array): void {
-    const answer: KeptAnswer = { session, sequence, bytes, older: this.#newest, newer: undefined };
-    if (this.#newest === undefined) this.#oldest = answer;
-    else this.#newest.newer = answer;
-    this.#newest = answer;
-    const at = sequence & (session.what.length - 1);
-    if (session.answers.length === 0) session.answers = noAnswers(session.what.length);
-    session.answers[at] = answer;
-    session.what[at] = session.what[at]! | (KEPT_BYTES << 16);
-    this.#answersUsed += bytes.length + ANSWER_OVERHEAD_BYTES;
-    while (this.#answersUsed > ANSWERS_BYTES_MAX) {
-      const { session: of, sequence: number } = this.#oldest!;
-      const slot = number & (of.what.length - 1);
-      this.#drop(this.#oldest!);
-      of.what[slot] = (of.what[slot]! & ~(KEPT_BYTES << 16)) | (KEPT_NOT << 16);
+  #cacheBody(session: Session, sequence: number, bytes: Uint8Array): void {
+    const result: CachedResult = { session, sequence, bytes, older: this.#newest, newer: undefined };
+    if (this.#newest === undefined) this.#oldest = result;
+    else this.#newest.newer = result;
+    this.#newest = result;
+    const at = sequence & (session.outcomes.length - 1);
+    if (session.results.length === 0) session.results = emptyResults(session.outcomes.length);
+    session.results[at] = result;
+    session.outcomes[at] = session.outcomes[at]! | (FLAG_BODY_CACHED << 16);
+    this.#resultBytes += bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
+    while (this.#resultBytes > RESULT_CACHE_BYTES_MAX) {
+      const { session: oldestSession, sequence: oldestSequence } = this.#oldest!;
+      const slot = oldestSequence & (oldestSession.outcomes.length - 1);
+      this.#evictBody(this.#oldest!);
+      oldestSession.outcomes[slot] = (oldestSession.outcomes[slot]! & ~(FLAG_BODY_CACHED << 16)) | (FLAG_BODY_DROPPED << 16);
     }
   }
 
-  #drop(answer: KeptAnswer): void {
-    const { session, sequence, bytes, older, newer } = answer;
+  #evictBody(result: CachedResult): void {
+    const { session, sequence, bytes, older, newer } = result;
     if (older === undefined) this.#oldest = newer;
     else older.newer = newer;
     if (newer === undefined) this.#newest = older;
     else newer.older = older;
-    session.answers[sequence & (session.what.length - 1)] = undefined;
-    this.#answersUsed -= bytes.length + ANSWER_OVERHEAD_BYTES;
+    session.results[sequence & (session.outcomes.length - 1)] = undefined;
+    this.#resultBytes -= bytes.length + CACHED_RESULT_OVERHEAD_BYTES;
   }
 }
 
-function noAnswers(length: number): (KeptAnswer | undefined)[] {
-  return new Array<KeptAnswer | undefined>(length).fill(undefined);
+function emptyResults(length: number): (CachedResult | undefined)[] {
+  return new Array<CachedResult | undefined>(length).fill(undefined);
 }
 
 /** Grows a session's ring to fit the command at this position in the window. */
-function grow(session: Session, place: number): void {
-  let length = session.what.length;
-  while (length < place) length *= 2;
-  const what = new Uint32Array(length);
+function grow(session: Session, position: number): void {
+  let length = session.outcomes.length;
+  while (length < position) length *= 2;
+  const outcomes = new Uint32Array(length);
   const revision = new Float64Array(length);
-  const answers = session.answers.length === 0 ? session.answers : noAnswers(length);
+  const results = session.results.length === 0 ? session.results : emptyResults(length);
   for (let sequence = session.acked + 1; sequence <= session.highest; sequence++) {
-    const from = sequence & (session.what.length - 1);
+    const from = sequence & (session.outcomes.length - 1);
     const to = sequence & (length - 1);
-    what[to] = session.what[from]!;
+    outcomes[to] = session.outcomes[from]!;
     revision[to] = session.revision[from]!;
-    const answer = session.answers[from];
-    if (answer !== undefined) answers[to] = answer;
+    const result = session.results[from];
+    if (result !== undefined) results[to] = result;
   }
-  session.what = what;
+  session.outcomes = outcomes;
   session.revision = revision;
-  session.answers = answers;
+  session.results = results;
 }

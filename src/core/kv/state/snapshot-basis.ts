@@ -5,7 +5,7 @@ import type { SessionsCopy } from "./session-table.ts";
 import type { Table } from "../table/table.ts";
 
 /** The point-in-time view of a state machine from which a snapshot is written. */
-export interface SnapshotBasis {
+export interface SnapshotView {
   readonly table: Table;
   readonly revision: number;
   readonly compactRevision: number;
@@ -14,7 +14,7 @@ export interface SnapshotBasis {
   readonly leases: LeaseColumns;
   readonly sessions: SessionsCopy;
   /** The results of Accounts.copy() and Authors.copy(). */
-  readonly accounts: readonly string[];
+  readonly authStore: readonly string[];
   readonly authors: readonly (() => string)[];
   /** Pins the compact revision. */
   readonly pin: Pin;

@@ -6,7 +6,7 @@ import type { DeletionCause } from "./table.ts";
 import { assert } from "../../assert.ts";
 
 const CHUNK_LOG2 = 13;
-const CHUNK = 1 << CHUNK_LOG2;
+const CHUNK_EVENTS = 1 << CHUNK_LOG2;
 
 /** A queue of references. Positions are absolute, counted from the first event ever added. */
 export class EventQueue {
@@ -20,32 +20,32 @@ export class EventQueue {
   #spare: Uint32Array | undefined;
 
   get memoryBytes(): number {
-    return (this.#chunks.length + (this.#spare === undefined ? 0 : 1)) * CHUNK * 4;
+    return (this.#chunks.length + (this.#spare === undefined ? 0 : 1)) * CHUNK_EVENTS * 4;
   }
 
   push(ref: number): void {
     const at = this.end - this.#base;
-    if (at === this.#chunks.length * CHUNK) {
-      this.#chunks.push(this.#spare ?? new Uint32Array(CHUNK));
+    if (at === this.#chunks.length * CHUNK_EVENTS) {
+      this.#chunks.push(this.#spare ?? new Uint32Array(CHUNK_EVENTS));
       this.#spare = undefined;
     }
-    this.#chunks[at >>> CHUNK_LOG2]![at & (CHUNK - 1)] = ref;
+    this.#chunks[at >>> CHUNK_LOG2]![at & (CHUNK_EVENTS - 1)] = ref;
     this.end++;
   }
 
   at(position: number): number {
     assert(position >= this.first && position < this.end, "the event position must be within the queue");
     const at = position - this.#base;
-    return this.#chunks[at >>> CHUNK_LOG2]![at & (CHUNK - 1)]!;
+    return this.#chunks[at >>> CHUNK_LOG2]![at & (CHUNK_EVENTS - 1)]!;
   }
 
   /** Drops the first event. */
   shift(): void {
     assert(this.first < this.end, "the event queue must not be empty on shift()");
     this.first++;
-    if (this.first - this.#base === CHUNK) {
+    if (this.first - this.#base === CHUNK_EVENTS) {
       this.#spare = this.#chunks.shift();
-      this.#base += CHUNK;
+      this.#base += CHUNK_EVENTS;
     }
   }
 }

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { HistoryLedger } from "./history-ledger.ts";
 
 /** A reference ledger that scans every revision. */
-class PlainLedger {
+class ReferenceLedger {
   compacted: number;
   last: number;
   readonly bytes = new Map<number, number>();
@@ -15,12 +15,12 @@ class PlainLedger {
   }
 
   get total(): number {
-    return this.through(this.last);
+    return this.bytesThrough(this.last);
   }
 
-  through(through: number): number {
+  bytesThrough(bytesThrough: number): number {
     let total = 0;
-    for (const [revision, bytes] of this.bytes) if (revision > this.compacted && revision <= through) total += bytes;
+    for (const [revision, bytes] of this.bytes) if (revision > this.compacted && revision <= bytesThrough) total += bytes;
     return total;
   }
 
@@ -29,21 +29,21 @@ class PlainLedger {
     this.last = revision;
   }
 
-  freeing(bytes: number): number {
+  revisionFreeing(bytes: number): number {
     for (let revision = this.compacted + 1; revision <= this.last; revision++)
-      if (this.through(revision) >= bytes) return revision;
+      if (this.bytesThrough(revision) >= bytes) return revision;
     return this.last > this.compacted ? this.last : 0;
   }
 
   freedAnyway({ revisionsMax, bytesMax }: { readonly revisionsMax: number; readonly bytesMax: number }): number {
     const lowest = Math.max(0, this.compacted - revisionsMax);
-    let held = 0;
+    let retainedBytes = 0;
     let largest = 0;
     for (let revision = this.compacted; revision > lowest; revision--) {
       const bytes = this.bytes.get(revision) ?? 0;
-      held += bytes;
+      retainedBytes += bytes;
       largest = Math.max(largest, bytes);
-      if (held - largest > bytesMax) return revision - 1;
+      if (retainedBytes - largest > bytesMax) return revision - 1;
     }
     return lowest;
   }
@@ -81,38 +81,39 @@ test("the ledger matches one that scans every revision", () => {
       fc.boolean(),
       (from, steps, isFreed) => {
         const ledger = new HistoryLedger({ revisionsMax: 1e9, bytesMax: 1e9 }, from);
-        const plain = new PlainLedger(from);
-        for (const one of steps) {
-          if (one.do === "add") {
-            const revision = Math.max(plain.last, plain.compacted + 1) + one.after;
-            ledger.add(revision, one.bytes);
-            plain.add(revision, one.bytes);
-          } else if (one.do === "compact") {
-            const through = Math.max(plain.compacted, plain.last - one.back);
+        const reference = new ReferenceLedger(from);
+        for (const action of steps) {
+          if (action.do === "add") {
+            const revision = Math.max(reference.last, reference.compacted + 1) + action.after;
+            ledger.add(revision, action.bytes);
+            reference.add(revision, action.bytes);
+          } else if (action.do === "compact") {
+            const through = Math.max(reference.compacted, reference.last - action.back);
             ledger.compact(through);
-            plain.compacted = through;
+            reference.compacted = through;
           } else {
-            const through = Math.max(0, plain.last - one.back);
-            ledger.limit(one);
+            const through = Math.max(0, reference.last - action.back);
+            ledger.setLimits(action);
             ledger.trim(through);
-            plain.trim(through, one);
+            reference.trim(through, action);
           }
-          assert.equal(ledger.compactRevision, plain.compacted);
-          assert.equal(ledger.lastRevision, plain.last);
-          assert.equal(ledger.historyBytes, plain.total);
-          assert.equal(ledger.bytesThrough(plain.last - 2), plain.through(plain.last - 2));
+          assert.equal(ledger.compactRevision, reference.compacted);
+          assert.equal(ledger.lastRevision, reference.last);
+          assert.equal(ledger.historyBytes, reference.total);
+          assert.equal(ledger.bytesThrough(reference.last - 2), reference.bytesThrough(reference.last - 2));
           // Once compacted revisions are freed, their sizes are forgotten.
-          if (isFreed) ledger.forget(plain.compacted);
+          if (isFreed) ledger.forget(reference.compacted);
           for (const revisionsMax of isFreed ? [] : [0, 3, 6_000])
             for (const bytesMax of [0, 150]) {
               const limits = { revisionsMax, bytesMax };
               assert.equal(
-                ledger.freedAnyway(limits),
-                plain.freedAnyway(limits),
+                ledger.forcedFreeRevision(limits),
+                reference.freedAnyway(limits),
                 `retained: ${revisionsMax} revisions, ${bytesMax} bytes`,
               );
             }
-          for (const bytes of [0, 1, 150]) assert.equal(ledger.revisionFreeing(bytes), plain.freeing(bytes), `freeing ${bytes}`);
+          for (const bytes of [0, 1, 150])
+            assert.equal(ledger.revisionToFree(bytes), reference.revisionFreeing(bytes), `freeing ${bytes}`);
         }
       },
     ),

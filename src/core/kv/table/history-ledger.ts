@@ -17,18 +17,18 @@ export interface HistoryLimits {
 }
 
 /** The default limits. */
-export const HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
 
 /** Returns whether these are valid history limits. */
-export function areHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {
+export function areValidHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {
   return Number.isSafeInteger(revisionsMax) && revisionsMax >= 1 && Number.isSafeInteger(bytesMax) && bytesMax >= 0;
 }
 
 /** The number of revisions per bucket, small enough to scan a bucket without a noticeable pause. */
-const SHARE = 4_096;
+const HISTORY_BUCKET_REVISIONS = 4_096;
 
 /** A bucket with the sizes of SHARE revisions, indexed by `revision % SHARE`. */
-interface Share {
+interface Bucket {
   readonly bytes: Float64Array;
   /** Total size of the uncompacted revisions. */
   sum: number;
@@ -45,31 +45,31 @@ const NO_BYTES = { total: 0, largest: 0 } as const;
  * memory is freed, because readers may hold some of them back.
  */
 export class HistoryLedger {
-  #bounds: HistoryLimits;
+  #limits: HistoryLimits;
   #compacted: number;
   #bytes = 0;
   /** Buckets keyed by the revision divided by SHARE. A missing bucket is all zeros. */
-  readonly #shares: Map<number, Share> = new Map();
+  readonly #buckets: Map<number, Bucket> = new Map();
   /** The most recently updated bucket. */
-  #newest: Share | undefined = undefined;
+  #newest: Bucket | undefined = undefined;
   #newestNumber = -1;
   #last: number;
 
   constructor(limits: HistoryLimits, compactRevision: number) {
-    assert(areHistoryLimits(limits), "history limits must retain at least one revision");
-    this.#bounds = limits;
+    assert(areValidHistoryLimits(limits), "history limits must retain at least one revision");
+    this.#limits = limits;
     this.#compacted = compactRevision;
     this.#last = compactRevision;
   }
 
   get limits(): HistoryLimits {
-    return this.#bounds;
+    return this.#limits;
   }
 
   /** Sets new limits. The next trim() applies them. */
-  limit(limits: HistoryLimits): void {
-    assert(areHistoryLimits(limits), "history limits must retain at least one revision");
-    this.#bounds = limits;
+  setLimits(limits: HistoryLimits): void {
+    assert(areValidHistoryLimits(limits), "history limits must retain at least one revision");
+    this.#limits = limits;
   }
 
   /** The last revision whose events have been discarded. Later revisions can be read and watched. */
@@ -92,14 +92,14 @@ export class HistoryLedger {
     let bytes = 0;
     let revision = this.#compacted + 1;
     while (revision <= end) {
-      const share = this.#shares.get(Math.floor(revision / SHARE));
-      const next = nextShare(revision);
+      const bucket = this.#buckets.get(Math.floor(revision / HISTORY_BUCKET_REVISIONS));
+      const next = nextBucketStart(revision);
       if (next - 1 <= end) {
-        bytes += share?.sum ?? 0;
+        bytes += bucket?.sum ?? 0;
         revision = next;
       } else {
-        if (share === undefined) break;
-        bytes += share.bytes[revision++ % SHARE]!;
+        if (bucket === undefined) break;
+        bytes += bucket.bytes[revision++ % HISTORY_BUCKET_REVISIONS]!;
       }
     }
     return bytes;
@@ -109,17 +109,17 @@ export class HistoryLedger {
    * Returns the revision through which to compact in order to free this many bytes: the last
    * revision if history is smaller than that, or 0 if history is empty.
    */
-  revisionFreeing(bytes: number): number {
+  revisionToFree(bytes: number): number {
     let freed = 0;
     let revision = this.#compacted + 1;
     while (revision <= this.#last) {
-      const share = this.#shares.get(Math.floor(revision / SHARE));
-      if (freed + (share?.sum ?? 0) < bytes) {
-        freed += share?.sum ?? 0;
-        revision = nextShare(revision);
+      const bucket = this.#buckets.get(Math.floor(revision / HISTORY_BUCKET_REVISIONS));
+      if (freed + (bucket?.sum ?? 0) < bytes) {
+        freed += bucket?.sum ?? 0;
+        revision = nextBucketStart(revision);
         continue;
       }
-      freed += share?.bytes[revision % SHARE] ?? 0;
+      freed += bucket?.bytes[revision % HISTORY_BUCKET_REVISIONS] ?? 0;
       if (freed >= bytes) return revision;
       revision++;
     }
@@ -133,24 +133,24 @@ export class HistoryLedger {
    * Two revisions are exempt from the size limit: the first one retained, and the largest one after
    * it. A reader can therefore finish the revision that it is on, and also gets the next large one.
    */
-  freedAnyway({ revisionsMax, bytesMax }: HistoryLimits): number {
+  forcedFreeRevision({ revisionsMax, bytesMax }: HistoryLimits): number {
     const lowest = Math.max(0, this.#compacted - revisionsMax);
     let revision = this.#compacted;
     let bytes = 0;
     let largest = 0;
     while (revision > lowest) {
-      const share = this.#shares.get(Math.floor(revision / SHARE));
-      const isWhole = nextShare(revision) - 1 === revision && revision - SHARE >= lowest;
-      if (isWhole) {
-        const { total, largest: largestHere } = share ?? NO_BYTES;
-        if (bytes + total - Math.max(largest, largestHere) <= bytesMax) {
+      const bucket = this.#buckets.get(Math.floor(revision / HISTORY_BUCKET_REVISIONS));
+      const isFullBucket = nextBucketStart(revision) - 1 === revision && revision - HISTORY_BUCKET_REVISIONS >= lowest;
+      if (isFullBucket) {
+        const { total, largest: bucketLargest } = bucket ?? NO_BYTES;
+        if (bytes + total - Math.max(largest, bucketLargest) <= bytesMax) {
           bytes += total;
-          largest = Math.max(largest, largestHere);
-          revision -= SHARE;
+          largest = Math.max(largest, bucketLargest);
+          revision -= HISTORY_BUCKET_REVISIONS;
           continue;
         }
       }
-      const size = share?.bytes[revision % SHARE] ?? 0;
+      const size = bucket?.bytes[revision % HISTORY_BUCKET_REVISIONS] ?? 0;
       if (bytes + size - Math.max(largest, size) > bytesMax) return revision - 1;
       bytes += size;
       largest = Math.max(largest, size);
@@ -162,9 +162,9 @@ export class HistoryLedger {
   /** Forgets the compacted revisions through this one, whose memory has been freed. */
   forget(through: number): void {
     // Buckets are in revision order.
-    for (const number of this.#shares.keys()) {
-      if ((number + 1) * SHARE > Math.min(through, this.#compacted) + 1) return;
-      this.#shares.delete(number);
+    for (const number of this.#buckets.keys()) {
+      if ((number + 1) * HISTORY_BUCKET_REVISIONS > Math.min(through, this.#compacted) + 1) return;
+      this.#buckets.delete(number);
       if (number === this.#newestNumber) this.#newest = undefined;
     }
   }
@@ -172,15 +172,15 @@ export class HistoryLedger {
   /** Adds to the size of a revision. Revisions must be nondecreasing. */
   add(revision: number, bytes: number): void {
     assert(revision >= this.#last, "revisions must not decrease");
-    const number = Math.floor(revision / SHARE);
-    const share = this.#newest !== undefined && number === this.#newestNumber ? this.#newest : this.#open(number);
+    const number = Math.floor(revision / HISTORY_BUCKET_REVISIONS);
+    const bucket = this.#newest !== undefined && number === this.#newestNumber ? this.#newest : this.#openBucket(number);
     this.#last = revision;
-    const at = revision % SHARE;
-    const size = share.bytes[at]! + bytes;
-    share.bytes[at] = size;
-    share.sum += bytes;
-    share.total += bytes;
-    if (size > share.largest) share.largest = size;
+    const at = revision % HISTORY_BUCKET_REVISIONS;
+    const size = bucket.bytes[at]! + bytes;
+    bucket.bytes[at] = size;
+    bucket.sum += bytes;
+    bucket.total += bytes;
+    if (size > bucket.largest) bucket.largest = size;
     this.#bytes += bytes;
   }
 
@@ -189,50 +189,50 @@ export class HistoryLedger {
    * the last entry's changes stay watchable however large they are.
    */
   trim(through: number): void {
-    const { revisionsMax, bytesMax } = this.#bounds;
-    const tooOld = Math.min(through, this.#last - revisionsMax);
-    if (tooOld > this.#compacted) this.compact(tooOld);
+    const { revisionsMax, bytesMax } = this.#limits;
+    const cutoff = Math.min(through, this.#last - revisionsMax);
+    if (cutoff > this.#compacted) this.compact(cutoff);
     if (this.#bytes <= bytesMax || this.#compacted >= through) return;
-    this.compact(Math.min(through, this.revisionFreeing(this.#bytes - bytesMax)));
+    this.compact(Math.min(through, this.revisionToFree(this.#bytes - bytesMax)));
   }
 
   /** Advances the compact revision to this one, which must exist. */
   compact(through: number): void {
     assert(through <= this.#last, "the compact revision must not exceed the last revision");
     while (this.#compacted < through) {
-      const number = Math.floor((this.#compacted + 1) / SHARE);
-      const share = this.#shares.get(number);
-      const end = nextShare(this.#compacted + 1) - 1;
-      if (share === undefined) {
+      const number = Math.floor((this.#compacted + 1) / HISTORY_BUCKET_REVISIONS);
+      const bucket = this.#buckets.get(number);
+      const end = nextBucketStart(this.#compacted + 1) - 1;
+      if (bucket === undefined) {
         this.#compacted = Math.min(end, through);
         continue;
       }
       if (end <= through) {
-        this.#bytes -= share.sum;
-        share.sum = 0;
+        this.#bytes -= bucket.sum;
+        bucket.sum = 0;
         this.#compacted = end;
         continue;
       }
       this.#compacted++;
-      const bytes = share.bytes[this.#compacted % SHARE]!;
-      share.sum -= bytes;
+      const bytes = bucket.bytes[this.#compacted % HISTORY_BUCKET_REVISIONS]!;
+      bucket.sum -= bytes;
       this.#bytes -= bytes;
     }
   }
 
-  #open(number: number): Share {
-    let share = this.#shares.get(number);
-    if (share === undefined) {
-      share = { bytes: new Float64Array(SHARE), sum: 0, total: 0, largest: 0 };
-      this.#shares.set(number, share);
+  #openBucket(number: number): Bucket {
+    let bucket = this.#buckets.get(number);
+    if (bucket === undefined) {
+      bucket = { bytes: new Float64Array(HISTORY_BUCKET_REVISIONS), sum: 0, total: 0, largest: 0 };
+      this.#buckets.set(number, bucket);
     }
-    this.#newest = share;
+    this.#newest = bucket;
     this.#newestNumber = number;
-    return share;
+    return bucket;
   }
 }
 
 /** Returns the first revision of the next bucket. */
-function nextShare(revision: number): number {
-  return (Math.floor(revision / SHARE) + 1) * SHARE;
+function nextBucketStart(revision: number): number {
+  return (Math.floor(revision / HISTORY_BUCKET_REVISIONS) + 1) * HISTORY_BUCKET_REVISIONS;
 }

@@ -10,7 +10,7 @@ const interval: fc.Arbitrary<KeyInterval> = fc.oneof(
   fc.record({ start: bytes, end: fc.option(bytes, { nil: undefined }) }),
 );
 
-const nameOf = ({ start, end }: KeyInterval): string => `${mapKey(start)}|${end === undefined ? "" : `${mapKey(end)}.`}`;
+const intervalName = ({ start, end }: KeyInterval): string => `${mapKey(start)}|${end === undefined ? "" : `${mapKey(end)}.`}`;
 
 test("the index finds exactly the intervals that contain a key", () => {
   fc.assert(
@@ -18,7 +18,7 @@ test("the index finds exactly the intervals that contain a key", () => {
       const index = new IntervalIndex<string>();
       const model = new Map<string, KeyInterval>();
       for (const step of steps) {
-        const name = nameOf(step.interval);
+        const name = intervalName(step.interval);
         assert.equal(index.get(step.interval), model.has(name) ? name : undefined);
         if (model.has(name)) {
           if (!step.remove) continue;
@@ -31,10 +31,10 @@ test("the index finds exactly the intervals that contain a key", () => {
         assert.equal(index.size, model.size);
       }
       for (const key of keys) {
-        const found: string[] = [];
-        index.collect(key, found);
-        const expected = [...model].filter(([, held]) => contains(held, key)).map(([name]) => name);
-        assert.deepEqual(found.sort(), expected.sort());
+        const matches: string[] = [];
+        index.collect(key, matches);
+        const expected = [...model].filter(([, stored]) => contains(stored, key)).map(([name]) => name);
+        assert.deepEqual(matches.sort(), expected.sort());
       }
     }),
     { numRuns: 500 },

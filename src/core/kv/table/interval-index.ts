@@ -16,13 +16,13 @@ interface TreeNode<T> {
   right: TreeNode<T> | undefined;
   height: number;
   /** The greatest end in this subtree, or undefined if it contains an open-ended interval. */
-  furthest: Uint8Array | undefined;
+  maxEnd: Uint8Array | undefined;
 }
 
 /** The number of single keys at which the filter is enabled. */
-const FILTERED_KEYS_MIN = 16;
-const FILTER_PLACES = 1 << 16;
-const FILTER_FULL = 0xffff;
+const INTERVAL_FILTER_KEYS_MIN = 16;
+const FILTER_SLOTS = 1 << 16;
+const FILTER_SATURATED = 0xffff;
 
 /** Maps each interval to one value. */
 export class IntervalIndex<T> {
@@ -54,13 +54,13 @@ export class IntervalIndex<T> {
   add(interval: KeyInterval, value: T): void {
     if (isSingleKey(interval)) {
       this.#single.set(mapKey(interval.start), value);
-      if (this.#filter !== undefined) note(this.#filter, interval.start, 1);
-      else if (this.#single.size >= FILTERED_KEYS_MIN) this.#filter = this.#listed();
+      if (this.#filter !== undefined) adjustFilter(this.#filter, interval.start, 1);
+      else if (this.#single.size >= INTERVAL_FILTER_KEYS_MIN) this.#filter = this.#buildFilter();
       return;
     }
     this.#intervals++;
-    const node: TreeNode<T> = { interval, value, left: undefined, right: undefined, height: 1, furthest: interval.end };
-    this.#root = withNode(this.#root, node);
+    const node: TreeNode<T> = { interval, value, left: undefined, right: undefined, height: 1, maxEnd: interval.end };
+    this.#root = insertNode(this.#root, node);
   }
 
   /** Removes an interval, which must be in the index. */
@@ -68,26 +68,26 @@ export class IntervalIndex<T> {
     if (isSingleKey(interval)) {
       this.#single.delete(mapKey(interval.start));
       if (this.#single.size === 0) this.#filter = undefined;
-      if (this.#filter !== undefined) note(this.#filter, interval.start, -1);
+      if (this.#filter !== undefined) adjustFilter(this.#filter, interval.start, -1);
       return;
     }
     this.#intervals--;
-    this.#root = without(this.#root, interval);
+    this.#root = removeNode(this.#root, interval);
   }
 
   /** Adds the values of all intervals that contain the key to `into`. */
   collect(key: Uint8Array, into: T[]): void {
-    if (this.#single.size > 0 && (this.#filter === undefined || this.#filter[placeOf(key)]! > 0)) {
+    if (this.#single.size > 0 && (this.#filter === undefined || this.#filter[filterSlot(key)]! > 0)) {
       const value = this.#single.get(mapKey(key));
       if (value !== undefined) into.push(value);
     }
     if (this.#root !== undefined) collect(this.#root, key, into);
   }
 
-  #listed(): Uint16Array {
-    const filter = new Uint16Array(FILTER_PLACES);
+  #buildFilter(): Uint16Array {
+    const filter = new Uint16Array(FILTER_SLOTS);
     for (const key of this.#single.keys()) {
-      note(
+      adjustFilter(
         filter,
         Uint8Array.from(key, (char) => char.charCodeAt(0)),
         1,
@@ -98,17 +98,17 @@ export class IntervalIndex<T> {
 }
 
 /** Returns the key's filter slot, from an FNV-1a hash. Deliberate collisions only cause extra map lookups. */
-function placeOf(key: Uint8Array): number {
+function filterSlot(key: Uint8Array): number {
   let hash = 0x811c_9dc5;
   const { length } = key;
   for (let i = 0; i < length; i++) hash = Math.imul(hash ^ key[i]!, 0x0100_0193);
-  return (hash ^ (hash >>> 16)) & (FILTER_PLACES - 1);
+  return (hash ^ (hash >>> 16)) & (FILTER_SLOTS - 1);
 }
 
-function note(filter: Uint16Array, key: Uint8Array, change: 1 | -1): void {
-  const place = placeOf(key);
-  const count = filter[place]!;
-  if (count < FILTER_FULL) filter[place] = count + change;
+function adjustFilter(filter: Uint16Array, key: Uint8Array, delta: 1 | -1): void {
+  const slot = filterSlot(key);
+  const count = filter[slot]!;
+  if (count < FILTER_SATURATED) filter[slot] = count + delta;
 }
 
 /**
@@ -133,10 +133,10 @@ function compareIntervals(left: KeyInterval, right: KeyInterval): number {
 
 function update<T>(node: TreeNode<T>): void {
   const { left, right } = node;
-  let furthest = node.interval.end;
-  if (left !== undefined && compareEnds(left.furthest, furthest) > 0) furthest = left.furthest;
-  if (right !== undefined && compareEnds(right.furthest, furthest) > 0) furthest = right.furthest;
-  node.furthest = furthest;
+  let maxEnd = node.interval.end;
+  if (left !== undefined && compareEnds(left.maxEnd, maxEnd) > 0) maxEnd = left.maxEnd;
+  if (right !== undefined && compareEnds(right.maxEnd, maxEnd) > 0) maxEnd = right.maxEnd;
+  node.maxEnd = maxEnd;
   node.height = 1 + Math.max(left?.height ?? 0, right?.height ?? 0);
 }
 
@@ -161,12 +161,12 @@ function rotateLeft<T>(node: TreeNode<T>): TreeNode<T> {
 /** Rebalances a node after the height of one of its subtrees changed by one. */
 function balance<T>(node: TreeNode<T>): TreeNode<T> {
   const { left, right } = node;
-  const lean = (left?.height ?? 0) - (right?.height ?? 0);
-  if (lean > 1) {
+  const balanceFactor = (left?.height ?? 0) - (right?.height ?? 0);
+  if (balanceFactor > 1) {
     if ((left!.left?.height ?? 0) < (left!.right?.height ?? 0)) node.left = rotateLeft(left!);
     return rotateRight(node);
   }
-  if (lean < -1) {
+  if (balanceFactor < -1) {
     if ((right!.right?.height ?? 0) < (right!.left?.height ?? 0)) node.right = rotateRight(right!);
     return rotateLeft(node);
   }
@@ -174,27 +174,27 @@ function balance<T>(node: TreeNode<T>): TreeNode<T> {
   return node;
 }
 
-function withNode<T>(root: TreeNode<T> | undefined, node: TreeNode<T>): TreeNode<T> {
+function insertNode<T>(root: TreeNode<T> | undefined, node: TreeNode<T>): TreeNode<T> {
   if (root === undefined) return node;
-  if (compareIntervals(node.interval, root.interval) < 0) root.left = withNode(root.left, node);
-  else root.right = withNode(root.right, node);
+  if (compareIntervals(node.interval, root.interval) < 0) root.left = insertNode(root.left, node);
+  else root.right = insertNode(root.right, node);
   return balance(root);
 }
 
-function without<T>(root: TreeNode<T> | undefined, interval: KeyInterval): TreeNode<T> | undefined {
+function removeNode<T>(root: TreeNode<T> | undefined, interval: KeyInterval): TreeNode<T> | undefined {
   if (root === undefined) return undefined;
   const order = compareIntervals(interval, root.interval);
   if (order < 0) {
-    root.left = without(root.left, interval);
+    root.left = removeNode(root.left, interval);
   } else if (order > 0) {
-    root.right = without(root.right, interval);
+    root.right = removeNode(root.right, interval);
   } else {
     if (root.left === undefined) return root.right;
     if (root.right === undefined) return root.left;
     // Replace the removed node with its in-order successor.
     let next = root.right;
     while (next.left !== undefined) next = next.left;
-    const rest = without(root.right, next.interval);
+    const rest = removeNode(root.right, next.interval);
     next.left = root.left;
     next.right = rest;
     return balance(next);
@@ -205,7 +205,7 @@ function without<T>(root: TreeNode<T> | undefined, interval: KeyInterval): TreeN
 function collect<T>(from: TreeNode<T>, key: Uint8Array, into: T[]): void {
   let node: TreeNode<T> | undefined = from;
   while (node !== undefined) {
-    if (node.furthest !== undefined && compareBytes(key, node.furthest) >= 0) return;
+    if (node.maxEnd !== undefined && compareBytes(key, node.maxEnd) >= 0) return;
     if (node.left !== undefined) collect(node.left, key, into);
     const { start, end } = node.interval;
     // Every node to the right starts at or after this interval's start.

@@ -13,13 +13,13 @@ export function hashKey(bytes: Uint8Array, offset: number, length: number, seedL
   let v1 = seedHigh | 0;
   let v2 = 0x6c796765 ^ seedLow;
   let v3 = 0x74656462 ^ seedHigh;
-  const whole = offset + (length & ~3);
+  const wordsEnd = offset + (length & ~3);
   let at = offset;
   for (;;) {
     // The full words are followed by a final one that holds the remaining bytes, with the length in
     // its top byte.
     let word: number;
-    if (at < whole) {
+    if (at < wordsEnd) {
       word = bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
     } else {
       word = length << 24;
@@ -30,7 +30,7 @@ export function hashKey(bytes: Uint8Array, offset: number, length: number, seedL
     }
     v3 ^= word;
     let rounds = 1;
-    if (at >= whole) rounds = 4;
+    if (at >= wordsEnd) rounds = 4;
     do {
       v0 = (v0 + v1) | 0;
       v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0;
@@ -45,11 +45,11 @@ export function hashKey(bytes: Uint8Array, offset: number, length: number, seedL
       if (rounds === 4) {
         v0 ^= word;
         v2 ^= 0xff;
-      } else if (at < whole) {
+      } else if (at < wordsEnd) {
         v0 ^= word;
       }
     } while (--rounds > 0);
-    if (at >= whole) return (v1 ^ v3) >>> 1;
+    if (at >= wordsEnd) return (v1 ^ v3) >>> 1;
     at += 4;
   }
 }

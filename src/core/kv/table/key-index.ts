@@ -14,7 +14,7 @@
  * notified the readers (`retired`, reclaim()).
  */
 import { assert } from "../../assert.ts";
-import type { Slabs } from "./slabs.ts";
+import type { SlabAllocator } from "./slabs.ts";
 import {
   CONTROL_DEPTH,
   CONTROL_DIRECTORY,
@@ -37,8 +37,8 @@ import {
  * The number of used slots, including tombstones, at which a segment is replaced. It is split in
  * two or, if it has many tombstones, copied without them.
  */
-const USED_MAX = (SEGMENT_SLOTS * 3) / 4;
-const LIVE_SPLIT = SEGMENT_SLOTS / 2;
+const SEGMENT_USED_MAX = (SEGMENT_SLOTS * 3) / 4;
+const SPLIT_LIVE_MIN = SEGMENT_SLOTS / 2;
 /**
  * Maximum number of keys. With a uniform hash, no segment is then more than two-thirds full at the
  * largest directory size.
@@ -48,7 +48,7 @@ export const INDEX_KEYS_MAX: number = 1 << 26;
 /** The writer's side of a table's hash index. */
 export class KeyIndex {
   readonly #control: Uint32Array;
-  readonly #slabs: Slabs;
+  readonly #slabs: SlabAllocator;
   readonly #onGrowth: (growth: SharedTableGrowth) => void;
   readonly #buffers: Uint32Array[] = [];
   /**
@@ -65,13 +65,13 @@ export class KeyIndex {
 
   constructor(options: {
     readonly control: Uint32Array;
-    readonly slabs: Slabs;
+    readonly slabs: SlabAllocator;
     readonly onGrowth: (growth: SharedTableGrowth) => void;
   }) {
     this.#control = options.control;
     this.#slabs = options.slabs;
     this.#onGrowth = options.onGrowth;
-    this.#control[CONTROL_DIRECTORY] = this.#takeSegment(0);
+    this.#control[CONTROL_DIRECTORY] = this.#allocateSegment(0);
   }
 
   get memoryBytes(): number {
@@ -96,19 +96,19 @@ export class KeyIndex {
       const at = base + slot * 2;
       const ref = words[at]!;
       if (ref === 0) return 0;
-      if (words[at + 1] === hash && ref !== SLOT_DELETED && this.#isKey(ref, key)) return ref;
+      if (words[at + 1] === hash && ref !== SLOT_DELETED && this.#matchesKey(ref, key)) return ref;
     }
   }
 
   /** Adds a key, which must not be in the index. */
   insert(ref: number, hash: number): void {
     let segment = this.#segment(hash);
-    while (this.#used[segment]! >= USED_MAX) {
-      if (!this.#relieve(segment)) break;
+    while (this.#used[segment]! >= SEGMENT_USED_MAX) {
+      if (!this.#rebuildSegment(segment)) break;
       segment = this.#segment(hash);
     }
     assert(this.#used[segment]! < SEGMENT_SLOTS - 1, "a key index segment must keep an empty slot");
-    this.#place(segment, ref, hash);
+    this.#putSlot(segment, ref, hash);
   }
 
   /** Removes a key, which must be in the index. */
@@ -121,9 +121,9 @@ export class KeyIndex {
       assert(words[at] !== 0, "a removed key must be in the key index");
       if (words[at] !== ref) continue;
       // If the next slot is empty, every probe stops there anyway, so this slot needs no tombstone.
-      const end = words[base + ((slot + 1) & (SEGMENT_SLOTS - 1)) * 2] === 0;
-      Atomics.store(words, at, end ? 0 : SLOT_DELETED);
-      if (end) this.#used[segment]!--;
+      const isChainEnd = words[base + ((slot + 1) & (SEGMENT_SLOTS - 1)) * 2] === 0;
+      Atomics.store(words, at, isChainEnd ? 0 : SLOT_DELETED);
+      if (isChainEnd) this.#used[segment]!--;
       else this.#deleted[segment]!++;
       return;
     }
@@ -141,7 +141,7 @@ export class KeyIndex {
     return this.#control[CONTROL_DIRECTORY + (hash & ((1 << this.#depth) - 1))]!;
   }
 
-  #isKey(ref: number, key: Uint8Array): boolean {
+  #matchesKey(ref: number, key: Uint8Array): boolean {
     const slab = ref >>> SLAB_UNITS_LOG2;
     const at = (ref & SLAB_UNITS_MASK) << 1;
     if (this.#slabs.words[slab]![at + KEY_BYTES] !== key.length) return false;
@@ -153,31 +153,31 @@ export class KeyIndex {
     return true;
   }
 
-  #place(segment: number, ref: number, hash: number): void {
+  #putSlot(segment: number, ref: number, hash: number): void {
     const words = this.#buffers[segment >>> SEGMENTS_LOG2]!;
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
     for (let slot = hash >>> (HASH_BITS - SEGMENT_SLOTS_LOG2); ; slot = (slot + 1) & (SEGMENT_SLOTS - 1)) {
       const at = base + slot * 2;
-      const found = words[at]!;
-      if (found !== 0 && found !== SLOT_DELETED) continue;
+      const occupant = words[at]!;
+      if (occupant !== 0 && occupant !== SLOT_DELETED) continue;
       words[at + 1] = hash;
       Atomics.store(words, at, ref);
-      if (found === 0) this.#used[segment]!++;
+      if (occupant === 0) this.#used[segment]!++;
       else this.#deleted[segment]!--;
       return;
     }
   }
 
   /** Splits a segment, or copies it without its tombstones. Returns false if neither is possible. */
-  #relieve(segment: number): boolean {
+  #rebuildSegment(segment: number): boolean {
     const live = this.#used[segment]! - this.#deleted[segment]!;
     const depth = this.#depths[segment]!;
-    const splits = live >= LIVE_SPLIT && depth < DIRECTORY_DEPTH_MAX;
-    if (!splits && this.#deleted[segment] === 0) return false;
-    if (splits && depth === this.#depth) this.#doubleDirectory();
+    const shouldSplit = live >= SPLIT_LIVE_MIN && depth < DIRECTORY_DEPTH_MAX;
+    if (!shouldSplit && this.#deleted[segment] === 0) return false;
+    if (shouldSplit && depth === this.#depth) this.#doubleDirectory();
 
-    const low = this.#takeSegment(splits ? depth + 1 : depth);
-    const high = splits ? this.#takeSegment(depth + 1) : low;
+    const low = this.#allocateSegment(shouldSplit ? depth + 1 : depth);
+    const high = shouldSplit ? this.#allocateSegment(depth + 1) : low;
     const words = this.#buffers[segment >>> SEGMENTS_LOG2]!;
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
     let anyHash = 0;
@@ -185,7 +185,7 @@ export class KeyIndex {
       const ref = words[at]!;
       if (ref === 0 || ref === SLOT_DELETED) continue;
       anyHash = words[at + 1]!;
-      this.#place(((anyHash >>> depth) & 1) === 0 ? low : high, ref, anyHash);
+      this.#putSlot(((anyHash >>> depth) & 1) === 0 ? low : high, ref, anyHash);
     }
 
     // If the segment has no live keys, search the directory for the hashes that map to it.
@@ -207,7 +207,7 @@ export class KeyIndex {
     Atomics.store(this.#control, CONTROL_DEPTH, this.#depth);
   }
 
-  #takeSegment(depth: number): number {
+  #allocateSegment(depth: number): number {
     let segment = this.#free.pop();
     if (segment === undefined) {
       segment = this.#depths.length;

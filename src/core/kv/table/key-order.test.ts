@@ -1,23 +1,27 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { KeyOrder } from "./key-order.ts";
+import { KeyTree } from "./key-order.ts";
 import { CONTROL_WORDS, KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK, SLABS_MAX } from "./layout.ts";
-import { Slabs } from "./slabs.ts";
+import { SlabAllocator } from "./slabs.ts";
 import { NODE_SLOTS, NONE } from "./tree-nodes.ts";
 
 /** A key order whose keys are ten-digit numbers with a common prefix. */
-class NumberOrder {
-  readonly slabs: Slabs = new Slabs({ control: new Uint32Array(CONTROL_WORDS), slabsMax: SLABS_MAX, onGrowth: () => {} });
-  readonly order: KeyOrder = new KeyOrder(this.slabs);
+class NumberTree {
+  readonly slabs: SlabAllocator = new SlabAllocator({
+    control: new Uint32Array(CONTROL_WORDS),
+    slabsMax: SLABS_MAX,
+    onGrowth: () => {},
+  });
+  readonly order: KeyTree = new KeyTree(this.slabs);
   readonly refs: Map<number, number> = new Map();
-  readonly #beginning: string;
+  readonly #prefix: string;
 
-  constructor(beginning: string) {
-    this.#beginning = beginning;
+  constructor(prefix: string) {
+    this.#prefix = prefix;
   }
 
   key(number: number): Uint8Array {
-    return Uint8Array.from(this.#beginning + String(number).padStart(10, "0"), (character) => character.charCodeAt(0));
+    return Uint8Array.from(this.#prefix + String(number).padStart(10, "0"), (character) => character.charCodeAt(0));
   }
 
   insert(number: number): void {
@@ -44,15 +48,12 @@ class NumberOrder {
   check(): number[] {
     const { order } = this;
     const numbers: number[] = [];
-    let leafBefore = NONE;
-    const numberOf = (ref: number): number => {
+    let previousLeaf = NONE;
+    const parseKey = (ref: number): number => {
       const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
       return Number(
         String.fromCharCode(
-          ...this.slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(
-            from + this.#beginning.length,
-            from + this.#beginning.length + 10,
-          ),
+          ...this.slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(from + this.#prefix.length, from + this.#prefix.length + 10),
         ),
       );
     };
@@ -62,26 +63,26 @@ class NumberOrder {
       assert.ok(size > 0 && size <= NODE_SLOTS);
       let live = 0;
       if (level < 0) {
-        assert.equal(nodes.previous(node), leafBefore);
-        if (leafBefore !== NONE) assert.equal(nodes.next(leafBefore), node);
-        leafBefore = node;
+        assert.equal(nodes.previous(node), previousLeaf);
+        if (previousLeaf !== NONE) assert.equal(nodes.next(previousLeaf), node);
+        previousLeaf = node;
       }
       for (let slot = 0; slot < size; slot++) {
         if (level < 0) {
-          numbers.push(numberOf(nodes.key(node, slot)));
+          numbers.push(parseKey(nodes.key(node, slot)));
           live += nodes.count(node, slot);
         } else {
-          const below = walk(nodes.child(node, slot), level - 1);
-          assert.equal(nodes.key(node, slot), below.first, "the lowest key below a child");
-          assert.equal(nodes.count(node, slot), below.live, "the live keys below a child");
-          live += below.live;
+          const subtree = walk(nodes.child(node, slot), level - 1);
+          assert.equal(nodes.key(node, slot), subtree.first, "the lowest key below a child");
+          assert.equal(nodes.count(node, slot), subtree.live, "the live keys below a child");
+          live += subtree.live;
         }
       }
       return { first: nodes.key(node, 0), live };
     };
     if (order.root !== NONE) {
       assert.equal(walk(order.root, order.height - 1).live, order.total);
-      assert.equal(order.leaves.next(leafBefore), NONE);
+      assert.equal(order.leaves.next(previousLeaf), NONE);
     }
     for (let i = 1; i < numbers.length; i++) assert.ok(numbers[i - 1]! < numbers[i]!, "keys ascend");
     return numbers;
@@ -97,9 +98,9 @@ function* randomNumbers(seed: number): Generator<number, never> {
 }
 
 describe("the key tree", () => {
-  for (const beginning of ["", "service/region/"]) {
-    test(`stays a well-formed tree under random inserts and removals, with the prefix "${beginning}"`, () => {
-      const numbers = new NumberOrder(beginning);
+  for (const prefix of ["", "service/region/"]) {
+    test(`stays a well-formed tree under random inserts and removals, with the prefix "${prefix}"`, () => {
+      const numbers = new NumberTree(prefix);
       const random = randomNumbers(7);
       // Each round grows the tree to several thousand keys, then shrinks it to a few.
       for (let round = 0; round < 4; round++) {
@@ -131,23 +132,23 @@ describe("the key tree", () => {
   }
 
   test("fills nodes completely for ascending inserts and halfway for descending ones", () => {
-    const rising = new NumberOrder("");
-    for (let i = 0; i < 20_000; i++) rising.insert(i);
-    const falling = new NumberOrder("");
-    for (let i = 20_000; i > 0; i--) falling.insert(i);
-    assert.equal(rising.check().length, 20_000);
-    assert.equal(falling.check().length, 20_000);
-    const leaves = (order: KeyOrder): number => {
+    const ascending = new NumberTree("");
+    for (let i = 0; i < 20_000; i++) ascending.insert(i);
+    const descending = new NumberTree("");
+    for (let i = 20_000; i > 0; i--) descending.insert(i);
+    assert.equal(ascending.check().length, 20_000);
+    assert.equal(descending.check().length, 20_000);
+    const countLeaves = (order: KeyTree): number => {
       let count = 0;
       for (let leaf = order.outermostLeaf("first"); leaf !== NONE; leaf = order.leaves.next(leaf)) count++;
       return count;
     };
-    assert.equal(leaves(rising.order), Math.ceil(20_000 / NODE_SLOTS));
-    assert.ok(leaves(falling.order) <= (20_000 / NODE_SLOTS) * 2 + 1);
+    assert.equal(countLeaves(ascending.order), Math.ceil(20_000 / NODE_SLOTS));
+    assert.ok(countLeaves(descending.order) <= (20_000 / NODE_SLOTS) * 2 + 1);
   });
 
   test("frees nodes, so that a queue-like workload uses constant memory", () => {
-    const queue = new NumberOrder("queue/");
+    const queue = new NumberTree("queue/");
     let bytes = 0;
     for (let i = 0; i < 60_000; i++) {
       queue.insert(i);

@@ -11,18 +11,18 @@
  */
 import { assert } from "../../assert.ts";
 import { KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
-import type { Slabs } from "./slabs.ts";
+import type { SlabAllocator } from "./slabs.ts";
 import { CHILDREN, HIGH, KEYS, LOW, NODE_SLOTS, NONE, TreeNodes } from "./tree-nodes.ts";
 
-const JOIN_BELOW = NODE_SLOTS / 4;
-const JOINED_MAX = (NODE_SLOTS * 3) / 4;
+const MERGE_BELOW = NODE_SLOTS / 4;
+const MERGED_SLOTS_MAX = (NODE_SLOTS * 3) / 4;
 /** Maximum height, enough for 2^26 keys even with only two slots in use per node. */
 const HEIGHT_MAX = 27;
 /** The longest common prefix that a node can record. */
-const SHARED_MAX = 65_535;
+const COMMON_PREFIX_BYTES_MAX = 65_535;
 
 /** The ordered index of one table. */
-export class KeyOrder {
+export class KeyTree {
   readonly leaves: TreeNodes = new TreeNodes("leaf");
   readonly inner: TreeNodes = new TreeNodes("inner");
   /**
@@ -35,13 +35,13 @@ export class KeyOrder {
   /** The root. It is a leaf if `height` is 0, and NONE if there are no keys. */
   root: number = NONE;
 
-  readonly #slabs: Slabs;
+  readonly #slabs: SlabAllocator;
   /**
    * The path of the last descent: the inner node and the slot taken at each level. Level 0 is
    * directly above the leaves.
    */
   readonly #path: Uint32Array = new Uint32Array(HEIGHT_MAX);
-  readonly #taken: Uint8Array = new Uint8Array(HEIGHT_MAX);
+  readonly #pathSlots: Uint8Array = new Uint8Array(HEIGHT_MAX);
   /** The search key. */
   #bytes: Uint8Array = new Uint8Array(0);
   #from = 0;
@@ -51,7 +51,7 @@ export class KeyOrder {
   #high = 0;
   #low = 0;
 
-  constructor(slabs: Slabs) {
+  constructor(slabs: SlabAllocator) {
     this.#slabs = slabs;
   }
 
@@ -70,7 +70,7 @@ export class KeyOrder {
     this.generation++;
     this.#seekRef(ref);
     if (this.root === NONE) {
-      this.root = this.leaves.take();
+      this.root = this.leaves.allocate();
       this.height = 0;
     }
     let node = this.root;
@@ -83,20 +83,20 @@ export class KeyOrder {
       }
       isLast &&= slot === this.inner.size(node) - 1;
       this.#path[level] = node;
-      this.#taken[level] = slot;
+      this.#pathSlots[level] = slot;
       node = this.inner.child(node, slot);
     }
 
     let right = this.#insertIntoLeaf(node, ref);
     for (let level = 0; level < this.height; level++) {
-      const above = this.#path[level]!;
-      const slot = this.#taken[level]!;
-      const below = level === 0 ? this.leaves : this.inner;
+      const parent = this.#path[level]!;
+      const slot = this.#pathSlots[level]!;
+      const childNodes = level === 0 ? this.leaves : this.inner;
       if (right === NONE) {
-        this.inner.setCount(above, slot, this.inner.count(above, slot) + 1);
+        this.inner.setCount(parent, slot, this.inner.count(parent, slot) + 1);
       } else {
-        this.inner.setCount(above, slot, below.total(this.inner.child(above, slot)));
-        right = this.#insertChild(above, slot + 1, below, right, isLast);
+        this.inner.setCount(parent, slot, childNodes.total(this.inner.child(parent, slot)));
+        right = this.#insertChild(parent, slot + 1, childNodes, right, isLast);
       }
     }
     if (right !== NONE) this.#growRoot(right);
@@ -110,24 +110,24 @@ export class KeyOrder {
     const slot = this.#lowerBound(this.leaves, leaf, false);
     assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "a removed key must be in the key tree");
     assert(this.leaves.count(leaf, slot) === 0, "a removed key must not be live");
-    this.leaves.close(leaf, slot);
+    this.leaves.removeSlot(leaf, slot);
 
-    let below = this.leaves;
+    let childNodes = this.leaves;
     let child = leaf;
     for (let level = 0; level < this.height; level++) {
-      const above = this.#path[level]!;
-      this.#settleChild(above, this.#taken[level]!, below, child);
-      below = this.inner;
-      child = above;
+      const parent = this.#path[level]!;
+      this.#rebalanceChild(parent, this.#pathSlots[level]!, childNodes, child);
+      childNodes = this.inner;
+      child = parent;
     }
     while (this.height > 0 && this.inner.size(this.root) === 1) {
-      const only = this.inner.child(this.root, 0);
-      this.inner.give(this.root);
-      this.root = only;
+      const onlyChild = this.inner.child(this.root, 0);
+      this.inner.free(this.root);
+      this.root = onlyChild;
       this.height--;
     }
     if (this.height === 0 && this.leaves.size(this.root) === 0) {
-      this.leaves.give(this.root);
+      this.leaves.free(this.root);
       this.root = NONE;
     }
   }
@@ -141,9 +141,9 @@ export class KeyOrder {
     assert(this.leaves.count(leaf, slot) === (live ? 0 : 1), "setLive() must change the key's liveness");
     this.leaves.setCount(leaf, slot, live ? 1 : 0);
     for (let level = 0; level < this.height; level++) {
-      const above = this.#path[level]!;
-      const taken = this.#taken[level]!;
-      this.inner.setCount(above, taken, this.inner.count(above, taken) + (live ? 1 : -1));
+      const parent = this.#path[level]!;
+      const pathSlot = this.#pathSlots[level]!;
+      this.inner.setCount(parent, pathSlot, this.inner.count(parent, pathSlot) + (live ? 1 : -1));
     }
   }
 
@@ -204,8 +204,8 @@ export class KeyOrder {
 
   #seekPrefix(at: number): void {
     this.#prefixAt = at;
-    this.#high = prefix(this.#bytes, this.#from + at, this.#length - at);
-    this.#low = prefix(this.#bytes, this.#from + at + 4, this.#length - at - 4);
+    this.#high = readPrefixWord(this.#bytes, this.#from + at, this.#length - at);
+    this.#low = readPrefixWord(this.#bytes, this.#from + at + 4, this.#length - at - 4);
   }
 
   /** Descends to the leaf for the search key, recording the path in #path and #taken. */
@@ -214,7 +214,7 @@ export class KeyOrder {
     for (let level = this.height - 1; level >= 0; level--) {
       const slot = Math.max(0, this.#lowerBound(this.inner, node, true) - 1);
       this.#path[level] = node;
-      this.#taken[level] = slot;
+      this.#pathSlots[level] = slot;
       node = this.inner.child(node, slot);
     }
     return node;
@@ -230,16 +230,16 @@ export class KeyOrder {
     const size = nodes.size(node);
     const shared = nodes.shared(node);
     if (shared > 0 && size > 0) {
-      const compared = this.#compareBeginning(words[base + KEYS]!, shared);
-      if (compared !== 0) return compared > 0 ? size : 0;
+      const comparison = this.#compareCommonPrefix(words[base + KEYS]!, shared);
+      if (comparison !== 0) return comparison > 0 ? size : 0;
     }
     if (shared !== this.#prefixAt) this.#seekPrefix(shared);
     let low = 0;
     let high = size;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const compared = this.#compare(words, base + middle);
-      if (compared > 0 || (orEqual && compared === 0)) low = middle + 1;
+      const comparison = this.#compare(words, base + middle);
+      if (comparison > 0 || (orEqual && comparison === 0)) low = middle + 1;
       else high = middle;
     }
     return low;
@@ -250,11 +250,11 @@ export class KeyOrder {
    * The result is positive if the search key is greater than all of the node's keys, and negative
    * if it is less.
    */
-  #compareBeginning(ref: number, shared: number): number {
+  #compareCommonPrefix(ref: number, shared: number): number {
     const bytes = this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!;
     const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
-    const both = Math.min(shared, this.#length);
-    for (let i = 0; i < both; i++) {
+    const commonLength = Math.min(shared, this.#length);
+    for (let i = 0; i < commonLength; i++) {
       const difference = this.#bytes[this.#from + i]! - bytes[from + i]!;
       if (difference !== 0) return difference;
     }
@@ -272,12 +272,12 @@ export class KeyOrder {
     if (low !== this.#low) return this.#low > low ? 1 : -1;
     const ref = words[at + KEYS]!;
     const slab = ref >>> SLAB_UNITS_LOG2;
-    const place = (ref & SLAB_UNITS_MASK) << 1;
-    const length = this.#slabs.words[slab]![place + KEY_BYTES]!;
+    const wordOffset = (ref & SLAB_UNITS_MASK) << 1;
+    const length = this.#slabs.words[slab]![wordOffset + KEY_BYTES]!;
     const bytes = this.#slabs.bytes[slab]!;
-    const from = place * 4 + KEY_HEADER_BYTES;
-    const both = Math.min(length, this.#length);
-    for (let i = this.#prefixAt + 8; i < both; i++) {
+    const from = wordOffset * 4 + KEY_HEADER_BYTES;
+    const commonLength = Math.min(length, this.#length);
+    for (let i = this.#prefixAt + 8; i < commonLength; i++) {
       const difference = this.#bytes[this.#from + i]! - bytes[from + i]!;
       if (difference !== 0) return difference;
     }
@@ -289,36 +289,40 @@ export class KeyOrder {
     nodes.words(node)[nodes.base(node) + KEYS + slot] = ref;
     const shared = nodes.shared(node);
     if (nodes.size(node) === 1) {
-      nodes.setShared(node, this.#sharedBytes(ref, ref, SHARED_MAX));
+      nodes.setShared(node, this.#commonPrefixLength(ref, ref, COMMON_PREFIX_BYTES_MAX));
     } else if (shared > 0) {
-      const both = this.#sharedBytes(ref, nodes.key(node, slot === 0 ? 1 : 0), shared);
-      if (both < shared) {
-        this.#setShared(nodes, node, both);
+      const commonLength = this.#commonPrefixLength(ref, nodes.key(node, slot === 0 ? 1 : 0), shared);
+      if (commonLength < shared) {
+        this.#setShared(nodes, node, commonLength);
         return;
       }
     }
     this.#setPrefix(nodes, node, slot);
   }
 
-  /** Returns the length of the two keys' common prefix, up to `most`. */
-  #sharedBytes(left: number, right: number, most: number): number {
+  /** Returns the length of the two keys' common prefix, up to `lengthMax`. */
+  #commonPrefixLength(left: number, right: number, lengthMax: number): number {
     const leftBytes = this.#slabs.bytes[left >>> SLAB_UNITS_LOG2]!;
     const rightBytes = this.#slabs.bytes[right >>> SLAB_UNITS_LOG2]!;
     const leftAt = (left & SLAB_UNITS_MASK) << 1;
     const rightAt = (right & SLAB_UNITS_MASK) << 1;
     const leftLength = this.#slabs.words[left >>> SLAB_UNITS_LOG2]![leftAt + KEY_BYTES]!;
     const rightLength = this.#slabs.words[right >>> SLAB_UNITS_LOG2]![rightAt + KEY_BYTES]!;
-    const end = Math.min(most, leftLength, rightLength);
+    const end = Math.min(lengthMax, leftLength, rightLength);
     let i = 0;
     while (i < end && leftBytes[leftAt * 4 + KEY_HEADER_BYTES + i] === rightBytes[rightAt * 4 + KEY_HEADER_BYTES + i]) i++;
     return i;
   }
 
   /** Recomputes the common prefix after slots have moved. It is that of the lowest and highest keys. */
-  #settleShared(nodes: TreeNodes, node: number): void {
+  #recomputeShared(nodes: TreeNodes, node: number): void {
     const size = nodes.size(node);
     if (size === 0) return;
-    this.#setShared(nodes, node, this.#sharedBytes(nodes.key(node, 0), nodes.key(node, size - 1), SHARED_MAX));
+    this.#setShared(
+      nodes,
+      node,
+      this.#commonPrefixLength(nodes.key(node, 0), nodes.key(node, size - 1), COMMON_PREFIX_BYTES_MAX),
+    );
   }
 
   #setShared(nodes: TreeNodes, node: number, shared: number): void {
@@ -333,86 +337,86 @@ export class KeyOrder {
     const shared = nodes.shared(node);
     const ref = words[at + KEYS]!;
     const slab = ref >>> SLAB_UNITS_LOG2;
-    const place = (ref & SLAB_UNITS_MASK) << 1;
+    const wordOffset = (ref & SLAB_UNITS_MASK) << 1;
     const bytes = this.#slabs.bytes[slab]!;
-    const rest = this.#slabs.words[slab]![place + KEY_BYTES]! - shared;
-    const from = place * 4 + KEY_HEADER_BYTES + shared;
-    words[at + HIGH] = prefix(bytes, from, rest);
-    words[at + LOW] = prefix(bytes, from + 4, rest - 4);
+    const rest = this.#slabs.words[slab]![wordOffset + KEY_BYTES]! - shared;
+    const from = wordOffset * 4 + KEY_HEADER_BYTES + shared;
+    words[at + HIGH] = readPrefixWord(bytes, from, rest);
+    words[at + LOW] = readPrefixWord(bytes, from + 4, rest - 4);
   }
 
   /** Inserts a key into a leaf. Returns the new right sibling if the leaf split, otherwise NONE. */
   #insertIntoLeaf(leaf: number, ref: number): number {
     let slot = this.#lowerBound(this.leaves, leaf, false);
-    let into = leaf;
+    let target = leaf;
     let right = NONE;
     if (this.leaves.size(leaf) === NODE_SLOTS) {
-      right = this.leaves.take();
+      right = this.leaves.allocate();
       const next = this.leaves.next(leaf);
       // If the new key is the greatest in the tree, leave this leaf full and start a new one, so
       // that sequential inserts fill their leaves.
-      const keep = next === NONE && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
-      this.leaves.move(leaf, keep, right);
+      const splitAt = next === NONE && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
+      this.leaves.move(leaf, splitAt, right);
       this.leaves.setNext(leaf, right);
       this.leaves.setPrevious(right, leaf);
       this.leaves.setNext(right, next);
       if (next !== NONE) this.leaves.setPrevious(next, right);
-      if (slot > keep || keep === NODE_SLOTS) {
-        into = right;
-        slot -= keep;
+      if (slot > splitAt || splitAt === NODE_SLOTS) {
+        target = right;
+        slot -= splitAt;
       }
-      if (keep < NODE_SLOTS) {
-        this.#settleShared(this.leaves, leaf);
-        this.#settleShared(this.leaves, right);
+      if (splitAt < NODE_SLOTS) {
+        this.#recomputeShared(this.leaves, leaf);
+        this.#recomputeShared(this.leaves, right);
       }
     }
-    this.leaves.open(into, slot);
-    this.#setKey(this.leaves, into, slot, ref);
-    this.leaves.setCount(into, slot, 1);
+    this.leaves.insertSlot(target, slot);
+    this.#setKey(this.leaves, target, slot, ref);
+    this.leaves.setCount(target, slot, 1);
     return right;
   }
 
   /**
-   * Inserts `child`, a node of `below`, into an inner node. Returns the new right sibling if the
+   * Inserts `child`, a node of `childNodes`, into an inner node. Returns the new right sibling if the
    * node split, otherwise NONE.
    */
-  #insertChild(node: number, slot: number, below: TreeNodes, child: number, isLast: boolean): number {
-    let into = node;
+  #insertChild(node: number, slot: number, childNodes: TreeNodes, child: number, isLast: boolean): number {
+    let target = node;
     let at = slot;
     let right = NONE;
     if (this.inner.size(node) === NODE_SLOTS) {
-      right = this.inner.take();
-      const keep = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
-      this.inner.move(node, keep, right);
-      if (slot > keep || keep === NODE_SLOTS) {
-        into = right;
-        at -= keep;
+      right = this.inner.allocate();
+      const splitAt = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
+      this.inner.move(node, splitAt, right);
+      if (slot > splitAt || splitAt === NODE_SLOTS) {
+        target = right;
+        at -= splitAt;
       }
-      if (keep < NODE_SLOTS) {
-        this.#settleShared(this.inner, node);
-        this.#settleShared(this.inner, right);
+      if (splitAt < NODE_SLOTS) {
+        this.#recomputeShared(this.inner, node);
+        this.#recomputeShared(this.inner, right);
       }
     }
-    this.inner.open(into, at);
-    this.#describeChild(into, at, below, child);
+    this.inner.insertSlot(target, at);
+    this.#setChild(target, at, childNodes, child);
     return right;
   }
 
   /** Fills in an inner node's slot for a child, which must not be empty. */
-  #describeChild(node: number, slot: number, below: TreeNodes, child: number): void {
+  #setChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
     this.inner.words(node)[this.inner.base(node) + CHILDREN + slot] = child;
-    this.inner.setCount(node, slot, below.total(child));
-    this.#setKey(this.inner, node, slot, below.key(child, 0));
+    this.inner.setCount(node, slot, childNodes.total(child));
+    this.#setKey(this.inner, node, slot, childNodes.key(child, 0));
   }
 
   #growRoot(right: number): void {
     assert(this.height < HEIGHT_MAX, "the key tree must not exceed its maximum height");
-    const below = this.height === 0 ? this.leaves : this.inner;
-    const root = this.inner.take();
+    const childNodes = this.height === 0 ? this.leaves : this.inner;
+    const root = this.inner.allocate();
     this.inner.setSize(root, 1);
-    this.#describeChild(root, 0, below, this.root);
+    this.#setChild(root, 0, childNodes, this.root);
     this.inner.setSize(root, 2);
-    this.#describeChild(root, 1, below, right);
+    this.#setChild(root, 1, childNodes, right);
     this.root = root;
     this.height++;
   }
@@ -421,32 +425,32 @@ export class KeyOrder {
    * Updates an inner node after a key was removed under one of its slots. The child may be dropped
    * if empty, be merged with a neighbor, or have a new lowest key.
    */
-  #settleChild(node: number, slot: number, below: TreeNodes, child: number): void {
-    const size = below.size(child);
+  #rebalanceChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
+    const size = childNodes.size(child);
     if (size === 0) {
-      if (below === this.leaves) this.#unlinkLeaf(child);
-      below.give(child);
-      this.inner.close(node, slot);
+      if (childNodes === this.leaves) this.#unlinkLeaf(child);
+      childNodes.free(child);
+      this.inner.removeSlot(node, slot);
       return;
     }
-    const lowest = below.key(child, 0);
+    const lowest = childNodes.key(child, 0);
     if (lowest !== this.inner.key(node, slot)) this.#setKey(this.inner, node, slot, lowest);
-    if (size >= JOIN_BELOW) return;
-    if (slot + 1 < this.inner.size(node)) this.#join(node, slot, below);
-    if (slot > 0) this.#join(node, slot - 1, below);
+    if (size >= MERGE_BELOW) return;
+    if (slot + 1 < this.inner.size(node)) this.#merge(node, slot, childNodes);
+    if (slot > 0) this.#merge(node, slot - 1, childNodes);
   }
 
   /** Merges the slot's child with the next one if the result is at most three-quarters full. */
-  #join(node: number, slot: number, below: TreeNodes): void {
+  #merge(node: number, slot: number, childNodes: TreeNodes): void {
     const left = this.inner.child(node, slot);
     const right = this.inner.child(node, slot + 1);
-    if (below.size(left) + below.size(right) > JOINED_MAX) return;
-    below.move(right, 0, left);
-    this.#settleShared(below, left);
+    if (childNodes.size(left) + childNodes.size(right) > MERGED_SLOTS_MAX) return;
+    childNodes.move(right, 0, left);
+    this.#recomputeShared(childNodes, left);
     this.inner.setCount(node, slot, this.inner.count(node, slot) + this.inner.count(node, slot + 1));
-    if (below === this.leaves) this.#unlinkLeaf(right);
-    below.give(right);
-    this.inner.close(node, slot + 1);
+    if (childNodes === this.leaves) this.#unlinkLeaf(right);
+    childNodes.free(right);
+    this.inner.removeSlot(node, slot + 1);
   }
 
   #unlinkLeaf(leaf: number): void {
@@ -458,7 +462,7 @@ export class KeyOrder {
 }
 
 /** Reads four bytes as a big-endian number, zero-padded past the end. */
-function prefix(bytes: Uint8Array, from: number, length: number): number {
+function readPrefixWord(bytes: Uint8Array, from: number, length: number): number {
   if (length >= 4) return ((bytes[from]! << 24) | (bytes[from + 1]! << 16) | (bytes[from + 2]! << 8) | bytes[from + 3]!) >>> 0;
   let word = 0;
   for (let i = 0; i < 4; i++) word = (word << 8) | (i < length ? bytes[from + i]! : 0);

@@ -26,7 +26,7 @@
  *
  * A linked record is immutable except for word 0 and, in a tombstone, word 5.
  */
-import { hexOfWords } from "../../bytes.ts";
+import { wordsToHex } from "../../bytes.ts";
 
 export const SLAB_UNITS_LOG2 = 17;
 export const SLAB_UNITS: number = 1 << SLAB_UNITS_LOG2;
@@ -126,7 +126,7 @@ export interface SharedTableHandle {
 }
 
 /** Combines the two words of a number below 2^53. */
-export function wide(low: number, high: number): number {
+export function combineWords(low: number, high: number): number {
   return (high & HIGH_MASK) * 4294967296 + low;
 }
 
@@ -134,11 +134,11 @@ export function wide(low: number, high: number): number {
 export function versionAt(words: Uint32Array, at: number): number {
   const high =
     ((words[at + RECORD_REVISION_HIGH]! >>> HIGH_BITS) << 10) | ((words[at + RECORD_CREATE_HIGH]! >>> HIGH_BITS) & 0x3ff);
-  return wide(words[at + RECORD_VERSION_LOW]!, high);
+  return combineWords(words[at + RECORD_VERSION_LOW]!, high);
 }
 
 /** Returns the lease of the record whose first word is at `at`, as 16 hex digits, or undefined. */
 export function leaseAt(words: Uint32Array, at: number): string | undefined {
   if ((words[at + RECORD_VALUE_BYTES]! & FLAG_LEASE) === 0) return undefined;
-  return hexOfWords(words[at + RECORD_LEASE_HIGH]!, words[at + RECORD_LEASE_LOW]!);
+  return wordsToHex(words[at + RECORD_LEASE_HIGH]!, words[at + RECORD_LEASE_LOW]!);
 }

@@ -2,7 +2,7 @@
  * Lease IDs. An ID has 64 bits, is formatted as 16 lowercase hex digits, and is encoded as two
  * words, high word first. ID 0 means no lease.
  */
-import { hexOfWords } from "../../bytes.ts";
+import { wordsToHex } from "../../bytes.ts";
 
 /** Pads an ID to 16 digits. Returns undefined if the string is not 1 to 16 hex digits or the ID is zero. */
 export function canonicalLease(id: string): string | undefined {
@@ -23,7 +23,7 @@ export function leaseLow(id: string): number {
 /** Formats an ID from its two words. Returns undefined for ID 0. */
 export function leaseFromWords(high: number, low: number): string | undefined {
   if (high === 0 && low === 0) return undefined;
-  return hexOfWords(high, low);
+  return wordsToHex(high, low);
 }
 
 /**
@@ -31,20 +31,20 @@ export function leaseFromWords(high: number, low: number): string | undefined {
  * the log (48 bits for the entry, 16 for the command within it), so it is the same on all members
  * and is never reused.
  *
- * A transaction can create several leases. `nth` numbers them from 0 and is mixed into the 14 bits
+ * A transaction can create several leases. `ordinal` numbers them from 0 and is mixed into the 14 bits
  * below the sign bit. Such an ID can recur after 2 ** 33 entries. If its lease is still alive by
  * then, the later command is rejected, just as if a client had chosen that ID.
  */
-export function leaseOfCommand(index: number, command: number, nth = 0): string {
-  const { high, low } = wordsOfCommand(index, command);
-  return leaseFromWords((high ^ (nth << 17)) >>> 0, low)!;
+export function implicitLeaseId(index: number, command: number, ordinal = 0): string {
+  const { high, low } = commandIdWords(index, command);
+  return leaseFromWords((high ^ (ordinal << 17)) >>> 0, low)!;
 }
 
-/** The highest `nth` that leaves an ID's sign bit unchanged. */
-export const NTH_LEASE_MAX = 16_383;
+/** The highest `ordinal` that leaves an ID's sign bit unchanged. */
+export const LEASE_ORDINAL_MAX = 16_383;
 
 /** Returns the same ID as two words. Session IDs are derived the same way. */
-export function wordsOfCommand(index: number, command: number): { readonly high: number; readonly low: number } {
+export function commandIdWords(index: number, command: number): { readonly high: number; readonly low: number } {
   const high = Math.floor(index / 0x1_0000) >>> 0;
   const low = (((index % 0x1_0000) << 16) | command) >>> 0;
   return { high, low };

@@ -4,7 +4,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, Table } from "./table.ts";
 import { createSimpleTable, SimpleTable } from "../test/simple-table.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
-import { awkwardKeys, bytesOf, checkAgreement } from "./test/table-agreement.ts";
+import { edgeCaseKeys, filledBytes, checkTableConformance } from "./test/table-agreement.ts";
 
 const ALL: KeyInterval = { start: new Uint8Array(0), end: undefined };
 const seed = { low: 0x12345678, high: 0x9abcdef0 };
@@ -14,7 +14,7 @@ function create(): PackedTable {
 }
 
 /** Returns an eight-byte key. Keys do not sort in the order of `i`. */
-function keyOf(i: number): Uint8Array {
+function testKey(i: number): Uint8Array {
   const key = new Uint8Array(8);
   const view = new DataView(key.buffer);
   view.setUint32(0, Math.imul(i, 0x9e3779b1) >>> 0);
@@ -22,17 +22,17 @@ function keyOf(i: number): Uint8Array {
   return key;
 }
 
-const manyKeys = Array.from({ length: 400 }, (_, i) => keyOf(i));
+const manyKeys = Array.from({ length: 400 }, (_, i) => testKey(i));
 
 describe("the packed table matches the simple one", () => {
   test("on keys that are awkward to compare", () => {
-    checkAgreement({ create, keys: awkwardKeys(), valueBytes: (value) => value % 40, steps: 250, runs: 70, seed: 1 });
+    checkTableConformance({ create, keys: edgeCaseKeys(), valueBytes: (value) => value % 40, steps: 250, runs: 70, seed: 1 });
   });
 
   test("on few keys with long chains", () => {
-    checkAgreement({
+    checkTableConformance({
       create,
-      keys: awkwardKeys().slice(0, 3),
+      keys: edgeCaseKeys().slice(0, 3),
       valueBytes: (value) => (value % 8) * 50,
       steps: 250,
       runs: 100,
@@ -41,14 +41,14 @@ describe("the packed table matches the simple one", () => {
   });
 
   test("on enough keys for a tree of several nodes", () => {
-    checkAgreement({ create, keys: manyKeys, valueBytes: () => 1, steps: 1200, runs: 12, seed: 3 });
+    checkTableConformance({ create, keys: manyKeys, valueBytes: () => 1, steps: 1200, runs: 12, seed: 3 });
   });
 
   test("on values that are empty, larger than a slab's largest slot, or larger than a slab", () => {
     const sizes = [0, 1, 262_000, 262_200, 2_097_152];
-    checkAgreement({
+    checkTableConformance({
       create,
-      keys: awkwardKeys().slice(0, 4),
+      keys: edgeCaseKeys().slice(0, 4),
       valueBytes: (value) => sizes[value % 5]!,
       steps: 12,
       runs: 15,
@@ -58,23 +58,23 @@ describe("the packed table matches the simple one", () => {
 });
 
 describe("mutants: the property rejects", () => {
-  const rejects = (canary: new () => Table): void => {
+  const assertRejected = (mutant: new () => Table): void => {
     const options = {
-      create: () => new canary(),
-      keys: awkwardKeys(),
+      create: () => new mutant(),
+      keys: edgeCaseKeys(),
       valueBytes: (value: number) => value % 40,
       steps: 250,
       runs: 150,
       seed: 1,
       shrinks: false,
     };
-    assert.throws(() => checkAgreement(options), /Property failed/);
+    assert.throws(() => checkTableConformance(options), /Property failed/);
   };
 
   test("no correct table", () => {
-    checkAgreement({
+    checkTableConformance({
       create: createSimpleTable,
-      keys: awkwardKeys(),
+      keys: edgeCaseKeys(),
       valueBytes: (value) => value % 40,
       steps: 60,
       runs: 20,
@@ -83,7 +83,7 @@ describe("mutants: the property rejects", () => {
   });
 
   test("a table that forgets a deletion", () => {
-    rejects(
+    assertRejected(
       class extends SimpleTable {
         override cursor(interval: KeyInterval, order: "ascending" | "descending") {
           const cursor = super.cursor(interval, order);
@@ -100,7 +100,7 @@ describe("mutants: the property rejects", () => {
   });
 
   test("a table that counts a deleted key", () => {
-    rejects(
+    assertRejected(
       class extends SimpleTable {
         override count(interval: KeyInterval): number {
           const cursor = this.cursor(interval, "ascending");
@@ -113,7 +113,7 @@ describe("mutants: the property rejects", () => {
   });
 
   test("a table whose version keeps counting after a deletion", () => {
-    rejects(
+    assertRejected(
       class extends SimpleTable {
         override version(ref: RecordRef): number {
           let version = 0;
@@ -125,7 +125,7 @@ describe("mutants: the property rejects", () => {
   });
 
   test("a table that keeps a tombstone below the put that followed it", () => {
-    rejects(
+    assertRejected(
       class extends SimpleTable {
         protected override drop(record: Parameters<SimpleTable["drop"]>[0]): void {
           const isHead = record !== undefined && this.find(record.key) === record.ref;
@@ -136,7 +136,7 @@ describe("mutants: the property rejects", () => {
   });
 
   test("a table that compacts one event too many", () => {
-    rejects(
+    assertRejected(
       class extends SimpleTable {
         override compact(revision: number, recordsMax: number): boolean {
           return super.compact(revision, recordsMax + 1);
@@ -152,7 +152,8 @@ describe("the packed table", () => {
     const count = 40_000;
     let revision = 1;
     for (let round = 0; round < 2; round++) {
-      for (let i = 0; i < count; i++) table.put({ key: keyOf(i), value: bytesOf(8, i), revision: ++revision, lease: undefined });
+      for (let i = 0; i < count; i++)
+        table.put({ key: testKey(i), value: filledBytes(8, i), revision: ++revision, lease: undefined });
       assert.equal(table.keys, count);
       assert.equal(table.count({ start: Uint8Array.of(0x80), end: undefined }), countAbove(count));
       let seen = 0;
@@ -166,8 +167,8 @@ describe("the packed table", () => {
         seen++;
       }
       assert.equal(seen, count);
-      for (let i = 0; i < count; i += 7) assert.equal(table.value(table.find(keyOf(i)))[0], i & 0xff);
-      for (let i = 0; i < count; i++) table.delete({ key: keyOf(i), revision: ++revision, cause: "request" });
+      for (let i = 0; i < count; i += 7) assert.equal(table.value(table.find(testKey(i)))[0], i & 0xff);
+      for (let i = 0; i < count; i++) table.delete({ key: testKey(i), revision: ++revision, cause: "request" });
       assert.equal(table.keys, 0);
       assert.equal(table.count(ALL), 0);
       table.publish(revision);
@@ -183,17 +184,17 @@ describe("the packed table", () => {
 
   test("uses constant memory for a key that is repeatedly overwritten and compacted", () => {
     const table = create();
-    const value = bytesOf(1000, 1);
+    const value = filledBytes(1000, 1);
     let bytes = 0;
     for (let revision = 1; revision <= 50_000; revision++) {
-      table.put({ key: keyOf(1), value, revision, lease: undefined });
+      table.put({ key: testKey(1), value, revision, lease: undefined });
       table.publish(revision);
       table.compact(revision - 1000, 10);
       if (revision === 5000) bytes = table.memoryBytes;
     }
     // The event queue may differ by one chunk.
     assert.ok(table.memoryBytes <= bytes + 65_536);
-    assert.equal(table.version(table.find(keyOf(1))), 50_000);
+    assert.equal(table.version(table.find(testKey(1))), 50_000);
   });
 
   test("reuses the memory of large values, even for slightly larger ones", () => {
@@ -201,11 +202,11 @@ describe("the packed table", () => {
     let buffers = 0;
     table.onSharedGrowth(({ buffer }) => (buffers += buffer === undefined ? 0 : 1));
     for (let revision = 1; revision <= 500; revision++) {
-      table.put({ key: keyOf(1), value: bytesOf(1_000_000 + revision * 50, revision), revision, lease: undefined });
+      table.put({ key: testKey(1), value: filledBytes(1_000_000 + revision * 50, revision), revision, lease: undefined });
       table.publish(revision);
       table.compact(revision - 3, 10);
     }
-    assert.equal(table.value(table.find(keyOf(1))).length, 1_025_000);
+    assert.equal(table.value(table.find(testKey(1))).length, 1_025_000);
     assert.ok(buffers < 20, `${buffers} buffers`);
     assert.ok(table.memoryBytes < 20 * 1_048_576, `${table.memoryBytes} bytes`);
   });
@@ -214,8 +215,8 @@ describe("the packed table", () => {
     const table = create();
     const high = 2 ** 53 - 10;
     const ref = table.restore({
-      key: keyOf(1),
-      value: bytesOf(3, 3),
+      key: testKey(1),
+      value: filledBytes(3, 3),
       revision: high,
       createRevision: high - 1,
       version: high - 2,
@@ -225,7 +226,7 @@ describe("the packed table", () => {
       [table.revision(ref), table.createRevision(ref), table.version(ref), table.lease(ref)],
       [high, high - 1, high - 2, "00000000ffffffff"],
     );
-    const next = table.put({ key: keyOf(1), value: bytesOf(0, 0), revision: high + 1, lease: "ffffffff00000001" });
+    const next = table.put({ key: testKey(1), value: filledBytes(0, 0), revision: high + 1, lease: "ffffffff00000001" });
     assert.deepEqual([table.revision(next), table.createRevision(next), table.version(next)], [high + 1, high - 1, high - 1]);
     assert.equal(table.lease(next), "ffffffff00000001");
   });
@@ -234,48 +235,59 @@ describe("the packed table", () => {
     const table = createTable({ hashSeed: seed, slabsMax: 6 });
     let revision = 1;
     while (table.fits(300_000))
-      table.put({ key: keyOf(revision), value: bytesOf(300_000, 1), revision: ++revision, lease: undefined });
+      table.put({ key: testKey(revision), value: filledBytes(300_000, 1), revision: ++revision, lease: undefined });
     assert.ok(table.keys >= 2 && table.keys < 6);
-    for (let i = 1; i <= table.keys; i++) assert.equal(table.value(table.find(keyOf(i))).length, 300_000);
+    for (let i = 1; i <= table.keys; i++) assert.equal(table.value(table.find(testKey(i))).length, 300_000);
     assert.equal(create().fits(2 ** 29), false);
   });
 
   test("separates data from events: a restored key has no event, but its deletion does", () => {
     const table = create();
-    table.restore({ key: keyOf(1), value: bytesOf(1, 1), revision: 5, createRevision: 2, version: 3, lease: undefined });
+    table.restore({ key: testKey(1), value: filledBytes(1, 1), revision: 5, createRevision: 2, version: 3, lease: undefined });
     assert.equal(table.endEvent, 0);
     assert.equal(table.historyBytes, 0);
-    table.delete({ key: keyOf(1), revision: 6, cause: "expiry" });
+    table.delete({ key: testKey(1), revision: 6, cause: "expiry" });
     assert.equal(table.endEvent, 1);
     table.publish(6);
     assert.equal(table.compact(5, 10), true);
-    assert.equal(table.previous(table.find(keyOf(1))) === 0, false);
+    assert.equal(table.previous(table.find(testKey(1))) === 0, false);
     assert.equal(table.compact(6, 10), true);
-    assert.equal(table.find(keyOf(1)), 0);
+    assert.equal(table.find(testKey(1)), 0);
     assert.equal(table.dataBytes, 0);
   });
 
   test("fails an invariant when misused", () => {
     const table = create();
-    const broken = /broken invariant/;
-    assert.throws(() => table.put({ key: bytesOf(0, 0), value: bytesOf(1, 1), revision: 2, lease: undefined }), broken);
-    assert.throws(() => table.delete({ key: keyOf(1), revision: 2, cause: "request" }), broken);
-    table.put({ key: keyOf(1), value: bytesOf(1, 1), revision: 3, lease: undefined });
-    assert.throws(() => table.put({ key: keyOf(1), value: bytesOf(1, 1), revision: 2, lease: undefined }), broken);
-    assert.throws(() => table.put({ key: keyOf(1), value: bytesOf(1, 1), revision: 3, lease: "xyz" }), broken);
+    const invariantError = /broken invariant/;
     assert.throws(
-      () => table.restore({ key: keyOf(1), value: bytesOf(1, 1), revision: 3, createRevision: 3, version: 1, lease: undefined }),
-      broken,
+      () => table.put({ key: filledBytes(0, 0), value: filledBytes(1, 1), revision: 2, lease: undefined }),
+      invariantError,
     );
-    assert.throws(() => table.compact(3, 1), broken, "revision 3 is not published");
-    assert.throws(() => table.event(7), broken);
+    assert.throws(() => table.delete({ key: testKey(1), revision: 2, cause: "request" }), invariantError);
+    table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 3, lease: undefined });
+    assert.throws(() => table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 2, lease: undefined }), invariantError);
+    assert.throws(() => table.put({ key: testKey(1), value: filledBytes(1, 1), revision: 3, lease: "xyz" }), invariantError);
+    assert.throws(
+      () =>
+        table.restore({
+          key: testKey(1),
+          value: filledBytes(1, 1),
+          revision: 3,
+          createRevision: 3,
+          version: 1,
+          lease: undefined,
+        }),
+      invariantError,
+    );
+    assert.throws(() => table.compact(3, 1), invariantError, "revision 3 is not published");
+    assert.throws(() => table.event(7), invariantError);
     table.publish(3);
-    assert.throws(() => table.publish(2), broken);
+    assert.throws(() => table.publish(2), invariantError);
   });
 });
 
 function countAbove(count: number): number {
   let above = 0;
-  for (let i = 0; i < count; i++) above += keyOf(i)[0]! >= 0x80 ? 1 : 0;
+  for (let i = 0; i < count; i++) above += testKey(i)[0]! >= 0x80 ? 1 : 0;
   return above;
 }

@@ -24,7 +24,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
 import { INDEX_KEYS_MAX, KeyIndex } from "./key-index.ts";
-import { KeyOrder } from "./key-order.ts";
+import { KeyTree } from "./key-order.ts";
 import {
   CAUSE_SHIFT,
   DELETION_NEXT,
@@ -54,23 +54,23 @@ import {
   VALUE_BYTES_MASK,
   VALUE_BYTES_MAX,
   versionAt,
-  wide,
+  combineWords,
   type SharedTableGrowth,
   type SharedTableHandle,
 } from "./layout.ts";
 import { SharedControl } from "./shared-control.ts";
-import { Slabs } from "./slabs.ts";
+import { SlabAllocator } from "./slabs.ts";
 import { PackedCursor } from "./table-cursor.ts";
 
 const NO_VALUE = new Uint8Array(0);
 /** Maximum number of unlinked allocations that can wait for the readers to be notified. */
-const UNLINKED_MAX = 4096;
+const TABLE_UNLINKED_MAX = 4096;
 /** Compacting one event frees at most the previous record, the event's own record, and its key. */
-const UNLINKED_BY_EVENT = 3;
-/** The number of events that compaction prefetches. See #checkAhead(). */
-const TOUCHED_AHEAD = 32;
+const UNLINKED_PER_EVENT = 3;
+/** The number of events that compaction prefetches. See #prefetch(). */
+const COMPACTION_PREFETCH_EVENTS = 32;
 /** A put needs at most two allocations: one for the key and one for the record. */
-const SLABS_OF_A_PUT = 2;
+const SLABS_PER_PUT = 2;
 
 export interface TableOptions {
   /**
@@ -93,17 +93,17 @@ export function createTable(options: TableOptions): PackedTable {
 /** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
   readonly #control: SharedControl = new SharedControl();
-  readonly #slabs: Slabs;
+  readonly #slabs: SlabAllocator;
   readonly #index: KeyIndex;
-  readonly #order: KeyOrder;
+  readonly #tree: KeyTree;
   readonly #events: EventQueue = new EventQueue();
   readonly #seedLow: number;
   readonly #seedHigh: number;
   readonly #listeners: ((growth: SharedTableGrowth) => void)[] = [];
-  readonly #unlinked: Uint32Array = new Uint32Array(UNLINKED_MAX);
+  readonly #unlinked: Uint32Array = new Uint32Array(TABLE_UNLINKED_MAX);
   #unlinkedCount = 0;
-  #held = 0;
-  #live = 0;
+  #indexedKeys = 0;
+  #liveKeys = 0;
   #dataBytes = 0;
   #historyBytes = 0;
   #lastRevision = 0;
@@ -115,13 +115,13 @@ export class PackedTable implements Table {
       for (const listener of this.#listeners) listener(growth);
     };
     const control = this.#control.words;
-    this.#slabs = new Slabs({ control, slabsMax: options.slabsMax ?? SLABS_MAX, onGrowth });
+    this.#slabs = new SlabAllocator({ control, slabsMax: options.slabsMax ?? SLABS_MAX, onGrowth });
     this.#index = new KeyIndex({ control, slabs: this.#slabs, onGrowth });
-    this.#order = new KeyOrder(this.#slabs);
+    this.#tree = new KeyTree(this.#slabs);
   }
 
   get keys(): number {
-    return this.#live;
+    return this.#liveKeys;
   }
 
   get dataBytes(): number {
@@ -129,7 +129,7 @@ export class PackedTable implements Table {
   }
 
   get memoryBytes(): number {
-    return this.#slabs.memoryBytes + this.#index.memoryBytes + this.#order.memoryBytes + this.#events.memoryBytes;
+    return this.#slabs.memoryBytes + this.#index.memoryBytes + this.#tree.memoryBytes + this.#events.memoryBytes;
   }
 
   get historyBytes(): number {
@@ -150,7 +150,7 @@ export class PackedTable implements Table {
    * violates an invariant, so callers must check first.
    */
   fits(bytes: number): boolean {
-    return bytes <= VALUE_BYTES_MAX && this.#slabs.slabsLeft >= SLABS_OF_A_PUT && this.#held < INDEX_KEYS_MAX;
+    return bytes <= VALUE_BYTES_MAX && this.#slabs.slabsAvailable >= SLABS_PER_PUT && this.#indexedKeys < INDEX_KEYS_MAX;
   }
 
   find(key: Uint8Array): RecordRef {
@@ -165,17 +165,17 @@ export class PackedTable implements Table {
     readonly lease: string | undefined;
   }): RecordRef {
     const { key, value, revision } = record;
-    this.#admit(key, revision);
+    this.#checkWrite(key, revision);
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
     const at = this.#index.find(key, hash);
-    const before = at === 0 ? 0 : this.#word(at, KEY_HEAD);
+    const previous = at === 0 ? 0 : this.#word(at, KEY_HEAD);
     // A new or deleted key starts at version 1.
-    const continues = before !== 0 && this.#isPut(before);
-    const createRevision = continues ? this.createRevision(before) : revision;
-    const version = continues ? this.version(before) + 1 : 1;
+    const isOverwrite = previous !== 0 && this.#isPut(previous);
+    const createRevision = isOverwrite ? this.createRevision(previous) : revision;
+    const version = isOverwrite ? this.version(previous) + 1 : 1;
     const ref = this.#allocateRecord(value, record.lease, 0, revision, createRevision, version);
     if (at === 0) this.#addKey(key, hash, ref);
-    else this.#supersede(at, before, ref);
+    else this.#supersede(at, previous, ref);
     this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     this.#historyBytes += EVENT_BYTES;
     this.#events.push(ref);
@@ -184,14 +184,14 @@ export class PackedTable implements Table {
 
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
     const { key, revision } = record;
-    this.#admit(key, revision);
+    this.#checkWrite(key, revision);
     const at = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
-    const before = at === 0 ? 0 : this.#word(at, KEY_HEAD);
-    assert(before !== 0 && this.#isPut(before), "a deleted key must be live");
+    const previous = at === 0 ? 0 : this.#word(at, KEY_HEAD);
+    assert(previous !== 0 && this.#isPut(previous), "a deleted key must be live");
     const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
-    this.#supersede(at, before, ref);
-    this.#live--;
-    this.#order.setLive(at, false);
+    this.#supersede(at, previous, ref);
+    this.#liveKeys--;
+    this.#tree.setLive(at, false);
     this.#dataBytes += key.length + RECORD_OVERHEAD_BYTES;
     this.#historyBytes += key.length + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
@@ -211,7 +211,7 @@ export class PackedTable implements Table {
     readonly lease: string | undefined;
   }): RecordRef {
     const { key, value, revision } = record;
-    this.#admit(key, Math.max(revision, this.#lastRevision));
+    this.#checkWrite(key, Math.max(revision, this.#lastRevision));
     assert(
       record.createRevision <= revision && Number.isSafeInteger(record.version),
       "a restored record must have a valid create revision and version",
@@ -225,11 +225,11 @@ export class PackedTable implements Table {
   }
 
   revision(ref: RecordRef): number {
-    return wide(this.#word(ref, RECORD_REVISION_LOW), this.#word(ref, RECORD_REVISION_HIGH));
+    return combineWords(this.#word(ref, RECORD_REVISION_LOW), this.#word(ref, RECORD_REVISION_HIGH));
   }
 
   createRevision(ref: RecordRef): number {
-    return this.#isPut(ref) ? wide(this.#word(ref, RECORD_CREATE_LOW), this.#word(ref, RECORD_CREATE_HIGH)) : 0;
+    return this.#isPut(ref) ? combineWords(this.#word(ref, RECORD_CREATE_LOW), this.#word(ref, RECORD_CREATE_HIGH)) : 0;
   }
 
   version(ref: RecordRef): number {
@@ -286,13 +286,13 @@ export class PackedTable implements Table {
     return at;
   }
 
-  cursor(interval: KeyInterval, order: "ascending" | "descending", which: "all" | "live" = "all"): TableCursor {
-    return new PackedCursor(this.#order, this.#slabs, interval, { ascending: order === "ascending", liveOnly: which === "live" });
+  cursor(interval: KeyInterval, order: "ascending" | "descending", mode: "all" | "live" = "all"): TableCursor {
+    return new PackedCursor(this.#tree, this.#slabs, interval, { ascending: order === "ascending", liveOnly: mode === "live" });
   }
 
   count(interval: KeyInterval): number {
-    const below = interval.start.length === 0 ? 0 : this.#order.rank(interval.start);
-    const through = interval.end === undefined ? this.#live : this.#order.rank(interval.end);
+    const below = interval.start.length === 0 ? 0 : this.#tree.rank(interval.start);
+    const through = interval.end === undefined ? this.#liveKeys : this.#tree.rank(interval.end);
     return Math.max(0, through - below);
   }
 
@@ -326,8 +326,8 @@ export class PackedTable implements Table {
         break;
       }
       assert(at <= this.#control.published, "only published revisions may be compacted");
-      if (this.#unlinkedCount + UNLINKED_BY_EVENT > UNLINKED_MAX) this.#reclaim();
-      if (done % TOUCHED_AHEAD === 0) this.#checkAhead(Math.min(TOUCHED_AHEAD, recordsMax - done));
+      if (this.#unlinkedCount + UNLINKED_PER_EVENT > TABLE_UNLINKED_MAX) this.#reclaim();
+      if (done % COMPACTION_PREFETCH_EVENTS === 0) this.#prefetch(Math.min(COMPACTION_PREFETCH_EVENTS, recordsMax - done));
       this.#compactEvent(event);
     }
     this.#reclaim();
@@ -380,7 +380,7 @@ export class PackedTable implements Table {
     return this.#word(ref, RECORD_VALUE_BYTES) >>> CAUSE_SHIFT === 0;
   }
 
-  #admit(key: Uint8Array, revision: number): void {
+  #checkWrite(key: Uint8Array, revision: number): void {
     assert(key.length > 0, "a key must not be empty");
     assert(revision >= this.#lastRevision && revision < REVISION_LIMIT, "revisions must not decrease");
     this.#lastRevision = revision;
@@ -431,22 +431,22 @@ export class PackedTable implements Table {
     this.#setWord(record, RECORD_KEY, ref);
     this.#index.insert(ref, hash);
     if (this.#index.retired) this.#reclaim();
-    this.#order.insert(ref);
-    this.#held++;
-    this.#live++;
+    this.#tree.insert(ref);
+    this.#indexedKeys++;
+    this.#liveKeys++;
     this.#dataBytes += key.length;
   }
 
   /** Makes the record the newest one of an existing key. */
-  #supersede(key: number, before: RecordRef, record: RecordRef): void {
-    this.#setWord(record, RECORD_PREVIOUS, before);
+  #supersede(key: number, previous: RecordRef, record: RecordRef): void {
+    this.#setWord(record, RECORD_PREVIOUS, previous);
     this.#setWord(record, RECORD_KEY, key);
-    if (this.#isPut(before)) {
-      this.#historyBytes += this.#putBytes(before);
+    if (this.#isPut(previous)) {
+      this.#historyBytes += this.#putBytes(previous);
     } else {
-      this.#setWord(before, DELETION_NEXT, record);
-      this.#live++;
-      this.#order.setLive(key, true);
+      this.#setWord(previous, DELETION_NEXT, record);
+      this.#liveKeys++;
+      this.#tree.setLive(key, true);
     }
     Atomics.store(this.#slabs.words[key >>> SLAB_UNITS_LOG2]!, ((key & SLAB_UNITS_MASK) << 1) + KEY_HEAD, record);
   }
@@ -462,26 +462,26 @@ export class PackedTable implements Table {
   #compactEvent(event: RecordRef): void {
     this.#events.shift();
     this.#historyBytes -= EVENT_BYTES;
-    const before = this.#word(event, RECORD_PREVIOUS);
-    if (before !== 0) {
-      assert(this.#isPut(before), "a tombstone must be compacted before the record that follows it");
+    const previous = this.#word(event, RECORD_PREVIOUS);
+    if (previous !== 0) {
+      assert(this.#isPut(previous), "a tombstone must be compacted before the record that follows it");
       this.#setWord(event, RECORD_PREVIOUS, 0);
-      this.#unlinkRecord(before, this.#putBytes(before));
+      this.#unlinkRecord(previous, this.#putBytes(previous));
     }
     if (this.#isPut(event)) return;
-    const after = this.#word(event, DELETION_NEXT);
+    const successor = this.#word(event, DELETION_NEXT);
     const key = this.#word(event, RECORD_KEY);
     const keyBytes = this.#word(key, KEY_BYTES);
     this.#unlinkRecord(event, keyBytes + RECORD_OVERHEAD_BYTES);
-    if (after !== 0) {
-      this.#setWord(after, RECORD_PREVIOUS, 0);
+    if (successor !== 0) {
+      this.#setWord(successor, RECORD_PREVIOUS, 0);
       return;
     }
     this.#index.remove(key, this.#word(key, KEY_HASH));
-    this.#order.remove(key);
+    this.#tree.remove(key);
     this.#unlinked[this.#unlinkedCount++] = key;
     this.#dataBytes -= keyBytes;
-    this.#held--;
+    this.#indexedKeys--;
   }
 
   /**
@@ -491,7 +491,7 @@ export class PackedTable implements Table {
    * compaction time: records are scattered in memory, and loading many in a row lets the CPU
    * overlap the cache misses.
    */
-  #checkAhead(events: number): void {
+  #prefetch(events: number): void {
     const first = this.#events.first;
     const end = Math.min(this.#events.end, first + events);
     let revision = 0;
@@ -502,9 +502,9 @@ export class PackedTable implements Table {
     }
     for (let i = first; i < end; i++) {
       const event = this.#events.at(i);
-      const before = this.#word(event, RECORD_PREVIOUS);
+      const previous = this.#word(event, RECORD_PREVIOUS);
       assert(
-        before === 0 || this.#word(before, RECORD_KEY) === this.#word(event, RECORD_KEY),
+        previous === 0 || this.#word(previous, RECORD_KEY) === this.#word(event, RECORD_KEY),
         "all records in a version chain must have the same key",
       );
     }

@@ -18,49 +18,49 @@ export interface Pin {
 
 /** All pins of one machine. */
 export class Pins {
-  readonly #held: HeldPin[] = [];
+  readonly #pins: HeldPin[] = [];
   /** The lowest pinned revision, Infinity if there are no pins, or undefined if it must be recomputed. */
   #lowest: number | undefined = Number.POSITIVE_INFINITY;
 
   get count(): number {
-    return this.#held.length;
+    return this.#pins.length;
   }
 
   get lowestRevision(): number {
     if (this.#lowest === undefined) {
       this.#lowest = Number.POSITIVE_INFINITY;
-      for (const pin of this.#held) this.#lowest = Math.min(this.#lowest, pin.revision);
+      for (const pin of this.#pins) this.#lowest = Math.min(this.#lowest, pin.revision);
     }
     return this.#lowest;
   }
 
   /** Pins a revision. Returns undefined if PINS_MAX pins are already held. */
-  hold(revision: number): Pin | undefined {
-    return this.#held.length >= PINS_MAX ? undefined : this.holdAnyway(revision);
+  tryAcquire(revision: number): Pin | undefined {
+    return this.#pins.length >= PINS_MAX ? undefined : this.acquire(revision);
   }
 
   /**
    * Pins a revision regardless of the limit. For the few readers that the node itself starts one at
    * a time, such as snapshots.
    */
-  holdAnyway(revision: number): Pin {
-    const pin = new HeldPin(revision, this.#held.length, this);
-    this.#held.push(pin);
+  acquire(revision: number): Pin {
+    const pin = new HeldPin(revision, this.#pins.length, this);
+    this.#pins.push(pin);
     if (this.#lowest !== undefined) this.#lowest = Math.min(this.#lowest, revision);
     return pin;
   }
 
   /** Returns whether exactly this revision is pinned. This scans all pins, so call it only when necessary. */
-  holds(revision: number): boolean {
-    return this.#held.some((pin) => pin.revision === revision);
+  isPinned(revision: number): boolean {
+    return this.#pins.some((pin) => pin.revision === revision);
   }
 
   /** Removes a pin. Only the pin itself calls this. */
   drop(pin: HeldPin): void {
-    if (this.#held[pin.at] !== pin) return;
-    const last = this.#held.pop()!;
+    if (this.#pins[pin.at] !== pin) return;
+    const last = this.#pins.pop()!;
     if (last !== pin) {
-      this.#held[pin.at] = last;
+      this.#pins[pin.at] = last;
       last.at = pin.at;
     }
     if (pin.revision === this.#lowest) this.#lowest = undefined;

@@ -6,8 +6,8 @@
 import type { RecordRef } from "./table.ts";
 
 /** The size at which a set is split into SHARDS shards. This happens once and takes a few milliseconds. */
-const SPREAD_AT = 16_384;
-const SHARDS = 64;
+const RECORD_SET_SHARD_THRESHOLD = 16_384;
+const RECORD_SET_SHARDS = 64;
 
 /** A set of references to records. */
 export class RecordSet {
@@ -20,16 +20,16 @@ export class RecordSet {
 
   /** Adds a reference, which must be new. */
   add(ref: RecordRef): void {
-    if (this.#count === SPREAD_AT && this.#sets.length === 1) this.#spread();
-    this.#setOf(ref).add(ref);
+    if (this.#count === RECORD_SET_SHARD_THRESHOLD && this.#sets.length === 1) this.#splitIntoShards();
+    this.#shardFor(ref).add(ref);
     this.#count++;
   }
 
   /** Removes a reference. Returns whether it was in the set. */
   delete(ref: RecordRef): boolean {
-    const found = this.#setOf(ref).delete(ref);
-    if (found) this.#count--;
-    return found;
+    const wasPresent = this.#shardFor(ref).delete(ref);
+    if (wasPresent) this.#count--;
+    return wasPresent;
   }
 
   /** Iterates over all references. The set must not change during iteration. */
@@ -37,16 +37,16 @@ export class RecordSet {
     for (const set of this.#sets) yield* set;
   }
 
-  #setOf(ref: RecordRef): Set<RecordRef> {
+  #shardFor(ref: RecordRef): Set<RecordRef> {
     if (this.#sets.length === 1) return this.#sets[0]!;
     // References are memory addresses whose low bits often match, so mix them before choosing a
     // shard.
-    return this.#sets[(Math.imul(ref | 0, 0x9e37_79b1) >>> 16) & (SHARDS - 1)]!;
+    return this.#sets[(Math.imul(ref | 0, 0x9e37_79b1) >>> 16) & (RECORD_SET_SHARDS - 1)]!;
   }
 
-  #spread(): void {
-    const whole = this.#sets[0]!;
-    this.#sets = Array.from({ length: SHARDS }, () => new Set<RecordRef>());
-    for (const ref of whole) this.#setOf(ref).add(ref);
+  #splitIntoShards(): void {
+    const unsharded = this.#sets[0]!;
+    this.#sets = Array.from({ length: RECORD_SET_SHARDS }, () => new Set<RecordRef>());
+    for (const ref of unsharded) this.#shardFor(ref).add(ref);
   }
 }

@@ -44,10 +44,10 @@ export class SharedControl {
     assert(revision >= this.#published && revision < REVISION_LIMIT, "the published revision must not decrease");
     const low = revision >>> 0;
     const high = Math.floor(revision / 4294967296);
-    const highBefore = Math.floor(this.#published / 4294967296);
+    const previousHigh = Math.floor(this.#published / 4294967296);
     this.#published = revision;
     // Usually only the low word changes, which needs no lock.
-    if (high === highBefore) Atomics.store(this.words, PUBLISHED_LOW, low);
+    if (high === previousHigh) Atomics.store(this.words, PUBLISHED_LOW, low);
     else this.#store(PUBLISHED_LOW, low, PUBLISHED_HIGH, high);
   }
 

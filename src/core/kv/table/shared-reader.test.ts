@@ -11,12 +11,12 @@ import { compiledUrl } from "../../../../test/support/paths.ts";
 
 const hashSeed = { low: 1, high: 2 };
 
-function keyOf(i: number): Uint8Array {
+function testKey(i: number): Uint8Array {
   return Uint8Array.of(107, i >>> 16, (i >>> 8) & 0xff, i & 0xff);
 }
 
 function put(table: PackedTable, i: number, revision: number, bytes: number, lease?: string): void {
-  table.put({ key: keyOf(i), value: new Uint8Array(bytes).fill(revision), revision, lease });
+  table.put({ key: testKey(i), value: new Uint8Array(bytes).fill(revision), revision, lease });
 }
 
 describe("a reader of a shared table", () => {
@@ -25,18 +25,18 @@ describe("a reader of a shared table", () => {
     put(table, 1, 2, 0);
     put(table, 1, 3, 5, "00000000000000ff");
     put(table, 2, 4, 1);
-    table.delete({ key: keyOf(2), revision: 5, cause: "request" });
+    table.delete({ key: testKey(2), revision: 5, cause: "request" });
     table.publish(5);
     const reader = new SharedTableReader(structuredClone(table.share()));
-    const hit = reader.get(keyOf(1));
+    const hit = reader.get(testKey(1));
     assert.ok(hit !== undefined && hit !== "retry");
     assert.deepEqual(
       { ...hit, value: [...hit.value] },
       { createRevision: 2, modRevision: 3, version: 2, lease: "00000000000000ff", value: [3, 3, 3, 3, 3] },
     );
     assert.ok(hit.value.buffer instanceof ArrayBuffer);
-    assert.equal(reader.get(keyOf(2)), undefined);
-    assert.equal(reader.get(keyOf(3)), undefined);
+    assert.equal(reader.get(testKey(2)), undefined);
+    assert.equal(reader.get(testKey(3)), undefined);
     assert.equal(reader.published(), 5);
   });
 
@@ -49,10 +49,10 @@ describe("a reader of a shared table", () => {
     table.onSharedGrowth((growth) => reader.add(growth));
     put(table, 1, 4, 1);
     put(table, 2, 4, 1);
-    table.delete({ key: keyOf(3), revision: 4, cause: "request" });
+    table.delete({ key: testKey(3), revision: 4, cause: "request" });
     const revisions = (): (number | undefined)[] =>
       [1, 2, 3].map((i) => {
-        const hit = reader.get(keyOf(i));
+        const hit = reader.get(testKey(i));
         assert.notEqual(hit, "retry");
         return typeof hit === "object" ? hit.modRevision : undefined;
       });
@@ -67,24 +67,24 @@ describe("a reader of a shared table", () => {
     table.publish(1);
     const reader = new SharedTableReader(table.share());
     for (let revision = 2; revision < 6000; revision++) put(table, 1, revision, 1);
-    assert.equal(reader.get(keyOf(1)), "retry");
+    assert.equal(reader.get(testKey(1)), "retry");
   });
 
   test('returns "retry" for a buffer that it does not know yet', () => {
     const table = createTable({ hashSeed });
     const reader = new SharedTableReader(table.share());
     const growths: SharedTableGrowth[] = [];
-    const end = table.onSharedGrowth((growth) => growths.push(growth));
+    const unsubscribe = table.onSharedGrowth((growth) => growths.push(growth));
     for (let i = 1; i <= 100_000; i++) put(table, i, i, 32);
     table.publish(100_000);
-    assert.equal(reader.get(keyOf(1)), "retry");
+    assert.equal(reader.get(testKey(1)), "retry");
     assert.ok(growths.some((growth) => growth.kind === "index") && growths.some((growth) => growth.kind === "records"));
     for (const growth of growths.splice(0)) reader.add(structuredClone(growth));
     for (let i = 1; i <= 100_000; i += 97) {
-      const hit = reader.get(keyOf(i));
+      const hit = reader.get(testKey(i));
       assert.ok(hit !== undefined && hit !== "retry" && hit.modRevision === i);
     }
-    end();
+    unsubscribe();
     put(table, 100_001, 100_001, 300_000);
     assert.deepEqual(growths, []);
   });
@@ -106,9 +106,9 @@ describe("a reader of a shared table", () => {
     table.publish(4);
     assert.ok(growths.some((growth) => growth.number === number && growth.buffer === undefined));
     assert.equal(growths.find((growth) => growth.buffer !== undefined && growth.buffer.byteLength !== 1_048_576)?.number, number);
-    assert.equal(reader.get(keyOf(2)), "retry");
+    assert.equal(reader.get(testKey(2)), "retry");
     for (const growth of growths) reader.add(growth);
-    const hit = reader.get(keyOf(2));
+    const hit = reader.get(testKey(2));
     assert.ok(typeof hit === "object" && hit.value.length === 18_000_000);
   });
 
@@ -133,14 +133,14 @@ describe("a reader of a shared table", () => {
         const reader = new SharedTableReader(handle);
         const index = new Uint32Array(handle.buffers.find((buffer) => buffer.kind === "index")!.buffer!);
         const used = [...index.keys()].filter((at) => index[at] !== 0);
-        for (const [place, word] of garbage) {
+        for (const [position, word] of garbage) {
           // Each buffer except the index is filled from its start.
-          const { kind, buffer } = handle.buffers[place % handle.buffers.length]!;
+          const { kind, buffer } = handle.buffers[position % handle.buffers.length]!;
           const words = new Uint32Array(buffer!);
-          words[kind === "index" ? used[place % used.length]! : place % 1500] =
+          words[kind === "index" ? used[position % used.length]! : position % 1500] =
             word % 3 === 0 ? word : index[used[word % used.length]!]!;
         }
-        for (let i = 1; i <= 50; i++) reader.get(keyOf(i));
+        for (let i = 1; i <= 50; i++) reader.get(testKey(i));
       }),
       { numRuns: 60, seed: 5 },
     );
@@ -153,30 +153,30 @@ describe("a reader of a shared table", () => {
       const table = createTable({ hashSeed });
       const { port1, port2 } = new MessageChannel();
       const stop = new SharedArrayBuffer(4);
-      const input: ReaderInput = { handle: table.share(), growths: port2, answers: 150_000, stop };
+      const input: ReaderInput = { handle: table.share(), growths: port2, readCount: 150_000, stop };
       table.onSharedGrowth((growth) => port1.postMessage(growth));
       const worker = new Worker(compiledUrl("src/core/kv/test/shared-history-reader.ts"), {
         workerData: input,
         transferList: [port2],
       });
-      const reported = once(worker, "message") as Promise<[ReaderReport]>;
+      const reportPromise = once(worker, "message") as Promise<[ReaderReport]>;
       const stopped = new Int32Array(stop);
       let revision = 0;
       while (Atomics.load(stopped, 0) === 0) {
-        for (let turns = 0; turns < 500; turns++) {
+        for (let round = 0; round < 500; round++) {
           // Publish a few revisions together, and free almost all history immediately.
-          for (let i = 0; i < 1 + (turns % 7); i++) {
+          for (let i = 0; i < 1 + (round % 7); i++) {
             const key = historyKey(++revision % HISTORY_KEYS);
             if (isDeletion(revision)) table.delete({ key, revision, cause: "expiry" });
             else table.put({ key, value: new Uint8Array(valueBytesOf(revision)).fill(revision), revision, lease: undefined });
           }
           table.publish(revision);
-          if (turns % 3 === 0) table.compact(revision - (turns % 2) * 20, 1000);
+          if (round % 3 === 0) table.compact(revision - (round % 2) * 20, 1000);
         }
         // The reader learns of added and removed buffers between iterations.
         await new Promise((resolve) => setImmediate(resolve));
       }
-      const [report] = await reported;
+      const [report] = await reportPromise;
       port1.close();
       await worker.terminate();
       assert.equal(report.failure, undefined);

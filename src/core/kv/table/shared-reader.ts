@@ -43,7 +43,7 @@ import {
   SLOT_DELETED,
   VALUE_BYTES_MASK,
   versionAt,
-  wide,
+  combineWords,
   type SharedTableGrowth,
   type SharedTableHandle,
 } from "./layout.ts";
@@ -64,17 +64,17 @@ export interface SharedHit {
 }
 
 /** Maximum number of attempts when the writer keeps reclaiming memory. */
-const TRIES_MAX = 8;
+const SHARED_READ_ATTEMPTS_MAX = 8;
 /** Maximum number of a key's unpublished records to skip before abandoning the read. */
-const UNPUBLISHED_MAX = 4096;
+const SHARED_READ_UNPUBLISHED_MAX = 4096;
 /**
  * Maximum number of attempts to read a slot, at a few nanoseconds each. The writer thread may have
  * been preempted in the middle of an update.
  */
-const SLOT_TRIES_MAX = 10_000;
+const SHARED_SLOT_ATTEMPTS_MAX = 10_000;
 /** Values up to this size are copied into pooled buffers. */
-const POOLED_BYTES_MAX = 1024;
-const POOL_BYTES = 16_384;
+const SHARED_READ_POOLED_BYTES_MAX = 1024;
+const SHARED_READ_POOL_BYTES = 16_384;
 const AGAIN = "again";
 const RETRY = "retry";
 
@@ -88,7 +88,7 @@ export class SharedTableReader {
   readonly #words: (Uint32Array | undefined)[] = [];
   readonly #bytes: (Uint8Array | undefined)[] = [];
   readonly #epochs: number[] = [];
-  #pool: Uint32Array<ArrayBuffer> = new Uint32Array(POOL_BYTES / 4);
+  #pool: Uint32Array<ArrayBuffer> = new Uint32Array(SHARED_READ_POOL_BYTES / 4);
   #pooledWords = 0;
   readonly #float: Float64Array = new Float64Array(1);
   readonly #halves: Uint32Array = new Uint32Array(this.#float.buffer);
@@ -130,13 +130,13 @@ export class SharedTableReader {
    */
   get(key: Uint8Array, keyBytes: number = key.length): SharedHit | undefined | "retry" {
     const hash = hashKey(key, 0, keyBytes, this.#seedLow, this.#seedHigh);
-    for (let tries = 0; tries < TRIES_MAX; tries++) {
-      const before = Atomics.load(this.#control, CONTROL_RECLAMATIONS);
-      const answer = this.#read(key, keyBytes, hash);
+    for (let attempt = 0; attempt < SHARED_READ_ATTEMPTS_MAX; attempt++) {
+      const reclamations = Atomics.load(this.#control, CONTROL_RECLAMATIONS);
+      const result = this.#read(key, keyBytes, hash);
       // Atomics.add with 0 counts as a write, so it cannot be reordered before the plain reads
       // above. On arm64, a load could be.
-      if (Atomics.add(this.#control, CONTROL_RECLAMATIONS, 0) !== before || answer === AGAIN) continue;
-      return answer;
+      if (Atomics.add(this.#control, CONTROL_RECLAMATIONS, 0) !== reclamations || result === AGAIN) continue;
+      return result;
     }
     return RETRY;
   }
@@ -160,12 +160,12 @@ export class SharedTableReader {
 
   #readSlot(at: number): boolean {
     const control = this.#control;
-    for (let tries = 0; tries < SLOT_TRIES_MAX; tries++) {
-      const before = Atomics.load(control, CONTROL_SLOTS_SEQUENCE);
-      if ((before & 1) !== 0) continue;
+    for (let attempt = 0; attempt < SHARED_SLOT_ATTEMPTS_MAX; attempt++) {
+      const sequence = Atomics.load(control, CONTROL_SLOTS_SEQUENCE);
+      if ((sequence & 1) !== 0) continue;
       this.#halves[0] = Atomics.load(control, at);
       this.#halves[1] = Atomics.load(control, at + 1);
-      if (Atomics.load(control, CONTROL_SLOTS_SEQUENCE) === before) return true;
+      if (Atomics.load(control, CONTROL_SLOTS_SEQUENCE) === sequence) return true;
     }
     return false;
   }
@@ -178,7 +178,7 @@ export class SharedTableReader {
     if (at === SLOT_DELETED) return RETRY;
 
     let ref = Atomics.load(this.#words[at >>> SLAB_UNITS_LOG2]!, ((at & SLAB_UNITS_MASK) << 1) + KEY_HEAD);
-    for (let skipped = 0; skipped < UNPUBLISHED_MAX; skipped++) {
+    for (let skipped = 0; skipped < SHARED_READ_UNPUBLISHED_MAX; skipped++) {
       if (ref === 0) {
         // Either the key had no record at the published revision, or that record was compacted
         // after this read started. In the latter case a newer revision has been published since, so
@@ -186,10 +186,10 @@ export class SharedTableReader {
         return this.published() === published ? undefined : AGAIN;
       }
       const slab = ref >>> SLAB_UNITS_LOG2;
-      if (!this.#isKnown(slab)) return RETRY;
+      if (!this.#isSlabCurrent(slab)) return RETRY;
       const words = this.#words[slab]!;
       const first = (ref & SLAB_UNITS_MASK) << 1;
-      const revision = wide(words[first + RECORD_REVISION_LOW]!, words[first + RECORD_REVISION_HIGH]!);
+      const revision = combineWords(words[first + RECORD_REVISION_LOW]!, words[first + RECORD_REVISION_HIGH]!);
       if (revision <= published) return this.#copy(slab, first, revision);
       ref = words[first + RECORD_PREVIOUS] ?? 0;
     }
@@ -206,25 +206,25 @@ export class SharedTableReader {
     const words = this.#index[segment >>> SEGMENTS_LOG2];
     if (words === undefined) return SLOT_DELETED;
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
-    const begin = hash >>> (HASH_BITS - SEGMENT_SLOTS_LOG2);
+    const startSlot = hash >>> (HASH_BITS - SEGMENT_SLOTS_LOG2);
     for (let probe = 0; probe < SEGMENT_SLOTS; probe++) {
-      const at = base + ((begin + probe) & (SEGMENT_SLOTS - 1)) * 2;
+      const at = base + ((startSlot + probe) & (SEGMENT_SLOTS - 1)) * 2;
       const ref = Atomics.load(words, at);
       if (ref === 0) return 0;
       if (words[at + 1] !== hash || ref === SLOT_DELETED) continue;
       const slab = ref >>> SLAB_UNITS_LOG2;
-      if (!this.#isKnown(slab)) return SLOT_DELETED;
-      if (this.#isKey(slab, (ref & SLAB_UNITS_MASK) << 1, key, keyBytes)) return ref;
+      if (!this.#isSlabCurrent(slab)) return SLOT_DELETED;
+      if (this.#matchesKey(slab, (ref & SLAB_UNITS_MASK) << 1, key, keyBytes)) return ref;
     }
     return 0;
   }
 
   /** Returns whether this reader's buffer for the slab is the one that the table currently uses. */
-  #isKnown(slab: number): boolean {
+  #isSlabCurrent(slab: number): boolean {
     return this.#words[slab] !== undefined && this.#epochs[slab] === Atomics.load(this.#control, CONTROL_EPOCHS + slab);
   }
 
-  #isKey(slab: number, at: number, key: Uint8Array, keyBytes: number): boolean {
+  #matchesKey(slab: number, at: number, key: Uint8Array, keyBytes: number): boolean {
     if (this.#words[slab]![at + KEY_BYTES] !== keyBytes) return false;
     const bytes = this.#bytes[slab]!;
     const from = at * 4 + KEY_HEADER_BYTES;
@@ -243,11 +243,11 @@ export class SharedTableReader {
     const length = word & VALUE_BYTES_MASK;
     if (from + length > bytes.length) return AGAIN;
     const value =
-      length <= POOLED_BYTES_MAX
-        ? this.#pooled(words, from >>> 2, length)
+      length <= SHARED_READ_POOLED_BYTES_MAX
+        ? this.#copyToPool(words, from >>> 2, length)
         : (bytes.slice(from, from + length) as Uint8Array<ArrayBuffer>);
     return {
-      createRevision: wide(words[first + RECORD_CREATE_LOW]!, words[first + RECORD_CREATE_HIGH]!),
+      createRevision: combineWords(words[first + RECORD_CREATE_LOW]!, words[first + RECORD_CREATE_HIGH]!),
       modRevision,
       version: versionAt(words, first),
       lease: leaseAt(words, first),
@@ -259,10 +259,10 @@ export class SharedTableReader {
    * Copies a small value into a pooled buffer, since a separate ArrayBuffer would cost more than
    * the rest of the read. Values are word-aligned.
    */
-  #pooled(words: Uint32Array, from: number, length: number): Uint8Array<ArrayBuffer> {
+  #copyToPool(words: Uint32Array, from: number, length: number): Uint8Array<ArrayBuffer> {
     const count = (length + 3) >>> 2;
-    if (this.#pooledWords + count > POOL_BYTES / 4) {
-      this.#pool = new Uint32Array(POOL_BYTES / 4);
+    if (this.#pooledWords + count > SHARED_READ_POOL_BYTES / 4) {
+      this.#pool = new Uint32Array(SHARED_READ_POOL_BYTES / 4);
       this.#pooledWords = 0;
     }
     const pool = this.#pool;

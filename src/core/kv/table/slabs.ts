@@ -26,15 +26,15 @@ import {
 } from "./layout.ts";
 
 /** Larger allocations get a dedicated slab. */
-const PLACE_UNITS_MAX = SLAB_UNITS / 4;
-const SIZES = 104;
+const SLOT_UNITS_MAX = SLAB_UNITS / 4;
+const SIZE_CLASSES = 104;
 /** Pseudo size classes for a slab that holds one large allocation, and for a pooled slab. */
 const LARGE = 254;
 const POOLED = 255;
 /** The pool may hold an eighth of all memory, or this much if that is larger. */
 const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
 /** The fraction by which a pooled slab may exceed the requested size. */
-const SPARE_SHARE = 1 / 4;
+const SLAB_REUSE_SLACK = 1 / 4;
 
 const NO_WORDS = new Uint32Array(0);
 const NO_BYTES = new Uint8Array(0);
@@ -43,20 +43,20 @@ const NO_BYTES = new Uint8Array(0);
  * Returns the smallest size class that fits this many units. There is one class per size up to 16
  * units, and eight classes per doubling above that.
  */
-export function sizeOfUnits(units: number): number {
+export function sizeClassFor(units: number): number {
   if (units <= 16) return units - 1;
   const log2 = 31 - Math.clz32(units - 1);
   return 16 + (log2 - 4) * 8 + ((units - 1) >> (log2 - 3)) - 8;
 }
 
 /** Returns the number of units in a slot of this size class. */
-export function unitsOfSize(size: number): number {
-  if (size < 16) return size + 1;
-  return ((((size - 16) & 7) + 9) << ((size - 16) >> 3)) << 1;
+export function sizeClassUnits(sizeClass: number): number {
+  if (sizeClass < 16) return sizeClass + 1;
+  return ((((sizeClass - 16) & 7) + 9) << ((sizeClass - 16) >> 3)) << 1;
 }
 
 /** The slabs of one table. */
-export class Slabs {
+export class SlabAllocator {
   /**
    * Buffers by slab number, empty if there is none. A slot's first word is at (ref &
    * SLAB_UNITS_MASK) << 1.
@@ -73,16 +73,16 @@ export class Slabs {
 
   /**
    * Per slab: its size class, the number of slots in use, the head of its free list plus 1, the
-   * first never-used unit, and its neighbors in the `#open` list.
+   * first never-used unit, and its neighbors in the `#partialSlabs` list.
    */
-  readonly #size: number[] = [POOLED];
+  readonly #sizeClass: number[] = [POOLED];
   readonly #used: number[] = [0];
-  readonly #freed: number[] = [0];
-  readonly #fresh: number[] = [0];
+  readonly #freeListHead: number[] = [0];
+  readonly #firstUnusedUnit: number[] = [0];
   readonly #next: number[] = [0];
   readonly #previous: number[] = [0];
   /** Per size class: the head of the list of slabs with a free slot, or 0. */
-  readonly #open: Uint16Array = new Uint16Array(SIZES);
+  readonly #partialSlabs: Uint16Array = new Uint16Array(SIZE_CLASSES);
   /** Empty slabs, most recently emptied last. */
   readonly #pool: number[] = [];
   #pooledBytes = 0;
@@ -100,7 +100,7 @@ export class Slabs {
   }
 
   /** The number of slabs that can still be added. */
-  get slabsLeft(): number {
+  get slabsAvailable(): number {
     return this.#slabsMax - this.words.length + this.#unused.length + this.#pool.length;
   }
 
@@ -116,25 +116,25 @@ export class Slabs {
     return buffers;
   }
 
-  /** Allocates at least this many uninitialized bytes. The caller must check `slabsLeft` first. */
+  /** Allocates at least this many uninitialized bytes. The caller must check `slabsAvailable` first. */
   allocate(bytes: number): number {
     const units = (bytes + 7) >>> 3;
-    if (units > PLACE_UNITS_MAX) return this.#allocateLarge(units);
-    const size = sizeOfUnits(units);
-    let slab = this.#open[size]!;
-    if (slab === 0) slab = this.#openSlab(size);
-    const freed = this.#freed[slab]!;
-    const places = unitsOfSize(size);
+    if (units > SLOT_UNITS_MAX) return this.#allocateLarge(units);
+    const sizeClass = sizeClassFor(units);
+    let slab = this.#partialSlabs[sizeClass]!;
+    if (slab === 0) slab = this.#openSlab(sizeClass);
+    const freeListHead = this.#freeListHead[slab]!;
+    const slotUnits = sizeClassUnits(sizeClass);
     let unit: number;
-    if (freed !== 0) {
-      unit = freed - 1;
-      this.#freed[slab] = this.words[slab]![unit << 1]!;
+    if (freeListHead !== 0) {
+      unit = freeListHead - 1;
+      this.#freeListHead[slab] = this.words[slab]![unit << 1]!;
     } else {
-      unit = this.#fresh[slab]!;
-      this.#fresh[slab] = unit + places;
+      unit = this.#firstUnusedUnit[slab]!;
+      this.#firstUnusedUnit[slab] = unit + slotUnits;
     }
     this.#used[slab]!++;
-    if (this.#isFull(slab, places)) this.#unlink(slab, size);
+    if (this.#isFull(slab, slotUnits)) this.#unlink(slab, sizeClass);
     return ((slab << SLAB_UNITS_LOG2) | unit) >>> 0;
   }
 
@@ -144,37 +144,37 @@ export class Slabs {
    */
   release(ref: number): void {
     const slab = ref >>> SLAB_UNITS_LOG2;
-    const size = this.#size[slab]!;
-    assert(size !== POOLED, "a released slot must be in use");
-    if (size === LARGE) {
-      this.#keep(slab);
+    const sizeClass = this.#sizeClass[slab]!;
+    assert(sizeClass !== POOLED, "a released slot must be in use");
+    if (sizeClass === LARGE) {
+      this.#returnToPool(slab);
       return;
     }
     const unit = ref & SLAB_UNITS_MASK;
-    const wasFull = this.#isFull(slab, unitsOfSize(size));
-    this.words[slab]![unit << 1] = this.#freed[slab]!;
-    this.#freed[slab] = unit + 1;
+    const wasFull = this.#isFull(slab, sizeClassUnits(sizeClass));
+    this.words[slab]![unit << 1] = this.#freeListHead[slab]!;
+    this.#freeListHead[slab] = unit + 1;
     const used = --this.#used[slab]!;
-    if (wasFull) this.#link(slab, size);
+    if (wasFull) this.#link(slab, sizeClass);
     // Keep a size class's last slab with a free slot. Otherwise a put and its compaction could
     // repeatedly take and return the same slab.
-    if (used === 0 && (this.#open[size] !== slab || this.#next[slab] !== 0)) {
-      this.#unlink(slab, size);
-      this.#keep(slab);
+    if (used === 0 && (this.#partialSlabs[sizeClass] !== slab || this.#next[slab] !== 0)) {
+      this.#unlink(slab, sizeClass);
+      this.#returnToPool(slab);
     }
   }
 
-  #isFull(slab: number, places: number): boolean {
-    return this.#freed[slab] === 0 && this.#fresh[slab]! + places > SLAB_UNITS;
+  #isFull(slab: number, slotUnits: number): boolean {
+    return this.#freeListHead[slab] === 0 && this.#firstUnusedUnit[slab]! + slotUnits > SLAB_UNITS;
   }
 
-  #openSlab(size: number): number {
-    const slab = this.#take(SLAB_BYTES);
-    this.#size[slab] = size;
+  #openSlab(sizeClass: number): number {
+    const slab = this.#acquireSlab(SLAB_BYTES);
+    this.#sizeClass[slab] = sizeClass;
     this.#used[slab] = 0;
-    this.#freed[slab] = 0;
-    this.#fresh[slab] = 0;
-    this.#link(slab, size);
+    this.#freeListHead[slab] = 0;
+    this.#firstUnusedUnit[slab] = 0;
+    this.#link(slab, sizeClass);
     return slab;
   }
 
@@ -182,17 +182,17 @@ export class Slabs {
     assert(units <= (VALUE_BYTES_MAX >>> 3) + SLAB_UNITS, "the value size must fit in the record header");
     // Round up as for small allocations, so that values of similar size can reuse each other's
     // slabs.
-    const slab = this.#take(unitsOfSize(sizeOfUnits(units)) * 8);
-    this.#size[slab] = LARGE;
+    const slab = this.#acquireSlab(sizeClassUnits(sizeClassFor(units)) * 8);
+    this.#sizeClass[slab] = LARGE;
     return (slab << SLAB_UNITS_LOG2) >>> 0;
   }
 
   /** Returns an empty slab with a buffer of at least this many bytes. */
-  #take(bytes: number): number {
+  #acquireSlab(bytes: number): number {
     for (let at = this.#pool.length - 1; at >= 0; at--) {
       const slab = this.#pool[at]!;
       const { length } = this.bytes[slab]!;
-      if (length < bytes || length > bytes * (1 + SPARE_SHARE)) continue;
+      if (length < bytes || length > bytes * (1 + SLAB_REUSE_SLACK)) continue;
       this.#pool.splice(at, 1);
       this.#pooledBytes -= length;
       return slab;
@@ -202,8 +202,8 @@ export class Slabs {
   }
 
   /** Returns an empty slab to the pool. */
-  #keep(slab: number): void {
-    this.#size[slab] = POOLED;
+  #returnToPool(slab: number): void {
+    this.#sizeClass[slab] = POOLED;
     this.#pool.push(slab);
     this.#pooledBytes += this.bytes[slab]!.length;
     while (this.#pooledBytes > Math.max(POOL_BYTES_MIN, this.memoryBytes / 8)) this.#dropOldest();
@@ -222,11 +222,12 @@ export class Slabs {
     const buffer = new SharedArrayBuffer(bytes);
     this.words[slab] = new Uint32Array(buffer);
     this.bytes[slab] = new Uint8Array(buffer);
-    if (slab === this.#size.length) {
-      for (const column of [this.#size, this.#used, this.#freed, this.#fresh, this.#next, this.#previous]) column.push(0);
+    if (slab === this.#sizeClass.length) {
+      for (const column of [this.#sizeClass, this.#used, this.#freeListHead, this.#firstUnusedUnit, this.#next, this.#previous])
+        column.push(0);
     }
     this.memoryBytes += bytes;
-    this.#tell(slab, buffer);
+    this.#notify(slab, buffer);
     return slab;
   }
 
@@ -235,10 +236,10 @@ export class Slabs {
     this.words[slab] = NO_WORDS;
     this.bytes[slab] = NO_BYTES;
     this.#unused.push(slab);
-    this.#tell(slab, undefined);
+    this.#notify(slab, undefined);
   }
 
-  #tell(slab: number, buffer: SharedArrayBuffer | undefined): void {
+  #notify(slab: number, buffer: SharedArrayBuffer | undefined): void {
     // The epoch lets a reader that has not been notified yet detect that its buffer for this slab
     // is stale.
     this.#epoch = (this.#epoch + 1) >>> 0;
@@ -246,20 +247,20 @@ export class Slabs {
     this.#onGrowth({ kind: "records", number: slab, epoch: this.#epoch, buffer });
   }
 
-  #link(slab: number, size: number): void {
-    const head = this.#open[size]!;
+  #link(slab: number, sizeClass: number): void {
+    const head = this.#partialSlabs[sizeClass]!;
     this.#next[slab] = head;
     this.#previous[slab] = 0;
     if (head !== 0) this.#previous[head] = slab;
-    this.#open[size] = slab;
+    this.#partialSlabs[sizeClass] = slab;
   }
 
-  #unlink(slab: number, size: number): void {
+  #unlink(slab: number, sizeClass: number): void {
     const next = this.#next[slab]!;
     const previous = this.#previous[slab]!;
     if (next !== 0) this.#previous[next] = previous;
     if (previous !== 0) this.#next[previous] = next;
-    else this.#open[size] = next;
+    else this.#partialSlabs[sizeClass] = next;
     this.#next[slab] = 0;
     this.#previous[slab] = 0;
   }

@@ -4,13 +4,13 @@
  */
 
 /** Sorts positions, not values, so that the caller's data does not move. */
-export class SlicedSort {
+export class IncrementalSort {
   /** The positions in sorted order, once step() has returned true. */
   order: Uint32Array;
   /** The extra cost of the last comparison, in comparisons. `compare` sets it after an expensive one. */
   extraCost = 0;
   readonly #compare: (left: number, right: number) => number;
-  #spare: Uint32Array;
+  #scratch: Uint32Array;
   /** Runs of this length are sorted. The two runs starting at `#start` are being merged. */
   #width = 1;
   #start = 0;
@@ -21,7 +21,7 @@ export class SlicedSort {
   constructor(length: number, compare: (left: number, right: number) => number) {
     this.order = new Uint32Array(length);
     for (let i = 0; i < length; i++) this.order[i] = i;
-    this.#spare = new Uint32Array(length);
+    this.#scratch = new Uint32Array(length);
     this.#compare = compare;
     this.#right = Math.min(1, length);
   }
@@ -39,7 +39,7 @@ export class SlicedSort {
           this.#left < middle && (this.#right >= end || this.#compare(this.order[this.#left]!, this.order[this.#right]!) <= 0);
         budget -= this.extraCost;
         this.extraCost = 0;
-        this.#spare[to] = this.order[takeLeft ? this.#left++ : this.#right++]!;
+        this.#scratch[to] = this.order[takeLeft ? this.#left++ : this.#right++]!;
       }
       this.#beginRuns(end);
     }
@@ -50,8 +50,8 @@ export class SlicedSort {
     const length = this.order.length;
     this.#start = at;
     if (at >= length) {
-      const sorted = this.#spare;
-      this.#spare = this.order;
+      const sorted = this.#scratch;
+      this.#scratch = this.order;
       this.order = sorted;
       this.#width *= 2;
       this.#start = 0;

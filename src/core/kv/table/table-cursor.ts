@@ -4,15 +4,15 @@
  */
 import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, TableCursor } from "./table.ts";
-import type { KeyOrder } from "./key-order.ts";
+import type { KeyTree } from "./key-order.ts";
 import { KEY_BYTES, KEY_HEAD, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
-import type { Slabs } from "./slabs.ts";
+import type { SlabAllocator } from "./slabs.ts";
 import { NONE } from "./tree-nodes.ts";
 
 /** The cursor of PackedTable. */
 export class PackedCursor implements TableCursor {
-  readonly #order: KeyOrder;
-  readonly #slabs: Slabs;
+  readonly #tree: KeyTree;
+  readonly #slabs: SlabAllocator;
   readonly #start: Uint8Array;
   readonly #end: Uint8Array | undefined;
   readonly #ascending: boolean;
@@ -28,12 +28,12 @@ export class PackedCursor implements TableCursor {
   #to = 0;
 
   constructor(
-    order: KeyOrder,
-    slabs: Slabs,
+    tree: KeyTree,
+    slabs: SlabAllocator,
     interval: KeyInterval,
     { ascending, liveOnly }: { readonly ascending: boolean; readonly liveOnly: boolean },
   ) {
-    this.#order = order;
+    this.#tree = tree;
     this.#slabs = slabs;
     this.#start = interval.start.slice();
     this.#end = interval.end?.slice();
@@ -42,17 +42,17 @@ export class PackedCursor implements TableCursor {
   }
 
   next(): RecordRef {
-    if (this.#generation !== this.#order.generation) this.#seek();
+    if (this.#generation !== this.#tree.generation) this.#seek();
     while (this.#leaf !== NONE) {
       while (this.#slot >= this.#from && this.#slot < this.#to) {
         const slot = this.#slot;
         this.#slot += this.#ascending ? 1 : -1;
-        if (!this.#liveOnly || this.#order.leaves.count(this.#leaf, slot) > 0) return this.#take(slot);
+        if (!this.#liveOnly || this.#tree.leaves.count(this.#leaf, slot) > 0) return this.#readSlot(slot);
       }
       // The interval either ends inside this leaf or continues in the next one.
-      const ends = this.#ascending ? this.#to < this.#order.leaves.size(this.#leaf) : this.#from > 0;
-      if (ends) break;
-      this.#enter(this.#ascending ? this.#order.leaves.next(this.#leaf) : this.#order.leaves.previous(this.#leaf));
+      const isLastLeaf = this.#ascending ? this.#to < this.#tree.leaves.size(this.#leaf) : this.#from > 0;
+      if (isLastLeaf) break;
+      this.#enter(this.#ascending ? this.#tree.leaves.next(this.#leaf) : this.#tree.leaves.previous(this.#leaf));
       this.#slot = this.#ascending ? this.#from : this.#to - 1;
     }
     // A live cursor skips deleted keys, which may be put again later, so make the next call seek
@@ -62,34 +62,34 @@ export class PackedCursor implements TableCursor {
   }
 
   #seek(): void {
-    this.#generation = this.#order.generation;
+    this.#generation = this.#tree.generation;
     const key = this.#lastBytes >= 0 ? this.#last : this.#ascending ? this.#start : this.#end;
     if (key === undefined) {
-      this.#enter(this.#order.outermostLeaf("last"));
+      this.#enter(this.#tree.outermostLeaf("last"));
       this.#slot = this.#to - 1;
       return;
     }
     const length = this.#lastBytes >= 0 ? this.#lastBytes : key.length;
-    this.#enter(this.#order.findLeaf(key, length));
+    this.#enter(this.#tree.findLeaf(key, length));
     if (this.#leaf === NONE) return;
     this.#slot = this.#ascending
-      ? this.#order.slotsBelow(this.#leaf, key, length, this.#lastBytes >= 0)
-      : this.#order.slotsBelow(this.#leaf, key, length, false) - 1;
+      ? this.#tree.slotsBelow(this.#leaf, key, length, this.#lastBytes >= 0)
+      : this.#tree.slotsBelow(this.#leaf, key, length, false) - 1;
   }
 
   #enter(leaf: number): void {
     this.#leaf = leaf;
     if (leaf === NONE) return;
-    const order = this.#order;
+    const tree = this.#tree;
     const start = this.#start;
     const end = this.#end;
-    this.#from = start.length === 0 ? 0 : order.slotsBelow(leaf, start, start.length, false);
-    this.#to = end === undefined ? order.leaves.size(leaf) : order.slotsBelow(leaf, end, end.length, false);
+    this.#from = start.length === 0 ? 0 : tree.slotsBelow(leaf, start, start.length, false);
+    this.#to = end === undefined ? tree.leaves.size(leaf) : tree.slotsBelow(leaf, end, end.length, false);
   }
 
   /** Returns the newest record of the slot's key and saves the key. */
-  #take(slot: number): RecordRef {
-    const key = this.#order.leaves.key(this.#leaf, slot);
+  #readSlot(slot: number): RecordRef {
+    const key = this.#tree.leaves.key(this.#leaf, slot);
     const slab = key >>> SLAB_UNITS_LOG2;
     const at = (key & SLAB_UNITS_MASK) << 1;
     const words = this.#slabs.words[slab]!;

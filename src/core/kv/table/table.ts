@@ -84,11 +84,11 @@ export interface Table {
   asOf(ref: RecordRef, revision: number): RecordRef;
 
   /**
-   * Opens a cursor over an interval. With `which` set to "all" (the default), it includes deleted
+   * Opens a cursor over an interval. With `mode` set to "all" (the default), it includes deleted
    * keys whose tombstones are still in history. With "live", it returns only keys that are live
    * when the cursor reaches them.
    */
-  cursor(interval: KeyInterval, order: "ascending" | "descending", which?: "all" | "live"): TableCursor;
+  cursor(interval: KeyInterval, order: "ascending" | "descending", mode?: "all" | "live"): TableCursor;
   /** Counts the live keys in the interval, in logarithmic time. */
   count(interval: KeyInterval): number;
 

@@ -115,7 +115,7 @@ export class TreeNodes {
   }
 
   /** Allocates an empty node with no neighbors. */
-  take(): number {
+  allocate(): number {
     let node = this.#free;
     if (node !== NONE) {
       this.#free = this.next(node);
@@ -130,7 +130,7 @@ export class TreeNodes {
     return node;
   }
 
-  give(node: number): void {
+  free(node: number): void {
     this.setNext(node, this.#free);
     this.#free = node;
   }
@@ -150,7 +150,7 @@ export class TreeNodes {
   }
 
   /** Opens a gap at position `slot`. The node must not be full. */
-  open(node: number, slot: number): void {
+  insertSlot(node: number, slot: number): void {
     const words = this.words(node);
     const size = this.size(node);
     let column = this.base(node) + HIGH;
@@ -161,7 +161,7 @@ export class TreeNodes {
     this.setSize(node, size + 1);
   }
 
-  close(node: number, slot: number): void {
+  removeSlot(node: number, slot: number): void {
     const words = this.words(node);
     const size = this.size(node) - 1;
     let column = this.base(node) + HIGH;

@@ -5,17 +5,17 @@
 
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1;
 /** A call to set() costs as much as a loop over this many bytes. */
-const SHORT_BYTES_MAX = 48;
+const SLAB_COPY_SHORT_BYTES_MAX = 48;
 /** At this length and above, two set() calls through an aligned buffer beat a loop over words. */
-const LONG_BYTES_MIN = 1_024;
+const SLAB_COPY_LONG_BYTES_MIN = 1_024;
 const alignedWords = new Uint32Array(4_096);
 const alignedBytes = new Uint8Array(alignedWords.buffer);
 
 /** `words` and `bytes` are views of the same slab. The last word may be padded with arbitrary bytes. */
 export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8Array, word: number): void {
   const { length } = from;
-  if (length <= SHORT_BYTES_MAX) for (let i = 0; i < length; i++) bytes[word * 4 + i] = from[i]!;
-  else if (length >= LONG_BYTES_MIN) copyLongIntoSlab(from, words, word);
+  if (length <= SLAB_COPY_SHORT_BYTES_MAX) for (let i = 0; i < length; i++) bytes[word * 4 + i] = from[i]!;
+  else if (length >= SLAB_COPY_LONG_BYTES_MIN) copyLongIntoSlab(from, words, word);
   else {
     alignedBytes.set(from);
     for (let i = 0, count = (length + 3) >>> 2; i < count; i++) words[word + i] = alignedWords[i]!;
@@ -24,15 +24,15 @@ export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8A
 
 function copyLongIntoSlab(from: Uint8Array, words: Uint32Array, word: number): void {
   for (let at = 0; at < from.length; at += alignedBytes.length) {
-    const piece = from.subarray(at, at + alignedBytes.length);
-    alignedBytes.set(piece);
-    words.set(alignedWords.subarray(0, (piece.length + 3) >>> 2), word + at / 4);
+    const chunk = from.subarray(at, at + alignedBytes.length);
+    alignedBytes.set(chunk);
+    words.set(alignedWords.subarray(0, (chunk.length + 3) >>> 2), word + at / 4);
   }
 }
 
 /** Copies exactly `length` bytes, starting at a word boundary in a slab. */
 export function copyFromSlab(words: Uint32Array, word: number, length: number, to: DataView, at: number): void {
-  if (length >= LONG_BYTES_MIN && to.buffer instanceof ArrayBuffer) {
+  if (length >= SLAB_COPY_LONG_BYTES_MIN && to.buffer instanceof ArrayBuffer) {
     copyLongFromSlab(words, word, new Uint8Array(to.buffer, to.byteOffset + at, length));
     return;
   }

@@ -1,5 +1,5 @@
 /** Applies commands to a state machine, as a member does with its log entries. */
-import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../levels.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { KvMachine, type KvMachineOptions, type MachineEntry } from "../machine/machine.ts";
@@ -15,7 +15,7 @@ export interface PackedBatch {
   readonly count: number;
 }
 
-export function batchOf(build: Build): PackedBatch {
+export function packBatch(build: Build): PackedBatch {
   const batch = new CommandBatch(undefined, undefined, FEATURE_LEVEL);
   build(batch);
   const { count } = batch;
@@ -28,26 +28,26 @@ export function newMachine(options: Omit<KvMachineOptions, "table"> = {}): KvMac
 }
 
 /** Returns the state machine's next entry. */
-export function entryOf(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): MachineEntry {
-  const { record, count } = typeof what === "function" ? batchOf(what) : what;
+export function nextEntry(machine: KvMachine, batch: Build | PackedBatch, clockMs: number = machine.clockMs): MachineEntry {
+  const { record, count } = typeof batch === "function" ? packBatch(batch) : batch;
   const commands = record.subarray(BATCH_PREFIX_BYTES);
-  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const callers = readBatchCallers(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
   return { index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: FEATURE_LEVEL, commands, count, callers };
 }
 
 /** Begins the next entry and leaves stepping to the caller. */
-export function begin(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): void {
-  machine.begin(entryOf(machine, what, clockMs), true);
+export function begin(machine: KvMachine, batch: Build | PackedBatch, clockMs: number = machine.clockMs): void {
+  machine.begin(nextEntry(machine, batch, clockMs), true);
 }
 
 /** Applies one entry, `slice` records at a time, and returns its commands' results. */
 export function apply(
   machine: KvMachine,
-  what: Build | PackedBatch,
+  batch: Build | PackedBatch,
   clockMs: number = machine.clockMs,
   slice = 1_000,
 ): ResultReader {
-  begin(machine, what, clockMs);
+  begin(machine, batch, clockMs);
   while (!machine.step(slice));
   return new ResultReader(machine.results());
 }

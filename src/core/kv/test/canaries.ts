@@ -1,19 +1,19 @@
 /** State machine mutants with one bug each. The model-agreement property must reject all of them. */
-import { hubOf } from "./hub-of.ts";
+import { getHub } from "./hub-of.ts";
 import { OP_DELETE_KEY } from "../commands/command.ts";
 import type { CommandContext } from "../machine/command-context.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import { SESSION_ANSWERED, SESSION_APPLY } from "../state/session-table.ts";
+import { SESSION_DUPLICATE, SESSION_APPLY } from "../state/session-table.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
-import { TxnPlanning } from "../machine/txn-plan.ts";
+import { TxnPlanner } from "../machine/txn-plan.ts";
 import type { ModelCommand } from "./model.ts";
 import { SimpleTable } from "./simple-table.ts";
 import type { Action } from "./world.ts";
 
-export interface Canary {
+export interface KvMutant {
   readonly name: string;
-  readonly spoil?: (machine: KvMachine) => void;
+  readonly mutate?: (machine: KvMachine) => void;
   readonly createTable?: () => Table;
   /** Actions that expose the bug, if random ones rarely would. */
   readonly actions?: readonly Action[];
@@ -23,10 +23,10 @@ export interface Canary {
  * Thrown if a mutant finds nothing to patch. Tests let it propagate, because the mutant would
  * otherwise count as rejected without testing anything.
  */
-export class NothingToSpoil extends Error {
+export class MissingMutationTarget extends Error {
   constructor(name: string) {
     super(`mutation target ${name} does not exist`);
-    this.name = "NothingToSpoil";
+    this.name = "MissingMutationTarget";
   }
 }
 
@@ -34,20 +34,20 @@ export class NothingToSpoil extends Error {
 type Method = (...args: unknown[]) => unknown;
 
 function method(object: unknown, name: string): Method {
-  const found = (object as Record<string, unknown>)[name];
-  if (typeof found !== "function") throw new NothingToSpoil(name);
-  return (found as Method).bind(object);
+  const value = (object as Record<string, unknown>)[name];
+  if (typeof value !== "function") throw new MissingMutationTarget(name);
+  return (value as Method).bind(object);
 }
 
-function replace(object: unknown, name: string, by: (original: Method) => Method): void {
+function replace(object: unknown, name: string, wrap: (original: Method) => Method): void {
   const original = method(object, name);
-  (object as Record<string, unknown>)[name] = by(original);
+  (object as Record<string, unknown>)[name] = wrap(original);
 }
 
 function field<T>(object: unknown, name: string): T {
-  const found = (object as Record<string, unknown>)[name];
-  if (found === undefined) throw new NothingToSpoil(name);
-  return found as T;
+  const value = (object as Record<string, unknown>)[name];
+  if (value === undefined) throw new MissingMutationTarget(name);
+  return value as T;
 }
 
 function applierOf(machine: KvMachine): object {
@@ -63,45 +63,45 @@ interface Front {
   readonly nextRevision: number;
 }
 
-function frontOf(machine: KvMachine): Front {
-  return field<Front>(hubOf(machine), "front");
+function frontCohort(machine: KvMachine): Front {
+  return field<Front>(getHub(machine), "front");
 }
 
 function moveBoundary(machine: KvMachine, boundary: (front: Front) => number): void {
-  const front = frontOf(machine);
+  const front = frontCohort(machine);
   Object.defineProperty(front, "boundary", { get: () => boundary(front) });
 }
 
 function applyAll(commands: readonly ModelCommand[]): Action {
-  return { do: "apply", commands, passMs: 1, slices: [1], peek: false };
+  return { do: "apply", commands, elapsedMs: 1, slices: [1], peek: false };
 }
 
 function applyOne(command: ModelCommand): Action {
   return applyAll([command]);
 }
 
-function sessionsOf(machine: KvMachine): object {
+function sessionTable(machine: KvMachine): object {
   return field<object>(field(machine, "data"), "sessions");
 }
 
-class LosesAnEvent extends SimpleTable {
+class OverCompactingTable extends SimpleTable {
   override compact(revision: number, recordsMax: number): boolean {
     return super.compact(Math.min(revision + 1, this.published), recordsMax);
   }
 }
 
-class ReadsTheNewest extends SimpleTable {
+class LatestOnlyTable extends SimpleTable {
   override asOf(ref: RecordRef): RecordRef {
     return ref;
   }
 }
 
-/** Applies `spoil` to each transaction as it begins. */
-function onTxn(machine: KvMachine, spoil: (run: object) => void): void {
+/** Applies `mutate` to each transaction as it begins. */
+function onTxn(machine: KvMachine, mutate: (run: object) => void): void {
   replace(applierOf(machine), "beginTxn", (original) => () => {
     original();
     const run = (applierOf(machine) as { readonly txn?: object }).txn;
-    if (run !== undefined) spoil(run);
+    if (run !== undefined) mutate(run);
   });
 }
 
@@ -113,33 +113,33 @@ interface LatePlan {
 }
 
 /** Makes nested transactions evaluate their comparisons when they are reached, instead of up front. */
-function decideLate(run: object): void {
+function evaluateComparesLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
     const { ground, phase } = run as { readonly ground: { readonly data: { readonly table: Table } }; readonly phase: string };
     if (phase === "run") {
-      const planning = new TxnPlanning(ground.data.table, plan.nested[nested]!.txn, {
+      const planner = new TxnPlanner(ground.data.table, plan.nested[nested]!.txn, {
         revision: (run as { readonly revision: number }).revision,
-        isAlone: true,
+        isExclusive: true,
       });
-      planning.step(1_000);
-      plan.nested[nested] = planning.root as LatePlan;
+      planner.step(1_000);
+      plan.nested[nested] = planner.root as LatePlan;
     }
     original(frame);
   });
 }
 
-/** Applies `spoil` to the hub's current and future cohorts. */
-function onCohorts(machine: KvMachine, spoil: (cohort: object) => void): void {
-  spoil(frontOf(machine));
-  replace(hubOf(machine), "cohortAt", (original) => (...args) => {
+/** Applies `mutate` to the hub's current and future cohorts. */
+function onCohorts(machine: KvMachine, mutate: (cohort: object) => void): void {
+  mutate(frontCohort(machine));
+  replace(getHub(machine), "cohortAt", (original) => (...args) => {
     const cohort = original(...args) as object;
-    spoil(cohort);
+    mutate(cohort);
     return cohort;
   });
 }
 
-interface Leaving {
+interface WatcherPosition {
   next: number;
   skip: number;
 }
@@ -154,34 +154,34 @@ const WATCHED_KEYS: readonly Action[] = [
 const HALF_SENT: readonly Action[] = [applyOne({ op: "deleteRange", start: "", end: undefined }), { do: "pump", records: 2 }];
 
 /** Bugs that appear only when revisions are sent in parts. */
-export const PART_CANARIES: readonly Canary[] = [
+export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
   {
     name: "a watcher that falls behind between two parts loses an event",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onCohorts(machine, (cohort) =>
         replace(cohort, "leave", (original) => (member) => {
           original(member);
-          const leaving = member as Leaving;
-          if (leaving.skip > 0) leaving.skip++;
+          const position = member as WatcherPosition;
+          if (position.skip > 0) position.skip++;
         }),
       ),
   },
   {
     name: "a watcher that falls behind between two parts receives the first part again",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onCohorts(machine, (cohort) =>
         replace(cohort, "leave", (original) => (member) => {
           original(member);
-          (member as Leaving).skip = 0;
+          (member as WatcherPosition).skip = 0;
         }),
       ),
   },
   {
     name: "some parts of a revision are lost",
-    spoil: (machine) => {
+    mutate: (machine) => {
       let sent = 0;
-      const amid = field<Set<unknown>>(hubOf(machine), "amid");
-      replace(field(hubOf(machine), "outlet"), "tell", (original) => (watcher, output) => {
+      const amid = field<Set<unknown>>(getHub(machine), "amid");
+      replace(field(getHub(machine), "outlet"), "tell", (original) => (watcher, output) => {
         const { more } = output as { readonly more: boolean };
         const isLost = more && amid.has(watcher) && ++sent % 2 === 0;
         if (!isLost) original(watcher, output);
@@ -190,18 +190,18 @@ export const PART_CANARIES: readonly Canary[] = [
   },
   {
     name: "progress is sent between two parts",
-    spoil: (machine) => replace(field(hubOf(machine), "amid"), "has", () => () => false),
+    mutate: (machine) => replace(field(getHub(machine), "amid"), "has", () => () => false),
     actions: [...WATCHED_KEYS, { do: "progress", watch: 0 }, ...HALF_SENT],
   },
   {
     name: "a watcher that rejoins a cohort between two parts loses its offset in the revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onCohorts(machine, (cohort) =>
         replace(cohort, "join", (original) => (watcher) => {
-          const joining = watcher as Leaving;
+          const position = watcher as WatcherPosition;
           const { boundary } = cohort as { readonly boundary: number };
           // The watcher loses its offset if the cohort is at or before the same revision.
-          if (joining.next >= boundary) joining.skip = 0;
+          if (position.next >= boundary) position.skip = 0;
           original(watcher);
         }),
       ),
@@ -219,11 +219,11 @@ export const PART_CANARIES: readonly Canary[] = [
   },
   {
     name: "a watcher that is reset mid-revision is treated as being in the middle of the next one",
-    spoil: (machine) => {
-      replace(field(hubOf(machine), "resets"), "begin", (original) => (watcher, reason) => {
-        const { skip } = watcher as Leaving;
+    mutate: (machine) => {
+      replace(field(getHub(machine), "resets"), "begin", (original) => (watcher, reason) => {
+        const { skip } = watcher as WatcherPosition;
         original(watcher, reason);
-        (watcher as Leaving).skip = skip;
+        (watcher as WatcherPosition).skip = skip;
       });
     },
     actions: [
@@ -248,15 +248,15 @@ export const PART_CANARIES: readonly Canary[] = [
   },
   {
     name: "a watcher that has received a part receives it again after a snapshot is installed",
-    spoil: (machine) =>
-      replace(hubOf(machine), "rebase", (original) => (restored) => {
-        const watchers = field<Map<number, Leaving>>(hubOf(machine), "watchers");
-        replace(hubOf(machine), "detach", (detach) => (watcher) => {
+    mutate: (machine) =>
+      replace(getHub(machine), "rebase", (original) => (restored) => {
+        const watchers = field<Map<number, WatcherPosition>>(getHub(machine), "watchers");
+        replace(getHub(machine), "detach", (detach) => (watcher) => {
           detach(watcher);
-          (watcher as Leaving).skip = 0;
+          (watcher as WatcherPosition).skip = 0;
         });
         original(restored);
-        delete (hubOf(machine) as unknown as { detach?: unknown }).detach;
+        delete (getHub(machine) as unknown as { detach?: unknown }).detach;
         for (const watcher of watchers.values()) watcher.skip = 0;
       }),
     actions: [
@@ -270,16 +270,16 @@ export const PART_CANARIES: readonly Canary[] = [
   },
 ];
 
-export const CANARIES: readonly Canary[] = [
-  { name: "compaction frees one revision too many", createTable: () => new LosesAnEvent() },
-  { name: "a historical read sees the current state", createTable: () => new ReadsTheNewest() },
+export const KV_MUTANTS: readonly KvMutant[] = [
+  { name: "compaction frees one revision too many", createTable: () => new OverCompactingTable() },
+  { name: "a historical read sees the current state", createTable: () => new LatestOnlyTable() },
   {
     name: "an overwrite does not clear the TTL",
-    spoil: (machine) => replace(field(machine, "data"), "leave", () => () => undefined),
+    mutate: (machine) => replace(field(machine, "data"), "leave", () => () => undefined),
   },
   {
     name: "deleting a missing key adds a revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(applierOf(machine), "execute", (original) => () => {
         const before = machine.revision;
         original();
@@ -288,12 +288,12 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a lease expires a millisecond late",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(field(field(machine, "data"), "leases"), "due", (original) => (clockMs) => original((clockMs as number) - 1)),
   },
   {
     name: "history counts at most 80 bytes for a revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(
         field(field(machine, "data"), "ledger"),
         "add",
@@ -302,19 +302,19 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "history is trimmed one revision late",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(field(field(machine, "data"), "ledger"), "trim", (original) => (through) => original((through as number) - 1)),
   },
   {
     name: "a pin does not retain history",
-    spoil: (machine) => {
+    mutate: (machine) => {
       Object.defineProperty(field(machine, "pins"), "lowestRevision", { value: Number.POSITIVE_INFINITY });
     },
   },
   {
     name: "a watcher that falls behind skips an event",
-    spoil: (machine) => {
-      const front = frontOf(machine);
+    mutate: (machine) => {
+      const front = frontCohort(machine);
       replace(front, "leave", (original) => (member) => {
         const { underWay } = front;
         original(member);
@@ -324,23 +324,23 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a watcher joins the front a revision early",
-    spoil: (machine) => moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision - 1)),
+    mutate: (machine) => moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision - 1)),
   },
   {
     name: "watchers receive events before their revision is complete",
-    spoil: (machine) => {
+    mutate: (machine) => {
       const get = (): number => contextOf(machine).revision + (machine.applying ? 1 : 0);
       Object.defineProperty(machine, "revision", { get });
     },
   },
   {
     name: "progress reports a revision whose events have not been read yet",
-    spoil: (machine) => replace(frontOf(machine), "nextOf", () => () => machine.revision + 1),
+    mutate: (machine) => replace(frontCohort(machine), "nextOf", () => () => machine.revision + 1),
   },
   {
     name: "a watcher misses the revision after a reset",
-    spoil: (machine) =>
-      replace(field(hubOf(machine), "resets"), "step", (original) => (watcher, options) => {
+    mutate: (machine) =>
+      replace(field(getHub(machine), "resets"), "step", (original) => (watcher, options) => {
         const part = original(watcher, options) as { readonly more: boolean } | undefined;
         if (part?.more === false) (watcher as { next: number }).next++;
         return part;
@@ -348,30 +348,30 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a watcher whose history is gone continues without an error",
-    spoil: (machine) =>
-      replace(hubOf(machine), "onGap", () => (watcher) => {
+    mutate: (machine) =>
+      replace(getHub(machine), "onGap", () => (watcher) => {
         (watcher as { gap: boolean }).gap = false;
         (watcher as { next: number }).next = machine.freedRevision + 1;
-        method(hubOf(machine), "place")(watcher);
+        method(getHub(machine), "place")(watcher);
       }),
   },
   {
     name: "watchers continue without an error when history is freed before they have read it",
-    spoil: (machine) =>
-      replace(hubOf(machine), "loseTrack", () => (cohort) => {
+    mutate: (machine) =>
+      replace(getHub(machine), "loseTrack", () => (cohort) => {
         const { frontier } = cohort as { readonly frontier: number };
         if (frontier <= machine.freedRevision) method(cohort, "moveTo")(machine.freedRevision + 1);
       }),
   },
   {
     name: "a watcher that catches up misses the first event",
-    spoil: (machine) => replace(hubOf(machine), "begin", (original) => (revision) => original((revision as number) + 1)),
+    mutate: (machine) => replace(getHub(machine), "begin", (original) => (revision) => original((revision as number) + 1)),
   },
   {
     name: "a watcher receives old events again after a snapshot is installed",
-    spoil: (machine) =>
-      replace(hubOf(machine), "rebase", (original) => (restored) => {
-        replace(frontOf(machine), "leave", (leave) => (member) => {
+    mutate: (machine) =>
+      replace(getHub(machine), "rebase", (original) => (restored) => {
+        replace(frontCohort(machine), "leave", (leave) => (member) => {
           leave(member);
           (member as { next: number }).next--;
         });
@@ -380,11 +380,11 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a watcher receives more bytes than its credit allows",
-    spoil: (machine) => replace(hubOf(machine), "credit", (original) => (id, bytes) => original(id, 2 * (bytes as number))),
+    mutate: (machine) => replace(getHub(machine), "credit", (original) => (id, bytes) => original(id, 2 * (bytes as number))),
   },
   {
     name: "a snapshot loses the remaining TTL of leases",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(field(field(machine, "data"), "leases"), "copyColumns", (original) => () => {
         const columns = original() as { dueMs: Float64Array; ttlMs: Float64Array };
         return { ...columns, dueMs: columns.dueMs.map((dueMs, at) => dueMs + columns.ttlMs[at]!) };
@@ -392,7 +392,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a renewal revives an expired lease",
-    spoil: (machine) => {
+    mutate: (machine) => {
       const leases = field<{ has(id: string): boolean; add(lease: object): void }>(field(machine, "data"), "leases");
       replace(leases, "renew", (original) => (id, clockMs) => {
         if (!leases.has(id as string)) leases.add({ id, ttlMs: 20, dueMs: (clockMs as number) + 20, kind: 0 });
@@ -402,7 +402,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a granted lease ends with its last key",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(
         field(field(machine, "data"), "leases"),
         "add",
@@ -411,7 +411,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a snapshot stores granted leases as leases of puts",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(field(field(machine, "data"), "leases"), "copyColumns", (original) => () => {
         const columns = original() as { kind: Uint8Array };
         return { ...columns, kind: columns.kind.map(() => 1) };
@@ -419,48 +419,48 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a revocation deletes its keys at several revisions",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(applierOf(machine), "endLease", (original) => (budget) => {
         const changes = field<{ deleted: number; cause: string }>(applierOf(machine), "leaseChanges");
         const before = changes.deleted;
-        const left = original(Math.min(budget as number, 2));
-        if (changes.cause === "revocation" && changes.deleted > before && field<boolean>(changes, "isEnding"))
+        const remaining = original(Math.min(budget as number, 2));
+        if (changes.cause === "revocation" && changes.deleted > before && field<boolean>(changes, "isRemoving"))
           contextOf(machine).revision++;
-        return left;
+        return remaining;
       }),
   },
   {
     name: "an ended lease's keys are deleted out of order",
-    spoil: (machine) =>
-      replace(field(applierOf(machine), "leaseChanges"), "beginEnding", (original) => (id, cause) => {
+    mutate: (machine) =>
+      replace(field(applierOf(machine), "leaseChanges"), "beginRemoval", (original) => (id, cause) => {
         original(id, cause);
         (field(applierOf(machine), "leaseChanges") as { keys: { sorted: boolean } }).keys.sorted = true;
       }),
   },
   {
     name: "a snapshot does not pin the revision that it reads",
-    spoil: (machine) => replace(field(machine, "pins"), "holdAnyway", () => () => ({ revision: 0, release: () => undefined })),
+    mutate: (machine) => replace(field(machine, "pins"), "acquire", () => () => ({ revision: 0, release: () => undefined })),
   },
   {
     name: "a transaction repeats an operation after a pause",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(applierOf(machine), "runTxn", (original) => (run, budget) => {
         const { phase } = run as { readonly phase: string };
-        const left = original(run, budget);
+        const remaining = original(run, budget);
         const { frames, isDone } = run as { readonly frames: { at: number }[]; readonly isDone: boolean };
         // Rewind each transaction only once, or one with short slices would never finish.
         if (phase === "run" && !isDone && frames.length === 1 && !("hasRepeated" in frames[0]!))
           Object.assign(frames[0]!, { at: Math.max(0, frames[0]!.at - 1), hasRepeated: true });
-        return left;
+        return remaining;
       }),
   },
   {
     name: "the comparisons of a nested transaction see earlier writes of the same transaction",
-    spoil: (machine) => onTxn(machine, (run) => decideLate(run)),
+    mutate: (machine) => onTxn(machine, (run) => evaluateComparesLate(run)),
   },
   {
     name: "each operation of a branch is validated only when it is reached",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onTxn(machine, (run) => {
         const check = method(run, "check");
         replace(run, "check", () => () => undefined);
@@ -472,16 +472,16 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a rejected transaction adds a revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(applierOf(machine), "runTxn", (original) => (run, budget) => {
-        const left = original(run, budget);
+        const remaining = original(run, budget);
         if ((run as { refusal: unknown }).refusal !== undefined) contextOf(machine).revision++;
-        return left;
+        return remaining;
       }),
   },
   {
     name: "a transaction does not see its own writes",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onTxn(machine, (run) => {
         const { ground } = run as { readonly ground: { readonly revision: number } };
         replace(run, "get", (original) => (key) => {
@@ -493,7 +493,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "each write of a transaction adds a revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       onTxn(machine, (run) => {
         let written = 0;
         const { ground } = run as { readonly ground: { readonly revision: number } };
@@ -505,7 +505,7 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a compaction also removes its target revision",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(
         field(field(machine, "data"), "ledger"),
         "compact",
@@ -514,14 +514,14 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a snapshot loses changes to the history limits",
-    spoil: (machine) => {
+    mutate: (machine) => {
       const { history } = machine;
       Object.defineProperty(machine, "history", { get: () => history });
     },
   },
   {
     name: "a lease ends in the middle of the transaction that removes its last key",
-    spoil: (machine) => onTxn(machine, (run) => replace(run, "keepLease", () => () => undefined)),
+    mutate: (machine) => onTxn(machine, (run) => replace(run, "keepLease", () => () => undefined)),
     actions: [
       applyOne({ op: "put", key: "a", value: "1", ttlMs: 40 }),
       applyOne({
@@ -540,62 +540,62 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a snapshot loses the sessions' cached responses",
-    spoil: (machine) =>
-      replace(sessionsOf(machine), "copy", (original) => () => {
+    mutate: (machine) =>
+      replace(sessionTable(machine), "copy", (original) => () => {
         const { sessions } = original() as { readonly sessions: readonly { readonly acked: number }[] };
         return { sessions: sessions.map((session) => ({ ...session, highest: session.acked })), answers: [] };
       }),
   },
   {
     name: "a retried session command is applied twice",
-    spoil: (machine) =>
-      replace(sessionsOf(machine), "begin", (original) => (command, clockMs) => {
+    mutate: (machine) =>
+      replace(sessionTable(machine), "begin", (original) => (command, clockMs) => {
         const verdict = original(command, clockMs);
-        return verdict === SESSION_ANSWERED ? SESSION_APPLY : verdict;
+        return verdict === SESSION_DUPLICATE ? SESSION_APPLY : verdict;
       }),
   },
   {
     name: "a session's window is one too large",
-    spoil: (machine) =>
-      replace(sessionsOf(machine), "add", (original) => (session) => {
+    mutate: (machine) =>
+      replace(sessionTable(machine), "add", (original) => (session) => {
         const { window } = session as { readonly window: number };
         return original({ ...(session as object), window: window + 1 });
       }),
   },
   {
     name: "a late duplicate of an acknowledged command is applied",
-    spoil: (machine) =>
-      replace(sessionsOf(machine), "acknowledge", (original) => (session, acked) => original(session, (acked as number) - 1)),
+    mutate: (machine) =>
+      replace(sessionTable(machine), "acknowledge", (original) => (session, acked) => original(session, (acked as number) - 1)),
   },
   {
     name: "a session expires a millisecond late",
-    spoil: (machine) => replace(sessionsOf(machine), "expire", (original) => (clockMs) => original((clockMs as number) - 1)),
+    mutate: (machine) => replace(sessionTable(machine), "expire", (original) => (clockMs) => original((clockMs as number) - 1)),
   },
   {
     name: "a command does not renew its session",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(
-        sessionsOf(machine),
+        sessionTable(machine),
         "begin",
         (original) => (command, clockMs) => original(command, Math.min(clockMs as number, 0)),
       ),
   },
   {
     name: "a rejection is not cached",
-    spoil: (machine) =>
-      replace(sessionsOf(machine), "remember", (original) => (op, refusal, ...rest) => {
+    mutate: (machine) =>
+      replace(sessionTable(machine), "remember", (original) => (op, refusal, ...rest) => {
         if (refusal === 0) original(op, refusal, ...rest);
       }),
   },
   {
     name: "a sorted range is truncated before it is sorted",
-    spoil: (machine) =>
+    mutate: (machine) =>
       replace(machine, "range", (original) => (request, options) => {
-        const reading = original(request, options);
+        const reader = original(request, options);
         const { limit } = request as { readonly limit: number };
-        const { sorted } = reading as { readonly sorted: { readonly length: number } | undefined };
+        const { sorted } = reader as { readonly sorted: { readonly length: number } | undefined };
         if (sorted !== undefined && limit > 0) replace(sorted, "add", (add) => (ref) => (sorted.length < limit ? add(ref) : 0));
-        return reading;
+        return reader;
       }),
   },
 ];
@@ -604,6 +604,6 @@ export const CANARIES: readonly Canary[] = [
  * Lets watchers join mid-revision. Random actions rarely expose this, so the hub's own tests must
  * detect it.
  */
-export function joinInTheMiddle(machine: KvMachine): void {
+export function allowMidRevisionJoin(machine: KvMachine): void {
   moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision));
 }

@@ -7,19 +7,19 @@ import { WatchHub } from "../watches/hub.ts";
 
 const hubs = new WeakMap<KvMachine, WatchHub>();
 
-export function hubOf(machine: KvMachine): WatchHub {
+export function getHub(machine: KvMachine): WatchHub {
   const hub = hubs.get(machine) ?? new WatchHub(machine);
   hubs.set(machine, hub);
   return hub;
 }
 
 export function rebaseHub(from: KvMachine, to: KvMachine): void {
-  const hub = hubOf(from);
+  const hub = getHub(from);
   hub.rebase(to);
   hubs.set(to, hub);
 }
 
 /** Associates an existing hub with a test state machine. */
-export function giveHub(machine: KvMachine, hub: WatchHub): void {
+export function setHub(machine: KvMachine, hub: WatchHub): void {
   hubs.set(machine, hub);
 }

@@ -9,7 +9,7 @@ interface ModelSession {
   readonly lifeMs: number;
   dueMs: number;
   acked: number;
-  readonly answers: Map<number, ModelResult>;
+  readonly responses: Map<number, ModelResult>;
 }
 
 export type SessionCommand =
@@ -45,7 +45,7 @@ export class ModelSessions {
 
   open(id: string, { window, lifeMs }: { readonly window: number; readonly lifeMs: number }, clockMs: number): void {
     this.opened.push(id);
-    this.#sessions.set(id, { window, lifeMs, dueMs: clockMs + lifeMs, acked: 0, answers: new Map() });
+    this.#sessions.set(id, { window, lifeMs, dueMs: clockMs + lifeMs, acked: 0, responses: new Map() });
   }
 
   close(id: string): boolean {
@@ -53,20 +53,20 @@ export class ModelSessions {
   }
 
   /** Applies a command at most once by calling `run`. Returns a string if the command must not be applied. */
-  once(
+  applyOnce(
     id: string,
     { sequence, acked }: { readonly sequence: number; readonly acked: number },
     clockMs: number,
     run: () => ModelResult,
-  ): ModelResult | "sessionGone" | "sessionWindow" | "malformed" {
+  ): ModelResult | "sessionNotFound" | "sessionWindow" | "malformed" {
     const session = this.#sessions.get(id);
-    if (session === undefined) return "sessionGone";
+    if (session === undefined) return "sessionNotFound";
     if (acked >= sequence) return "malformed";
     session.dueMs = clockMs + session.lifeMs;
     session.acked = Math.max(session.acked, acked);
     if (sequence <= session.acked || sequence > session.acked + session.window) return "sessionWindow";
-    const answer = session.answers.get(sequence) ?? run();
-    session.answers.set(sequence, answer);
-    return answer;
+    const response = session.responses.get(sequence) ?? run();
+    session.responses.set(sequence, response);
+    return response;
   }
 }

@@ -67,7 +67,7 @@ export interface ModelTxn {
 }
 
 /** One operation's response. A nested transaction's own response precedes those of its operations. */
-export interface ModelAnswer {
+export interface ModelOpResult {
   readonly kind: string;
   readonly revision: number;
   readonly number: number;
@@ -76,17 +76,17 @@ export interface ModelAnswer {
 }
 
 export interface ModelTxnResult {
-  readonly refusal: string | undefined;
+  readonly rejection: string | undefined;
   readonly max: number;
   readonly succeeded: boolean;
-  readonly answers: readonly ModelAnswer[];
+  readonly results: readonly ModelOpResult[];
 }
 
 type Change = { key: string; put: { value: string; lease: string | undefined } | undefined; cause: string | undefined };
 
 /** Returns whether any path through the transaction writes a key twice. */
 export function writesTwice(txn: ModelTxn): boolean {
-  return pathsOf(txn).some((writes) => {
+  return writePaths(txn).some((writes) => {
     const puts = writes.filter((write) => write.op === "put");
     const deletions = writes.filter((write) => write.op === "delete");
     if (new Set(puts.map(({ key }) => key)).size < puts.length) return true;
@@ -96,13 +96,13 @@ export function writesTwice(txn: ModelTxn): boolean {
 
 type Write = ModelOp & { readonly op: "put" | "delete" };
 
-function pathsOf(txn: ModelTxn): Write[][] {
+function writePaths(txn: ModelTxn): Write[][] {
   return [txn.success, txn.failure].flatMap((ops) => {
     let paths: Write[][] = [[]];
     for (const op of ops) {
       if (op.op === "put" || op.op === "delete") paths = paths.map((path) => [...path, op]);
       else if (op.op === "increment") paths = paths.map((path) => [...path, { op: "put", key: op.key, value: "" }]);
-      else if (op.op === "txn") paths = paths.flatMap((path) => pathsOf(op.txn).map((inner) => [...path, ...inner]));
+      else if (op.op === "txn") paths = paths.flatMap((path) => writePaths(op.txn).map((inner) => [...path, ...inner]));
     }
     return paths;
   });
@@ -113,12 +113,12 @@ function covers({ start, end }: ModelWhere, key: string): boolean {
 }
 
 /** Evaluates a range over the given key-values. */
-export function rangeOf(
-  all: readonly ModelKv[],
+export function evaluateRange(
+  kvs: readonly ModelKv[],
   options: ModelRangeOptions,
 ): { readonly kvs: readonly ModelKv[]; readonly count: number; readonly more: boolean } {
-  const inside = all.filter(({ key }) => covers(options, key));
-  const matching = inside.filter(
+  const inRange = kvs.filter(({ key }) => covers(options, key));
+  const matching = inRange.filter(
     (kv) =>
       kv.modRevision >= (options.minModRevision ?? 0) &&
       kv.modRevision <= (options.maxModRevision ?? Number.POSITIVE_INFINITY) &&
@@ -133,15 +133,15 @@ export function rangeOf(
       const b = right[options.sortBy];
       return sign * (a < b ? -1 : a > b ? 1 : 0);
     });
-  const kept = options.countOnly ? [] : options.limit > 0 ? sorted.slice(0, options.limit) : sorted;
+  const page = options.countOnly ? [] : options.limit > 0 ? sorted.slice(0, options.limit) : sorted;
   return {
-    kvs: kept.map((kv) => (options.keysOnly ? { ...kv, value: "" } : kv)),
-    count: inside.length,
-    more: !options.countOnly && kept.length < matching.length,
+    kvs: page.map((kv) => (options.keysOnly ? { ...kv, value: "" } : kv)),
+    count: inRange.length,
+    more: !options.countOnly && page.length < matching.length,
   };
 }
 
-function numberOf(kv: ModelKv | undefined, target: CompareTarget): number | bigint {
+function targetValue(kv: ModelKv | undefined, target: CompareTarget): number | bigint {
   switch (target) {
     case "version":
     case "createRevision":
@@ -153,11 +153,11 @@ function numberOf(kv: ModelKv | undefined, target: CompareTarget): number | bigi
 }
 
 function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): boolean {
-  const found = [...state.values()].filter(({ key }) => covers(compare, key));
-  const one = (kv: ModelKv | undefined): boolean => {
+  const matches = [...state.values()].filter(({ key }) => covers(compare, key));
+  const holdsFor = (kv: ModelKv | undefined): boolean => {
     const { target, result } = compare;
     if (target === "value" && kv === undefined) return false;
-    const left = target === "value" ? kv!.value : numberOf(kv, target);
+    const left = target === "value" ? kv!.value : targetValue(kv, target);
     const right =
       target === "value"
         ? compare.value
@@ -166,7 +166,7 @@ function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): bool
           : compare.number;
     return { equal: left === right, not: left !== right, less: left < right, greater: left > right }[result];
   };
-  return found.length === 0 ? one(undefined) : found.every(one);
+  return matches.length === 0 ? holdsFor(undefined) : matches.every(holdsFor);
 }
 
 interface Path {
@@ -174,18 +174,18 @@ interface Path {
   readonly steps: readonly { readonly op: ModelOp; readonly nested: Path | undefined }[];
 }
 
-function pathOf(txn: ModelTxn, state: ReadonlyMap<string, ModelKv>): Path {
+function choosePath(txn: ModelTxn, state: ReadonlyMap<string, ModelKv>): Path {
   const succeeded = txn.compare.every((compare) => holds(compare, state));
   const ops = succeeded ? txn.success : txn.failure;
-  return { succeeded, steps: ops.map((op) => ({ op, nested: op.op === "txn" ? pathOf(op.txn, state) : undefined })) };
+  return { succeeded, steps: ops.map((op) => ({ op, nested: op.op === "txn" ? choosePath(op.txn, state) : undefined })) };
 }
 
-function opsOf(path: Path): ModelOp[] {
-  return path.steps.flatMap(({ op, nested }) => (nested === undefined ? [op] : opsOf(nested)));
+function flattenOps(path: Path): ModelOp[] {
+  return path.steps.flatMap(({ op, nested }) => (nested === undefined ? [op] : flattenOps(nested)));
 }
 
 /** Returns the put equivalent to an increment, or the reason for rejecting it. */
-function putOf(
+function toPut(
   op: ModelOp & { readonly op: "put" | "increment" },
   state: ReadonlyMap<string, ModelKv>,
 ): (ModelOp & { readonly op: "put" }) | string {
@@ -200,48 +200,48 @@ function putOf(
 
 /** Runs or rejects the transaction. */
 export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnResult {
-  const refused = (refusal: string, max = 0): ModelTxnResult => ({ refusal, max, succeeded: false, answers: [] });
-  if (writesTwice(txn)) return refused("duplicateKey");
+  const reject = (rejection: string, max = 0): ModelTxnResult => ({ rejection, max, succeeded: false, results: [] });
+  if (writesTwice(txn)) return reject("duplicateKey");
   const { revision, state } = model;
-  const path = pathOf(txn, state);
+  const path = choosePath(txn, state);
   // Put errors are reported first, regardless of operation order.
-  const ownLeases: string[] = [];
-  for (const given of opsOf(path)) {
-    if (given.op !== "put" && given.op !== "increment") continue;
-    const op = putOf(given, state);
-    if (typeof op === "string") return refused(op);
-    if (op.keep !== undefined && !state.has(op.key)) return refused("keyNotFound");
-    if (op.lease !== undefined && (model.lease(op.lease)?.dueMs ?? 0) <= model.clockMs) return refused("leaseNotFound");
+  const implicitLeases: string[] = [];
+  for (const write of flattenOps(path)) {
+    if (write.op !== "put" && write.op !== "increment") continue;
+    const op = toPut(write, state);
+    if (typeof op === "string") return reject(op);
+    if (op.keep !== undefined && !state.has(op.key)) return reject("keyNotFound");
+    if (op.lease !== undefined && (model.lease(op.lease)?.dueMs ?? 0) <= model.clockMs) return reject("leaseNotFound");
     if (op.ttlMs === undefined) continue;
-    ownLeases.push((BigInt(`0x${leaseId}`) ^ (BigInt(ownLeases.length) << 49n)).toString(16).padStart(16, "0"));
-    if (model.lease(ownLeases.at(-1)!) !== undefined) return refused("leaseExists");
+    implicitLeases.push((BigInt(`0x${leaseId}`) ^ (BigInt(implicitLeases.length) << 49n)).toString(16).padStart(16, "0"));
+    if (model.lease(implicitLeases.at(-1)!) !== undefined) return reject("leaseExists");
   }
-  for (const op of opsOf(path)) {
+  for (const op of flattenOps(path)) {
     if (op.op !== "range" || op.revision === undefined) continue;
-    if (op.revision > revision) return refused("future", revision);
-    if (op.revision <= model.compactRevision) return refused("compacted", model.compactRevision + 1);
+    if (op.revision > revision) return reject("future", revision);
+    if (op.revision <= model.compactRevision) return reject("compacted", model.compactRevision + 1);
   }
-  const work = new Map(state);
+  const workingState = new Map(state);
   const changes: Change[] = [];
-  const answers: ModelAnswer[] = [];
-  const now = (): number => revision + (changes.length > 0 ? 1 : 0);
-  const answer = (kind: string, parts: Partial<ModelAnswer> = {}): number =>
-    answers.push({ kind, revision: now(), number: 0, flag: false, kvs: [], ...parts });
-  const go = (each: Path): void => {
-    for (const { op, nested } of each.steps) {
+  const results: ModelOpResult[] = [];
+  const currentRevision = (): number => revision + (changes.length > 0 ? 1 : 0);
+  const addResult = (kind: string, parts: Partial<ModelOpResult> = {}): number =>
+    results.push({ kind, revision: currentRevision(), number: 0, flag: false, kvs: [], ...parts });
+  const runPath = (branch: Path): void => {
+    for (const { op, nested } of branch.steps) {
       switch (op.op) {
         case "increment":
         case "put": {
-          const put = putOf(op, state) as ModelOp & { readonly op: "put" };
-          const before = work.get(op.key);
+          const put = toPut(op, state) as ModelOp & { readonly op: "put" };
+          const before = workingState.get(op.key);
           let lease = put.keep === "lease" || put.keep === "both" ? before!.lease : put.lease;
           if (put.ttlMs !== undefined) {
-            lease = ownLeases.shift()!;
-            model.leases.push({ id: lease, ttlMs: put.ttlMs, dueMs: model.clockMs + put.ttlMs, ofPut: true });
+            lease = implicitLeases.shift()!;
+            model.leases.push({ id: lease, ttlMs: put.ttlMs, dueMs: model.clockMs + put.ttlMs, isImplicit: true });
           }
           const value = put.keep === "value" || put.keep === "both" ? before!.value : put.value;
           const createRevision = before?.createRevision ?? revision + 1;
-          work.set(op.key, {
+          workingState.set(op.key, {
             key: op.key,
             value,
             lease,
@@ -250,40 +250,43 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
             version: (before?.version ?? 0) + 1,
           });
           changes.push({ key: op.key, put: { value, lease }, cause: undefined });
-          if (op.op === "increment") answer("increment", { number: Number(value) });
-          else answer("put", { kvs: op.prevKv === true && before !== undefined ? [before] : [] });
+          if (op.op === "increment") addResult("increment", { number: Number(value) });
+          else addResult("put", { kvs: op.prevKv === true && before !== undefined ? [before] : [] });
           break;
         }
         case "delete": {
-          const gone = [...work.values()]
+          const deleted = [...workingState.values()]
             .filter(({ key }) => covers(op, key))
             .sort((left, right) => (left.key < right.key ? -1 : 1));
-          for (const { key } of gone) {
-            work.delete(key);
+          for (const { key } of deleted) {
+            workingState.delete(key);
             changes.push({ key, put: undefined, cause: "request" });
           }
-          answer("delete", { number: gone.length, kvs: op.prevKv === true ? gone : [] });
+          addResult("delete", { number: deleted.length, kvs: op.prevKv === true ? deleted : [] });
           break;
         }
         case "get": {
-          const kv = work.get(op.key);
-          answer("get", { number: kv === undefined ? 0 : 1, kvs: kv === undefined ? [] : [kv] });
+          const kv = workingState.get(op.key);
+          addResult("get", { number: kv === undefined ? 0 : 1, kvs: kv === undefined ? [] : [kv] });
           break;
         }
         case "range": {
-          const { kvs, count, more } = rangeOf(op.revision === undefined ? [...work.values()] : model.sorted(op.revision), op);
-          answer("range", { number: count, flag: more, kvs });
+          const { kvs, count, more } = evaluateRange(
+            op.revision === undefined ? [...workingState.values()] : model.sorted(op.revision),
+            op,
+          );
+          addResult("range", { number: count, flag: more, kvs });
           break;
         }
         case "txn": {
-          const at = answer("txn") - 1;
-          go(nested!);
-          answers[at] = { ...answers[at]!, flag: nested!.succeeded, revision: now() };
+          const at = addResult("txn") - 1;
+          runPath(nested!);
+          results[at] = { ...results[at]!, flag: nested!.succeeded, revision: currentRevision() };
         }
       }
     }
   };
-  go(path);
+  runPath(path);
   if (changes.length > 0) model.change(changes);
-  return { refusal: undefined, max: 0, succeeded: path.succeeded, answers };
+  return { rejection: undefined, max: 0, succeeded: path.succeeded, results };
 }

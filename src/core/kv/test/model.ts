@@ -5,7 +5,7 @@
  */
 import type { KeyInterval } from "../../bytes.ts";
 import { ModelSessions, sessionId, type EntrySession, type SessionCommand } from "./model-sessions.ts";
-import { runTxn, type ModelAnswer, type ModelIncrement, type ModelTxn } from "./model-txn.ts";
+import { runTxn, type ModelOpResult, type ModelIncrement, type ModelTxn } from "./model-txn.ts";
 
 export interface ModelKv {
   readonly key: string;
@@ -57,11 +57,11 @@ export interface ModelLease {
   readonly ttlMs: number;
   readonly dueMs: number;
   /** Whether the lease ends with its last key. */
-  readonly ofPut: boolean;
+  readonly isImplicit: boolean;
 }
 
 export interface ModelResult {
-  readonly refusal: string | undefined;
+  readonly rejection: string | undefined;
   readonly revision: number;
   readonly succeeded: boolean;
   readonly deleted: number;
@@ -71,7 +71,7 @@ export interface ModelResult {
   /** For a renewal: the TTLs, with 0 for a missing lease. */
   readonly renewed: readonly number[];
   /** For a transaction: the responses of its operations. */
-  readonly answers: readonly ModelAnswer[];
+  readonly results: readonly ModelOpResult[];
 }
 
 export function bytesOf(text: string): Uint8Array {
@@ -86,7 +86,7 @@ export function intervalOf(start: string, end: string | undefined): KeyInterval 
   return { start: bytesOf(start), end: end === undefined ? undefined : bytesOf(end) };
 }
 
-const NO_RESULT = { refusal: undefined, succeeded: false, deleted: 0, counter: 0, prevKvs: [], renewed: [], answers: [] };
+const NO_RESULT = { rejection: undefined, succeeded: false, deleted: 0, counter: 0, prevKvs: [], renewed: [], results: [] };
 
 export class Model {
   revision = 1;
@@ -117,20 +117,20 @@ export class Model {
     this.clockMs = Math.max(this.clockMs, clockMs);
     const due = this.leases.filter((lease) => lease.dueMs <= this.clockMs);
     due.sort((left, right) => left.dueMs - right.dueMs || (left.id < right.id ? -1 : 1));
-    for (const { id } of due) this.#end(id, "expiry");
+    for (const { id } of due) this.#deleteLease(id, "expiry");
     this.sessions.expire(this.clockMs);
-    const known = [...this.sessions.opened];
+    const sessionIds = [...this.sessions.opened];
     const results = commands.map((command, at) => {
-      const run = (): ModelResult => this.#run(index, at, command, known);
+      const run = (): ModelResult => this.#run(index, at, command, sessionIds);
       if (session === undefined || command.op === "openSession" || command.op === "closeSession") return run();
       const numbers = { sequence: session.sequence + at, acked: session.acked };
-      const answer = this.sessions.once(sessionId(known, session.nth), numbers, this.clockMs, run);
-      return typeof answer === "string" ? { ...NO_RESULT, refusal: answer, revision: this.revision } : answer;
+      const response = this.sessions.applyOnce(sessionId(sessionIds, session.nth), numbers, this.clockMs, run);
+      return typeof response === "string" ? { ...NO_RESULT, rejection: response, revision: this.revision } : response;
     });
-    const held = (): number => this.#bytes.slice(this.compactRevision + 1).reduce((sum, bytes) => sum + bytes, 0);
+    const historyBytes = (): number => this.#bytes.slice(this.compactRevision + 1).reduce((sum, bytes) => sum + bytes, 0);
     while (
       this.compactRevision < Math.min(before, this.revision - 1) &&
-      (this.revision - this.compactRevision > this.#limits.revisionsMax || held() > this.#limits.bytesMax)
+      (this.revision - this.compactRevision > this.#limits.revisionsMax || historyBytes() > this.#limits.bytesMax)
     ) {
       this.compactRevision++;
     }
@@ -145,7 +145,7 @@ export class Model {
     return this.sorted(revision).filter((kv) => kv.key >= start && (end === undefined || kv.key < end));
   }
 
-  #run(index: number, at: number, command: ModelCommand, known: readonly string[]): ModelResult {
+  #run(index: number, at: number, command: ModelCommand, sessionIds: readonly string[]): ModelResult {
     const result = NO_RESULT;
     if (command.op === "openSession" || command.op === "closeSession") {
       const { sessions, clockMs, revision } = this;
@@ -153,12 +153,17 @@ export class Model {
         sessions.open((BigInt(index) * 65_536n + BigInt(at)).toString(16).padStart(16, "0"), command, clockMs);
         return { ...result, revision };
       }
-      const id = sessionId(known, command.nth);
-      return { ...result, refusal: sessions.close(id) ? undefined : "sessionGone", revision };
+      const id = sessionId(sessionIds, command.nth);
+      return { ...result, rejection: sessions.close(id) ? undefined : "sessionNotFound", revision };
     }
     if (command.op === "increment") {
-      const alone = this.#runTxn(index, at, { op: "txn", txn: { compare: [], success: [command], failure: [] } }, result);
-      return { ...result, refusal: alone.refusal, revision: alone.revision, counter: alone.answers[0]?.number ?? 0 };
+      const txnResult = this.#runTxn(index, at, { op: "txn", txn: { compare: [], success: [command], failure: [] } }, result);
+      return {
+        ...result,
+        rejection: txnResult.rejection,
+        revision: txnResult.revision,
+        counter: txnResult.results[0]?.number ?? 0,
+      };
     }
     if (command.op === "txn" || command.op === "compact" || command.op === "limitHistory")
       return this.#runTxn(index, at, command, result);
@@ -166,22 +171,22 @@ export class Model {
     const prevKvs = (kvs: readonly ModelKv[]): readonly ModelKv[] => ("prevKv" in command && command.prevKv === true ? kvs : []);
     if (command.op === "deleteKey" || command.op === "deleteRange") {
       const { start, end } = command.op === "deleteKey" ? { start: command.key, end: `${command.key}\0` } : command;
-      const found = this.within(start, end);
-      if (found.length > 0) this.change(found.map((kv) => ({ key: kv.key, put: undefined, cause: "request" })));
-      return { ...result, revision: this.revision, deleted: found.length, prevKvs: prevKvs(found) };
+      const matches = this.within(start, end);
+      if (matches.length > 0) this.change(matches.map((kv) => ({ key: kv.key, put: undefined, cause: "request" })));
+      return { ...result, revision: this.revision, deleted: matches.length, prevKvs: prevKvs(matches) };
     }
     const before = this.state.get(command.key);
-    const keeps = command.op === "put" && command.ignoreLease === true;
-    if (keeps && before === undefined) return { ...result, refusal: "keyNotFound", revision: this.revision };
+    const keepsLease = command.op === "put" && command.ignoreLease === true;
+    if (keepsLease && before === undefined) return { ...result, rejection: "keyNotFound", revision: this.revision };
     if (command.op === "compareAndSwap" && before?.value !== command.expected) return { ...result, revision: this.revision };
-    let lease = keeps ? before!.lease : undefined;
+    let lease = keepsLease ? before!.lease : undefined;
     if (command.op === "put" && command.lease !== undefined) {
       lease = command.lease;
-      if (!this.leases.some(({ id }) => id === lease)) return { ...result, refusal: "leaseNotFound", revision: this.revision };
+      if (!this.leases.some(({ id }) => id === lease)) return { ...result, rejection: "leaseNotFound", revision: this.revision };
     } else if (command.ttlMs !== undefined) {
       lease = (BigInt(index) * 65_536n + BigInt(at)).toString(16).padStart(16, "0");
-      if (this.lease(lease) !== undefined) return { ...result, refusal: "leaseExists", revision: this.revision };
-      this.leases.push({ id: lease, ttlMs: command.ttlMs, dueMs: this.clockMs + command.ttlMs, ofPut: true });
+      if (this.lease(lease) !== undefined) return { ...result, rejection: "leaseExists", revision: this.revision };
+      this.leases.push({ id: lease, ttlMs: command.ttlMs, dueMs: this.clockMs + command.ttlMs, isImplicit: true });
     }
     this.change([{ key: command.key, put: { value: command.value, lease }, cause: undefined }]);
     const succeeded = command.op === "compareAndSwap";
@@ -192,40 +197,41 @@ export class Model {
     index: number,
     at: number,
     command: ModelCommand & { readonly op: "txn" | "compact" | "limitHistory" },
-    nothing: Omit<ModelResult, "revision">,
+    emptyResult: Omit<ModelResult, "revision">,
   ): ModelResult {
     switch (command.op) {
       case "txn": {
         const leaseId = (BigInt(index) * 65_536n + BigInt(at)).toString(16).padStart(16, "0");
-        const { refusal, succeeded, answers } = runTxn(this, command.txn, leaseId);
-        return { ...nothing, refusal, succeeded, answers, revision: this.revision };
+        const { rejection, succeeded, results } = runTxn(this, command.txn, leaseId);
+        return { ...emptyResult, rejection, succeeded, results, revision: this.revision };
       }
       case "compact": {
         const { revision, compactRevision } = this;
-        if (command.revision > revision) return { ...nothing, refusal: "future", revision };
-        if (compactRevision > 0 && command.revision <= compactRevision + 1) return { ...nothing, refusal: "compacted", revision };
+        if (command.revision > revision) return { ...emptyResult, rejection: "future", revision };
+        if (compactRevision > 0 && command.revision <= compactRevision + 1)
+          return { ...emptyResult, rejection: "compacted", revision };
         this.compactRevision = Math.max(0, command.revision - 1);
-        return { ...nothing, revision };
+        return { ...emptyResult, revision };
       }
       case "limitHistory":
         this.#limits = command;
-        return { ...nothing, revision: this.revision };
+        return { ...emptyResult, revision: this.revision };
     }
   }
 
   #runLease(
     command: ModelCommand & { readonly op: "grant" | "renew" | "revoke" },
-    nothing: Omit<ModelResult, "revision">,
+    emptyResult: Omit<ModelResult, "revision">,
   ): ModelResult {
-    const result = { ...nothing, revision: this.revision };
+    const result = { ...emptyResult, revision: this.revision };
     switch (command.op) {
       case "grant":
-        if (this.lease(command.lease) !== undefined) return { ...result, refusal: "leaseExists" };
-        this.leases.push({ id: command.lease, ttlMs: command.ttlMs, dueMs: this.clockMs + command.ttlMs, ofPut: false });
+        if (this.lease(command.lease) !== undefined) return { ...result, rejection: "leaseExists" };
+        this.leases.push({ id: command.lease, ttlMs: command.ttlMs, dueMs: this.clockMs + command.ttlMs, isImplicit: false });
         return result;
       case "revoke":
-        if (this.lease(command.lease) === undefined) return { ...result, refusal: "leaseNotFound" };
-        this.#end(command.lease, "revocation");
+        if (this.lease(command.lease) === undefined) return { ...result, rejection: "leaseNotFound" };
+        this.#deleteLease(command.lease, "revocation");
         return { ...result, revision: this.revision };
       case "renew": {
         const renewed: number[] = [];
@@ -248,7 +254,7 @@ export class Model {
       .map((kv) => kv.key);
   }
 
-  #end(id: string, cause: string): void {
+  #deleteLease(id: string, cause: string): void {
     const keys = this.leaseKeys(id);
     this.leases = this.leases.filter((lease) => lease.id !== id);
     if (keys.length > 0) this.change(keys.map((key) => ({ key, put: undefined, cause })));
@@ -281,7 +287,7 @@ export class Model {
     this.events[revision] = events;
     this.#bytes[revision] = bytes;
     this.revision = revision;
-    const held = new Set([...state.values()].map((kv) => kv.lease));
-    this.leases = this.leases.filter(({ id, ofPut }) => !ofPut || held.has(id));
+    const attached = new Set([...state.values()].map((kv) => kv.lease));
+    this.leases = this.leases.filter(({ id, isImplicit }) => !isImplicit || attached.has(id));
   }
 }

@@ -10,9 +10,9 @@ import { build } from "esbuild";
 import { repoPath } from "../../../../test/support/paths.ts";
 
 /** These files have public members with clashing names, and no mutant patches them. */
-const LEFT_AS_IT_IS = /\/table\/(?:key-index|packed-table|shared-control)\.ts$/;
+const UNMODIFIED_FILES = /\/table\/(?:key-index|packed-table|shared-control)\.ts$/;
 
-export async function openPrivates(): Promise<typeof import("./opened.ts")> {
+export async function loadKvInternals(): Promise<typeof import("./opened.ts")> {
   // Write the bundle next to this file so that it can resolve the project's packages.
   const outfile = path.join(path.dirname(fileURLToPath(import.meta.url)), `opened-${process.pid}.mjs`);
   try {
@@ -30,7 +30,7 @@ export async function openPrivates(): Promise<typeof import("./opened.ts")> {
           name: "expose private members",
           setup: ({ onLoad }) => {
             onLoad({ filter: /\/core\/kv\/.*\.ts$/ }, async ({ path: file }) => {
-              if (LEFT_AS_IT_IS.test(file)) return undefined;
+              if (UNMODIFIED_FILES.test(file)) return undefined;
               return { contents: (await readFile(file, "utf8")).replaceAll(/#(?=[a-z]\w*)/g, ""), loader: "ts" };
             });
           },

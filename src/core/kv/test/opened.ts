@@ -4,7 +4,7 @@
  */
 export { ResultWriter } from "../results/result.ts";
 export { KvMachine } from "../machine/machine.ts";
-export { CANARIES, joinInTheMiddle, NothingToSpoil, PART_CANARIES } from "./canaries.ts";
-export { hubOf } from "./hub-of.ts";
+export { KV_MUTANTS, allowMidRevisionJoin, MissingMutationTarget, SPLIT_REVISION_MUTANTS } from "./canaries.ts";
+export { getHub } from "./hub-of.ts";
 export { createSimpleTable } from "./simple-table.ts";
-export { World } from "./world.ts";
+export { ModelHarness } from "./world.ts";

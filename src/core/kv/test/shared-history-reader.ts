@@ -2,12 +2,20 @@
 import assert from "node:assert/strict";
 import { parentPort, receiveMessageOnPort, workerData, type MessagePort } from "node:worker_threads";
 import { SharedTableReader, type SharedHit, type SharedTableGrowth, type SharedTableHandle } from "../table/shared-reader.ts";
-import { createRevisionOf, HISTORY_KEYS, historyKey, isDeletion, newestOf, valueBytesOf, versionOf } from "./shared-history.ts";
+import {
+  createRevisionOf,
+  HISTORY_KEYS,
+  historyKey,
+  isDeletion,
+  latestRevisionOf,
+  valueBytesOf,
+  versionOf,
+} from "./shared-history.ts";
 
 export interface ReaderInput {
   readonly handle: SharedTableHandle;
   readonly growths: MessagePort;
-  readonly answers: number;
+  readonly readCount: number;
   /** Word 0 is set to 1 when the reader finishes. */
   readonly stop: SharedArrayBuffer;
 }
@@ -19,15 +27,15 @@ export interface ReaderReport {
   readonly failure: string | undefined;
 }
 
-function check(key: number, before: number, after: number, answer: SharedHit | undefined): void {
-  const oldest = newestOf(key, before);
-  if (answer === undefined) {
+function check(key: number, before: number, after: number, hit: SharedHit | undefined): void {
+  const oldest = latestRevisionOf(key, before);
+  if (hit === undefined) {
     for (let revision = oldest; revision <= after; revision += HISTORY_KEYS) {
       if (revision <= 0 || isDeletion(revision)) return;
     }
     assert.fail(`key ${key} is missing between revisions ${before} and ${after}`);
   }
-  const { modRevision, createRevision, version, value } = answer;
+  const { modRevision, createRevision, version, value } = hit;
   assert.ok(
     modRevision >= oldest && modRevision <= after,
     `revision ${modRevision} of key ${key}, published ${before} to ${after}`,
@@ -50,21 +58,25 @@ function read(input: ReaderInput): ReaderReport {
   let retries = 0;
   let random = 1;
   try {
-    while (hits + misses < input.answers) {
+    while (hits + misses < input.readCount) {
       random = (Math.imul(random, 1664525) + 1013904223) >>> 0;
       const key = (random >>> 8) % HISTORY_KEYS;
       const before = reader.published();
-      const answer = reader.get(keys[key]!);
+      const hit = reader.get(keys[key]!);
       const after = reader.published();
-      if (answer === "retry") {
+      if (hit === "retry") {
         retries++;
-        for (let told = receiveMessageOnPort(input.growths); told !== undefined; told = receiveMessageOnPort(input.growths)) {
-          reader.add(told.message as SharedTableGrowth);
+        for (
+          let received = receiveMessageOnPort(input.growths);
+          received !== undefined;
+          received = receiveMessageOnPort(input.growths)
+        ) {
+          reader.add(received.message as SharedTableGrowth);
         }
         continue;
       }
-      check(key, before, after, answer);
-      if (answer === undefined) misses++;
+      check(key, before, after, hit);
+      if (hit === undefined) misses++;
       else hits++;
     }
     return { hits, misses, retries, failure: undefined };

@@ -6,7 +6,7 @@
  */
 
 export const HISTORY_KEYS = 37;
-const LIFE = 5;
+const CHANGES_PER_GENERATION = 5;
 
 export function historyKey(i: number): Uint8Array {
   return Uint8Array.from(`shared/${i}`, (character) => character.charCodeAt(0));
@@ -14,15 +14,15 @@ export function historyKey(i: number): Uint8Array {
 
 /** Returns whether the revision deletes its key. The first HISTORY_KEYS revisions are puts. */
 export function isDeletion(revision: number): boolean {
-  return Math.floor(revision / HISTORY_KEYS) % LIFE === LIFE - 1;
+  return Math.floor(revision / HISTORY_KEYS) % CHANGES_PER_GENERATION === CHANGES_PER_GENERATION - 1;
 }
 
 export function createRevisionOf(revision: number): number {
-  return revision - (Math.floor(revision / HISTORY_KEYS) % LIFE) * HISTORY_KEYS;
+  return revision - (Math.floor(revision / HISTORY_KEYS) % CHANGES_PER_GENERATION) * HISTORY_KEYS;
 }
 
 export function versionOf(revision: number): number {
-  return (Math.floor(revision / HISTORY_KEYS) % LIFE) + 1;
+  return (Math.floor(revision / HISTORY_KEYS) % CHANGES_PER_GENERATION) + 1;
 }
 
 /** Returns the value's length. A few values are large enough to need a dedicated buffer. */
@@ -31,6 +31,6 @@ export function valueBytesOf(revision: number): number {
 }
 
 /** Returns the key's latest revision at or below `published`, or a number of 0 or less if there is none. */
-export function newestOf(key: number, published: number): number {
+export function latestRevisionOf(key: number, published: number): number {
   return published - ((((published - key) % HISTORY_KEYS) + HISTORY_KEYS) % HISTORY_KEYS);
 }

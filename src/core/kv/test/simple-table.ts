@@ -46,13 +46,13 @@ export class SimpleTable implements Table {
   protected readonly chains: Map<string, SimpleRecord[]> = new Map();
   /** All keys that have a record, in order. */
   protected sorted: Uint8Array[] = [];
-  protected held: SimpleRecord[] = [];
+  protected eventLog: SimpleRecord[] = [];
   protected lastRevision = 0;
   protected published = 0;
   firstEvent = 0;
 
   get endEvent(): number {
-    return this.firstEvent + this.held.length;
+    return this.firstEvent + this.eventLog.length;
   }
 
   get keys(): number {
@@ -71,7 +71,7 @@ export class SimpleTable implements Table {
   }
 
   get historyBytes(): number {
-    let bytes = this.held.length * EVENT_BYTES;
+    let bytes = this.eventLog.length * EVENT_BYTES;
     for (const record of this.records.values()) {
       if (record.cause !== undefined || this.find(record.key) !== record.ref) bytes += sizeOf(record);
     }
@@ -169,16 +169,16 @@ export class SimpleTable implements Table {
     return at;
   }
 
-  cursor(interval: KeyInterval, order: "ascending" | "descending", which: "all" | "live" = "all"): TableCursor {
+  cursor(interval: KeyInterval, order: "ascending" | "descending", filter: "all" | "live" = "all"): TableCursor {
     let last: Uint8Array | undefined;
     return {
       next: (): RecordRef => {
-        const left = this.sorted.filter((key) => {
-          if (!contains(interval, key) || (which === "live" && this.liveRecord(key) === undefined)) return false;
+        const remaining = this.sorted.filter((key) => {
+          if (!contains(interval, key) || (filter === "live" && this.liveRecord(key) === undefined)) return false;
           if (last === undefined) return true;
           return order === "ascending" ? compareKeys(key, last) > 0 : compareKeys(key, last) < 0;
         });
-        const key = order === "ascending" ? left[0] : left.at(-1);
+        const key = order === "ascending" ? remaining[0] : remaining.at(-1);
         if (key === undefined) return 0;
         last = key;
         return this.find(key);
@@ -191,23 +191,23 @@ export class SimpleTable implements Table {
   }
 
   event(position: number): RecordRef {
-    const record = this.held[position - this.firstEvent];
+    const record = this.eventLog[position - this.firstEvent];
     assert(record !== undefined, "the requested event must be retained");
     return record.ref;
   }
 
   seekEvent(revision: number): number {
-    const found = this.held.findIndex((record) => record.revision >= revision);
-    return found < 0 ? this.endEvent : this.firstEvent + found;
+    const position = this.eventLog.findIndex((record) => record.revision >= revision);
+    return position < 0 ? this.endEvent : this.firstEvent + position;
   }
 
   compact(revision: number, recordsMax: number): boolean {
-    for (let done = 0; ; done++) {
-      const event = this.held[0];
+    for (let count = 0; ; count++) {
+      const event = this.eventLog[0];
       if (event === undefined || event.revision > revision) return true;
-      if (done >= recordsMax) return false;
+      if (count >= recordsMax) return false;
       assert(event.revision <= this.published, "only published revisions are compacted");
-      this.held.shift();
+      this.eventLog.shift();
       this.firstEvent++;
       const chain = this.chains.get(text(event.key))!;
       this.drop(chain[chain.indexOf(event) - 1]);
@@ -258,7 +258,7 @@ export class SimpleTable implements Table {
     } else {
       chain.push(added);
     }
-    if (record.event) this.held.push(added);
+    if (record.event) this.eventLog.push(added);
     return added.ref;
   }
 

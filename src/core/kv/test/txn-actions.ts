@@ -10,11 +10,11 @@ import type { UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN, packTxn, writeTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
 import type { ResultReader } from "../results/result.ts";
-import type { ModelAnswer, ModelCompare, ModelIncrement, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
+import type { ModelOpResult, ModelCompare, ModelIncrement, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
 import { bytesOf, intervalOf, type ModelKv } from "./model.ts";
 
 /** Converts a model transaction to the state machine's form. */
-export function realTxn(txn: ModelTxn): TxnCommand {
+export function toTxnCommand(txn: ModelTxn): TxnCommand {
   const where = ({ start, end }: ModelWhere): TxnCommand["compare"][number]["where"] =>
     end === null ? bytesOf(start) : intervalOf(start, end);
   return {
@@ -23,10 +23,10 @@ export function realTxn(txn: ModelTxn): TxnCommand {
       where: where(compare),
       value: bytesOf(compare.target === "value" ? compare.value : ""),
     })),
-    success: txn.success.map(realOp),
-    failure: txn.failure.map(realOp),
+    success: txn.success.map(toCommandOp),
+    failure: txn.failure.map(toCommandOp),
   };
-  function realOp(op: ModelOp): TxnCommandOp {
+  function toCommandOp(op: ModelOp): TxnCommandOp {
     switch (op.op) {
       case "put": {
         const ignoreValue = op.keep === "value" || op.keep === "both";
@@ -54,20 +54,20 @@ export function realTxn(txn: ModelTxn): TxnCommand {
         return { kind: "range", request: { ...rest, interval: intervalOf(start, end) } };
       }
       case "txn":
-        return { kind: "txn", txn: realTxn(op.txn) };
+        return { kind: "txn", txn: toTxnCommand(op.txn) };
     }
   }
 }
 
 /** Adds a transaction to a batch even if the builder rejects it, to test how members handle it. */
 export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
-  const real = realTxn(txn);
+  const command = toTxnCommand(txn);
   try {
-    batch.txn(packTxn(real));
+    batch.txn(packTxn(command));
   } catch (error) {
-    if (!(error instanceof CommandError) || error.refusal.code !== "duplicateKey") throw error;
+    if (!(error instanceof CommandError) || error.rejection.code !== "duplicateKey") throw error;
     const writer = new ByteWriter();
-    writeTxn(writer, real);
+    writeTxn(writer, command);
     batch.txn(writer.take());
   }
 }
@@ -75,23 +75,23 @@ export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
 const KINDS = ["", "put", "delete", "get", "range", "txn", "increment"];
 
 /** Converts a result's responses to the model's form. */
-export function answersOf(results: ResultReader, plain: (kv: UnpackedKv) => ModelKv): ModelAnswer[] {
-  const reader = results.answers();
-  const answers: ModelAnswer[] = [];
-  for (let left = reader.operations; left > 0; left--) {
+export function toModelResults(results: ResultReader, convertKv: (kv: UnpackedKv) => ModelKv): ModelOpResult[] {
+  const reader = results.opResults();
+  const modelResults: ModelOpResult[] = [];
+  for (let remaining = reader.operations; remaining > 0; remaining--) {
     reader.next();
     const { kind, revision, number, more, succeeded } = reader;
     const isTxn = kind === KIND_TXN;
-    answers.push({
+    modelResults.push({
       kind: KINDS[kind]!,
       revision,
       number,
       flag: isTxn ? succeeded : more,
-      kvs: isTxn ? [] : reader.kvs().map(plain),
+      kvs: isTxn ? [] : reader.kvs().map(convertKv),
     });
-    if (isTxn) left += reader.items;
+    if (isTxn) remaining += reader.items;
   }
-  return answers;
+  return modelResults;
 }
 
 const key: fc.Arbitrary<string> = fc.constantFrom("a", "b", "c", "ab", "abc", "b\0", "\xff");
@@ -132,7 +132,7 @@ const compare: fc.Arbitrary<ModelCompare> = fc
 const bound: fc.Arbitrary<number | undefined> = fc.option(fc.integer({ min: 0, max: 30 }), { nil: undefined, freq: 1 });
 
 const read: fc.Arbitrary<ModelOp> = fc.oneof(
-  key.map((one) => ({ op: "get" as const, key: one })),
+  key.map((name) => ({ op: "get" as const, key: name })),
   fc
     .tuple(
       bounds,

@@ -1,5 +1,5 @@
 /** Applies random actions to a state machine and the model side by side, and throws if any result differs. */
-import { hubOf, rebaseHub } from "./hub-of.ts";
+import { getHub, rebaseHub } from "./hub-of.ts";
 import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import fc from "fast-check";
@@ -12,27 +12,27 @@ import { unpackLeaseKeys } from "../reads/lease-reads.ts";
 import { KvMachine, type MachineEntry } from "../machine/machine.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
-import { AnswerReader, ReadBatch } from "../reads/point-reads.ts";
+import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotRestoring, type SnapshotReading } from "../snapshots/restoring.ts";
+import { SnapshotRestorer, type SnapshotSerializer } from "../snapshots/restoring.ts";
 import type { Table } from "../table/table.ts";
 import { decodeWatchEvent } from "../watches/event.ts";
-import { WATCH_OUTPUT_BYTES } from "../limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 import type { WatchOutput, WatchRequest } from "../watches/hub.ts";
-import type { PartBounds } from "../watches/cohort.ts";
+import type { PartLimits } from "../watches/cohort.ts";
 import { sessionId, type EntrySession, type PlainCommand } from "./model-sessions.ts";
 import { runTxn, type ModelTxn } from "./model-txn.ts";
 import { bytesOf, intervalOf, Model, textOf, type ModelCommand, type ModelEvent, type ModelKv } from "./model.ts";
-import { answersOf, appendTxn, increment, readOnlyTxn, realTxn, txn } from "./txn-actions.ts";
+import { toModelResults, appendTxn, increment, readOnlyTxn, toTxnCommand, txn } from "./txn-actions.ts";
 
-export interface WorldOptions {
+export interface ModelHarnessOptions {
   readonly createTable: () => Table;
   /** Patches a state machine to create a mutant. */
-  readonly spoil?: (machine: KvMachine) => void;
+  readonly mutate?: (machine: KvMachine) => void;
   readonly history: { readonly revisionsMax: number; readonly bytesMax: number };
   /** The limits above which watches receive a revision in parts. */
-  readonly parts?: PartBounds;
+  readonly parts?: PartLimits;
 }
 
 export type Action =
@@ -40,7 +40,7 @@ export type Action =
       readonly do: "apply";
       readonly commands: readonly ModelCommand[];
       readonly session?: EntrySession | undefined;
-      readonly passMs: number;
+      readonly elapsedMs: number;
       readonly slices: readonly number[];
       readonly peek: boolean;
     }
@@ -56,7 +56,7 @@ export type Action =
       readonly countOnly: boolean;
       readonly filter: number | undefined;
       readonly slice: number;
-      readonly passing: boolean;
+      readonly interleavesWrites: boolean;
     }
   | {
       readonly do: "scan";
@@ -66,7 +66,7 @@ export type Action =
       readonly bytesMax: number;
       readonly commands: readonly ModelCommand[];
     }
-  | { readonly do: "readTxn"; readonly txn: ModelTxn; readonly slice: number; readonly passing: boolean }
+  | { readonly do: "readTxn"; readonly txn: ModelTxn; readonly slice: number; readonly interleavesWrites: boolean }
   | { readonly do: "maintain"; readonly records: number }
   | {
       readonly do: "watch";
@@ -85,65 +85,65 @@ export type Action =
   | { readonly do: "readSnapshot"; readonly bytes: number }
   | { readonly do: "install"; readonly commands: readonly ModelCommand[] };
 
-interface Watching {
+interface WatchState {
   readonly request: WatchRequest;
   readonly start: string;
   readonly end: string | undefined;
   /** The revision up to which the watch has received everything. */
   received: number;
-  progressWanted: boolean;
+  isProgressPending: boolean;
   reset: { readonly revision: number; readonly kvs: ModelKv[] } | undefined;
   /** The events received so far of an incomplete revision. */
   part: { readonly revision: number; readonly events: readonly ModelEvent[] } | undefined;
   /** Credit granted to the watch, minus the bytes that it has received. */
   creditBytes: number;
-  initialWanted: boolean;
+  isInitialPending: boolean;
   ended: boolean;
 }
 
-interface Taking {
-  readonly reading: SnapshotReading;
+interface SnapshotCapture {
+  readonly serializer: SnapshotSerializer;
   readonly hash: number;
   readonly index: number;
   readonly slices: Uint8Array[];
 }
 
-const NO_WORK = 1_000_000;
+const UNLIMITED_RECORDS = 1_000_000;
 /** Larger than any event that the actions generate. */
 const EVENT_BYTES_MAX = 400;
 
-export class World {
+export class ModelHarness {
   readonly model: Model;
   machine: KvMachine;
-  readonly #options: WorldOptions;
+  readonly #options: ModelHarnessOptions;
   readonly #entries: MachineEntry[] = [];
-  readonly #watches: Map<number, Watching> = new Map();
+  readonly #watches: Map<number, WatchState> = new Map();
   #watchIds = 0;
-  #taking: Taking | undefined = undefined;
-  #taken: Taking | undefined = undefined;
+  #pendingSnapshot: SnapshotCapture | undefined = undefined;
+  #lastSnapshot: SnapshotCapture | undefined = undefined;
 
-  constructor(options: WorldOptions) {
+  constructor(options: ModelHarnessOptions) {
     this.#options = options;
     this.model = new Model(options.history);
-    this.machine = this.#spoiled(new KvMachine({ table: options.createTable(), history: options.history }));
+    this.machine = this.#mutate(new KvMachine({ table: options.createTable(), history: options.history }));
     // The hub survives when this state machine is replaced.
-    Object.assign(hubOf(this.machine).partBounds, options.parts);
+    Object.assign(getHub(this.machine).partLimits, options.parts);
   }
 
   run(actions: readonly Action[]): void {
     for (const action of actions) this.#act(action);
-    this.#settle();
+    this.#drain();
   }
 
-  #spoiled(machine: KvMachine): KvMachine {
-    this.#options.spoil?.(machine);
+  #mutate(machine: KvMachine): KvMachine {
+    this.#options.mutate?.(machine);
     return machine;
   }
 
   #act(action: Action): void {
     switch (action.do) {
       case "apply":
-        return this.#apply(action.commands, action.passMs, action.slices, action.peek, action.session);
+        return this.#apply(action.commands, action.elapsedMs, action.slices, action.peek, action.session);
       case "range":
         return this.#range(action);
       case "scan":
@@ -156,25 +156,25 @@ export class World {
       case "watch":
         return this.#watch(action);
       case "credit":
-        this.#credit(this.#nth(action.watch), action.bytes);
+        this.#credit(this.#nthWatchId(action.watch), action.bytes);
         return;
       case "progress": {
-        const watching = this.#watches.get(this.#nth(action.watch));
-        if (watching === undefined) return;
-        watching.progressWanted = true;
-        hubOf(this.machine).requestProgress(watching.request.id);
+        const watch = this.#watches.get(this.#nthWatchId(action.watch));
+        if (watch === undefined) return;
+        watch.isProgressPending = true;
+        getHub(this.machine).requestProgress(watch.request.id);
         return;
       }
       case "unwatch":
-        hubOf(this.machine).remove(this.#nth(action.watch));
-        this.#watches.delete(this.#nth(action.watch));
+        getHub(this.machine).remove(this.#nthWatchId(action.watch));
+        this.#watches.delete(this.#nthWatchId(action.watch));
         return;
       case "pump":
         return this.#pump(action.records);
       case "snapshot":
-        this.#taking?.reading.cancel();
-        this.#taking = {
-          reading: readSnapshot(this.machine),
+        this.#pendingSnapshot?.serializer.cancel();
+        this.#pendingSnapshot = {
+          serializer: readSnapshot(this.machine),
           hash: stateHash(this.machine),
           index: this.machine.appliedIndex,
           slices: [],
@@ -187,19 +187,19 @@ export class World {
     }
   }
 
-  #nth(watch: number): number {
+  #nthWatchId(watch: number): number {
     const ids = [...this.#watches.keys()];
     return ids[watch % Math.max(1, ids.length)] ?? -1;
   }
 
   #apply(
     commands: readonly ModelCommand[],
-    passMs: number,
+    elapsedMs: number,
     slices: readonly number[],
     peek: boolean,
     session?: EntrySession,
   ): void {
-    const entry = this.#propose(commands, passMs, session);
+    const entry = this.#propose(commands, elapsedMs, session);
     const expected = this.model.apply(entry.index, entry.clockMs, commands, session);
     this.machine.begin(entry, true);
     for (let i = 0; !this.machine.step(slices[i % slices.length]!); i++) {
@@ -215,28 +215,28 @@ export class World {
     const reader = new ResultReader(this.machine.results());
     for (const result of expected) {
       assert.equal(reader.next(), true);
-      const prevKvs = reader.prevKvs().map(plain);
-      const { refusal, revision, succeeded, deleted, counter } = reader;
-      if (refusal?.code === "answerNotKept") {
+      const prevKvs = reader.prevKvs().map(toModelKv);
+      const { rejection, revision, succeeded, deleted, counter } = reader;
+      if (rejection?.code === "resultNotCached") {
         assert.deepEqual(
-          [result.refusal, revision, refusal.max],
+          [result.rejection, revision, rejection.max],
           [undefined, result.revision, result.revision],
           "the response was too large to cache",
         );
         continue;
       }
-      if (reader.cut) {
+      if (reader.truncated) {
         assert.deepEqual(
-          [result.refusal, revision, succeeded],
+          [result.rejection, revision, succeeded],
           [undefined, result.revision, result.succeeded],
           "a truncated result",
         );
         continue;
       }
-      const answers = reader.op === OP_TXN && refusal === undefined ? answersOf(reader, plain) : [];
+      const results = reader.op === OP_TXN && rejection === undefined ? toModelResults(reader, toModelKv) : [];
       const renewed = Array.from({ length: reader.renewals }, (_, at) => reader.renewedTtlMs(at));
       assert.deepEqual(
-        { refusal: refusal?.code, revision, succeeded, deleted, counter, prevKvs, renewed, answers },
+        { rejection: rejection?.code, revision, succeeded, deleted, counter, prevKvs, renewed, results },
         result,
         "result",
       );
@@ -249,35 +249,39 @@ export class World {
   #checkLeases(): void {
     const { machine, model } = this;
     const { count, idHigh, idLow, ttlMs, dueMs } = machine.leaseColumns();
-    const found = Array.from({ length: count }, (_, at) => [leaseFromWords(idHigh[at]!, idLow[at]!), ttlMs[at], dueMs[at]]);
+    const actual = Array.from({ length: count }, (_, at) => [leaseFromWords(idHigh[at]!, idLow[at]!), ttlMs[at], dueMs[at]]);
     const expected = model.leases.map((lease) => [lease.id, lease.ttlMs, lease.dueMs]);
-    assert.deepEqual(found.sort(), expected.sort(), "leases");
-    for (const { id, ttlMs: wantedTtl, dueMs: wantedDue } of model.leases) {
-      const reading = machine.lease(id, true);
-      assert(reading !== undefined, "an existing lease can be read");
-      while (!reading.step(2));
-      const answer = reading.result();
-      assert(answer !== "tooLarge");
-      const keys = unpackLeaseKeys(answer.keys, answer.count).map(textOf);
+    assert.deepEqual(actual.sort(), expected.sort(), "leases");
+    for (const { id, ttlMs: expectedTtlMs, dueMs: expectedDueMs } of model.leases) {
+      const reader = machine.lease(id, true);
+      assert(reader !== undefined, "an existing lease can be read");
+      while (!reader.step(2));
+      const result = reader.result();
+      assert(result !== "tooLarge");
+      const keys = unpackLeaseKeys(result.keys, result.count).map(textOf);
       assert.deepEqual(
-        [answer.ttlMs, answer.dueMs, keys],
-        [wantedTtl, wantedDue, model.leaseKeys(id)],
+        [result.ttlMs, result.dueMs, keys],
+        [expectedTtlMs, expectedDueMs, model.leaseKeys(id)],
         "the times and keys of a lease",
       );
     }
     assert.equal(machine.lease("00000000000000ee", true), undefined);
   }
 
-  #propose(commands: readonly ModelCommand[], passMs: number, numbers?: EntrySession): MachineEntry {
+  #propose(commands: readonly ModelCommand[], elapsedMs: number, sequencing?: EntrySession): MachineEntry {
     const { opened } = this.model.sessions;
     const packed = new ByteWriter(64);
-    for (const command of commands) packed.raw(packedCommand(command, opened));
-    const session = numbers && { ...wordsOf(sessionId(opened, numbers.nth)), sequence: numbers.sequence, acked: numbers.acked };
+    for (const command of commands) packed.raw(packCommand(command, opened));
+    const session = sequencing && {
+      ...splitId(sessionId(opened, sequencing.nth)),
+      sequence: sequencing.sequence,
+      acked: sequencing.acked,
+    };
     const index = this.machine.appliedIndex + 1;
     const entry = {
       index,
       term: 1,
-      clockMs: this.model.clockMs + passMs,
+      clockMs: this.model.clockMs + elapsedMs,
       featureLevel: FEATURE_LEVEL,
       commands: packed.take(),
       count: commands.length,
@@ -292,19 +296,19 @@ export class World {
     const batch = new ReadBatch();
     const keys = ["a", "b", "ab", "c\0", "abc", "zz"];
     for (const key of keys) batch.get(bytesOf(key));
-    const answers = new AnswerReader(this.machine.read(batch.finish(), keys.length));
-    assert.equal(answers.revision, revision);
+    const results = new PointResultReader(this.machine.read(batch.finish(), keys.length));
+    assert.equal(results.revision, revision);
     for (const key of keys) {
-      const answer = answers.next();
-      assert(answer !== "leftOut");
-      assert.deepEqual(answer === undefined ? undefined : plain(answer), this.model.states[revision]!.get(key), "point read");
+      const result = results.next();
+      assert(result !== "leftOut");
+      assert.deepEqual(result === undefined ? undefined : toModelKv(result), this.model.states[revision]!.get(key), "point read");
     }
-    const reading = this.machine.range(everything(undefined));
-    while (!reading.step(3));
-    const answer = reading.result();
-    assert(!("refused" in answer));
-    assert.deepEqual(unpack(answer.kvs, answer.returned), this.model.sorted(revision), "the range of all keys");
-    assert.equal(answer.count, this.model.states[revision]!.size);
+    const reader = this.machine.range(fullRange(undefined));
+    while (!reader.step(3));
+    const result = reader.result();
+    assert(!("rejected" in result));
+    assert.deepEqual(unpack(result.kvs, result.returned), this.model.sorted(revision), "the range of all keys");
+    assert.equal(result.count, this.model.states[revision]!.size);
   }
 
   #range(action: Action & { readonly do: "range" }): void {
@@ -324,10 +328,10 @@ export class World {
       ...bounds,
     };
     const at = revision ?? model.revision;
-    const expectation = { compact: model.compactRevision, revision: model.revision };
-    const reading = this.machine.range(request);
-    while (!reading.step(action.slice)) {
-      if (action.passing)
+    const before = { compact: model.compactRevision, revision: model.revision };
+    const reader = this.machine.range(request);
+    while (!reader.step(action.slice)) {
+      if (action.interleavesWrites)
         this.#apply(
           [
             { op: "put", key: start === "" ? "a" : start, value: "passing" },
@@ -337,14 +341,14 @@ export class World {
           [1],
           false,
         );
-      this.machine.maintain(NO_WORK);
+      this.machine.maintain(UNLIMITED_RECORDS);
     }
-    const answer = reading.result();
-    if (at > expectation.revision) {
-      assert.deepEqual(answer, { refused: "future", revision: expectation.revision });
-    } else if ("refused" in answer) {
-      assert.deepEqual(answer, { refused: "compacted", revision: expectation.compact + 1 });
-      assert(at <= expectation.compact);
+    const result = reader.result();
+    if (at > before.revision) {
+      assert.deepEqual(result, { rejected: "future", revision: before.revision });
+    } else if ("rejected" in result) {
+      assert.deepEqual(result, { rejected: "compacted", revision: before.compact + 1 });
+      assert(at <= before.compact);
     } else {
       // A pin may keep a compacted revision readable, in which case the result must be correct.
       const all = model.within(start, end, at);
@@ -354,12 +358,12 @@ export class World {
           : all.filter((kv) => kv.modRevision >= bounds.minModRevision! && kv.createRevision <= bounds.maxCreateRevision!);
       const sign = order === "ascending" ? 1 : -1;
       const sorted = matching.sort((left, right) => sign * compareBy(sortBy, left, right));
-      const kept = countOnly ? [] : limit > 0 ? sorted.slice(0, limit) : sorted;
-      assert.equal(answer.count, all.length, "count");
-      assert.equal(answer.more, !countOnly && kept.length < matching.length, "more");
+      const page = countOnly ? [] : limit > 0 ? sorted.slice(0, limit) : sorted;
+      assert.equal(result.count, all.length, "count");
+      assert.equal(result.more, !countOnly && page.length < matching.length, "more");
       assert.deepEqual(
-        unpack(answer.kvs, answer.returned),
-        kept.map((kv) => (keysOnly ? { ...kv, value: "" } : kv)),
+        unpack(result.kvs, result.returned),
+        page.map((kv) => (keysOnly ? { ...kv, value: "" } : kv)),
         "range",
       );
     }
@@ -369,10 +373,10 @@ export class World {
     const { model } = this;
     const expected = runTxn(model, action.txn, "");
     const { revision } = model;
-    const reading = this.machine.readTxn(packTxn(realTxn(action.txn)).slice());
+    const reading = this.machine.readTxn(packTxn(toTxnCommand(action.txn)).slice());
     assert(typeof reading !== "string");
     while (!reading.step(action.slice)) {
-      if (action.passing) {
+      if (action.interleavesWrites) {
         this.#apply(
           [
             { op: "put", key: "a", value: "passing" },
@@ -383,18 +387,18 @@ export class World {
           false,
         );
       }
-      this.machine.maintain(NO_WORK);
+      this.machine.maintain(UNLIMITED_RECORDS);
     }
     const result = reading.result();
     if (!(result instanceof Uint8Array)) {
-      assert.deepEqual(result, { refused: expected.refusal, revision: expected.max });
+      assert.deepEqual(result, { rejected: expected.rejection, revision: expected.max });
       return;
     }
     const reader = new ResultReader(result);
     assert(reader.next());
-    const answers = answersOf(reader, plain);
-    const { refusal, succeeded } = reader;
-    assert.deepEqual({ refusal, max: 0, succeeded, answers }, expected, "the results of a read-only transaction");
+    const results = toModelResults(reader, toModelKv);
+    const { rejection, succeeded } = reader;
+    assert.deepEqual({ rejection, max: 0, succeeded, results }, expected, "the results of a read-only transaction");
     assert.equal(reader.revision, revision);
   }
 
@@ -402,28 +406,28 @@ export class World {
     const { revision } = this.model;
     const pin = this.machine.pin();
     assert(pin !== undefined);
-    const found: ModelKv[] = [];
+    const actual: ModelKv[] = [];
     const ascending = action.order === "ascending";
     let { start, end } = action;
     for (;;) {
-      const request = { ...everything(revision), interval: intervalOf(start, end), order: action.order };
-      const reading = this.machine.range(request, { bytesMax: action.bytesMax, pinned: true });
-      while (!reading.step(2));
-      const answer = reading.result();
-      assert(!("refused" in answer), "a pinned revision can be read");
-      const kvs = unpack(answer.kvs, answer.returned);
-      found.push(...kvs);
-      if (!answer.more) break;
+      const request = { ...fullRange(revision), interval: intervalOf(start, end), order: action.order };
+      const reader = this.machine.range(request, { bytesMax: action.bytesMax, pinned: true });
+      while (!reader.step(2));
+      const result = reader.result();
+      assert(!("rejected" in result), "a pinned revision can be read");
+      const kvs = unpack(result.kvs, result.returned);
+      actual.push(...kvs);
+      if (!result.more) break;
       assert(kvs.length > 0, "a page makes progress");
       const last = kvs.at(-1)!.key;
       if (ascending) start = `${last}\0`;
       else end = last;
       this.#apply(action.commands, 1, [2], false);
-      this.machine.maintain(NO_WORK);
+      this.machine.maintain(UNLIMITED_RECORDS);
     }
     pin.release();
     const expected = this.model.within(action.start, action.end, revision);
-    assert.deepEqual(found, ascending ? expected : expected.toReversed(), "scan");
+    assert.deepEqual(actual, ascending ? expected : expected.toReversed(), "scan");
   }
 
   #watch(action: Action & { readonly do: "watch" }): void {
@@ -431,28 +435,28 @@ export class World {
     const id = ++this.#watchIds;
     const fromRevision = back === undefined ? undefined : Math.max(1, this.model.revision - back);
     const request: WatchRequest = { id, interval: intervalOf(start, end), fromRevision, prevKv, only, initial, onGap };
-    const { revision } = hubOf(this.machine).add(request);
+    const { revision } = getHub(this.machine).add(request);
     const received = initial ? this.model.revision : (fromRevision ?? this.model.revision + 1) - 1;
     assert.equal(revision, received, "the revision after which a watch begins");
     const rest = {
-      progressWanted: false,
+      isProgressPending: false,
       reset: undefined,
       part: undefined,
       creditBytes: 0,
-      initialWanted: initial,
+      isInitialPending: initial,
       ended: false,
     };
     this.#watches.set(id, { request, start, end, received, ...rest });
   }
 
   #credit(id: number, bytes: number): void {
-    hubOf(this.machine).credit(id, bytes);
-    const watching = this.#watches.get(id);
-    if (watching !== undefined) watching.creditBytes += bytes;
+    getHub(this.machine).credit(id, bytes);
+    const watch = this.#watches.get(id);
+    if (watch !== undefined) watch.creditBytes += bytes;
   }
 
   #pump(records: number): void {
-    const outputs = hubOf(this.machine).pump(records);
+    const outputs = getHub(this.machine).pump(records);
     for (const output of outputs) this.#onOutput(output);
     // Detach the buffers, as transferring the outputs to another thread would.
     const buffers = new Set(outputs.map(({ bytes }) => bytes.buffer));
@@ -460,8 +464,8 @@ export class World {
   }
 
   /** Returns the events of one revision that this watch must receive. */
-  #eventsAt(watching: Watching, revision: number): ModelEvent[] {
-    const { start, end, request } = watching;
+  #eventsAt(watch: WatchState, revision: number): ModelEvent[] {
+    const { start, end, request } = watch;
     return this.model.events[revision]!.filter(
       ({ kind, kv }) =>
         kv.key >= start &&
@@ -470,56 +474,56 @@ export class World {
     ).map((event) => (request.prevKv ? event : { ...event, prevKv: undefined }));
   }
 
-  #assertSilence(watching: Watching, through: number): void {
-    for (let at = Math.max(2, watching.received + 1); at <= Math.min(through, this.model.revision); at++) {
-      assert.deepEqual(this.#eventsAt(watching, at), [], "no event is skipped");
+  #assertNoEvents(watch: WatchState, through: number): void {
+    for (let at = Math.max(2, watch.received + 1); at <= Math.min(through, this.model.revision); at++) {
+      assert.deepEqual(this.#eventsAt(watch, at), [], "no event is skipped");
     }
   }
 
   #onOutput(output: WatchOutput): void {
-    const watching = this.#watches.get(output.id);
-    assert(watching !== undefined && !watching.ended, "only open watches receive outputs");
+    const watch = this.#watches.get(output.id);
+    assert(watch !== undefined && !watch.ended, "only open watches receive outputs");
     const { revision } = output;
     if (output.kind === "events" || output.kind === "reset")
-      assert(watching.creditBytes > 0, "a watch without credit receives no data");
-    if (watching.initialWanted) {
+      assert(watch.creditBytes > 0, "a watch without credit receives no data");
+    if (watch.isInitialPending) {
       assert(output.kind === "reset" && output.reason === "initial", "the watch starts with the current key-values");
-      watching.initialWanted = output.more;
+      watch.isInitialPending = output.more;
     }
-    if (output.kind !== "ended") watching.creditBytes -= output.bytes.length + WATCH_OUTPUT_BYTES;
+    if (output.kind !== "ended") watch.creditBytes -= output.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES;
     assert(revision <= this.machine.revision || output.kind === "ended", "only complete revisions are sent");
     switch (output.kind) {
       case "events":
-        assert(revision > watching.received, "no revision is repeated");
-        this.#assertSilence(watching, revision - 1);
+        assert(revision > watch.received, "no revision is repeated");
+        this.#assertNoEvents(watch, revision - 1);
         assert(output.count > 0);
-        this.#onEvents(watching, output);
+        this.#onEvents(watch, output);
         break;
       case "progress":
-        assert(watching.progressWanted, "progress is sent only on request");
-        assert(watching.part === undefined, "no progress is sent in the middle of a revision");
-        assert(revision >= Math.min(watching.received, this.machine.revision));
-        this.#assertSilence(watching, revision);
-        watching.received = Math.max(watching.received, revision);
-        watching.progressWanted = false;
+        assert(watch.isProgressPending, "progress is sent only on request");
+        assert(watch.part === undefined, "no progress is sent in the middle of a revision");
+        assert(revision >= Math.min(watch.received, this.machine.revision));
+        this.#assertNoEvents(watch, revision);
+        watch.received = Math.max(watch.received, revision);
+        watch.isProgressPending = false;
         break;
       case "ended":
         assert.equal(output.compactRevision, this.machine.compactRevision);
-        assert(watching.received < this.model.compactRevision, "a watch is canceled only if its history was compacted");
-        assert.equal(watching.request.onGap, "throw");
-        watching.ended = true;
+        assert(watch.received < this.model.compactRevision, "a watch is canceled only if its history was compacted");
+        assert.equal(watch.request.onGap, "throw");
+        watch.ended = true;
         break;
       case "reset": {
-        watching.part = undefined;
-        assert(revision >= watching.received, "a reset does not go back to an earlier revision");
-        if (output.reason === "compacted") assert.equal(watching.request.onGap, "reset");
-        else assert(watching.request.initial);
-        const before = watching.reset?.revision === revision ? watching.reset.kvs : [];
+        watch.part = undefined;
+        assert(revision >= watch.received, "a reset does not go back to an earlier revision");
+        if (output.reason === "compacted") assert.equal(watch.request.onGap, "reset");
+        else assert(watch.request.initial);
+        const before = watch.reset?.revision === revision ? watch.reset.kvs : [];
         const kvs = [...before, ...unpack(output.bytes, output.count)];
-        watching.reset = output.more ? { revision, kvs } : undefined;
+        watch.reset = output.more ? { revision, kvs } : undefined;
         if (output.more) break;
-        assert.deepEqual(kvs, this.model.within(watching.start, watching.end, revision), "the key-values of a reset");
-        watching.received = revision;
+        assert.deepEqual(kvs, this.model.within(watch.start, watch.end, revision), "the key-values of a reset");
+        watch.received = revision;
         break;
       }
     }
@@ -529,49 +533,52 @@ export class World {
    * Checks the events of a revision or part of one. The revision must be sent whole if the limits
    * allow, with no missing or duplicate events.
    */
-  #onEvents(watching: Watching, output: WatchOutput): void {
+  #onEvents(watch: WatchState, output: WatchOutput): void {
     const { revision, count, bytes, more } = output;
-    const { events: eventsMax, bytes: bytesMax, copiesBytes } = hubOf(this.machine).partBounds;
-    if (watching.part !== undefined)
-      assert.equal(revision, watching.part.revision, "a revision is completed before another begins");
-    const events = [...(watching.part?.events ?? []), ...unpackEvents(output)];
-    const expected = this.#eventsAt(watching, revision);
+    const { events: eventsMax, bytes: bytesMax, totalBytes } = getHub(this.machine).partLimits;
+    if (watch.part !== undefined) assert.equal(revision, watch.part.revision, "a revision is completed before another begins");
+    const events = [...(watch.part?.events ?? []), ...unpackEvents(output)];
+    const expected = this.#eventsAt(watch, revision);
     assert(count <= eventsMax && (count === 1 || bytes.length < bytesMax + EVENT_BYTES_MAX), "a part is bounded");
     if (more) {
-      assert(count === eventsMax || bytes.length >= bytesMax || copiesBytes < bytesMax, "a part ends early only if it is full");
+      assert(count === eventsMax || bytes.length >= bytesMax || totalBytes < bytesMax, "a part ends early only if it is full");
       assert(events.length < expected.length, "more events follow a part that announces more");
       assert.deepEqual(events, expected.slice(0, events.length), "the events of a part");
-      watching.part = { revision, events };
+      watch.part = { revision, events };
       return;
     }
     assert.deepEqual(events, expected, "events");
-    watching.part = undefined;
-    watching.received = revision;
+    watch.part = undefined;
+    watch.received = revision;
   }
 
   #readSnapshot(bytes: number): void {
-    if (this.#taking === undefined) return;
-    const slice = this.#taking.reading.read(bytes);
+    if (this.#pendingSnapshot === undefined) return;
+    const slice = this.#pendingSnapshot.serializer.read(bytes);
     if (slice === undefined) {
-      assert.equal(this.#taking.reading.hash, this.#taking.hash, "writing while a snapshot is read does not change it");
-      this.#taken = this.#taking;
-      this.#taking = undefined;
-      this.#restore(this.#taken);
+      assert.equal(
+        this.#pendingSnapshot.serializer.hash,
+        this.#pendingSnapshot.hash,
+        "writing while a snapshot is read does not change it",
+      );
+      this.#lastSnapshot = this.#pendingSnapshot;
+      this.#pendingSnapshot = undefined;
+      this.#restore(this.#lastSnapshot);
     } else {
       assert(slice.length <= bytes);
-      this.#taking.slices.push(slice);
+      this.#pendingSnapshot.slices.push(slice);
     }
   }
 
-  #restore(taken: Taking): KvMachine {
-    const restoring = new SnapshotRestoring({ table: this.#options.createTable() });
-    for (const slice of taken.slices) assert.equal(restoring.write(slice), undefined, "a complete snapshot is accepted");
-    const machine = restoring.finish({ index: taken.index, term: 1 });
+  #restore(snapshot: SnapshotCapture): KvMachine {
+    const restorer = new SnapshotRestorer({ table: this.#options.createTable() });
+    for (const slice of snapshot.slices) assert.equal(restorer.write(slice), undefined, "a complete snapshot is accepted");
+    const machine = restorer.finish({ index: snapshot.index, term: 1 });
     assert(machine instanceof KvMachine);
-    this.#spoiled(machine);
-    assert.equal(stateHash(machine), taken.hash, "a restored state is equal");
+    this.#mutate(machine);
+    assert.equal(stateHash(machine), snapshot.hash, "a restored state is equal");
     for (const entry of this.#entries) {
-      if (entry.index <= taken.index) continue;
+      if (entry.index <= snapshot.index) continue;
       machine.begin(entry, false);
       while (!machine.step(7)) machine.maintain(3);
     }
@@ -581,19 +588,19 @@ export class World {
 
   /** Installs a state that is ahead of the state machine's own, as on a lagging member. */
   #install(commands: readonly ModelCommand[]): void {
-    if (this.#taken === undefined) return;
+    if (this.#lastSnapshot === undefined) return;
     const old = this.machine;
-    const machine = this.#restore(this.#taken);
+    const machine = this.#restore(this.#lastSnapshot);
     this.machine = machine;
     // The hub stays attached to the old state machine until rebaseHub().
-    this.#applyQuietly(commands);
+    this.#applyWithoutResults(commands);
     rebaseHub(old, machine);
-    this.#taking?.reading.cancel();
-    this.#taking = undefined;
+    this.#pendingSnapshot?.serializer.cancel();
+    this.#pendingSnapshot = undefined;
     this.#checkAll(machine.revision);
   }
 
-  #applyQuietly(commands: readonly ModelCommand[]): void {
+  #applyWithoutResults(commands: readonly ModelCommand[]): void {
     const entry = this.#propose(commands, 1);
     this.model.apply(entry.index, entry.clockMs, commands);
     this.machine.begin(entry, false);
@@ -601,36 +608,36 @@ export class World {
   }
 
   /** Drains all watches. */
-  #settle(): void {
+  #drain(): void {
     for (let i = 0; i < 10_000; i++) {
       for (const id of this.#watches.keys()) this.#credit(id, 1_000_000);
       this.#pump(5);
-      if (!hubOf(this.machine).behind) break;
+      if (!getHub(this.machine).hasPendingWork) break;
     }
-    assert(!hubOf(this.machine).behind, "all watches catch up");
+    assert(!getHub(this.machine).hasPendingWork, "all watches catch up");
     while (!this.machine.maintain(2));
-    this.#pump(NO_WORK);
-    for (const watching of this.#watches.values()) {
-      if (watching.ended) continue;
-      this.#assertSilence(watching, this.model.revision);
-      if (watching.request.initial) assert(watching.received > 0);
-      assert(!watching.progressWanted, "requested progress is sent");
-      assert(watching.part === undefined, "a partly sent revision is completed");
+    this.#pump(UNLIMITED_RECORDS);
+    for (const watch of this.#watches.values()) {
+      if (watch.ended) continue;
+      this.#assertNoEvents(watch, this.model.revision);
+      if (watch.request.initial) assert(watch.received > 0);
+      assert(!watch.isProgressPending, "requested progress is sent");
+      assert(watch.part === undefined, "a partly sent revision is completed");
     }
-    while (this.#taking !== undefined) this.#readSnapshot(50);
+    while (this.#pendingSnapshot !== undefined) this.#readSnapshot(50);
   }
 }
 
-function packedCommand(command: ModelCommand, opened: readonly string[]): Uint8Array {
+function packCommand(command: ModelCommand, opened: readonly string[]): Uint8Array {
   const batch = new CommandBatch(64, undefined, FEATURE_LEVEL);
   if (command.op === "openSession") batch.openSession(command);
-  else if (command.op === "closeSession") batch.closeSession(wordsOf(sessionId(opened, command.nth)));
+  else if (command.op === "closeSession") batch.closeSession(splitId(sessionId(opened, command.nth)));
   else append(batch, command);
   assert.equal(batch.count, 1);
   return batch.finish().subarray(BATCH_PREFIX_BYTES);
 }
 
-function wordsOf(id: string): { high: number; low: number } {
+function splitId(id: string): { high: number; low: number } {
   return { high: leaseHigh(id), low: leaseLow(id) };
 }
 
@@ -673,7 +680,7 @@ function append(batch: CommandBatch, command: PlainCommand): void {
   }
 }
 
-function everything(revision: number | undefined): RangeRequest {
+function fullRange(revision: number | undefined): RangeRequest {
   return {
     interval: intervalOf("", undefined),
     limit: 0,
@@ -685,7 +692,7 @@ function everything(revision: number | undefined): RangeRequest {
   };
 }
 
-export function plain(kv: UnpackedKv): ModelKv {
+export function toModelKv(kv: UnpackedKv): ModelKv {
   const { createRevision, modRevision, version, lease } = kv;
   return { key: textOf(kv.key), value: textOf(kv.value), createRevision, modRevision, version, lease };
 }
@@ -695,7 +702,7 @@ function unpack(bytes: Uint8Array, count: number): ModelKv[] {
   let at = 0;
   for (let i = 0; i < count; i++) {
     const kv = decodeKv(bytes, at);
-    kvs.push(plain(kv));
+    kvs.push(toModelKv(kv));
     at = kv.next;
   }
   assert.equal(at, bytes.length, "no trailing bytes follow the last key-value");
@@ -707,7 +714,7 @@ function unpackEvents(output: WatchOutput): ModelEvent[] {
   let at = 0;
   for (let i = 0; i < output.count; i++) {
     const { kind, kv, created, cause, prevKv, next } = decodeWatchEvent(output.bytes, at);
-    events.push({ kind, kv: plain(kv), created, cause, prevKv: prevKv === undefined ? undefined : plain(prevKv) });
+    events.push({ kind, kv: toModelKv(kv), created, cause, prevKv: prevKv === undefined ? undefined : toModelKv(prevKv) });
     at = next;
   }
   assert.equal(at, output.bytes.length);
@@ -737,11 +744,11 @@ const lease: fc.Arbitrary<string> = fc.oneof(
 );
 
 /** A transaction that deletes the keys of put-created leases, then uses one of those leases. */
-const takingOver: fc.Arbitrary<ModelTxn> = fc.tuple(lease, value).map(([one, written]) => ({
+const leaseTakeover: fc.Arbitrary<ModelTxn> = fc.tuple(lease, value).map(([leaseId, written]) => ({
   compare: [],
   success: [
     { op: "delete", start: "", end: "c" },
-    { op: "put", key: "c", value: written, lease: one },
+    { op: "put", key: "c", value: written, lease: leaseId },
   ],
   failure: [],
 }));
@@ -756,9 +763,9 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
     arbitrary: fc.record({ op: fc.constant("renew" as const), leases: fc.array(lease, { minLength: 1, maxLength: 8 }) }),
   },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("revoke" as const), lease }) },
-  { weight: 6, arbitrary: txn.map((one) => ({ op: "txn" as const, txn: one })) },
+  { weight: 6, arbitrary: txn.map((generated) => ({ op: "txn" as const, txn: generated })) },
   { weight: 3, arbitrary: increment },
-  { weight: 1, arbitrary: takingOver.map((one) => ({ op: "txn" as const, txn: one })) },
+  { weight: 1, arbitrary: leaseTakeover.map((generated) => ({ op: "txn" as const, txn: generated })) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ignoreLease: fc.constant(true) }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("compact" as const), revision: fc.integer({ min: 0, max: 40 }) }) },
   {
@@ -819,7 +826,7 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
       do: fc.constant("apply" as const),
       commands,
       session: fc.option(entrySession, { nil: undefined, freq: 2 }),
-      passMs: fc.oneof(
+      elapsedMs: fc.oneof(
         { weight: 15, arbitrary: fc.integer({ min: 0, max: 15 }) },
         { weight: 1, arbitrary: fc.constantFrom(990, 1_000) },
       ),
@@ -841,7 +848,7 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
           countOnly: fc.constantFrom(false, false, false, true),
           filter: fc.option(fc.nat(15), { nil: undefined, freq: 1 }),
           slice: fc.integer({ min: 1, max: 10 }),
-          passing: fc.boolean(),
+          interleavesWrites: fc.boolean(),
         }),
       )
       .map(([range, rest]) => ({ do: "range" as const, ...range, ...rest })),
@@ -850,12 +857,12 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
     weight: 1,
     arbitrary: fc
       .tuple(interval, order, fc.integer({ min: 1, max: 200 }), commands)
-      .map(([range, direction, bytesMax, passing]) => ({
+      .map(([range, direction, bytesMax, interleaved]) => ({
         do: "scan" as const,
         ...range,
         order: direction,
         bytesMax,
-        commands: passing,
+        commands: interleaved,
       })),
   },
   {
@@ -864,10 +871,13 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
       do: fc.constant("readTxn" as const),
       txn: readOnlyTxn,
       slice: fc.integer({ min: 1, max: 5 }),
-      passing: fc.boolean(),
+      interleavesWrites: fc.boolean(),
     }),
   },
-  { weight: 3, arbitrary: fc.record({ do: fc.constant("maintain" as const), records: fc.constantFrom(1, 3, NO_WORK) }) },
+  {
+    weight: 3,
+    arbitrary: fc.record({ do: fc.constant("maintain" as const), records: fc.constantFrom(1, 3, UNLIMITED_RECORDS) }),
+  },
   {
     weight: 3,
     arbitrary: fc

@@ -25,26 +25,26 @@ import type { Watcher, WatchOutput, RevisionPart } from "./watcher.ts";
 export const REVISION_PART_EVENTS = 8_192;
 
 /** Size limits for a part. A part ends with the event that fills it. */
-export interface PartBounds {
+export interface PartLimits {
   events: number;
   bytes: number;
   /**
    * Limit on the total size of the parts that a cohort's watchers hold at once. Above it, a part is
    * full at `bytesMin`.
    */
-  copiesBytes: number;
+  totalBytes: number;
   bytesMin: number;
 }
 
-export const PART_BOUNDS: PartBounds = { events: REVISION_PART_EVENTS, bytes: 2 << 20, copiesBytes: 32 << 20, bytesMin: 4_096 };
+export const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, bytesMin: 4_096 };
 
 /** The hub's callbacks for its cohorts. */
-export interface CohortOutlet {
+export interface CohortSink {
   /** Returns whether output may be sent to this watcher now. */
   hasCredit(watcher: Watcher): boolean;
-  tell(watcher: Watcher, output: WatchOutput): void;
+  send(watcher: Watcher, output: WatchOutput): void;
   /** Called when a watcher leaves for lack of credit in the middle of a revision. */
-  onLate(watcher: Watcher): void;
+  onStalled(watcher: Watcher): void;
 }
 
 /** A cohort may be empty, in which case it does not advance. */
@@ -54,19 +54,19 @@ export class WatchCohort {
   #nextRevision: number;
   /** The position of the next event to examine, and the revision in progress (or 0). */
   #position: number;
-  #underWay = 0;
+  #activeRevision = 0;
   /** The position of the first event of the revision in progress. */
-  #underWayFrom = 0;
+  #activeRevisionStart = 0;
   readonly #machine: KvMachine;
-  readonly #outlet: CohortOutlet;
-  readonly #bounds: PartBounds;
+  readonly #sink: CohortSink;
+  readonly #limits: PartLimits;
   readonly #index: IntervalIndex<Set<Watcher>> = new IntervalIndex();
-  readonly #hits: Set<Watcher>[] = [];
+  readonly #matches: Set<Watcher>[] = [];
   /** The empty parts, for members with and without previous key-value pairs. */
-  #nothingWithPrevious = partOf(undefined, -1, 0);
-  #nothing = partOf(undefined, -1, 0);
+  #emptyPartWithPrevious = createPart(undefined, -1, 0);
+  #emptyPart = createPart(undefined, -1, 0);
   /** The members that have a part. Some may have left since. */
-  readonly #wanting: Watcher[] = [];
+  readonly #pendingMembers: Watcher[] = [];
   /** Total size of the distinct parts that members hold. */
   #partsBytes = 0;
   readonly #packed: RevisionPart[] = [];
@@ -74,20 +74,20 @@ export class WatchCohort {
   /** Starts at a revision, after its first `skip` events. */
   constructor(options: {
     readonly machine: KvMachine;
-    readonly outlet: CohortOutlet;
-    readonly bounds: PartBounds;
+    readonly sink: CohortSink;
+    readonly limits: PartLimits;
     readonly revision: number;
     readonly skip: number;
   }) {
     const { machine, revision, skip } = options;
     this.#machine = machine;
-    this.#outlet = options.outlet;
-    this.#bounds = options.bounds;
+    this.#sink = options.sink;
+    this.#limits = options.limits;
     this.#nextRevision = revision;
     this.#position = machine.table.seekEvent(revision);
     if (skip === 0) return;
-    this.#underWay = revision;
-    this.#underWayFrom = this.#position;
+    this.#activeRevision = revision;
+    this.#activeRevisionStart = this.#position;
     this.#position += skip;
   }
 
@@ -96,7 +96,7 @@ export class WatchCohort {
    * sent to any.
    */
   get frontier(): number {
-    return this.#underWay > 0 ? this.#underWay : this.#nextRevision;
+    return this.#activeRevision > 0 ? this.#activeRevision : this.#nextRevision;
   }
 
   /**
@@ -104,7 +104,7 @@ export class WatchCohort {
    * earlier may join.
    */
   get boundary(): number {
-    return this.#underWay > 0 ? this.#underWay + 1 : this.#nextRevision;
+    return this.#activeRevision > 0 ? this.#activeRevision + 1 : this.#nextRevision;
   }
 
   /**
@@ -119,8 +119,8 @@ export class WatchCohort {
   }
 
   /** Whether part of the revision in progress may have been sent to members. */
-  get isAmid(): boolean {
-    return this.#underWay > 0 && this.members.size > 0;
+  get isMidRevision(): boolean {
+    return this.#activeRevision > 0 && this.members.size > 0;
   }
 
   /** Returns the first revision from which this member may still need events. */
@@ -130,7 +130,7 @@ export class WatchCohort {
 
   /** Moves the cohort to another revision. No member may still need events from the revision in progress. */
   moveTo(revision: number): void {
-    this.#underWay = 0;
+    this.#activeRevision = 0;
     this.#nextRevision = revision;
     this.#position = this.#machine.table.seekEvent(revision);
   }
@@ -140,20 +140,20 @@ export class WatchCohort {
     const { next, skip } = watcher;
     const { interval } = watcher.request;
     watcher.from = skip === 0 ? 0 : this.#machine.table.seekEvent(next) + skip;
-    const isInTime = next >= this.boundary || (next === this.#underWay && watcher.from >= this.#position);
-    assert(watcher.cohort === undefined && isInTime, "a joining watcher must not need events that the cohort has passed");
-    const equals = this.#index.get(interval);
-    if (equals === undefined) this.#index.add(interval, new Set([watcher]));
-    else equals.add(watcher);
+    const canJoin = next >= this.boundary || (next === this.#activeRevision && watcher.from >= this.#position);
+    assert(watcher.cohort === undefined && canJoin, "a joining watcher must not need events that the cohort has passed");
+    const sameInterval = this.#index.get(interval);
+    if (sameInterval === undefined) this.#index.add(interval, new Set([watcher]));
+    else sameInterval.add(watcher);
     watcher.cohort = this;
     this.members.add(watcher);
   }
 
   /** Removes a member, saving its progress in the watcher. */
   leave(member: Watcher): void {
-    if (this.#underWay > 0 && member.next <= this.#underWay) {
-      member.next = this.#underWay;
-      member.skip = Math.max(0, member.from - this.#underWayFrom);
+    if (this.#activeRevision > 0 && member.next <= this.#activeRevision) {
+      member.next = this.#activeRevision;
+      member.skip = Math.max(0, member.from - this.#activeRevisionStart);
     } else if (member.next < this.#nextRevision) {
       member.next = this.#nextRevision;
       member.skip = 0;
@@ -162,9 +162,9 @@ export class WatchCohort {
     this.members.delete(member);
     member.cohort = undefined;
     const { interval } = member.request;
-    const equals = this.#index.get(interval)!;
-    equals.delete(member);
-    if (equals.size === 0) this.#index.remove(interval);
+    const sameInterval = this.#index.get(interval)!;
+    sameInterval.delete(member);
+    if (sameInterval.size === 0) this.#index.remove(interval);
   }
 
   /**
@@ -172,41 +172,41 @@ export class WatchCohort {
    * remaining budget, or 0 if `limit` was not reached.
    */
   advance(limit: number, budget: number): number {
-    const left = this.#read(limit, budget);
+    const remaining = this.#read(limit, budget);
     // The caller may transfer the encoded events to another thread.
     for (const part of this.#packed) part.packed = undefined;
     this.#packed.length = 0;
-    return left;
+    return remaining;
   }
 
   #read(limit: number, budget: number): number {
     const { table } = this.#machine;
-    let left = budget;
+    let remaining = budget;
     for (;;) {
       if (this.members.size === 0) return 0; // Every member left for lack of credit.
       const ref = this.#position < table.endEvent ? table.event(this.#position) : 0;
       const revision = ref === 0 ? Number.POSITIVE_INFINITY : table.revision(ref);
-      if (this.#underWay > 0 && revision !== this.#underWay) {
-        while (this.#wanting.length > 0) {
-          if (left <= 0) return 0;
-          const member = this.#wanting.pop()!;
-          if (member.cohort === this && member.part !== undefined) left -= this.#tell(member, member.part, false);
+      if (this.#activeRevision > 0 && revision !== this.#activeRevision) {
+        while (this.#pendingMembers.length > 0) {
+          if (remaining <= 0) return 0;
+          const member = this.#pendingMembers.pop()!;
+          if (member.cohort === this && member.part !== undefined) remaining -= this.#send(member, member.part, false);
         }
-        this.#nothingWithPrevious.longer = undefined;
-        this.#nothing.longer = undefined;
-        this.#nextRevision = this.#underWay + 1;
-        this.#underWay = 0;
+        this.#emptyPartWithPrevious.longer = undefined;
+        this.#emptyPart.longer = undefined;
+        this.#nextRevision = this.#activeRevision + 1;
+        this.#activeRevision = 0;
       }
       if (revision >= limit) {
         this.#nextRevision = Math.max(this.#nextRevision, limit);
-        return Math.max(1, left);
+        return Math.max(1, remaining);
       }
-      if (left <= 0) return 0;
-      if (this.#underWay === 0) {
-        this.#underWay = revision;
-        this.#underWayFrom = this.#position;
+      if (remaining <= 0) return 0;
+      if (this.#activeRevision === 0) {
+        this.#activeRevision = revision;
+        this.#activeRevisionStart = this.#position;
       }
-      left -= 1 + this.#match(ref);
+      remaining -= 1 + this.#match(ref);
       this.#position++;
     }
   }
@@ -217,19 +217,19 @@ export class WatchCohort {
    */
   #match(ref: RecordRef): number {
     const { table } = this.#machine;
-    const hits = this.#hits;
-    hits.length = 0;
-    this.#index.collect(table.key(ref), hits);
-    if (hits.length === 0) return 0;
+    const matches = this.#matches;
+    matches.length = 0;
+    this.#index.collect(table.key(ref), matches);
+    if (matches.length === 0) return 0;
     const isDeletion = table.version(ref) === 0;
     let cost = 0;
-    for (const equals of hits) {
-      for (const member of equals) {
+    for (const sameInterval of matches) {
+      for (const member of sameInterval) {
         const { only } = member.request;
-        if (member.next > this.#underWay || this.#position < member.from) continue;
+        if (member.next > this.#activeRevision || this.#position < member.from) continue;
         if (only !== undefined && (only === "deletes") !== isDeletion) continue;
         // The member matches the current event too, so the revision definitely has another part.
-        if (member.part !== undefined && this.#isFull(member.part)) cost += this.#tell(member, member.part, true);
+        if (member.part !== undefined && this.#isFull(member.part)) cost += this.#send(member, member.part, true);
         if (member.cohort === this) this.#include(member, ref);
       }
     }
@@ -237,29 +237,29 @@ export class WatchCohort {
   }
 
   #isFull({ count, packedBytes }: RevisionPart): boolean {
-    const { bytes, events, copiesBytes, bytesMin } = this.#bounds;
-    return count >= events || packedBytes >= (this.#partsBytes > copiesBytes ? bytesMin : bytes);
+    const { bytes, events, totalBytes, bytesMin } = this.#limits;
+    return count >= events || packedBytes >= (this.#partsBytes > totalBytes ? bytesMin : bytes);
   }
 
   /** Adds the current event to the member's part. */
   #include(member: Watcher, ref: RecordRef): void {
     const { prevKv } = member.request;
-    if (member.part === undefined) this.#wanting.push(member);
-    const before = member.part ?? this.#noPart(prevKv);
-    if (before.longer?.position !== this.#position) {
-      const packedBytes = before.packedBytes + watchEventBytes(this.#machine.table, ref, prevKv);
-      before.longer = partOf(before, this.#position, packedBytes);
+    if (member.part === undefined) this.#pendingMembers.push(member);
+    const parent = member.part ?? this.#getEmptyPart(prevKv);
+    if (parent.longer?.position !== this.#position) {
+      const packedBytes = parent.packedBytes + watchEventBytes(this.#machine.table, ref, prevKv);
+      parent.longer = createPart(parent, this.#position, packedBytes);
     }
-    this.#setPart(member, before.longer);
+    this.#setPart(member, parent.longer);
   }
 
-  #noPart(withPrevious: boolean): RevisionPart {
-    return withPrevious ? this.#nothingWithPrevious : this.#nothing;
+  #getEmptyPart(withPrevious: boolean): RevisionPart {
+    return withPrevious ? this.#emptyPartWithPrevious : this.#emptyPart;
   }
 
   #setPart(member: Watcher, part: RevisionPart | undefined): void {
-    const { part: last } = member;
-    if (last !== undefined && --last.members === 0) this.#partsBytes -= last.packedBytes;
+    const { part: oldPart } = member;
+    if (oldPart !== undefined && --oldPart.members === 0) this.#partsBytes -= oldPart.packedBytes;
     if (part !== undefined && part.members++ === 0) this.#partsBytes += part.packedBytes;
     member.part = part;
   }
@@ -268,18 +268,18 @@ export class WatchCohort {
    * Sends a member its part and returns the cost. A member without credit leaves instead, and
    * resumes from history later.
    */
-  #tell(member: Watcher, part: RevisionPart, more: boolean): number {
-    if (!this.#outlet.hasCredit(member)) {
+  #send(member: Watcher, part: RevisionPart, more: boolean): number {
+    if (!this.#sink.hasCredit(member)) {
       this.leave(member);
-      if (more) this.#outlet.onLate(member);
+      if (more) this.#sink.onStalled(member);
       return 1;
     }
     const { id, prevKv } = member.request;
     const { count } = part;
     const cost = part.packed === undefined ? count : 1;
-    const revision = this.#underWay;
+    const revision = this.#activeRevision;
     const bytes = this.#pack(part, prevKv);
-    this.#outlet.tell(member, {
+    this.#sink.send(member, {
       id,
       kind: "events",
       revision,
@@ -289,7 +289,7 @@ export class WatchCohort {
       compactRevision: undefined,
       more,
     });
-    this.#setPart(member, more ? this.#noPart(prevKv) : undefined);
+    this.#setPart(member, more ? this.#getEmptyPart(prevKv) : undefined);
     if (more) {
       member.from = this.#position;
     } else {
@@ -311,7 +311,7 @@ export class WatchCohort {
   }
 }
 
-function partOf(before: RevisionPart | undefined, position: number, packedBytes: number): RevisionPart {
-  const count = before === undefined ? 0 : before.count + 1;
-  return { before, position, count, packedBytes, longer: undefined, members: 0, packed: undefined };
+function createPart(parent: RevisionPart | undefined, position: number, packedBytes: number): RevisionPart {
+  const count = parent === undefined ? 0 : parent.count + 1;
+  return { before: parent, position, count, packedBytes, longer: undefined, members: 0, packed: undefined };
 }

@@ -33,9 +33,9 @@ export interface UnpackedEvent {
 /** Returns the encoded size of the event. */
 export function watchEventBytes(table: Table, ref: RecordRef, withPrevious: boolean): number {
   const bytes = 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref);
-  const before = withPrevious ? table.previous(ref) : 0;
-  if (before === 0 || table.version(before) === 0) return bytes;
-  return bytes + KV_HEADER_BYTES + table.keyBytes(before) + table.valueBytes(before);
+  const previous = withPrevious ? table.previous(ref) : 0;
+  if (previous === 0 || table.version(previous) === 0) return bytes;
+  return bytes + KV_HEADER_BYTES + table.keyBytes(previous) + table.valueBytes(previous);
 }
 
 /**
@@ -47,23 +47,23 @@ export function writeWatchEvent(writer: ByteWriter, table: Table, ref: RecordRef
   let flags = 0;
   if (cause !== undefined) flags = FLAG_EVENT_DELETE | (CAUSES.indexOf(cause) << EVENT_CAUSE_SHIFT);
   else if (table.version(ref) === 1) flags = FLAG_CREATED;
-  const before = withPrevious ? table.previous(ref) : 0;
-  const hasBefore = before !== 0 && table.version(before) > 0;
-  writer.u8(hasBefore ? flags | FLAG_EVENT_PREV_KV : flags);
+  const previous = withPrevious ? table.previous(ref) : 0;
+  const hasPrevious = previous !== 0 && table.version(previous) > 0;
+  writer.u8(hasPrevious ? flags | FLAG_EVENT_PREV_KV : flags);
   writeKv(writer, table, ref, false);
-  if (hasBefore) writeKv(writer, table, before, false);
+  if (hasPrevious) writeKv(writer, table, previous, false);
 }
 
 export function decodeWatchEvent(bytes: Uint8Array, offset: number): UnpackedEvent {
   const flags = bytes[offset] ?? 0;
   const kv = decodeKv(bytes, offset + 1);
   const prevKv = (flags & FLAG_EVENT_PREV_KV) === 0 ? undefined : decodeKv(bytes, kv.next);
-  const deletion = (flags & FLAG_EVENT_DELETE) !== 0;
+  const isDeletion = (flags & FLAG_EVENT_DELETE) !== 0;
   return {
-    kind: deletion ? "delete" : "put",
+    kind: isDeletion ? "delete" : "put",
     kv,
     created: (flags & FLAG_CREATED) !== 0,
-    cause: deletion ? CAUSES[flags >>> EVENT_CAUSE_SHIFT] : undefined,
+    cause: isDeletion ? CAUSES[flags >>> EVENT_CAUSE_SHIFT] : undefined,
     prevKv,
     next: prevKv?.next ?? kv.next,
   };

@@ -5,9 +5,9 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
-import { openPrivates } from "../test/open-privates.ts";
+import { loadKvInternals } from "../test/open-privates.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
-import { World, type Action } from "../test/world.ts";
+import { ModelHarness, type Action } from "../test/world.ts";
 
 const key = fc.constantFrom("a", "b", "ab", "c", "ba", "d");
 const watched = fc.oneof(
@@ -27,7 +27,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant("apply" as const),
       commands,
-      passMs: fc.constant(0),
+      elapsedMs: fc.constant(0),
       slices: fc.constantFrom([1], [2, 5], [50]),
       peek: fc.boolean(),
     }),
@@ -62,53 +62,53 @@ const actions = fc.array(action, { minLength: 1, maxLength: 100, size: "max" });
 const history = fc.record({ revisionsMax: fc.constantFrom(2, 6, 15, 1_000), bytesMax: fc.constant(1_000_000) });
 /** Small limits, so that transactions and deletions of only a few keys are sent in parts. */
 const parts = fc.constantFrom(
-  { events: 1, bytes: 1_000, copiesBytes: 10_000, bytesMin: 100 },
-  { events: 2, bytes: 1_000, copiesBytes: 10_000, bytesMin: 100 },
-  { events: 100, bytes: 150, copiesBytes: 10_000, bytesMin: 100 },
-  { events: 100, bytes: 150, copiesBytes: 100, bytesMin: 60 },
-  { events: 100, bytes: 1_000_000, copiesBytes: 10_000_000, bytesMin: 100 },
+  { events: 1, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
+  { events: 2, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
+  { events: 100, bytes: 150, totalBytes: 10_000, bytesMin: 100 },
+  { events: 100, bytes: 150, totalBytes: 100, bytesMin: 60 },
+  { events: 100, bytes: 1_000_000, totalBytes: 10_000_000, bytesMin: 100 },
 );
 
 test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", () => {
   fc.assert(
-    fc.property(history, parts, actions, (limits, bounds, done) => {
-      new World({ createTable: createSimpleTable, history: limits, parts: bounds }).run(done);
+    fc.property(history, parts, actions, (limits, partLimits, steps) => {
+      new ModelHarness({ createTable: createSimpleTable, history: limits, parts: partLimits }).run(steps);
     }),
     { numRuns: 1_500 },
   );
 });
 
 /** Matches the names of watcher-related mutants. */
-const OF_WATCHERS = /watcher|progress/;
+const WATCHER_MUTANT_PATTERN = /watcher|progress/;
 
-const opened = await openPrivates();
+const internals = await loadKvInternals();
 
 describe("the property rejects a hub in which", () => {
-  const ofWatchers = opened.CANARIES.filter((canary) => OF_WATCHERS.test(canary.name));
-  for (const canary of [...ofWatchers, ...opened.PART_CANARIES]) {
-    const { name, spoil = () => undefined, createTable = opened.createSimpleTable, actions: directed } = canary;
+  const watcherMutants = internals.KV_MUTANTS.filter((mutant) => WATCHER_MUTANT_PATTERN.test(mutant.name));
+  for (const mutant of [...watcherMutants, ...internals.SPLIT_REVISION_MUTANTS]) {
+    const { name, mutate = () => undefined, createTable = internals.createSimpleTable, actions: directed } = mutant;
     test(name, () => {
       if (directed !== undefined) {
-        const rest = {
+        const options = {
           createTable,
           history: { revisionsMax: 1_000, bytesMax: 1_000_000 },
-          parts: { events: 1, bytes: 1_000, copiesBytes: 10_000, bytesMin: 100 },
+          parts: { events: 1, bytes: 1_000, totalBytes: 10_000, bytesMin: 100 },
         };
-        new opened.World(rest).run(directed);
+        new internals.ModelHarness(options).run(directed);
         assert.throws(
-          () => new opened.World({ ...rest, spoil }).run(directed),
-          (error) => !(error instanceof opened.NothingToSpoil),
+          () => new internals.ModelHarness({ ...options, mutate }).run(directed),
+          (error) => !(error instanceof internals.MissingMutationTarget),
         );
         return;
       }
       const outcome = fc.check(
-        fc.property(history, parts, actions, (limits, bounds, done) => {
-          new opened.World({ createTable, spoil, history: limits, parts: bounds }).run(done);
+        fc.property(history, parts, actions, (limits, partLimits, steps) => {
+          new internals.ModelHarness({ createTable, mutate, history: limits, parts: partLimits }).run(steps);
         }),
         { numRuns: 500, seed: 1, endOnFailure: true },
       );
       assert.ok(outcome.failed, "the property did not detect the mutant");
-      if (outcome.errorInstance instanceof opened.NothingToSpoil) throw outcome.errorInstance;
+      if (outcome.errorInstance instanceof internals.MissingMutationTarget) throw outcome.errorInstance;
     });
   }
 });

@@ -1,18 +1,18 @@
 import { apply } from "../test/applying.ts";
-import { giveHub, hubOf, rebaseHub } from "../test/hub-of.ts";
+import { setHub, getHub, rebaseHub } from "../test/hub-of.ts";
 import { readSnapshot } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KvMachine } from "../machine/machine.ts";
 import { decodeKv } from "../table/packed-kv.ts";
-import { SnapshotRestoring } from "../snapshots/restoring.ts";
+import { SnapshotRestorer } from "../snapshots/restoring.ts";
 import { createTable } from "../table/packed-table.ts";
-import { openPrivates } from "../test/open-privates.ts";
+import { loadKvInternals } from "../test/open-privates.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { decodeWatchEvent } from "./event.ts";
-import { RESET_BYTES_MAX, RESUME_MS, REVISION_PART_EVENTS, type WatchOutput, type WatchRequest } from "./hub.ts";
-import { WATCH_OUTPUT_BYTES } from "../limits.ts";
+import { RESET_BYTES_MAX, REVISION_PART_RESUME_MS, REVISION_PART_EVENTS, type WatchOutput, type WatchRequest } from "./hub.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 
 function create(revisionsMax = 100): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history: { revisionsMax, bytesMax: 1_000_000_000 } });
@@ -23,7 +23,7 @@ function put(machine: KvMachine, key: string, value: string | Uint8Array = "", o
 }
 
 function watch(machine: KvMachine, id: number, request: Partial<WatchRequest> = {}, creditBytes = 1_000_000): number {
-  const { revision } = hubOf(machine).add({
+  const { revision } = getHub(machine).add({
     id,
     interval: intervalOf("", undefined),
     fromRevision: undefined,
@@ -33,22 +33,22 @@ function watch(machine: KvMachine, id: number, request: Partial<WatchRequest> = 
     onGap: "throw",
     ...request,
   });
-  if (creditBytes > 0) hubOf(machine).credit(id, creditBytes);
+  if (creditBytes > 0) getHub(machine).credit(id, creditBytes);
   return revision;
 }
 
 function drain(machine: KvMachine, records = 1_000): WatchOutput[] {
   const outputs: WatchOutput[] = [];
-  do outputs.push(...hubOf(machine).pump(records));
-  while (hubOf(machine).behind);
+  do outputs.push(...getHub(machine).pump(records));
+  while (getHub(machine).hasPendingWork);
   return outputs;
 }
 
-function idOf({ id }: WatchOutput): number {
+function watcherId({ id }: WatchOutput): number {
   return id;
 }
 
-function keysOf(output: WatchOutput): string[] {
+function eventKeys(output: WatchOutput): string[] {
   const keys: string[] = [];
   for (let i = 0, at = 0; i < output.count; i++) {
     const event = decodeWatchEvent(output.bytes, at);
@@ -64,7 +64,7 @@ test("watchers of the same events receive the same bytes", () => {
   watch(machine, 4, { interval: intervalOf("b", "b\0") });
   put(machine, "a");
   const outputs = drain(machine);
-  assert.deepEqual(outputs.map(idOf).sort(), [1, 2, 3]);
+  assert.deepEqual(outputs.map(watcherId).sort(), [1, 2, 3]);
   assert.equal(new Set(outputs.map(({ bytes }) => bytes.buffer)).size, 1);
 });
 
@@ -88,7 +88,7 @@ function deleteMany(machine: KvMachine, keys: number): void {
   apply(machine, (batch) => {
     for (let i = 0; i < keys; i++) batch.put(bytesOf(`k${String(i).padStart(5, "0")}`), bytesOf(""));
   });
-  while (hubOf(machine).behind) hubOf(machine).pump(100_000);
+  while (getHub(machine).hasPendingWork) getHub(machine).pump(100_000);
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
 }
 
@@ -109,20 +109,20 @@ test("a huge revision is sent in parts, each built only when the reader has cred
     ],
   );
   assert.deepEqual(drain(machine), [], "the first watcher has no credit for the rest");
-  const found = keysOf(first!);
-  for (let owed = first!.bytes.length + WATCH_OUTPUT_BYTES; ;) {
-    hubOf(machine).credit(1, owed);
+  const receivedKeys = eventKeys(first!);
+  for (let owedBytes = first!.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES; ;) {
+    getHub(machine).credit(1, owedBytes);
     const outputs = drain(machine);
     assert.deepEqual(
       outputs.map(({ id, revision }) => [id, revision]),
       [[1, first!.revision]],
     );
-    found.push(...keysOf(outputs[0]!));
+    receivedKeys.push(...eventKeys(outputs[0]!));
     if (!outputs[0]!.more) break;
-    owed = outputs[0]!.bytes.length + WATCH_OUTPUT_BYTES;
+    owedBytes = outputs[0]!.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES;
   }
-  assert.equal(found.length, keys);
-  assert.deepEqual(found, found.toSorted(), "events arrive in operation order");
+  assert.equal(receivedKeys.length, keys);
+  assert.deepEqual(receivedKeys, receivedKeys.toSorted(), "events arrive in operation order");
 });
 
 test("a watcher that matches few events of a large revision receives them in one output", () => {
@@ -133,14 +133,14 @@ test("a watcher that matches few events of a large revision receives them in one
   watch(machine, 2, { only: "deletes", interval: intervalOf("k08000", "k08500") }, 1_000_000_000);
   watch(machine, 3, { only: "deletes", interval: intervalOf("k1", "k3"), prevKv: true }, 1_000_000_000);
   deleteMany(machine, 3 * REVISION_PART_EVENTS);
-  const told = drain(machine).map(({ id, count, more }) => [id, count, more]);
+  const delivered = drain(machine).map(({ id, count, more }) => [id, count, more]);
   assert.deepEqual(
-    told.filter(([id]) => id === 2),
+    delivered.filter(([id]) => id === 2),
     [[2, 500, false]],
   );
-  assert.equal(told.filter(([id]) => id === 1).length, 3);
+  assert.equal(delivered.filter(([id]) => id === 1).length, 3);
   assert.deepEqual(
-    told.filter(([id]) => id === 3),
+    delivered.filter(([id]) => id === 3),
     [
       [3, REVISION_PART_EVENTS, true],
       [3, 3 * REVISION_PART_EVENTS - 10_000 - REVISION_PART_EVENTS, false],
@@ -151,25 +151,25 @@ test("a watcher that matches few events of a large revision receives them in one
 test("a revision that exceeds the history limit is retained for a reader of its parts, but only temporarily", () => {
   for (const isSlow of [false, true]) {
     const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
-    hubOf(machine).partBounds.events = 10;
+    getHub(machine).partLimits.events = 10;
     apply(machine, (batch) => {
       for (let i = 0; i < 100; i++) batch.put(bytesOf(`k${i}`), new Uint8Array(100));
     });
     watch(machine, 1, {}, 1);
     apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
     const deletion = machine.revision;
-    const outputs = [...hubOf(machine).pump(1_000, 0)];
+    const outputs = [...getHub(machine).pump(1_000, 0)];
     for (let round = 1; round < 20 && outputs.at(-1)?.more === true; round++) {
       put(machine, "other");
       assert.ok(machine.compactRevision >= deletion, "the deletion is compacted");
       while (!machine.maintain(1_000));
       const now = round * (isSlow ? 30_001 : 30_000);
-      hubOf(machine).pump(1_000, now);
+      getHub(machine).pump(1_000, now);
       while (!machine.maintain(1_000));
-      hubOf(machine).credit(1, outputs.at(-1)!.bytes.length + WATCH_OUTPUT_BYTES);
+      getHub(machine).credit(1, outputs.at(-1)!.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES);
       // The credit allows only one part per output.
-      do outputs.push(...hubOf(machine).pump(1_000, now));
-      while (hubOf(machine).behind);
+      do outputs.push(...getHub(machine).pump(1_000, now));
+      while (getHub(machine).hasPendingWork);
     }
     const counts = outputs.map(({ kind, count, more }) => [kind, count, more]);
     if (isSlow) {
@@ -187,8 +187,8 @@ test("a revision that exceeds the history limit is retained for a reader of its 
 
 test("active watchers receive large revisions in full, even if compacted before any watcher has read them", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
-  const hub = hubOf(machine);
-  hub.partBounds.events = 10;
+  const hub = getHub(machine);
+  hub.partLimits.events = 10;
   const keys = 100;
   for (const prefix of ["a", "b"]) {
     apply(machine, (batch) => {
@@ -200,10 +200,10 @@ test("active watchers receive large revisions in full, even if compacted before 
   watch(machine, 1, {}, 1_000_000_000);
   watch(machine, 2, {}, 1);
   watch(machine, 3, { interval: intervalOf("a", "b") }, 0);
-  const told = new Map<number, WatchOutput[]>([1, 2, 3].map((id) => [id, []]));
+  const delivered = new Map<number, WatchOutput[]>([1, 2, 3].map((id) => [id, []]));
   const pump = (): void => {
-    do for (const output of hub.pump(1_000)) told.get(output.id)!.push(output);
-    while (hub.behind);
+    do for (const output of hub.pump(1_000)) delivered.get(output.id)!.push(output);
+    while (hub.hasPendingWork);
   };
   const deletions: number[] = [];
   put(machine, "z");
@@ -219,36 +219,36 @@ test("active watchers receive large revisions in full, even if compacted before 
     pump();
   }
   for (let round = 0; round < 60; round++) {
-    for (const id of [2, 3]) hub.credit(id, (told.get(id)!.at(-1)?.bytes.length ?? 0) + WATCH_OUTPUT_BYTES);
+    for (const id of [2, 3]) hub.credit(id, (delivered.get(id)!.at(-1)?.bytes.length ?? 0) + WATCH_MESSAGE_OVERHEAD_BYTES);
     pump();
     while (!machine.maintain(1_000));
   }
-  for (const [id, outputs] of told) {
+  for (const [id, outputs] of delivered) {
     const counts = deletions.map((deletion) =>
       outputs.reduce((sum, { revision, count }) => sum + (revision === deletion ? count : 0), 0),
     );
     assert.deepEqual(counts, [keys, id === 3 ? 0 : keys], `watcher ${id}`);
     assert.ok(!outputs.some(({ kind }) => kind === "ended"));
   }
-  hub.pump(1_000, RESUME_MS + 1);
+  hub.pump(1_000, REVISION_PART_RESUME_MS + 1);
   while (!machine.maintain(1_000));
   assert.ok(machine.freedRevision >= deletions[1]!, "the deletions are freed some time after they were sent");
 });
 
 test("a watcher can start at a compacted revision while another reads it in parts, and for a while afterward", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
-  const hub = hubOf(machine);
-  hub.partBounds.events = 10;
+  const hub = getHub(machine);
+  hub.partLimits.events = 10;
   apply(machine, (batch) => {
     for (let i = 0; i < 50; i++) batch.put(bytesOf(`k${i}`), new Uint8Array(100));
   });
   watch(machine, 1, { prevKv: true }, 1);
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
   const deletion = machine.revision;
-  const told = new Map<number, WatchOutput[]>([1, 2, 3, 4].map((id) => [id, []]));
+  const delivered = new Map<number, WatchOutput[]>([1, 2, 3, 4].map((id) => [id, []]));
   const pump = (now = 0): void => {
-    do for (const output of hub.pump(1_000, now)) told.get(output.id)!.push(output);
-    while (hub.behind);
+    do for (const output of hub.pump(1_000, now)) delivered.get(output.id)!.push(output);
+    while (hub.hasPendingWork);
     while (!machine.maintain(1_000));
   };
   pump();
@@ -263,21 +263,21 @@ test("a watcher can start at a compacted revision while another reads it in part
   pump();
   hub.credit(2, 1_000_000);
   pump();
-  const bytesOfDeletion = (id: number): Buffer =>
-    Buffer.concat(told.get(id)!.flatMap(({ revision, bytes }) => (revision === deletion ? [Buffer.from(bytes)] : [])));
-  assert.ok(bytesOfDeletion(1).equals(bytesOfDeletion(2)));
-  assert.equal(told.get(2)!.find(({ more }) => !more)?.revision, deletion);
+  const deletionBytes = (id: number): Buffer =>
+    Buffer.concat(delivered.get(id)!.flatMap(({ revision, bytes }) => (revision === deletion ? [Buffer.from(bytes)] : [])));
+  assert.ok(deletionBytes(1).equals(deletionBytes(2)));
+  assert.equal(delivered.get(2)!.find(({ more }) => !more)?.revision, deletion);
   put(machine, "another");
-  pump(RESUME_MS);
+  pump(REVISION_PART_RESUME_MS);
   watch(machine, 3, { prevKv: true, fromRevision: deletion });
-  pump(RESUME_MS);
-  assert.ok(bytesOfDeletion(1).equals(bytesOfDeletion(3)));
+  pump(REVISION_PART_RESUME_MS);
+  assert.ok(deletionBytes(1).equals(deletionBytes(3)));
   put(machine, "another");
-  pump(2 * RESUME_MS + 1);
+  pump(2 * REVISION_PART_RESUME_MS + 1);
   assert.ok(machine.freedRevision >= deletion, "the deletion is freed some time after it was sent");
   watch(machine, 4, { fromRevision: deletion });
-  pump(2 * RESUME_MS + 1);
-  assert.equal(told.get(4)![0]!.kind, "ended");
+  pump(2 * REVISION_PART_RESUME_MS + 1);
+  assert.equal(delivered.get(4)![0]!.kind, "ended");
 });
 
 test("large events fill a part early, and the copies for many distinct ranges stay bounded", () => {
@@ -291,8 +291,8 @@ test("large events fill a part early, and the copies for many distinct ranges st
     for (let i = 0; i < keys; i++) batch.put(bytesOf(`k${100 + i}`), value);
   });
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
-  while (hubOf(machine).behind) hubOf(machine).pump(100_000);
-  for (let id = 1; id <= 60; id++) hubOf(machine).remove(id);
+  while (getHub(machine).hasPendingWork) getHub(machine).pump(100_000);
+  for (let id = 1; id <= 60; id++) getHub(machine).remove(id);
   for (let id = 1; id <= 60; id++) {
     watch(
       machine,
@@ -301,63 +301,66 @@ test("large events fill a part early, and the copies for many distinct ranges st
       1_000_000_000,
     );
   }
-  let largest = 0;
+  let peakBytes = 0;
   const counts = new Map<number, number>();
-  const ended = new Set<number>();
-  let pumped = 0;
+  const finished = new Set<number>();
+  let pumps = 0;
   do {
     const buffers = new Set<ArrayBuffer>();
-    for (const output of hubOf(machine).pump(1)) {
+    for (const output of getHub(machine).pump(1)) {
       buffers.add(output.bytes.buffer);
       const { id } = output;
-      assert.equal(ended.has(id), false);
+      assert.equal(finished.has(id), false);
       counts.set(id, (counts.get(id) ?? 0) + output.count);
-      if (!output.more) ended.add(id);
-      hubOf(machine).credit(id, output.bytes.length + WATCH_OUTPUT_BYTES);
+      if (!output.more) finished.add(id);
+      getHub(machine).credit(id, output.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES);
     }
-    largest = Math.max(
-      largest,
+    peakBytes = Math.max(
+      peakBytes,
       [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0),
     );
-    pumped++;
-  } while (hubOf(machine).behind && pumped < 10_000);
-  assert.equal(ended.size, 60);
+    pumps++;
+  } while (getHub(machine).hasPendingWork && pumps < 10_000);
+  assert.equal(finished.size, 60);
   assert.deepEqual(new Set(counts.values()), new Set([300]));
-  assert.ok(largest < 2 * (32 << 20), `${largest} bytes at once`);
+  assert.ok(peakBytes < 2 * (32 << 20), `${peakBytes} bytes at once`);
 });
 
-function joinWhileRevisionIsTold(machine: KvMachine): void {
+function joinMidRevision(machine: KvMachine): void {
   for (let i = 0; i < 8; i++) put(machine, `k${i}`);
   watch(machine, 1, { interval: intervalOf("k", "l") });
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
   // Halfway through scanning the deletion, other watchers request it from the start.
-  assert.deepEqual(hubOf(machine).pump(4), []);
+  assert.deepEqual(getHub(machine).pump(4), []);
   watch(machine, 2, { interval: intervalOf("k", "l"), fromRevision: machine.revision });
   watch(machine, 3, { interval: intervalOf("k1", "k8"), fromRevision: machine.revision });
   watch(machine, 4);
-  const told = new Map(drain(machine, 2).map(({ id, count }) => [id, count]));
-  assert.deepEqual([...told].sort(), [
+  const delivered = new Map(drain(machine, 2).map(({ id, count }) => [id, count]));
+  assert.deepEqual([...delivered].sort(), [
     [1, 8],
     [2, 8],
     [3, 7],
   ]);
   put(machine, "k5");
-  assert.deepEqual(drain(machine, 2).map(idOf).sort(), [1, 2, 3, 4]);
+  assert.deepEqual(drain(machine, 2).map(watcherId).sort(), [1, 2, 3, 4]);
 }
 
 test("a watcher that catches up while a revision is being sent receives all of it", () => {
-  joinWhileRevisionIsTold(create());
+  joinMidRevision(create());
 });
 
 test("the tests reject a hub that lets watchers join mid-revision", async () => {
-  const opened = await openPrivates();
-  const machine = new opened.KvMachine({ table: createSimpleTable(), history: { revisionsMax: 100, bytesMax: 1_000_000_000 } });
-  giveHub(machine, opened.hubOf(machine));
-  joinWhileRevisionIsTold(machine);
-  const spoiled = new opened.KvMachine({ table: createSimpleTable(), history: { revisionsMax: 100, bytesMax: 1_000_000_000 } });
-  giveHub(spoiled, opened.hubOf(spoiled));
-  opened.joinInTheMiddle(spoiled);
-  assert.throws(() => joinWhileRevisionIsTold(spoiled), assert.AssertionError);
+  const internals = await loadKvInternals();
+  const machine = new internals.KvMachine({
+    table: createSimpleTable(),
+    history: { revisionsMax: 100, bytesMax: 1_000_000_000 },
+  });
+  setHub(machine, internals.getHub(machine));
+  joinMidRevision(machine);
+  const mutant = new internals.KvMachine({ table: createSimpleTable(), history: { revisionsMax: 100, bytesMax: 1_000_000_000 } });
+  setHub(mutant, internals.getHub(mutant));
+  internals.allowMidRevisionJoin(mutant);
+  assert.throws(() => joinMidRevision(mutant), assert.AssertionError);
 });
 
 test("a watcher without credit delays no others, and resumes from history when it regains credit", () => {
@@ -365,16 +368,16 @@ test("a watcher without credit delays no others, and resumes from history when i
   watch(machine, 1, {}, 0);
   watch(machine, 2);
   for (let i = 0; i < 5; i++) put(machine, `k${i}`);
-  assert.deepEqual(drain(machine).map(idOf), [2, 2, 2, 2, 2]);
-  hubOf(machine).credit(1, 1);
+  assert.deepEqual(drain(machine).map(watcherId), [2, 2, 2, 2, 2]);
+  getHub(machine).credit(1, 1);
   const first = drain(machine);
   assert.deepEqual(
     first.map(({ id, revision }) => [id, revision]),
     [[1, 2]],
   );
-  hubOf(machine).credit(1, first[0]!.bytes.length + WATCH_OUTPUT_BYTES - 1);
+  getHub(machine).credit(1, first[0]!.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES - 1);
   assert.deepEqual(drain(machine), [], "a watcher must first repay the credit that it overdrew");
-  hubOf(machine).credit(1, 1_000_000);
+  getHub(machine).credit(1, 1_000_000);
   assert.deepEqual(
     drain(machine).map(({ revision }) => revision),
     [3, 4, 5, 6],
@@ -386,7 +389,7 @@ test("progress implies that all events were sent, and is sent once per request",
   watch(machine, 1, { interval: intervalOf("x", "y") });
   put(machine, "a");
   assert.deepEqual(drain(machine), []);
-  hubOf(machine).requestProgress(1);
+  getHub(machine).requestProgress(1);
   assert.deepEqual(
     drain(machine).map(({ kind, revision }) => [kind, revision]),
     [["progress", 2]],
@@ -398,7 +401,7 @@ test("a watch from a future revision receives nothing earlier, and progress neve
   const machine = create();
   assert.equal(watch(machine, 1, { fromRevision: 5 }), 4);
   for (let i = 0; i < 2; i++) put(machine, "a");
-  hubOf(machine).requestProgress(1);
+  getHub(machine).requestProgress(1);
   assert.deepEqual(
     drain(machine).map(({ kind, revision }) => [kind, revision]),
     [["progress", 3]],
@@ -434,7 +437,7 @@ test("a watch from before the compact revision ends with COMPACTED or starts wit
     outputs.filter(({ id }) => id === 3).map(({ revision }) => revision),
     [5, 6],
   );
-  assert.equal(hubOf(machine).count, 2);
+  assert.equal(getHub(machine).count, 2);
 });
 
 test("an expired key's event has the cause expiry and the previous value", () => {
@@ -469,17 +472,17 @@ test("a large reset is sent in parts at a single revision", () => {
       ["events", false],
     ],
   );
-  const found: string[] = [];
+  const receivedKeys: string[] = [];
   for (const { bytes, count } of outputs.slice(0, 3)) {
     for (let i = 0, at = 0; i < count; i++) {
       const kv = decodeKv(bytes, at);
-      found.push(textOf(kv.key));
+      receivedKeys.push(textOf(kv.key));
       at = kv.next;
     }
   }
-  assert.equal(found.length, keys);
-  assert.equal(new Set(found).size, keys);
-  assert.deepEqual(keysOf(outputs[3]!), ["later"]);
+  assert.equal(receivedKeys.length, keys);
+  assert.equal(new Set(receivedKeys).size, keys);
+  assert.deepEqual(eventKeys(outputs[3]!), ["later"]);
 });
 
 test("a reset whose reader stalls releases history, and restarts when the reader resumes", () => {
@@ -488,11 +491,11 @@ test("a reset whose reader stalls releases history, and restarts when the reader
   watch(machine, 1, { initial: true }, 0);
   for (let i = 0; i < 9; i++) {
     put(machine, "a", String(i));
-    hubOf(machine).pump(10);
+    getHub(machine).pump(10);
     while (!machine.maintain(10));
   }
   assert.equal(machine.freedRevision, machine.compactRevision);
-  hubOf(machine).credit(1, 1_000);
+  getHub(machine).credit(1, 1_000);
   const outputs = drain(machine);
   assert.deepEqual(
     outputs.map(({ kind, revision }) => [kind, revision]),
@@ -528,21 +531,21 @@ test("after a snapshot, watches continue from its history or end with COMPACTED"
   watch(follower, 3, { fromRevision: 9 });
   for (let i = 0; i < 8; i++) put(leader, "a", String(i));
   assert.equal(leader.compactRevision, 6);
-  const reading = readSnapshot(leader);
-  const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000))
-    assert.equal(restoring.write(slice), undefined);
-  const restored = restoring.finish({ index: 8, term: 1 });
+  const serializer = readSnapshot(leader);
+  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  for (let slice = serializer.read(1_000); slice !== undefined; slice = serializer.read(1_000))
+    assert.equal(restorer.write(slice), undefined);
+  const restored = restorer.finish({ index: 8, term: 1 });
   assert(restored instanceof KvMachine);
   rebaseHub(follower, restored);
-  assert.equal(hubOf(restored), hubOf(follower));
+  assert.equal(getHub(restored), getHub(follower));
   put(restored, "b");
   const outputs = drain(restored);
-  const of = (id: number): unknown[] =>
+  const outputsFor = (id: number): unknown[] =>
     outputs.filter((output) => output.id === id).map(({ kind, revision }) => [kind, revision]);
-  assert.deepEqual(of(1), [["ended", 1]]);
-  assert.deepEqual(of(2)[0], ["reset", 10]);
-  assert.deepEqual(of(3), [
+  assert.deepEqual(outputsFor(1), [["ended", 1]]);
+  assert.deepEqual(outputsFor(2)[0], ["reset", 10]);
+  assert.deepEqual(outputsFor(3), [
     ["events", 9],
     ["events", 10],
   ]);
@@ -553,12 +556,12 @@ test("a revision in flight when a snapshot arrives continues from the snapshot's
   for (let i = 0; i < 8; i++) put(machine, `k${i}`);
   watch(machine, 1);
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
-  assert.deepEqual(hubOf(machine).pump(4), []);
-  const reading = readSnapshot(machine);
-  const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000))
-    assert.equal(restoring.write(slice), undefined);
-  const restored = restoring.finish({ index: machine.appliedIndex, term: 1 });
+  assert.deepEqual(getHub(machine).pump(4), []);
+  const serializer = readSnapshot(machine);
+  const restorer = new SnapshotRestorer({ table: createSimpleTable() });
+  for (let slice = serializer.read(1_000); slice !== undefined; slice = serializer.read(1_000))
+    assert.equal(restorer.write(slice), undefined);
+  const restored = restorer.finish({ index: machine.appliedIndex, term: 1 });
   assert(restored instanceof KvMachine);
   rebaseHub(machine, restored);
   assert.deepEqual(
@@ -573,10 +576,10 @@ test("a removed watch receives nothing more", () => {
   watch(machine, 2, { fromRevision: 1 });
   watch(machine, 3, { initial: true });
   put(machine, "a");
-  for (const id of [1, 2, 3, 4]) hubOf(machine).remove(id);
+  for (const id of [1, 2, 3, 4]) getHub(machine).remove(id);
   assert.deepEqual(drain(machine), []);
-  assert.equal(hubOf(machine).count, 0);
+  assert.equal(getHub(machine).count, 0);
   watch(machine, 1);
   put(machine, "b");
-  assert.deepEqual(drain(machine).map(keysOf), [["b"]]);
+  assert.deepEqual(drain(machine).map(eventKeys), [["b"]]);
 });

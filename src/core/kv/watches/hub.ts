@@ -16,40 +16,40 @@
 import { assert } from "../../assert.ts";
 import { boundBytes } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import { PART_BOUNDS, WatchCohort, type CohortOutlet, type PartBounds } from "./cohort.ts";
-import { freedAnyway, HELD_LIMITS, RESET_BYTES_MAX, RESET_BYTES_MIN, WatchResets } from "./resets.ts";
+import { PART_LIMITS, WatchCohort, type CohortSink, type PartLimits } from "./cohort.ts";
+import { watchForcedFreeRevision, RETAINED_HISTORY_LIMITS, RESET_BYTES_MAX, RESET_BYTES_MIN, WatchResets } from "./resets.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
-import { WATCH_OUTPUT_BYTES } from "../limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 
 export { REVISION_PART_EVENTS } from "./cohort.ts";
 export { RESET_BYTES_MAX } from "./resets.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
 
 /** The number of records read for one reset before moving on to the next watcher. */
-const TURN_RECORDS = 256;
+const WATCH_RESET_SLICE_RECORDS = 256;
 /** Maximum number of cohorts catching up at once. Each reads every event from its position to the front. */
 export const COHORTS_MAX = 4;
 /**
  * A watcher joins a cohort that is within this many events of its position. Otherwise it gets a new
  * cohort, if the limit allows.
  */
-const NEAR_EVENTS = 1_024;
+const COHORT_JOIN_EVENTS_MAX = 1_024;
 /**
  * Limit on the bytes outstanding across all watchers, that is, sent but not yet returned as credit.
- * Above it, each watcher may still receive WATCH_OWED_BYTES_MIN.
+ * Above it, each watcher may still receive WATCH_OUTSTANDING_BYTES_MIN.
  */
-export const WATCHES_OWED_BYTES_MAX: number = 16 << 20;
-export const WATCH_OWED_BYTES_MIN = 1_024;
+export const WATCHES_OUTSTANDING_BYTES_MAX: number = 16 << 20;
+export const WATCH_OUTSTANDING_BYTES_MIN = 1_024;
 /**
  * A revision that is sent in parts stays in memory, even if it is very large, as long as its
  * consumer takes each part within this time.
  */
-export const AMID_MS_MAX = 30_000;
+export const REVISION_PART_WAIT_MS_MAX = 30_000;
 /**
  * How long such a revision is retained after its last consumer, so that a client that disconnects
  * in the middle of it can start it again.
  */
-export const RESUME_MS = 10_000;
+export const REVISION_PART_RESUME_MS = 10_000;
 
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
 
@@ -59,11 +59,11 @@ export class WatchHub {
    * The limits above which a revision is sent in parts. Tests and simulations override them before
    * adding any watch.
    */
-  readonly partBounds: PartBounds = { ...PART_BOUNDS };
+  readonly partLimits: PartLimits = { ...PART_LIMITS };
   #machine: KvMachine;
   readonly #watchers: Map<number, Watcher> = new Map();
   /** The cohort of synced watchers. */
-  #front: WatchCohort;
+  #synced: WatchCohort;
   /** The cohorts that are catching up. None is empty. */
   #cohorts: WatchCohort[] = [];
   /**
@@ -72,43 +72,43 @@ export class WatchHub {
    */
   readonly #waiting: Set<Watcher> = new Set();
   /** Watchers that have credit and need a new cohort, but are blocked by COHORTS_MAX. */
-  readonly #early: Set<Watcher> = new Set();
+  readonly #awaitingCohort: Set<Watcher> = new Set();
   readonly #resets: WatchResets;
   /**
    * Watchers in the middle of a multipart revision. Those without a cohort had no credit for their
    * next part, which may be the first.
    */
-  readonly #amid: Set<Watcher> = new Set();
+  readonly #midRevision: Set<Watcher> = new Set();
   /** Revisions that were recently sent in parts, and when. */
-  readonly #large: Map<number, number> = new Map();
+  readonly #multipartRevisions: Map<number, number> = new Map();
   /** Revisions that some watcher is in the middle of, plus those in #large. */
-  #amidRevisions: ReadonlySet<number> = new Set();
+  #retainedRevisions: ReadonlySet<number> = new Set();
   /** Watchers at the front that have requested a progress notification. */
   readonly #progress: Set<Watcher> = new Set();
   #outputs: WatchOutput[] = [];
-  readonly #outlet: CohortOutlet;
+  readonly #sink: CohortSink;
   /** Total bytes sent to all watchers and not yet returned as credit. */
-  #owedBytes = 0;
+  #outstandingBytes = 0;
   #keyBytes = 0;
   #exhausted = false;
   #now = 0;
 
   constructor(machine: KvMachine) {
     this.#machine = machine;
-    machine.keepHistoryFor(() => this.holds());
+    machine.retainHistoryFor(() => this.oldestNeededRevision());
     this.#resets = new WatchResets(machine);
-    this.#outlet = {
-      hasCredit: (watcher) => this.#canBeTold(watcher),
-      tell: (watcher, output) => {
-        if (output.more) this.#amid.add(watcher);
-        else if (this.#amid.size > 0) this.#amid.delete(watcher);
-        if (output.more || (this.#large.size > 0 && this.#large.has(output.revision)))
-          this.#large.set(output.revision, this.#now);
-        this.#tell(watcher, output);
+    this.#sink = {
+      hasCredit: (watcher) => this.#canSend(watcher),
+      send: (watcher, output) => {
+        if (output.more) this.#midRevision.add(watcher);
+        else if (this.#midRevision.size > 0) this.#midRevision.delete(watcher);
+        if (output.more || (this.#multipartRevisions.size > 0 && this.#multipartRevisions.has(output.revision)))
+          this.#multipartRevisions.set(output.revision, this.#now);
+        this.#send(watcher, output);
       },
-      onLate: (watcher) => this.#holdAmid(watcher),
+      onStalled: (watcher) => this.#holdMidRevision(watcher),
     };
-    this.#front = this.#cohortAt(machine.revision + 1, 0);
+    this.#synced = this.#cohortAt(machine.revision + 1, 0);
   }
 
   get count(): number {
@@ -121,8 +121,8 @@ export class WatchHub {
   }
 
   /** Whether another call to pump() would find work. */
-  get behind(): boolean {
-    return this.#exhausted || this.#waiting.size > 0 || this.#early.size > 0 || this.#cohorts.length > 0;
+  get hasPendingWork(): boolean {
+    return this.#exhausted || this.#waiting.size > 0 || this.#awaitingCohort.size > 0 || this.#cohorts.length > 0;
   }
 
   /**
@@ -137,9 +137,9 @@ export class WatchHub {
     this.#watchers.set(request.id, watcher);
     this.#keyBytes += boundBytes(request.interval);
     if (request.initial) this.#resets.begin(watcher, "initial");
-    else if (this.#amidRevisions.has(next)) this.#holdAmid(watcher);
+    else if (this.#retainedRevisions.has(next)) this.#holdMidRevision(watcher);
     else if (next <= compactRevision) watcher.gap = true;
-    this.#place(watcher);
+    this.#assign(watcher);
     return { revision: next - 1 };
   }
 
@@ -148,39 +148,39 @@ export class WatchHub {
     if (watcher === undefined) return;
     this.#watchers.delete(id);
     this.#keyBytes -= boundBytes(watcher.request.interval);
-    this.#owedBytes -= watcher.owedBytes;
+    this.#outstandingBytes -= watcher.outstandingBytes;
     this.#detach(watcher);
-    this.#amid.delete(watcher);
+    this.#midRevision.delete(watcher);
     this.#resets.end(watcher);
     this.#progress.delete(watcher);
   }
 
   /**
    * Grants a watcher credit for more bytes of output. Each output costs its content plus
-   * WATCH_OUTPUT_BYTES.
+   * WATCH_MESSAGE_OVERHEAD_BYTES.
    *
    * Outputs are never split, so the last one may overdraw the credit, and the next then waits until
-   * the balance is positive. While more than WATCHES_OWED_BYTES_MAX is outstanding across all
-   * watchers, each is limited to WATCH_OWED_BYTES_MIN.
+   * the balance is positive. While more than WATCHES_OUTSTANDING_BYTES_MAX is outstanding across all
+   * watchers, each is limited to WATCH_OUTSTANDING_BYTES_MIN.
    */
   credit(id: number, bytes: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
     watcher.creditBytes += bytes;
-    const paid = Math.min(bytes, watcher.owedBytes);
-    watcher.owedBytes -= paid;
-    this.#owedBytes -= paid;
-    if (watcher.cohort === undefined) this.#place(watcher);
+    const returned = Math.min(bytes, watcher.outstandingBytes);
+    watcher.outstandingBytes -= returned;
+    this.#outstandingBytes -= returned;
+    if (watcher.cohort === undefined) this.#assign(watcher);
   }
 
   hasCredit(id: number): boolean {
     const watcher = this.#watchers.get(id);
-    return watcher !== undefined && this.#canBeTold(watcher);
+    return watcher !== undefined && this.#canSend(watcher);
   }
 
   /** Returns when output was last sent to the watcher, in terms of the `now` passed to pump(). */
-  toldAt(id: number): number {
-    return this.#watchers.get(id)?.toldAt ?? Number.NEGATIVE_INFINITY;
+  lastSentAt(id: number): number {
+    return this.#watchers.get(id)?.lastSentAt ?? Number.NEGATIVE_INFINITY;
   }
 
   /**
@@ -191,7 +191,7 @@ export class WatchHub {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
     watcher.progressAt = this.#machine.revision;
-    if (watcher.cohort === this.#front) this.#progress.add(watcher);
+    if (watcher.cohort === this.#synced) this.#progress.add(watcher);
   }
 
   /**
@@ -200,21 +200,21 @@ export class WatchHub {
    *
    * A single revision can exceed the history limit, and is then compacted by the next entry.
    * Watchers that are reading it, or are about to, still receive all of it: see
-   * HistoryLedger.freedAnyway(). In the middle of a revision they may hold back up to HELD_LIMITS,
+   * HistoryLedger.freedAnyway(). In the middle of a revision they may hold back up to RETAINED_HISTORY_LIMITS,
    * however low the history limits are.
    */
-  holds(): number {
-    let wanted = Number.POSITIVE_INFINITY;
-    const want = (revision: number, freed: number): void => {
-      if (revision > freed) wanted = Math.min(wanted, revision - 1);
+  oldestNeededRevision(): number {
+    let oldest = Number.POSITIVE_INFINITY;
+    const retain = (revision: number, freed: number): void => {
+      if (revision > freed) oldest = Math.min(oldest, revision - 1);
     };
-    const freed = freedAnyway(this.#machine);
-    if (this.#front.members.size > 0) want(this.#front.frontier, freed);
-    for (const { frontier } of this.#cohorts) want(frontier, freed);
-    if (this.#amidRevisions.size === 0) return wanted;
-    const freedAmid = this.#machine.freedAnyway(HELD_LIMITS);
-    for (const revision of this.#amidRevisions) want(revision, freedAmid);
-    return wanted;
+    const freed = watchForcedFreeRevision(this.#machine);
+    if (this.#synced.members.size > 0) retain(this.#synced.frontier, freed);
+    for (const { frontier } of this.#cohorts) retain(frontier, freed);
+    if (this.#retainedRevisions.size === 0) return oldest;
+    const freedMidRevision = this.#machine.forcedFreeRevision(RETAINED_HISTORY_LIMITS);
+    for (const revision of this.#retainedRevisions) retain(revision, freedMidRevision);
+    return oldest;
   }
 
   /**
@@ -222,25 +222,26 @@ export class WatchHub {
    * watcher that starts at a revision that others are still reading, even if it has since been
    * compacted, so that a client that was partway through the revision can start it again.
    */
-  #holdAmid(watcher: Watcher): void {
-    watcher.toldAt = this.#now;
-    this.#amid.add(watcher);
+  #holdMidRevision(watcher: Watcher): void {
+    watcher.lastSentAt = this.#now;
+    this.#midRevision.add(watcher);
   }
 
-  #noteAmid(): void {
-    const before = this.#amidRevisions;
+  #updateRetainedRevisions(): void {
+    const previous = this.#retainedRevisions;
     const revisions = new Set<number>();
-    for (const { members, frontier, isAmid } of [this.#front, ...this.#cohorts]) {
-      if (isAmid || (members.size > 0 && before.has(frontier))) revisions.add(frontier);
+    for (const { members, frontier, isMidRevision } of [this.#synced, ...this.#cohorts]) {
+      if (isMidRevision || (members.size > 0 && previous.has(frontier))) revisions.add(frontier);
     }
-    for (const { cohort, next, toldAt } of this.#amid) {
-      if (cohort === undefined && this.#now - toldAt <= AMID_MS_MAX) revisions.add(next);
+    for (const { cohort, next, lastSentAt } of this.#midRevision) {
+      if (cohort === undefined && this.#now - lastSentAt <= REVISION_PART_WAIT_MS_MAX) revisions.add(next);
     }
-    for (const [revision, toldAt] of this.#large) {
-      if (this.#now - toldAt > RESUME_MS || revision <= this.#machine.freedRevision) this.#large.delete(revision);
+    for (const [revision, lastSentAt] of this.#multipartRevisions) {
+      if (this.#now - lastSentAt > REVISION_PART_RESUME_MS || revision <= this.#machine.freedRevision)
+        this.#multipartRevisions.delete(revision);
       else revisions.add(revision);
     }
-    this.#amidRevisions = revisions;
+    this.#retainedRevisions = revisions;
   }
 
   /**
@@ -250,16 +251,16 @@ export class WatchHub {
   pump(recordsMax: number, now = 0): readonly WatchOutput[] {
     const budget = Math.max(1, recordsMax);
     this.#now = now;
-    this.#resets.dropLate();
-    for (const cohort of [this.#front, ...this.#cohorts]) this.#loseTrack(cohort);
+    this.#resets.releaseStalePins();
+    for (const cohort of [this.#synced, ...this.#cohorts]) this.#handleFreedHistory(cohort);
     // Reserve a quarter of the budget for watchers that are catching up, so that steady writes
     // cannot starve them.
-    const isAlone = this.#waiting.size === 0 && this.#early.size === 0 && this.#cohorts.length === 0;
-    const share = isAlone ? budget : Math.ceil((budget * 3) / 4);
-    const left = this.#follow(share);
-    if (!isAlone) this.#catchUp(left + budget - share);
-    this.#tellProgress();
-    this.#noteAmid();
+    const isAllSynced = this.#waiting.size === 0 && this.#awaitingCohort.size === 0 && this.#cohorts.length === 0;
+    const syncedBudget = isAllSynced ? budget : Math.ceil((budget * 3) / 4);
+    const remaining = this.#advanceSynced(syncedBudget);
+    if (!isAllSynced) this.#catchUp(remaining + budget - syncedBudget);
+    this.#sendProgress();
+    this.#updateRetainedRevisions();
     const outputs = this.#outputs;
     this.#outputs = [];
     return outputs;
@@ -274,24 +275,24 @@ export class WatchHub {
     // the rest from the new state.
     for (const watcher of this.#watchers.values()) this.#detach(watcher);
     this.#machine = machine;
-    machine.keepHistoryFor(() => this.holds());
+    machine.retainHistoryFor(() => this.oldestNeededRevision());
     this.#resets.rebase(machine);
     this.#cohorts = [];
-    this.#front = this.#cohortAt(machine.revision + 1, 0);
-    this.#amidRevisions = new Set();
-    this.#large.clear();
+    this.#synced = this.#cohortAt(machine.revision + 1, 0);
+    this.#retainedRevisions = new Set();
+    this.#multipartRevisions.clear();
     this.#progress.clear();
     for (const watcher of this.#watchers.values()) {
       if (watcher.reset !== undefined) this.#resets.begin(watcher, watcher.reset);
       else if (watcher.next <= machine.compactRevision) watcher.gap = true;
-      this.#place(watcher);
+      this.#assign(watcher);
     }
   }
 
   /** Removes a watcher from its cohort or queue. */
   #detach(watcher: Watcher): void {
     this.#waiting.delete(watcher);
-    this.#early.delete(watcher);
+    this.#awaitingCohort.delete(watcher);
     const { cohort } = watcher;
     if (cohort === undefined) return;
     cohort.leave(watcher);
@@ -302,22 +303,22 @@ export class WatchHub {
    * Assigns a watcher that has no cohort to the front, to a catch-up cohort, or to the waiting
    * queue. A watcher that cannot make progress is left unassigned.
    */
-  #place(watcher: Watcher): void {
-    this.#early.delete(watcher);
+  #assign(watcher: Watcher): void {
+    this.#awaitingCohort.delete(watcher);
     if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;
-    if (watcher.gap) this.#amid.delete(watcher);
+    if (watcher.gap) this.#midRevision.delete(watcher);
     if (watcher.gap || watcher.reset !== undefined) {
       // Ending a watch needs no credit.
-      if (this.#canBeTold(watcher) || (watcher.gap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
-    } else if (watcher.next >= this.#front.boundary) {
-      this.#joinFront(watcher);
-    } else if (this.#canBeTold(watcher)) {
-      this.#joinOthers(watcher);
+      if (this.#canSend(watcher) || (watcher.gap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
+    } else if (watcher.next >= this.#synced.boundary) {
+      this.#joinSynced(watcher);
+    } else if (this.#canSend(watcher)) {
+      this.#joinCatchUpCohort(watcher);
     }
   }
 
   /** Adds a watcher to a catch-up cohort, sharing one with nearby watchers if possible. */
-  #joinOthers(watcher: Watcher): void {
+  #joinCatchUpCohort(watcher: Watcher): void {
     let nearest: WatchCohort | undefined;
     let distance = Number.POSITIVE_INFINITY;
     for (const cohort of this.#cohorts) {
@@ -326,8 +327,9 @@ export class WatchHub {
       nearest = cohort;
       distance = events;
     }
-    if (distance > NEAR_EVENTS && this.#cohorts.length < COHORTS_MAX) nearest = this.#begin(watcher.next, watcher.skip);
-    if (nearest === undefined) this.#early.add(watcher);
+    if (distance > COHORT_JOIN_EVENTS_MAX && this.#cohorts.length < COHORTS_MAX)
+      nearest = this.#startCohort(watcher.next, watcher.skip);
+    if (nearest === undefined) this.#awaitingCohort.add(watcher);
     else this.#join(nearest, watcher);
   }
 
@@ -335,26 +337,29 @@ export class WatchHub {
    * Returns whether output may be sent to this watcher. If not, it has bytes outstanding, so its
    * consumer will return credit and the watcher will be reconsidered then.
    */
-  #canBeTold({ creditBytes, owedBytes }: Watcher): boolean {
-    return creditBytes > 0 && (this.#owedBytes < WATCHES_OWED_BYTES_MAX || owedBytes < WATCH_OWED_BYTES_MIN);
+  #canSend({ creditBytes, outstandingBytes }: Watcher): boolean {
+    return (
+      creditBytes > 0 &&
+      (this.#outstandingBytes < WATCHES_OUTSTANDING_BYTES_MAX || outstandingBytes < WATCH_OUTSTANDING_BYTES_MIN)
+    );
   }
 
-  #tell(watcher: Watcher, output: WatchOutput): void {
-    const cost = output.bytes.length + WATCH_OUTPUT_BYTES;
+  #send(watcher: Watcher, output: WatchOutput): void {
+    const cost = output.bytes.length + WATCH_MESSAGE_OVERHEAD_BYTES;
     watcher.creditBytes -= cost;
-    watcher.owedBytes += cost;
-    watcher.toldAt = this.#now;
-    this.#owedBytes += cost;
+    watcher.outstandingBytes += cost;
+    watcher.lastSentAt = this.#now;
+    this.#outstandingBytes += cost;
     this.#outputs.push(output);
   }
 
-  #joinFront(watcher: Watcher): void {
-    const front = this.#front;
+  #joinSynced(watcher: Watcher): void {
+    const synced = this.#synced;
     const machine = this.#machine;
     // An empty front has sent nothing recently, so it can skip the events that this watcher does
     // not need.
-    if (front.members.size === 0) front.moveTo(Math.max(front.boundary, Math.min(watcher.next, machine.revision + 1)));
-    this.#join(front, watcher);
+    if (synced.members.size === 0) synced.moveTo(Math.max(synced.boundary, Math.min(watcher.next, machine.revision + 1)));
+    this.#join(synced, watcher);
     if (watcher.progressAt >= 0) this.#progress.add(watcher);
   }
 
@@ -362,32 +367,32 @@ export class WatchHub {
    * Handles a cohort whose next events have been freed. Members that needed them have a gap, and
    * the others continue.
    */
-  #loseTrack(cohort: WatchCohort): void {
+  #handleFreedHistory(cohort: WatchCohort): void {
     const { freedRevision } = this.#machine;
     if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;
     for (const watcher of cohort.members) {
       if (watcher.next > freedRevision) continue;
       cohort.leave(watcher);
-      this.#place(watcher);
+      this.#assign(watcher);
     }
     cohort.moveTo(freedRevision + 1);
   }
 
   /** Sends new events to the synced watchers. Returns the remaining budget. */
-  #follow(budget: number): number {
-    const front = this.#front;
+  #advanceSynced(budget: number): number {
+    const synced = this.#synced;
     const machine = this.#machine;
     this.#exhausted = false;
     // Records above the machine's revision belong to an unfinished command and must not be visible
     // to watchers yet.
     const limit = machine.revision + 1;
-    if (front.members.size === 0) {
-      front.moveTo(limit);
+    if (synced.members.size === 0) {
+      synced.moveTo(limit);
       return budget;
     }
-    const left = front.advance(limit, budget);
-    this.#exhausted = left === 0;
-    return left;
+    const remaining = synced.advance(limit, budget);
+    this.#exhausted = remaining === 0;
+    return remaining;
   }
 
   #catchUp(budget: number): void {
@@ -411,18 +416,18 @@ export class WatchHub {
 
   #advanceCohort(cohort: WatchCohort, budget: number): void {
     if (cohort.members.size === 0) return;
-    let left = cohort.advance(this.#front.boundary, budget);
+    let remaining = cohort.advance(this.#synced.boundary, budget);
     for (const watcher of cohort.members) {
-      if (left-- <= 0) return;
+      if (remaining-- <= 0) return;
       // Members without credit have already left.
       cohort.leave(watcher);
-      this.#place(watcher);
+      this.#assign(watcher);
     }
   }
 
   /** Serves each waiting watcher once. */
-  #serve(budgetBefore: number): void {
-    let budget = budgetBefore;
+  #serve(initialBudget: number): void {
+    let budget = initialBudget;
     let count = this.#waiting.size;
     for (const watcher of this.#waiting) {
       if (budget <= 0 || count-- === 0) break;
@@ -431,29 +436,29 @@ export class WatchHub {
         this.#onGap(watcher);
         budget--;
       } else {
-        budget -= this.#serveReset(watcher, Math.min(budget, TURN_RECORDS));
+        budget -= this.#serveReset(watcher, Math.min(budget, WATCH_RESET_SLICE_RECORDS));
       }
     }
-    if (this.#early.size === 0 || this.#cohorts.length >= COHORTS_MAX) return;
+    if (this.#awaitingCohort.size === 0 || this.#cohorts.length >= COHORTS_MAX) return;
     // A new cohort is allowed now. Start it at the watcher that is furthest behind, so that it
     // serves all the others too.
-    const early = [...this.#early].sort((one, other) => one.next - other.next || one.skip - other.skip);
-    for (const watcher of early) this.#place(watcher);
+    const watchers = [...this.#awaitingCohort].sort((a, b) => a.next - b.next || a.skip - b.skip);
+    for (const watcher of watchers) this.#assign(watcher);
   }
 
   #join(cohort: WatchCohort, watcher: Watcher): void {
-    if (watcher.skip === 0) this.#amid.delete(watcher);
+    if (watcher.skip === 0) this.#midRevision.delete(watcher);
     cohort.join(watcher);
   }
 
-  #begin(revision: number, skip = 0): WatchCohort {
+  #startCohort(revision: number, skip = 0): WatchCohort {
     const cohort = this.#cohortAt(revision, skip);
     this.#cohorts.push(cohort);
     return cohort;
   }
 
   #cohortAt(revision: number, skip: number): WatchCohort {
-    return new WatchCohort({ machine: this.#machine, outlet: this.#outlet, bounds: this.partBounds, revision, skip });
+    return new WatchCohort({ machine: this.#machine, sink: this.#sink, limits: this.partLimits, revision, skip });
   }
 
   #serveReset(watcher: Watcher, budget: number): number {
@@ -462,16 +467,16 @@ export class WatchHub {
       this.#waiting.add(watcher);
       return 1;
     }
-    const hasRoom = this.#owedBytes < WATCHES_OWED_BYTES_MAX;
-    const part = this.#resets.step(watcher, { records: budget, bytesMax: hasRoom ? RESET_BYTES_MAX : RESET_BYTES_MIN });
+    const hasCapacity = this.#outstandingBytes < WATCHES_OUTSTANDING_BYTES_MAX;
+    const part = this.#resets.step(watcher, { records: budget, bytesMax: hasCapacity ? RESET_BYTES_MAX : RESET_BYTES_MIN });
     if (part === undefined) {
       this.#waiting.add(watcher);
       return budget;
     }
     const { revision, kvs, count, more } = part;
-    this.#tell(watcher, { ...EMPTY, id: watcher.request.id, kind: "reset", revision, bytes: kvs, count, reason: reset, more });
+    this.#send(watcher, { ...EMPTY, id: watcher.request.id, kind: "reset", revision, bytes: kvs, count, reason: reset, more });
     // A watcher that is being reset also has to wait for credit.
-    this.#place(watcher);
+    this.#assign(watcher);
     return budget;
   }
 
@@ -479,11 +484,11 @@ export class WatchHub {
     watcher.gap = false;
     if (watcher.request.onGap === "reset") {
       this.#resets.begin(watcher, "compacted");
-      this.#place(watcher);
+      this.#assign(watcher);
       return;
     }
     const { id } = watcher.request;
-    this.#tell(watcher, {
+    this.#send(watcher, {
       ...EMPTY,
       id,
       kind: "ended",
@@ -494,21 +499,21 @@ export class WatchHub {
   }
 
   /** Sends "progress" to the watchers at the front that requested it and are fully caught up. */
-  #tellProgress(): void {
+  #sendProgress(): void {
     if (this.#progress.size === 0) return;
-    const front = this.#front;
+    const synced = this.#synced;
     const machine = this.#machine;
     for (const watcher of this.#progress) {
-      if (watcher.cohort !== front) {
+      if (watcher.cohort !== synced) {
         this.#progress.delete(watcher); // Added again when it rejoins the front.
         continue;
       }
-      const next = front.nextOf(watcher);
+      const next = synced.nextOf(watcher);
       // Never send progress between the parts of a revision.
-      if (next <= watcher.progressAt || this.#amid.has(watcher)) continue;
+      if (next <= watcher.progressAt || this.#midRevision.has(watcher)) continue;
       this.#progress.delete(watcher);
       watcher.progressAt = -1;
-      this.#tell(watcher, { ...EMPTY, id: watcher.request.id, kind: "progress", revision: Math.min(next - 1, machine.revision) });
+      this.#send(watcher, { ...EMPTY, id: watcher.request.id, kind: "progress", revision: Math.min(next - 1, machine.revision) });
     }
   }
 }

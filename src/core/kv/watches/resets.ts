@@ -19,7 +19,7 @@ export const RESET_BYTES_MAX = 262_144;
 /** The part size while the limit on outstanding bytes across all watchers is reached. */
 export const RESET_BYTES_MIN = 4_096;
 /** Maximum number of parts being read concurrently. */
-export const RESETS_READ_MAX = 32;
+export const RESET_READS_MAX = 32;
 /**
  * Maximum number of pins held by resets, which leaves some for other reads. At the limit, the reset
  * that has waited longest for its consumer loses its pin and restarts.
@@ -29,9 +29,9 @@ const RESET_PINS_MAX = 1_000;
  * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
  * middle of a revision are also capped by the history limits themselves.
  */
-export const HELD_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
+export const RETAINED_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 /** A part of a reset, or all of it. */
 export interface ResetPart {
@@ -46,7 +46,7 @@ export class WatchResets {
   #machine: KvMachine;
   /** The watchers that hold a pin. */
   readonly #pinned: Set<Watcher> = new Set();
-  #reading = 0;
+  #activeReads = 0;
 
   constructor(machine: KvMachine) {
     this.#machine = machine;
@@ -60,7 +60,7 @@ export class WatchResets {
     watcher.reset = reason;
     watcher.next = this.#machine.revision + 1;
     watcher.skip = 0;
-    this.#hold(watcher);
+    this.#pin(watcher);
   }
 
   end(watcher: Watcher): void {
@@ -79,9 +79,9 @@ export class WatchResets {
 
   /** Returns whether this watcher can be served, given the limits on concurrent part reads and on pins. */
   canRead(watcher: Watcher): boolean {
-    if (watcher.reading !== undefined) return true;
-    if (this.#reading >= RESETS_READ_MAX) return false;
-    if (watcher.pin === undefined) this.#hold(watcher);
+    if (watcher.reader !== undefined) return true;
+    if (this.#activeReads >= RESET_READS_MAX) return false;
+    if (watcher.pin === undefined) this.#pin(watcher);
     return watcher.pin !== undefined;
   }
 
@@ -93,18 +93,18 @@ export class WatchResets {
   step(watcher: Watcher, options: { readonly records: number; readonly bytesMax: number }): ResetPart | undefined {
     const machine = this.#machine;
     const { revision } = watcher.pin!;
-    if (watcher.reading === undefined) {
+    if (watcher.reader === undefined) {
       const { start, end } = watcher.request.interval;
       const interval = { start: watcher.resetFrom ?? start, end };
-      const all = { limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision } as const;
-      watcher.reading = machine.range({ interval, ...all }, { bytesMax: options.bytesMax, pinned: true });
-      this.#reading++;
+      const rangeOptions = { limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision } as const;
+      watcher.reader = machine.range({ interval, ...rangeOptions }, { bytesMax: options.bytesMax, pinned: true });
+      this.#activeReads++;
     }
-    if (!watcher.reading.step(options.records)) return undefined;
-    const part = watcher.reading.result();
-    watcher.reading = undefined;
-    this.#reading--;
-    assert(!("refused" in part), "a pinned revision must be readable");
+    if (!watcher.reader.step(options.records)) return undefined;
+    const part = watcher.reader.result();
+    watcher.reader = undefined;
+    this.#activeReads--;
+    assert(!("rejected" in part), "a pinned revision must be readable");
     const { kvs, returned: count, more } = part;
     if (more) {
       watcher.resetFrom = keyAfter(lastKey(kvs, count));
@@ -116,10 +116,10 @@ export class WatchResets {
   }
 
   /** Releases the pins of watchers with slow consumers. Their resets restart when the consumers resume. */
-  dropLate(): void {
+  releaseStalePins(): void {
     if (this.#pinned.size === 0) return;
     const { compactRevision } = this.#machine;
-    const freed = freedAnyway(this.#machine);
+    const freed = watchForcedFreeRevision(this.#machine);
     for (const watcher of this.#pinned) {
       const pinnedAt = watcher.pin!.revision;
       if (pinnedAt >= compactRevision) continue;
@@ -127,10 +127,10 @@ export class WatchResets {
     }
   }
 
-  #hold(watcher: Watcher): void {
+  #pin(watcher: Watcher): void {
     if (this.#pinned.size >= RESET_PINS_MAX) {
       for (const other of this.#pinned) {
-        if (other.reading !== undefined) continue;
+        if (other.reader !== undefined) continue;
         this.#release(other);
         break;
       }
@@ -140,10 +140,10 @@ export class WatchResets {
   }
 
   #release(watcher: Watcher): void {
-    if (watcher.reading !== undefined) {
-      watcher.reading.cancel();
-      watcher.reading = undefined;
-      this.#reading--;
+    if (watcher.reader !== undefined) {
+      watcher.reader.cancel();
+      watcher.reader = undefined;
+      this.#activeReads--;
     }
     watcher.resetFrom = undefined;
     watcher.pin?.release();
@@ -156,17 +156,17 @@ export class WatchResets {
  * Returns the revision through which history is freed even if watchers still need it, unless they
  * are in the middle of a revision.
  */
-export function freedAnyway(machine: KvMachine): number {
+export function watchForcedFreeRevision(machine: KvMachine): number {
   const { revisionsMax, bytesMax } = machine.history;
-  return machine.freedAnyway({
-    revisionsMax: Math.min(revisionsMax, HELD_LIMITS.revisionsMax),
-    bytesMax: Math.min(bytesMax, HELD_LIMITS.bytesMax),
+  return machine.forcedFreeRevision({
+    revisionsMax: Math.min(revisionsMax, RETAINED_HISTORY_LIMITS.revisionsMax),
+    bytesMax: Math.min(bytesMax, RETAINED_HISTORY_LIMITS.bytesMax),
   });
 }
 
 function lastKey(kvs: Uint8Array, count: number): Uint8Array {
   let at = 0;
-  let key: Uint8Array = NOTHING;
+  let key: Uint8Array = EMPTY_BYTES;
   for (let i = 0; i < count; i++) {
     const kv = decodeKv(kvs, at);
     key = kv.key;

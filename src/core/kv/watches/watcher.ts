@@ -3,7 +3,7 @@
  * (watches/hub.ts) and its cohorts (watches/cohort.ts).
  */
 import type { Pin } from "../table/pins.ts";
-import type { RangeReading } from "../reads/range.ts";
+import type { RangeReader } from "../reads/range.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
 /** The parameters of a watch. */
@@ -51,7 +51,7 @@ export interface WatchOutput {
    *
    * This is used for a reset larger than RESET_BYTES_MAX. If the next output is a reset at a
    * different revision, the reset has restarted and the earlier parts must be discarded. It is also
-   * used for a revision whose events exceed PART_BOUNDS. No other output comes between those parts,
+   * used for a revision whose events exceed PART_LIMITS. No other output comes between those parts,
    * unless history is lost in the meantime, in which case a reset or the end of the watch follows.
    */
   readonly more: boolean;
@@ -93,9 +93,9 @@ export class Watcher {
   skip = 0;
   creditBytes = 0;
   /** Bytes sent and not yet returned as credit. */
-  owedBytes = 0;
+  outstandingBytes = 0;
   /** When output was last sent to the watcher, on the clock of pump()'s caller. */
-  toldAt: number = Number.NEGATIVE_INFINITY;
+  lastSentAt: number = Number.NEGATIVE_INFINITY;
   cohort: CohortMembership | undefined = undefined;
   /**
    * In a cohort, the history position before which the watcher needs no events, because it has
@@ -109,7 +109,7 @@ export class Watcher {
   /** Set during a reset: the reason, the pin, and the part being read. */
   reset: ResetReason | undefined = undefined;
   pin: Pin | undefined = undefined;
-  reading: RangeReading | undefined = undefined;
+  reader: RangeReader | undefined = undefined;
   /** The key at which the reset's next part starts, or undefined for the start of the interval. */
   resetFrom: Uint8Array | undefined = undefined;
   /** The store's revision when progress was requested, or -1. */

@@ -13,7 +13,7 @@ import type { LogRead, ReadState, RecoveredLog, Vote } from "../ready.ts";
 export const TIMING: RaftTiming = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 
 /** Returns a member's ID. Tests name members "A" to "Z", whose IDs end in 0a, 0b and so on. */
-export function idOf(letter: string): MemberId {
+export function memberIdOf(letter: string): MemberId {
   return (letter.charCodeAt(0) - 55).toString(16).padStart(16, "0");
 }
 
@@ -21,24 +21,24 @@ export function letterOf(id: MemberId): string {
   return String.fromCharCode(Number.parseInt(id, 16) + 55);
 }
 
-export function recordOf(letter: string, incarnation = "1"): MemberRecord {
-  return { id: idOf(letter), name: letter, peerAddress: `${letter}:1`, clientAddresses: [], incarnation, promotable: true };
+export function memberRecord(letter: string, incarnation = "1"): MemberRecord {
+  return { id: memberIdOf(letter), name: letter, peerAddress: `${letter}:1`, clientAddresses: [], incarnation, promotable: true };
 }
 
-export function configurationOfLetters(lists: {
+export function createConfiguration(lists: {
   readonly voters: string;
   readonly outgoing?: string;
   readonly learners?: string;
   readonly learnersNext?: string;
 }): Configuration {
-  const ids = (letters = ""): MemberId[] => [...letters].map(idOf).sort();
+  const ids = (letters = ""): MemberId[] => [...letters].map(memberIdOf).sort();
   const all = [...new Set([...lists.voters, ...(lists.outgoing ?? ""), ...(lists.learners ?? "")])].sort();
   return {
     incoming: ids(lists.voters),
     outgoing: ids(lists.outgoing),
     learners: ids(lists.learners),
     learnersNext: ids(lists.learnersNext),
-    members: all.map((letter) => recordOf(letter)),
+    members: all.map((letter) => memberRecord(letter)),
     featureLevel: 1,
   };
 }
@@ -65,7 +65,7 @@ export function commandRecord(text: string): Uint8Array {
   return record;
 }
 
-export function textOf(entry: Entry): string {
+export function entryText(entry: Entry): string {
   return entry.kind === "command" ? new TextDecoder().decode(entry.record.subarray(ENTRY_HEADER_BYTES)) : `<${entry.kind}>`;
 }
 
@@ -84,13 +84,13 @@ export class TestDisk {
   firstIndex: number;
   entries: Entry[] = [];
   /** The term of the entry before firstIndex. */
-  #termBefore: number;
+  #prevTerm: number;
   readonly queue: DiskWrite[] = [];
 
   constructor(base: SnapshotMeta) {
     this.base = base;
     this.firstIndex = base.lastIncludedIndex + 1;
-    this.#termBefore = base.lastIncludedTerm;
+    this.#prevTerm = base.lastIncludedTerm;
   }
 
   get lastIndex(): number {
@@ -98,7 +98,7 @@ export class TestDisk {
   }
 
   termAt(index: number): number | undefined {
-    if (index === this.firstIndex - 1) return this.#termBefore;
+    if (index === this.firstIndex - 1) return this.#prevTerm;
     return this.entries[index - this.firstIndex]?.term;
   }
 
@@ -117,7 +117,7 @@ export class TestDisk {
 
   discard(through: number): void {
     if (through < this.firstIndex) return;
-    this.#termBefore = this.termAt(through) as number;
+    this.#prevTerm = this.termAt(through) as number;
     this.entries.splice(0, through + 1 - this.firstIndex);
     this.firstIndex = through + 1;
   }
@@ -126,11 +126,11 @@ export class TestDisk {
     this.base = meta;
     this.entries = [];
     this.firstIndex = meta.lastIncludedIndex + 1;
-    this.#termBefore = meta.lastIncludedTerm;
+    this.#prevTerm = meta.lastIncludedTerm;
   }
 
   recover(tailEntries: number): RecoveredLog {
-    const terms = [{ index: this.firstIndex - 1, term: this.#termBefore }];
+    const terms = [{ index: this.firstIndex - 1, term: this.#prevTerm }];
     for (const { index, term } of this.entries) {
       if (terms[terms.length - 1]?.term !== term) terms.push({ index, term });
     }
@@ -148,7 +148,7 @@ export class TestDisk {
   }
 }
 
-export interface SnapshotUnderWay {
+export interface InFlightSnapshot {
   readonly from: MemberId;
   readonly to: MemberId;
   readonly term: number;
@@ -178,7 +178,7 @@ export class TestMember {
   readonly disk: TestDisk;
   readonly cluster: TestCluster;
   raft: Raft;
-  up = true;
+  isUp = true;
   now: number;
   /** The wall clock minus the monotonic clock. */
   wallOffset = 1_000_000;
@@ -190,7 +190,7 @@ export class TestMember {
   constructor(cluster: TestCluster, letter: string, disk: TestDisk) {
     this.cluster = cluster;
     this.letter = letter;
-    this.id = idOf(letter);
+    this.id = memberIdOf(letter);
     this.disk = disk;
     this.now = cluster.options.now ?? 0;
     this.appliedIndex = disk.base.lastIncludedIndex;
@@ -199,7 +199,7 @@ export class TestMember {
 
   /** Stops the member, losing everything that is not on its disk. */
   crash(): void {
-    this.up = false;
+    this.isUp = false;
     this.disk.queue.length = 0;
     this.logReads.length = 0;
     this.reads.length = 0;
@@ -208,25 +208,25 @@ export class TestMember {
     // Report failure to every member that is sending this one a snapshot.
     for (const { from, to } of snapshots) {
       const sender = this.cluster.member(letterOf(from));
-      if (to !== this.id || !sender.up) continue;
-      sender.begin();
+      if (to !== this.id || !sender.isUp) continue;
+      sender.beginIteration();
       sender.raft.onSnapshotSent(to, undefined);
-      sender.turn();
+      sender.endIteration();
     }
   }
 
   restart(): void {
-    assert(!this.up, "only a stopped member can be restarted");
-    this.up = true;
+    assert(!this.isUp, "only a stopped member can be restarted");
+    this.isUp = true;
     this.appliedIndex = this.disk.base.lastIncludedIndex;
     this.raft = this.#start();
   }
 
   /** Ends an iteration: sends the messages and queues the disk writes. */
-  turn(): void {
-    while (this.up && this.raft.hasReady()) {
+  endIteration(): void {
+    while (this.isUp && this.raft.hasReady()) {
       const ready = this.raft.takeReady();
-      for (const message of ready.messages) this.cluster.post(message);
+      for (const message of ready.messages) this.cluster.send(message);
       if (ready.vote !== undefined || ready.entries.length > 0 || ready.messagesAfterPersist.length > 0) {
         this.disk.queue.push({ vote: ready.vote, entries: ready.entries, messages: ready.messagesAfterPersist });
       }
@@ -236,32 +236,32 @@ export class TestMember {
         this.cluster.snapshots.push({ from: this.id, to, term: this.raft.term, meta: this.disk.base });
       }
     }
-    this.cluster.onTurn?.(this);
+    this.cluster.onIteration?.(this);
   }
 
   /** Begins an iteration at the member's current time. */
-  begin(): void {
+  beginIteration(): void {
     this.raft.advance(this.now, this.now + this.wallOffset);
   }
 
   advance(ms: number): void {
     this.now += ms;
-    if (!this.up) return;
-    this.begin();
-    this.turn();
+    if (!this.isUp) return;
+    this.beginIteration();
+    this.endIteration();
   }
 
   /** Completes the oldest disk write. */
   persist(): boolean {
     const write = this.disk.queue.shift();
     if (write === undefined) return false;
-    this.begin();
+    this.beginIteration();
     this.disk.write(write);
-    for (const message of write.messages) this.cluster.post(message);
+    for (const message of write.messages) this.cluster.send(message);
     if (write.vote !== undefined) this.raft.onVotePersisted(write.vote);
     const last = write.entries[write.entries.length - 1];
     if (last !== undefined) this.#onPersisted(last);
-    this.turn();
+    this.endIteration();
     return true;
   }
 
@@ -271,22 +271,22 @@ export class TestMember {
    */
   #onPersisted({ index, term }: Entry): void {
     const { raft } = this;
-    const mayWait = !raft.awaitsDisk && !raft.hasReady();
+    const isUnawaited = !raft.awaitsDisk && !raft.hasReady();
     const { commitIndex } = raft;
     raft.onPersisted({ index, term });
-    if (mayWait) assert(raft.commitIndex === commitIndex && !raft.hasReady(), "a write that is not awaited changes nothing");
+    if (isUnawaited) assert(raft.commitIndex === commitIndex && !raft.hasReady(), "a write that is not awaited changes nothing");
   }
 
   step(message: Message): void {
-    this.begin();
+    this.beginIteration();
     this.raft.step(message);
-    this.turn();
+    this.endIteration();
   }
 
   propose(text: string): Entry | undefined {
-    this.begin();
+    this.beginIteration();
     const entry = this.raft.propose(commandRecord(text), "command");
-    this.turn();
+    this.endIteration();
     return entry;
   }
 
@@ -306,13 +306,13 @@ export class TestMember {
     const configuration = this.raft.configurationAt(index);
     this.disk.saveSnapshot({ lastIncludedIndex: index, lastIncludedTerm: entry.term, clockMs: entry.clockMs, configuration });
     this.disk.discard(discardThrough);
-    this.begin();
+    this.beginIteration();
     this.raft.onDiscarded(discardThrough);
-    this.turn();
+    this.endIteration();
   }
 
   /** Serves the oldest LogRead from disk. */
-  answerLogRead(): boolean {
+  serveLogRead(): boolean {
     const read = this.logReads.shift();
     if (read === undefined) return false;
     const first = read.from - this.disk.firstIndex;
@@ -324,14 +324,14 @@ export class TestMember {
       if (entries.length > 0 && bytes > read.bytesMax) break;
       entries.push(entry);
     }
-    this.begin();
+    this.beginIteration();
     this.raft.onLogRead(read.to, read.from, entries);
-    this.turn();
+    this.endIteration();
     return true;
   }
 
   #start(): Raft {
-    const { timing = TIMING, limits = {}, random = steady } = this.cluster.options;
+    const { timing = TIMING, limits = {}, random = staggeredRandom } = this.cluster.options;
     const tail = Math.max(1, Math.floor(this.disk.entries.length / 2));
     const recovered = this.disk.recover(tail);
     const { raft: Implementation = Raft } = this.cluster.options;
@@ -340,7 +340,7 @@ export class TestMember {
 }
 
 /** Gives A the shortest election timeout, B the next shortest, and so on. */
-function steady(letter: string): () => number {
+function staggeredRandom(letter: string): () => number {
   return () => (((letter.charCodeAt(0) - 65) % 8) / 8) * 2 ** 32;
 }
 
@@ -348,16 +348,16 @@ export class TestCluster {
   readonly options: ClusterOptions;
   readonly members: Map<string, TestMember> = new Map();
   messages: Message[] = [];
-  snapshots: SnapshotUnderWay[] = [];
+  snapshots: InFlightSnapshot[] = [];
   /** Called after each iteration of a member. */
-  onTurn: ((member: TestMember) => void) | undefined;
+  onIteration: ((member: TestMember) => void) | undefined;
   /** Called with each message that a member sends. */
-  onPost: ((message: Message) => void) | undefined;
+  onSend: ((message: Message) => void) | undefined;
 
   constructor(options: ClusterOptions) {
     this.options = options;
     for (const letter of options.letters)
-      this.add(letter, options.configuration ?? configurationOfLetters({ voters: options.letters }));
+      this.add(letter, options.configuration ?? createConfiguration({ voters: options.letters }));
   }
 
   /** Adds a member. Its log is empty after bootstrap unless `prepare` modifies its disk. */
@@ -366,7 +366,7 @@ export class TestCluster {
     prepare?.(disk);
     const member = new TestMember(this, letter, disk);
     this.members.set(letter, member);
-    member.turn();
+    member.endIteration();
     return member;
   }
 
@@ -376,8 +376,8 @@ export class TestCluster {
     return member;
   }
 
-  post(message: Message): void {
-    this.onPost?.(message);
+  send(message: Message): void {
+    this.onSend?.(message);
     this.messages.push(message);
   }
 
@@ -386,8 +386,8 @@ export class TestCluster {
   }
 
   /** Delivers and returns the oldest matching message, or returns undefined if there is none. */
-  deliverOne(fits: (message: Message) => boolean = () => true): Message | undefined {
-    const at = this.messages.findIndex(fits);
+  deliverOne(matches: (message: Message) => boolean = () => true): Message | undefined {
+    const at = this.messages.findIndex(matches);
     if (at === -1) return undefined;
     const [message] = this.messages.splice(at, 1) as [Message];
     this.deliver(message);
@@ -396,12 +396,12 @@ export class TestCluster {
 
   deliver(message: Message): void {
     const member = this.members.get(letterOf(message.to));
-    if (member?.up === true) member.step(message);
+    if (member?.isUp === true) member.step(message);
   }
 
-  drop(fits: (message: Message) => boolean = () => true): number {
+  drop(matches: (message: Message) => boolean = () => true): number {
     const before = this.messages.length;
-    this.messages = this.messages.filter((message) => !fits(message));
+    this.messages = this.messages.filter((message) => !matches(message));
     return before - this.messages.length;
   }
 
@@ -413,43 +413,43 @@ export class TestCluster {
     const sender = this.member(letterOf(from));
     const receiver = this.member(letterOf(to));
     let installed = false;
-    if (receiver.up) {
+    if (receiver.isUp) {
       receiver.step({ kind: "InstallSnapshot", from, to, term, snapshot });
-      const begun = receiver.raft.pendingSnapshot === undefined ? undefined : receiver.raft.beginSnapshotInstall(snapshot);
-      if (begun !== undefined) {
+      const install = receiver.raft.pendingSnapshot === undefined ? undefined : receiver.raft.beginSnapshotInstall(snapshot);
+      if (install !== undefined) {
         while (receiver.disk.queue.length > 0) receiver.persist();
-        if (begun.resetLog) receiver.disk.reset(snapshot);
+        if (install.resetLog) receiver.disk.reset(snapshot);
         else receiver.disk.saveSnapshot(snapshot);
-        receiver.raft.onSnapshotInstalled(snapshot, begun.resetLog);
+        receiver.raft.onSnapshotInstalled(snapshot, install.resetLog);
         receiver.appliedIndex = Math.max(receiver.appliedIndex, snapshot.lastIncludedIndex);
-        receiver.turn();
+        receiver.endIteration();
         installed = true;
       }
     }
-    if (sender.up) {
-      sender.begin();
+    if (sender.isUp) {
+      sender.beginIteration();
       sender.raft.onSnapshotSent(to, installed ? snapshot : undefined);
-      sender.turn();
+      sender.endIteration();
     }
     return true;
   }
 
   /**
    * Completes disk I/O and delivers snapshots and messages until the cluster is quiescent. Messages
-   * for which `cut` returns true are dropped.
+   * for which `isDropped` returns true are dropped.
    */
-  settle(cut: (message: Message) => boolean = () => false, stepsMax = 20_000): void {
+  settle(isDropped: (message: Message) => boolean = () => false, stepsMax = 20_000): void {
     for (let steps = 0; steps < stepsMax; steps++) {
-      let worked = false;
+      let madeProgress = false;
       for (const member of this.members.values()) {
-        if (!member.up) continue;
-        worked = member.persist() || worked;
-        worked = member.answerLogRead() || worked;
+        if (!member.isUp) continue;
+        madeProgress = member.persist() || madeProgress;
+        madeProgress = member.serveLogRead() || madeProgress;
       }
-      this.drop(cut);
-      worked = this.deliverOne() !== undefined || worked;
-      if (!worked) worked = this.deliverSnapshot();
-      if (!worked) return;
+      this.drop(isDropped);
+      madeProgress = this.deliverOne() !== undefined || madeProgress;
+      if (!madeProgress) madeProgress = this.deliverSnapshot();
+      if (!madeProgress) return;
     }
     assert(false, "the cluster becomes quiescent");
   }
@@ -470,6 +470,6 @@ export class TestCluster {
   }
 
   leaders(): readonly TestMember[] {
-    return [...this.members.values()].filter(({ up, raft }) => up && raft.role === "leader");
+    return [...this.members.values()].filter(({ isUp, raft }) => isUp && raft.role === "leader");
   }
 }

@@ -7,25 +7,25 @@ import type { MemberId } from "../configuration.ts";
 import type { Entry } from "../entry.ts";
 import { type TestCluster, type TestMember, letterOf } from "./cluster.ts";
 
-interface Committed {
+interface CommittedEntry {
   readonly term: number;
   readonly record: Uint8Array | undefined;
 }
 
 export class Invariants {
   readonly #cluster: TestCluster;
-  readonly #leaderOf: Map<number, MemberId> = new Map();
+  readonly #leaderByTerm: Map<number, MemberId> = new Map();
   /** The last observed entry of each leader's log, by term. */
   readonly #leaderLog: Map<number, { readonly lastIndex: number; readonly lastTerm: number }> = new Map();
   /** The entries that any member has reported as committed, by index. */
-  readonly #committed: Committed[] = [];
+  readonly #committed: CommittedEntry[] = [];
   readonly #commitIndex: Map<MemberId, number> = new Map();
   /** Number of iterations in which a member correctly held a leader lease. */
   leases = 0;
 
   constructor(cluster: TestCluster) {
     this.#cluster = cluster;
-    cluster.onTurn = (member) => this.check(member);
+    cluster.onIteration = (member) => this.check(member);
   }
 
   get committedIndex(): number {
@@ -33,26 +33,26 @@ export class Invariants {
   }
 
   check(member: TestMember): void {
-    if (!member.up) return;
-    this.#electionSafety(member);
-    this.#leaderAppendOnly(member);
-    this.#stateMachineSafety(member);
-    this.#leaderLease(member);
+    if (!member.isUp) return;
+    this.#checkElectionSafety(member);
+    this.#checkLeaderAppendOnly(member);
+    this.#checkStateMachineSafety(member);
+    this.#checkLeaderLease(member);
   }
 
   /**
    * Election Safety: a term has at most one leader (Raft 5.2). Leader Completeness: a new leader
    * has every committed entry (Raft 5.4.3).
    */
-  #electionSafety({ raft, letter }: TestMember): void {
+  #checkElectionSafety({ raft, letter }: TestMember): void {
     if (raft.role !== "leader") return;
-    const known = this.#leaderOf.get(raft.term);
+    const knownLeader = this.#leaderByTerm.get(raft.term);
     assert(
-      known === undefined || known === raft.id,
-      `Election Safety: ${letter} and ${letterOf(known ?? "")} lead term ${raft.term}`,
+      knownLeader === undefined || knownLeader === raft.id,
+      `Election Safety: ${letter} and ${letterOf(knownLeader ?? "")} lead term ${raft.term}`,
     );
-    if (known !== undefined) return;
-    this.#leaderOf.set(raft.term, raft.id);
+    if (knownLeader !== undefined) return;
+    this.#leaderByTerm.set(raft.term, raft.id);
     for (let index = Math.max(1, raft.firstIndex); index < this.#committed.length; index++) {
       const committed = this.#committed[index];
       if (committed === undefined || committed.term > raft.term) continue;
@@ -65,13 +65,13 @@ export class Invariants {
   }
 
   /** Leader Append-Only: a leader never overwrites or deletes entries in its log (Raft 5.3). */
-  #leaderAppendOnly({ raft, letter }: TestMember): void {
+  #checkLeaderAppendOnly({ raft, letter }: TestMember): void {
     if (raft.role !== "leader") return;
     const before = this.#leaderLog.get(raft.term);
     if (before !== undefined) {
       assert(raft.lastIndex >= before.lastIndex, `Leader Append-Only: the log of ${letter} shrank`);
-      const kept = before.lastIndex < raft.firstIndex || raft.termAt(before.lastIndex) === before.lastTerm;
-      assert(kept, `Leader Append-Only: ${letter} replaced ${before.lastIndex}`);
+      const isPreserved = before.lastIndex < raft.firstIndex || raft.termAt(before.lastIndex) === before.lastTerm;
+      assert(isPreserved, `Leader Append-Only: ${letter} replaced ${before.lastIndex}`);
     }
     this.#leaderLog.set(raft.term, { lastIndex: raft.lastIndex, lastTerm: raft.lastTerm });
   }
@@ -80,7 +80,7 @@ export class Invariants {
    * State Machine Safety: no two members commit different entries at one index (Raft 5.4.3). Every
    * committed entry is on the disks of a quorum.
    */
-  #stateMachineSafety({ raft, letter }: TestMember): void {
+  #checkStateMachineSafety({ raft, letter }: TestMember): void {
     const before = this.#commitIndex.get(raft.id) ?? 0;
     this.#commitIndex.set(raft.id, raft.commitIndex);
     for (let index = Math.max(raft.firstIndex, Math.min(before, raft.commitIndex) + 1); index <= raft.commitIndex; index++) {
@@ -90,7 +90,7 @@ export class Invariants {
       const committed = this.#committed[index];
       if (committed === undefined) {
         this.#committed[index] = { term, record };
-        this.#durableOnQuorum(index, term, raft.id);
+        this.#checkDurableOnQuorum(index, term, raft.id);
         continue;
       }
       assert(
@@ -99,7 +99,7 @@ export class Invariants {
       );
       if (record === undefined) continue;
       assert(
-        committed.record === undefined || equal(committed.record, record),
+        committed.record === undefined || bytesEqual(committed.record, record),
         `State Machine Safety: ${letter} has different bytes at ${index}`,
       );
     }
@@ -109,8 +109,8 @@ export class Invariants {
    * Checks that a committed entry is on the disks of a quorum, as defined by the configuration of
    * the first member to commit it.
    */
-  #durableOnQuorum(index: number, term: number, by: MemberId): void {
-    const { configuration } = this.#cluster.member(letterOf(by)).raft;
+  #checkDurableOnQuorum(index: number, term: number, committer: MemberId): void {
+    const { configuration } = this.#cluster.member(letterOf(committer)).raft;
     for (const half of [configuration.incoming, configuration.outgoing]) {
       if (half.length === 0) continue;
       const holders = half.filter((id) => {
@@ -128,7 +128,7 @@ export class Invariants {
    * Checks that a member that may serve lease reads knows every entry that any member has
    * committed.
    */
-  #leaderLease({ raft, letter, now }: TestMember): void {
+  #checkLeaderLease({ raft, letter, now }: TestMember): void {
     if (raft.leaseUntil() <= now) return;
     this.leases++;
     assert(
@@ -141,32 +141,32 @@ export class Invariants {
    * Log Matching: if two logs have an entry with the same index and term, they are identical up to
    * that entry (Raft 5.3). This check is slow, so it runs once at the end.
    */
-  logMatching(): void {
+  checkLogMatching(): void {
     const members = [...this.#cluster.members.values()];
     for (const a of members) {
       for (const b of members) {
         if (a.letter >= b.letter) continue;
-        let agree = true;
+        let prefixMatches = true;
         const first = Math.max(a.disk.firstIndex, b.disk.firstIndex);
         for (let index = first; index <= Math.min(a.disk.lastIndex, b.disk.lastIndex); index++) {
-          const [mine, theirs] = [entryOf(a, index), entryOf(b, index)];
-          const same = mine.term === theirs.term;
-          assert(agree || !same, `Log Matching: ${a.letter} and ${b.letter} agree at ${index} but not before`);
+          const [entryA, entryB] = [entryAt(a, index), entryAt(b, index)];
+          const sameTerm = entryA.term === entryB.term;
+          assert(prefixMatches || !sameTerm, `Log Matching: ${a.letter} and ${b.letter} agree at ${index} but not before`);
           assert(
-            !same || equal(mine.record, theirs.record),
+            !sameTerm || bytesEqual(entryA.record, entryB.record),
             `Log Matching: ${a.letter} and ${b.letter} have different bytes at ${index}`,
           );
-          agree = agree && same;
+          prefixMatches = prefixMatches && sameTerm;
         }
       }
     }
   }
 }
 
-function entryOf(member: TestMember, index: number): Entry {
+function entryAt(member: TestMember, index: number): Entry {
   return member.disk.entries[index - member.disk.firstIndex] as Entry;
 }
 
-function equal(a: Uint8Array, b: Uint8Array): boolean {
+function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   return a.byteLength === b.byteLength && a.every((byte, i) => byte === b[i]);
 }

@@ -22,18 +22,18 @@
 import { assert } from "../../assert.ts";
 import type { Configuration } from "../configuration.ts";
 import type { Message } from "../message.ts";
-import { configurationOfLetters, letterOf, idOf, TestCluster, type TestMember } from "./cluster.ts";
+import { createConfiguration, letterOf, memberIdOf, TestCluster, type TestMember } from "./cluster.ts";
 import { Invariants } from "./invariants.ts";
-import { changeTo, diskOf } from "./stories.ts";
+import { changeTo, diskWithTerms } from "./stories.ts";
 
 /** Runs a scenario's commands and returns its text with the current output. */
 export function runScenario(text: string): string {
-  const run = new ScenarioRun();
+  const runner = new ScenarioRunner();
   const out: string[] = [];
   let skipping = false;
   for (const line of text.split("\n")) {
     if (line.startsWith("> ")) {
-      out.push(line, ...run.command(line.slice(2).trim()).map((output) => `  ${output}`));
+      out.push(line, ...runner.command(line.slice(2).trim()).map((output) => `  ${output}`));
       skipping = true;
     } else if (!skipping || !line.startsWith("  ")) {
       skipping = false;
@@ -43,7 +43,7 @@ export function runScenario(text: string): string {
   return out.join("\n");
 }
 
-class ScenarioRun {
+class ScenarioRunner {
   #cluster: TestCluster = new TestCluster({ letters: "" });
   #invariants: Invariants;
   readonly #states: Map<string, string> = new Map();
@@ -51,15 +51,15 @@ class ScenarioRun {
   #quiet = false;
 
   constructor() {
-    this.#invariants = this.#watch();
+    this.#invariants = this.#observe();
   }
 
-  #watch(): Invariants {
+  #observe(): Invariants {
     const invariants = new Invariants(this.#cluster);
-    const check = this.#cluster.onTurn;
-    this.#cluster.onTurn = (member) => {
+    const check = this.#cluster.onIteration;
+    this.#cluster.onIteration = (member) => {
       check?.(member);
-      this.#noteState(member);
+      this.#recordState(member);
     };
     return invariants;
   }
@@ -70,7 +70,7 @@ class ScenarioRun {
     const [name = "", first = "", ...rest] = words;
     const option = (key: string): string => words.find((word) => word.startsWith(`${key}=`))?.slice(key.length + 1) ?? "";
     this.#run({ name, first, rest, option });
-    this.#invariants.logMatching();
+    this.#invariants.checkLogMatching();
     return this.#out.length === 0 ? ["ok"] : this.#out;
   }
 
@@ -85,19 +85,19 @@ class ScenarioRun {
     const [second = ""] = rest;
     switch (name) {
       case "member": {
-        const configuration = configurationOfLetters({
+        const configuration = createConfiguration({
           voters: option("voters"),
           outgoing: option("outgoing"),
           learners: option("learners"),
         });
         const terms = option("log") === "" ? [] : option("log").split(",").map(Number);
         const term = option("term") === "" ? (terms.at(-1) ?? 0) : Number(option("term"));
-        cluster.add(first, configuration, diskOf(terms, { term }));
+        cluster.add(first, configuration, diskWithTerms(terms, { term }));
         return;
       }
       case "one-entry-an-append":
         this.#cluster = new TestCluster({ letters: "", limits: { appendBytesMax: 1 } });
-        this.#invariants = this.#watch();
+        this.#invariants = this.#observe();
         return;
       case "time": {
         const members = second === "" ? [...cluster.members.values()] : [...second].map((letter) => cluster.member(letter));
@@ -114,21 +114,23 @@ class ScenarioRun {
         return;
       }
       case "settle": {
-        const [cut, no] = [option("cut"), option("no")];
-        const lost = (message: Message): boolean =>
-          cut.includes(letterOf(message.from)) || cut.includes(letterOf(message.to)) || no.split(",").includes(message.kind);
-        this.#settle((message) => lost(message));
+        const [isolated, droppedKinds] = [option("cut"), option("no")];
+        const isDropped = (message: Message): boolean =>
+          isolated.includes(letterOf(message.from)) ||
+          isolated.includes(letterOf(message.to)) ||
+          droppedKinds.split(",").includes(message.kind);
+        this.#settle((message) => isDropped(message));
         return;
       }
       case "deliver": {
-        const fits = this.#link(first);
-        const messages = cluster.messages.filter(fits);
-        cluster.drop(fits);
+        const matches = this.#matchRoute(first);
+        const messages = cluster.messages.filter(matches);
+        cluster.drop(matches);
         for (const message of messages) this.#deliver(message);
         return;
       }
       case "drop":
-        this.#out.push(`${cluster.drop(first === "" ? undefined : this.#link(first))} lost`);
+        this.#out.push(`${cluster.drop(first === "" ? undefined : this.#matchRoute(first))} lost`);
         return;
       case "persist":
         assert(cluster.member(first).persist(), "a disk write is pending");
@@ -136,31 +138,31 @@ class ScenarioRun {
       case "propose": {
         const entry = cluster.member(first).propose(rest.join(" "));
         this.#out.push(
-          entry === undefined ? `refused: ${cluster.member(first).raft.proposalRefusal()}` : `${entry.index}/${entry.term}`,
+          entry === undefined ? `refused: ${cluster.member(first).raft.proposalRejection()}` : `${entry.index}/${entry.term}`,
         );
         return;
       }
       case "read": {
         const member = cluster.member(first);
-        member.begin();
+        member.beginIteration();
         for (const requestId of rest) member.raft.requestRead(Number(requestId));
-        member.turn();
+        member.endIteration();
         return;
       }
       case "transfer": {
         const member = cluster.member(first);
-        member.begin();
-        const refusal = member.raft.transferLeadership(second === "" ? undefined : idOf(second));
-        if (refusal !== undefined) this.#out.push(`refused: ${refusal}`);
-        member.turn();
+        member.beginIteration();
+        const rejection = member.raft.transferLeadership(second === "" ? undefined : memberIdOf(second));
+        if (rejection !== undefined) this.#out.push(`refused: ${rejection}`);
+        member.endIteration();
         return;
       }
       case "change": {
         const member = cluster.member(first);
-        member.begin();
-        const refusal = member.raft.proposeConfiguration(changeTo(option("voters"), option("learners")));
-        if (refusal !== undefined) this.#out.push(`refused: ${refusal}`);
-        member.turn();
+        member.beginIteration();
+        const rejection = member.raft.proposeConfiguration(changeTo(option("voters"), option("learners")));
+        if (rejection !== undefined) this.#out.push(`refused: ${rejection}`);
+        member.endIteration();
         return;
       }
       case "crash":
@@ -168,7 +170,7 @@ class ScenarioRun {
         return;
       case "restart":
         cluster.member(first).restart();
-        cluster.member(first).turn();
+        cluster.member(first).endIteration();
         return;
       case "suspend":
         cluster.member(first).wallOffset += Number(second);
@@ -179,8 +181,8 @@ class ScenarioRun {
         return;
       case "status":
         for (const member of cluster.members.values()) {
-          member.begin();
-          this.#out.push(`${member.letter}: ${describe(member)}`);
+          member.beginIteration();
+          this.#out.push(`${member.letter}: ${formatStatus(member)}`);
         }
         return;
       case "logs":
@@ -195,24 +197,24 @@ class ScenarioRun {
     }
   }
 
-  #link(arrow: string): (message: Message) => boolean {
+  #matchRoute(arrow: string): (message: Message) => boolean {
     const [from, to] = arrow.split("->");
     return (message) => letterOf(message.from) === from && letterOf(message.to) === to;
   }
 
   /** Like TestCluster.settle(), but records every message. */
-  #settle(lost: (message: Message) => boolean): void {
+  #settle(isDropped: (message: Message) => boolean): void {
     for (let steps = 0; steps < 2_000; steps++) {
-      let worked = false;
+      let madeProgress = false;
       for (const member of this.#cluster.members.values()) {
-        if (!member.up) continue;
-        worked = member.persist() || worked;
-        worked = member.answerLogRead() || worked;
+        if (!member.isUp) continue;
+        madeProgress = member.persist() || madeProgress;
+        madeProgress = member.serveLogRead() || madeProgress;
       }
-      this.#cluster.drop(lost);
+      this.#cluster.drop(isDropped);
       const message = this.#cluster.messages.shift();
       if (message !== undefined) this.#deliver(message);
-      else if (!worked) {
+      else if (!madeProgress) {
         const [snapshot] = this.#cluster.snapshots;
         if (snapshot === undefined) return;
         this.#out.push(
@@ -225,12 +227,12 @@ class ScenarioRun {
   }
 
   #deliver(message: Message): void {
-    const down = this.#cluster.member(letterOf(message.to)).up ? "" : " (down)";
-    this.#out.push(show(message) + down);
+    const down = this.#cluster.member(letterOf(message.to)).isUp ? "" : " (down)";
+    this.#out.push(formatMessage(message) + down);
     this.#cluster.deliver(message);
   }
 
-  #noteState(member: TestMember): void {
+  #recordState(member: TestMember): void {
     const { letter, raft } = member;
     for (const { requestId, index } of member.reads.splice(0))
       this.#out.push(`${letter}: read ${requestId} at ${index ?? "none"}`);
@@ -241,54 +243,54 @@ class ScenarioRun {
   }
 }
 
-function describe({ raft, up, now }: TestMember): string {
-  if (!up) return "down";
+function formatStatus({ raft, isUp, now }: TestMember): string {
+  if (!isUp) return "down";
   const leader = raft.leader === undefined ? "none" : letterOf(raft.leader);
   const lease = raft.leaseUntil() > now ? " lease" : "";
   const log = `log ${raft.firstIndex}-${raft.lastIndex} commit ${raft.commitIndex}`;
-  return `${raft.role} term ${raft.term} leader ${leader} ${log} ${showConfiguration(raft.configuration)}${lease}`;
+  return `${raft.role} term ${raft.term} leader ${leader} ${log} ${formatConfiguration(raft.configuration)}${lease}`;
 }
 
-function showConfiguration({ incoming, outgoing, learners, learnersNext }: Configuration): string {
+function formatConfiguration({ incoming, outgoing, learners, learnersNext }: Configuration): string {
   const part = (name: string, ids: readonly string[]): string =>
     ids.length === 0 ? "" : ` ${name} ${ids.map(letterOf).join("")}`;
   const others = part("outgoing", outgoing) + part("learners", learners) + part("learnersNext", learnersNext);
   return `voters ${incoming.map(letterOf).join("")}${others}`;
 }
 
-function show(message: Message): string {
+function formatMessage(message: Message): string {
   const head = `${letterOf(message.from)}->${letterOf(message.to)}`;
-  const end = `term ${message.term}`;
+  const termText = `term ${message.term}`;
   switch (message.kind) {
     case "RequestVote": {
       const { preVote, lastLogIndex, lastLogTerm, transfer } = message;
       const last = `last ${lastLogIndex}/${lastLogTerm}${transfer ? " transfer" : ""}`;
-      return `${head} ${preVote ? "PreVote" : "RequestVote"} ${end} ${last}`;
+      return `${head} ${preVote ? "PreVote" : "RequestVote"} ${termText} ${last}`;
     }
     case "RequestVoteReply":
-      return `${head} ${message.preVote ? "PreVoteReply" : "RequestVoteReply"} ${end} ${message.granted ? "granted" : "refused"}`;
+      return `${head} ${message.preVote ? "PreVoteReply" : "RequestVoteReply"} ${termText} ${message.granted ? "granted" : "refused"}`;
     case "AppendEntries": {
       const entries = message.entries
         .map(({ index, term, kind }) => `${index}/${term}${kind === "command" ? "" : `:${kind}`}`)
         .join(" ");
-      return `${head} AppendEntries ${end} after ${message.prevLogIndex}/${message.prevLogTerm} [${entries}] commit ${message.commitIndex}`;
+      return `${head} AppendEntries ${termText} after ${message.prevLogIndex}/${message.prevLogTerm} [${entries}] commit ${message.commitIndex}`;
     }
     case "AppendEntriesReply": {
       const { success, index, conflictIndex, conflictTerm } = message;
-      const answer = success ? `agrees to ${index}` : `refuses ${index}, try ${conflictIndex}/${conflictTerm}`;
-      return `${head} AppendEntriesReply ${end} ${answer}`;
+      const result = success ? `agrees to ${index}` : `refuses ${index}, try ${conflictIndex}/${conflictTerm}`;
+      return `${head} AppendEntriesReply ${termText} ${result}`;
     }
     case "Heartbeat":
-      return `${head} Heartbeat ${end} round ${message.round} commit ${message.commitIndex}`;
+      return `${head} Heartbeat ${termText} round ${message.round} commit ${message.commitIndex}`;
     case "HeartbeatReply":
-      return `${head} HeartbeatReply ${end} round ${message.round}`;
+      return `${head} HeartbeatReply ${termText} round ${message.round}`;
     case "ReadIndex":
-      return `${head} ReadIndex ${end}`;
+      return `${head} ReadIndex ${termText}`;
     case "ReadIndexReply":
-      return `${head} ReadIndexReply ${end} index ${message.index}`;
+      return `${head} ReadIndexReply ${termText} index ${message.index}`;
     case "TimeoutNow":
-      return `${head} TimeoutNow ${end}`;
+      return `${head} TimeoutNow ${termText}`;
     case "InstallSnapshot":
-      return `${head} InstallSnapshot ${end} ${message.snapshot.lastIncludedIndex}/${message.snapshot.lastIncludedTerm}`;
+      return `${head} InstallSnapshot ${termText} ${message.snapshot.lastIncludedIndex}/${message.snapshot.lastIncludedTerm}`;
   }
 }

@@ -9,38 +9,42 @@ import type { Message } from "../message.ts";
 import type { Raft } from "../raft.ts";
 import {
   commandEntry,
-  configurationOfLetters,
-  idOf,
+  createConfiguration,
+  memberIdOf,
   letterOf,
-  recordOf,
+  memberRecord,
   TestCluster,
   type TestDisk,
   type TestMember,
 } from "./cluster.ts";
 import { Invariants } from "./invariants.ts";
 
-export type Story = (raft?: typeof Raft) => void;
+export type ScriptedScenario = (raft?: typeof Raft) => void;
 
 /** Prepares a disk that holds entries with the given terms, starting at index 1. */
-export function diskOf(
+export function diskWithTerms(
   terms: readonly number[],
   vote: { readonly term: number; readonly votedFor?: string },
 ): (disk: TestDisk) => void {
   return (disk) => {
-    disk.vote = { term: vote.term, votedFor: vote.votedFor === undefined ? undefined : idOf(vote.votedFor) };
+    disk.vote = { term: vote.term, votedFor: vote.votedFor === undefined ? undefined : memberIdOf(vote.votedFor) };
     disk.entries = terms.map((term, i) => commandEntry({ index: i + 1, term }, `${i + 1}/${term}`));
   };
 }
 
 export function changeTo(voters: string, learners = ""): { voters: string[]; learners: string[]; members: MemberRecord[] } {
-  const ids = (letters: string): string[] => [...letters].map(idOf);
-  return { voters: ids(voters), learners: ids(learners), members: [...voters, ...learners].map((letter) => recordOf(letter)) };
+  const ids = (letters: string): string[] => [...letters].map(memberIdOf);
+  return {
+    voters: ids(voters),
+    learners: ids(learners),
+    members: [...voters, ...learners].map((letter) => memberRecord(letter)),
+  };
 }
 
 const between =
   (from: string, to: string) =>
   (message: Message): boolean =>
-    message.from === idOf(from) && message.to === idOf(to);
+    message.from === memberIdOf(from) && message.to === memberIdOf(to);
 
 const involving =
   (...letters: string[]) =>
@@ -52,16 +56,16 @@ const notAmong =
   (message: Message): boolean =>
     !letters.includes(letterOf(message.from)) || !letters.includes(letterOf(message.to));
 
-/** Runs the cluster until it is quiescent, without completing any disk write of the members in `stuck`. */
-function settleWithoutDisks(cluster: TestCluster, stuck: string, cut: (message: Message) => boolean = () => false): void {
+/** Runs the cluster until it is quiescent, without completing any disk write of the members in `stalled`. */
+function settleWithoutDisks(cluster: TestCluster, stalled: string, isDropped: (message: Message) => boolean = () => false): void {
   for (let steps = 0; steps < 5_000; steps++) {
-    let worked = false;
+    let madeProgress = false;
     for (const member of cluster.members.values()) {
-      if (member.up && !stuck.includes(member.letter)) worked = member.persist() || worked;
+      if (member.isUp && !stalled.includes(member.letter)) madeProgress = member.persist() || madeProgress;
     }
-    cluster.drop(cut);
-    worked = cluster.deliverOne() !== undefined || worked;
-    if (!worked) return;
+    cluster.drop(isDropped);
+    madeProgress = cluster.deliverOne() !== undefined || madeProgress;
+    if (!madeProgress) return;
   }
 }
 
@@ -69,7 +73,7 @@ function settleWithoutDisks(cluster: TestCluster, stuck: string, cut: (message: 
  * Advances time enough that no member rejects votes because of a leader, but not enough for a timer
  * to expire.
  */
-function lapse(cluster: TestCluster): void {
+function expireLeaderLease(cluster: TestCluster): void {
   for (const member of cluster.members.values()) member.now += 1_000;
 }
 
@@ -78,10 +82,10 @@ function timeOut(member: TestMember): void {
 }
 
 /** Raft 5.2: a member votes once per term, even across a crash. */
-export const voteOutlivesCrash: Story = (raft) => {
+export const voteSurvivesCrash: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
-  lapse(cluster);
+  expireLeaderLease(cluster);
   // A campaigns, and only B receives its request. B crashes before its vote is on disk.
   timeOut(cluster.member("A"));
   settleWithoutDisks(cluster, "B", involving("C"));
@@ -94,24 +98,24 @@ export const voteOutlivesCrash: Story = (raft) => {
 };
 
 /** Raft figure 8: an entry from an earlier term can be overwritten even though a majority has it. */
-export const figure8: Story = (raft) => {
+export const figure8: ScriptedScenario = (raft) => {
   // (b) A, the paper's S1, led term 2 and replicated index 2 to B. E led term 3 and has a different
   // entry at that index.
   const cluster = new TestCluster({ letters: "", raft });
   const invariants = new Invariants(cluster);
-  const configuration = configurationOfLetters({ voters: "ABCDE" });
-  cluster.add("A", configuration, diskOf([1, 2], { term: 3 }));
-  cluster.add("B", configuration, diskOf([1, 2], { term: 3 }));
-  cluster.add("C", configuration, diskOf([1], { term: 3 }));
-  cluster.add("D", configuration, diskOf([1], { term: 3 }));
-  cluster.add("E", configuration, diskOf([1, 3], { term: 3 }));
-  lapse(cluster);
+  const configuration = createConfiguration({ voters: "ABCDE" });
+  cluster.add("A", configuration, diskWithTerms([1, 2], { term: 3 }));
+  cluster.add("B", configuration, diskWithTerms([1, 2], { term: 3 }));
+  cluster.add("C", configuration, diskWithTerms([1], { term: 3 }));
+  cluster.add("D", configuration, diskWithTerms([1], { term: 3 }));
+  cluster.add("E", configuration, diskWithTerms([1, 3], { term: 3 }));
+  expireLeaderLease(cluster);
   // (c) A leads term 4. It replicates entry 2/2 to C, but its own entry 3/4 to no follower.
-  const cutD = involving("D", "E");
+  const involvesDOrE = involving("D", "E");
   timeOut(cluster.member("A"));
   for (let steps = 0; steps < 200; steps++) {
     for (const letter of "ABC") cluster.member(letter).persist();
-    cluster.drop(cutD);
+    cluster.drop(involvesDOrE);
     const message = cluster.messages.shift();
     if (message === undefined) continue;
     if (message.kind === "AppendEntries" && message.entries.some(({ term }) => term === 4)) {
@@ -128,33 +132,33 @@ export const figure8: Story = (raft) => {
   cluster.messages = [];
   // E's current term is lower than the others', so its first campaign may only update its term.
   for (let i = 0; i < 5 && cluster.member("E").raft.role !== "leader"; i++) {
-    lapse(cluster);
+    expireLeaderLease(cluster);
     timeOut(cluster.member("E"));
     cluster.settle();
   }
   assert.equal(cluster.member("E").raft.role, "leader", "E is elected");
   cluster.settle();
   assert.equal(cluster.member("C").disk.termAt(2), 3, "2/2 was replaced on C");
-  invariants.logMatching();
+  invariants.checkLogMatching();
 };
 
 /** Raft 6: in a joint configuration, neither half can elect a leader alone. */
-export const jointElection: Story = (raft) => {
-  const configuration = configurationOfLetters({ voters: "CDE", outgoing: "ABC" });
+export const jointElection: ScriptedScenario = (raft) => {
+  const configuration = createConfiguration({ voters: "CDE", outgoing: "ABC" });
   const cluster = new TestCluster({ letters: "ABCDE", configuration, raft });
   new Invariants(cluster);
-  lapse(cluster);
+  expireLeaderLease(cluster);
   timeOut(cluster.member("D"));
   cluster.settle(notAmong("CDE"));
   assert.notEqual(cluster.member("D").raft.role, "leader", "a majority of C_new alone elects nobody");
-  lapse(cluster);
+  expireLeaderLease(cluster);
   timeOut(cluster.member("A"));
   cluster.settle(notAmong("ABC"));
   assert.notEqual(cluster.member("A").raft.role, "leader", "a majority of C_old alone elects nobody");
 };
 
 /** Thesis 6.4.1: a restarted follower keeps its earlier promise. */
-export const restartKeepsPromise: Story = (raft) => {
+export const restartKeepsPromise: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -175,15 +179,15 @@ export const restartKeepsPromise: Story = (raft) => {
   const c = cluster.member("C");
   c.propose("x");
   cluster.settle(involving("A"));
-  a.begin();
-  a.turn();
+  a.beginIteration();
+  a.endIteration();
 };
 
 /** Advances all clocks until this member's timer expires, but by at most `ms`. */
 function timeOutWithin(cluster: TestCluster, letter: string, ms: number): void {
   const member = cluster.member(letter);
   const wait = Math.min(ms, Math.max(0, member.raft.nextDeadline() - member.now));
-  for (const each of cluster.members.values()) each.now += wait;
+  for (const other of cluster.members.values()) other.now += wait;
   member.advance(0);
 }
 
@@ -191,7 +195,7 @@ function timeOutWithin(cluster: TestCluster, letter: string, ms: number): void {
  * Thesis 6.4.1: a suspended machine's clock stops, so a round confirmed before the suspend proves
  * nothing after it.
  */
-export const suspensionEndsLease: Story = (raft) => {
+export const suspensionEndsLease: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -207,12 +211,12 @@ export const suspensionEndsLease: Story = (raft) => {
   cluster.settle(involving("A"));
   assert.equal(cluster.member("B").raft.role, "leader");
   // A resumes.
-  a.begin();
-  a.turn();
+  a.beginIteration();
+  a.endIteration();
 };
 
 /** Thesis 6.4.1: the lease starts when the round was sent, not when its last reply arrived. */
-export const leaseFromSendTime: Story = (raft) => {
+export const leaseFromSendTime: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -232,16 +236,16 @@ export const leaseFromSendTime: Story = (raft) => {
 };
 
 /** Raft 6: a configuration whose entry was truncated is no longer in effect. */
-export const configurationRollsBack: Story = (raft) => {
+export const configurationRollsBack: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABC", "D")), undefined);
-  a.turn();
+  a.endIteration();
   a.persist();
   cluster.messages = [];
-  assert.deepEqual(a.raft.configuration.learners, [idOf("D")]);
-  lapse(cluster);
+  assert.deepEqual(a.raft.configuration.learners, [memberIdOf("D")]);
+  expireLeaderLease(cluster);
   timeOut(cluster.member("B"));
   cluster.settle(involving("A"));
   const b = cluster.member("B");
@@ -254,14 +258,14 @@ export const configurationRollsBack: Story = (raft) => {
 };
 
 /** Raft 5.3: a member acknowledges an entry only if its disk holds that same entry. */
-export const lateCompletion: Story = (raft) => {
+export const lateCompletion: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   const a = cluster.member("A");
   const append = (from: string, term: number, prevLogIndex: number, prevLogTerm: number, terms: readonly number[]): void => {
     const entries = terms.map((entryTerm, i) =>
       commandEntry({ index: prevLogIndex + 1 + i, term: entryTerm }, `${from}${entryTerm}`),
     );
-    a.step({ kind: "AppendEntries", from: idOf(from), to: a.id, term, prevLogIndex, prevLogTerm, commitIndex: 0, entries });
+    a.step({ kind: "AppendEntries", from: memberIdOf(from), to: a.id, term, prevLogIndex, prevLogTerm, commitIndex: 0, entries });
   };
   append("B", 2, 0, 0, [1, 2]);
   append("C", 3, 1, 1, [3]);
@@ -277,7 +281,7 @@ export const lateCompletion: Story = (raft) => {
 };
 
 /** Raft 5.2: a sole voter leads only once its own vote is on disk. */
-export const ownVoteOnDisk: Story = (raft) => {
+export const ownVoteOnDisk: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "A", raft });
   const a = cluster.member("A");
   assert.equal(a.raft.role, "candidate");
@@ -289,11 +293,20 @@ export const ownVoteOnDisk: Story = (raft) => {
 };
 
 /** Raft 5.3: a follower acknowledges only what the append covers, even if its log is longer. */
-export const acknowledgesWhatIsCovered: Story = (raft) => {
+export const acksOnlyCoveredEntries: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "", raft });
-  const a = cluster.add("A", configurationOfLetters({ voters: "ABC" }), diskOf([1, 1, 1], { term: 1 }));
+  const a = cluster.add("A", createConfiguration({ voters: "ABC" }), diskWithTerms([1, 1, 1], { term: 1 }));
   const entries = [commandEntry({ index: 1, term: 1 }, "1/1")];
-  a.step({ kind: "AppendEntries", from: idOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0, commitIndex: 0, entries });
+  a.step({
+    kind: "AppendEntries",
+    from: memberIdOf("B"),
+    to: a.id,
+    term: 1,
+    prevLogIndex: 0,
+    prevLogTerm: 0,
+    commitIndex: 0,
+    entries,
+  });
   a.persist();
   const [reply] = cluster.messages;
   assert.ok(
@@ -307,7 +320,7 @@ export const acknowledgesWhatIsCovered: Story = (raft) => {
  * Thesis 6.4: only a round sent after a read arrives proves that the leader is still leader. All
  * reads of an iteration share one round.
  */
-export const readNeedsItsOwnRound: Story = (raft) => {
+export const readNeedsItsOwnRound: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   const a = cluster.elect("A");
   cluster.advance(100);
@@ -318,11 +331,11 @@ export const readNeedsItsOwnRound: Story = (raft) => {
   }
   assert.equal(early.length, 2);
   let rounds = 0;
-  cluster.onPost = ({ kind, to }) => {
-    if (kind === "Heartbeat" && to === idOf("B")) rounds++;
+  cluster.onSend = ({ kind, to }) => {
+    if (kind === "Heartbeat" && to === memberIdOf("B")) rounds++;
   };
   for (let id = 1; id <= 3; id++) a.raft.requestRead(id);
-  a.turn();
+  a.endIteration();
   for (const reply of early) cluster.deliver(reply);
   assert.deepEqual(a.reads, [], "replies to the previous round do not confirm this one");
   cluster.settle();
@@ -334,16 +347,16 @@ export const readNeedsItsOwnRound: Story = (raft) => {
 };
 
 /** Thesis 4.2.2: a member excluded from C_new may be needed until C_new is committed. */
-export const leftOutStillCampaigns: Story = (raft) => {
-  const cluster = new TestCluster({ letters: "AB", configuration: configurationOfLetters({ voters: "A" }), raft });
+export const excludedMemberCampaigns: ScriptedScenario = (raft) => {
+  const cluster = new TestCluster({ letters: "AB", configuration: createConfiguration({ voters: "A" }), raft });
   new Invariants(cluster);
   cluster.settle();
   const a = cluster.member("A");
   a.raft.proposeConfiguration(changeTo("B"));
-  a.turn();
+  a.endIteration();
   // B receives C_old,new and nothing after it.
   cluster.settle((message) => message.kind === "AppendEntries" && message.entries.some(({ index }) => index > 2));
-  assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "B" }));
+  assert.deepEqual(a.raft.configuration, createConfiguration({ voters: "B" }));
   a.crash();
   a.restart();
   for (let i = 0; i < 60; i++) {
@@ -359,18 +372,18 @@ export const leftOutStillCampaigns: Story = (raft) => {
  * Thesis 4.1: a snapshot carries the configuration as of its index, joint or not, and not the
  * latest one.
  */
-export const snapshotConfiguration: Story = (raft) => {
-  const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC" }), raft });
+export const snapshotConfiguration: ScriptedScenario = (raft) => {
+  const cluster = new TestCluster({ letters: "ABCD", configuration: createConfiguration({ voters: "ABC" }), raft });
   const a = cluster.elect("A");
   a.propose("x");
   cluster.settle();
   const index = a.raft.commitIndex;
   a.raft.proposeConfiguration(changeTo("ABD"));
-  a.turn();
+  a.endIteration();
   cluster.settle();
-  assert.deepEqual(a.raft.configurationAt(index), configurationOfLetters({ voters: "ABC" }));
-  assert.deepEqual(a.raft.configurationAt(index + 1), configurationOfLetters({ voters: "ABD", outgoing: "ABC" }));
+  assert.deepEqual(a.raft.configurationAt(index), createConfiguration({ voters: "ABC" }));
+  assert.deepEqual(a.raft.configurationAt(index + 1), createConfiguration({ voters: "ABD", outgoing: "ABC" }));
   a.snapshot(index + 1, index + 1);
-  assert.deepEqual(a.disk.base.configuration, configurationOfLetters({ voters: "ABD", outgoing: "ABC" }));
-  assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "ABD" }));
+  assert.deepEqual(a.disk.base.configuration, createConfiguration({ voters: "ABD", outgoing: "ABC" }));
+  assert.deepEqual(a.raft.configuration, createConfiguration({ voters: "ABD" }));
 };

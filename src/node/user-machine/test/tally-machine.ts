@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command, OpenStateMachine, StateMachine } from "../../context/state-machine.ts";
 
-export interface TallyOptions {
+export interface RecordingMachineOptions {
   /** A fault to inject into restore(). */
   readonly restore?: "throws" | "stops early";
   /** A fault to inject into snapshot(). */
@@ -16,7 +16,7 @@ export interface TallyOptions {
   readonly restoreMs?: number;
 }
 
-export interface TallyAnswer {
+export interface RecordingResult {
   readonly count: number;
   readonly index: number;
   readonly term: number;
@@ -26,31 +26,31 @@ export interface TallyAnswer {
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-export class TallyMachine implements StateMachine {
+export class RecordingMachine implements StateMachine {
   texts: string[] = [];
-  closed = 0;
-  restored = 0;
-  readonly #options: TallyOptions;
+  closeCount = 0;
+  restoreCount = 0;
+  readonly #options: RecordingMachineOptions;
 
-  constructor(options: TallyOptions = {}) {
+  constructor(options: RecordingMachineOptions = {}) {
     this.#options = options;
   }
 
   apply(commands: readonly Command[]): readonly Uint8Array[] {
-    const answers = commands.map(({ bytes, index, term, proposedAtMs }) => {
+    const results = commands.map(({ bytes, index, term, proposedAtMs }) => {
       const text = decoder.decode(bytes);
       if (text === "throw") throw new Error("told to throw");
       if (text.startsWith("spin ")) spin(Number(text.slice(5)));
       this.texts.push(text);
       bytes.fill(0); // A state machine may mutate its commands. Other members must not see that.
-      const answer: TallyAnswer = { count: this.texts.length, index, term, atMs: proposedAtMs };
-      return encoder.encode(JSON.stringify(answer));
+      const result: RecordingResult = { count: this.texts.length, index, term, atMs: proposedAtMs };
+      return encoder.encode(JSON.stringify(result));
     });
     const last = this.texts.at(-1);
-    if (last === "answer too little") return answers.slice(1);
+    if (last === "answer too little") return results.slice(1);
     if (last === "answer text") return ["text" as unknown as Uint8Array];
-    if (last === "answer later") return Promise.resolve(answers) as unknown as readonly Uint8Array[];
-    return answers;
+    if (last === "answer later") return Promise.resolve(results) as unknown as readonly Uint8Array[];
+    return results;
   }
 
   read(query: Uint8Array): Uint8Array {
@@ -65,46 +65,48 @@ export class TallyMachine implements StateMachine {
     if (this.#options.snapshot === "throws") throw new Error("injected snapshot failure");
     if (this.#options.snapshot === "gives text") return ["text"] as unknown as Iterable<Uint8Array>;
     const texts = this.texts.slice();
-    return this.#options.isAsync === true ? piecesLater(texts) : pieces(texts, this.#options.snapshot === "throws later");
+    return this.#options.isAsync === true
+      ? asyncSnapshotChunks(texts)
+      : snapshotChunks(texts, this.#options.snapshot === "throws later");
   }
 
-  async restore(given: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(source: AsyncIterable<Uint8Array>): Promise<void> {
     const { restore, restoreMs } = this.#options;
     if (restoreMs !== undefined) await sleep(restoreMs);
     if (restore === "throws") throw new Error("will not restore");
     this.texts = [];
-    let held = "";
-    const text = new TextDecoder();
-    for await (const piece of given) {
-      held += text.decode(piece, { stream: true });
-      const lines = held.split("\n");
-      held = lines.pop() ?? "";
+    let buffered = "";
+    const streamDecoder = new TextDecoder();
+    for await (const chunk of source) {
+      buffered += streamDecoder.decode(chunk, { stream: true });
+      const lines = buffered.split("\n");
+      buffered = lines.pop() ?? "";
       for (const line of lines) this.texts.push(JSON.parse(line) as string);
       if (restore === "stops early") return;
     }
-    this.restored++;
+    this.restoreCount++;
   }
 
   close(): void {
-    this.closed++;
+    this.closeCount++;
   }
 }
 
-function* pieces(texts: readonly string[], throwsLater: boolean): Generator<Uint8Array> {
-  for (const [at, text] of texts.entries()) {
-    if (throwsLater && at > texts.length / 2) throw new Error("injected failure midway through the snapshot");
+function* snapshotChunks(texts: readonly string[], throwsLater: boolean): Generator<Uint8Array> {
+  for (const [index, text] of texts.entries()) {
+    if (throwsLater && index > texts.length / 2) throw new Error("injected failure midway through the snapshot");
     yield encoder.encode(`${JSON.stringify(text)}\n`);
   }
 }
 
-async function* piecesLater(texts: readonly string[]): AsyncGenerator<Uint8Array> {
-  for (const piece of pieces(texts, false)) yield await Promise.resolve(piece);
+async function* asyncSnapshotChunks(texts: readonly string[]): AsyncGenerator<Uint8Array> {
+  for (const chunk of snapshotChunks(texts, false)) yield await Promise.resolve(chunk);
 }
 
 function spin(ms: number): void {
-  const until = performance.now() + ms;
-  while (performance.now() < until);
+  const deadline = performance.now() + ms;
+  while (performance.now() < deadline);
 }
 
-const open: OpenStateMachine<TallyOptions | undefined> = (options) => new TallyMachine(options);
+const open: OpenStateMachine<RecordingMachineOptions | undefined> = (options) => new RecordingMachine(options);
 export default open;

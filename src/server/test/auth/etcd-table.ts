@@ -3,8 +3,8 @@
  * from left to right, so a lease that one user revokes is gone for the next.
  */
 import { bytes } from "../wire.ts";
-import { idOf, keys, READ, READ_WRITE, WRITE, type ServerAccounts } from "./accounts.ts";
-import { DENIED, failed, inBand, invalid, NO_USER, OK, unknown } from "./outcomes.ts";
+import { idOf, keys, READ, READ_WRITE, WRITE, type AuthFixture } from "./accounts.ts";
+import { DENIED, failed, inBand, invalid, NO_USER, OK, asUnknownError } from "./outcomes.ts";
 import { call, type Call, type RequestOf } from "./ways.ts";
 
 /** The columns. "nobody" sends no token, and "plain" has no role. */
@@ -12,24 +12,24 @@ export const USERS = ["nobody", "plain", "u", "w", "root"] as const;
 type Cells = readonly [nobody: string, plain: string, u: string, w: string, root: string];
 
 export interface TableRow {
-  readonly asked: Call;
+  readonly rpc: Call;
   readonly cells: Cells;
   /** Extracts the detail to append to "OK" from a response. */
-  readonly seen?: (response: any) => unknown;
+  readonly detail?: (response: any) => unknown;
   /** What root gets from this server instead, and how the documentation describes the difference. */
-  readonly ours?: readonly [outcome: string, told: string];
+  readonly ours?: readonly [outcome: string, documentedAs: string];
   /** The request is invalid, and too large for this server to decode without credentials. */
   readonly isLarge?: boolean;
 }
 
 /** Creates the users, keys and leases that the table starts with. */
-export async function prepareTable(accounts: ServerAccounts): Promise<void> {
-  await accounts.addLeases(1, 2, 3, 9);
-  await Promise.all([accounts.put("a"), accounts.put("b"), accounts.put("b1", 1), accounts.put("c"), accounts.put("z1", 2)]);
-  await accounts.addUser("plain");
-  await accounts.addUser("u", [READ, "a"], [READ_WRITE, "b", "d"]);
-  await accounts.addUser("w", [WRITE, "a"], [WRITE, "w"]);
-  await accounts.enable("plain", "u", "w");
+export async function prepareTable(fixture: AuthFixture): Promise<void> {
+  await fixture.addLeases(1, 2, 3, 9);
+  await Promise.all([fixture.put("a"), fixture.put("b"), fixture.put("b1", 1), fixture.put("c"), fixture.put("z1", 2)]);
+  await fixture.addUser("plain");
+  await fixture.addUser("u", [READ, "a"], [READ_WRITE, "b", "d"]);
+  await fixture.addUser("w", [WRITE, "a"], [WRITE, "w"]);
+  await fixture.enable("plain", "u", "w");
 }
 
 const all = (outcome: string): Cells => [outcome, outcome, outcome, outcome, outcome];
@@ -40,34 +40,34 @@ const wAndRoot = (outcome = OK): Cells => [NO_USER, DENIED, DENIED, outcome, out
 
 const NO_LEASE = "NOT_FOUND etcdserver: requested lease not found";
 const NO_MEMBER = "NOT_FOUND etcdserver: member not found";
-const KEEPS_ROOT = invalid("invalid auth management");
+const INVALID_AUTH_MANAGEMENT = invalid("invalid auth management");
 
-const row = (asked: Call, cells: Cells, more: Pick<TableRow, "seen" | "ours"> = {}): TableRow => ({ asked, cells, ...more });
-const recipe = (asked: Call, cells: Cells, more?: Pick<TableRow, "seen">): TableRow =>
-  row(asked, cells.map(unknown) as unknown as Cells, more);
+const row = (rpc: Call, cells: Cells, extra: Pick<TableRow, "detail" | "ours"> = {}): TableRow => ({ rpc, cells, ...extra });
+const recipe = (rpc: Call, cells: Cells, extra?: Pick<TableRow, "detail">): TableRow =>
+  row(rpc, cells.map(asUnknownError) as unknown as Cells, extra);
 const watch = (request: RequestOf<"Watch.Watch">["create_request"], cells: Cells): TableRow =>
   row(call("Watch.Watch", { create_request: request }), cells.map(inBand) as unknown as Cells);
 
 type Txn = RequestOf<"KV.Txn">;
 type Op = NonNullable<Txn["success"]>[number];
 const txn = (request: Txn): Call => call("KV.Txn", request);
-const put = (key: string, more: RequestOf<"KV.Put"> = {}): Op => ({ request_put: { key: bytes(key), ...more } });
+const put = (key: string, extra: RequestOf<"KV.Put"> = {}): Op => ({ request_put: { key: bytes(key), ...extra } });
 const absent = (key: string, end?: string): Txn["compare"] => [{ ...keys(key, end), version: 0 }];
 const timeToLive = (lease: number, withKeys: boolean): Call => call("Lease.LeaseTimeToLive", { ID: idOf(lease), keys: withKeys });
 const lock = (name: string, lease = 9): Call => call("Lock.Lock", { name: bytes(name), lease: idOf(lease) });
 const campaign = (name: string): Call => call("Election.Campaign", { name: bytes(name), lease: idOf(9) });
 
-const succeeded = { seen: (response: { succeeded: boolean }) => response.succeeded };
-const ttl = { seen: (response: { TTL: number }) => response.TTL };
-const roles = { seen: (response: { roles: string[] }) => response.roles };
-const lockKey = { seen: (response: { key: Uint8Array }) => Buffer.from(response.key) };
+const succeeded = { detail: (response: { succeeded: boolean }) => response.succeeded };
+const ttl = { detail: (response: { TTL: number }) => response.TTL };
+const roles = { detail: (response: { roles: string[] }) => response.roles };
+const lockKey = { detail: (response: { key: Uint8Array }) => Buffer.from(response.key) };
 const version = (response: { version: string }): string => response.version;
 
 export const TABLE: readonly TableRow[] = [
   row(call("KV.Range", keys("a")), uAndRoot()),
   row(call("KV.Range", { ...keys("a"), serializable: true }), uAndRoot()),
   row(call("KV.Range", keys("a", "d")), root()),
-  row(call("KV.Range", keys("b", "d")), uAndRoot("OK 3"), { seen: (response) => response.count }),
+  row(call("KV.Range", keys("b", "d")), uAndRoot("OK 3"), { detail: (response) => response.count }),
   row(call("KV.Range", keys("bb")), uAndRoot()),
   row(call("KV.Range", keys("d", "a")), root()),
   row(call("KV.Range"), all(invalid("key is not provided"))),
@@ -137,11 +137,11 @@ export const TABLE: readonly TableRow[] = [
   row(call("Maintenance.Defragment"), root()),
   row(call("Maintenance.MoveLeader", { targetID: idOf(5) }), root(failed("bad leader transferee"))),
   row(call("Maintenance.Downgrade", { action: 0, version: "3.6" }), root("OK 3.7"), {
-    seen: version,
+    detail: version,
     ours: [invalid("invalid downgrade target version"), "identifies itself as etcd 3.6.0"],
   }),
   row(call("Maintenance.Downgrade", { action: 2 }), root("OK 3.7"), {
-    seen: version,
+    detail: version,
     ours: ["OK 3.6", "identifies itself as etcd 3.6.0"],
   }),
   row(call("Maintenance.Snapshot"), root()),
@@ -159,9 +159,9 @@ export const TABLE: readonly TableRow[] = [
   row(call("Auth.UserAdd", { name: "root", password: "p" }), root(failed("user name already exists"))),
   row(call("Auth.UserAdd", { name: "", password: "p" }), root(NO_USER)),
   row(call("Auth.RoleAdd", { name: "u" }), root(failed("role name already exists"))),
-  row(call("Auth.UserDelete", { name: "root" }), root(KEEPS_ROOT)),
-  row(call("Auth.RoleDelete", { role: "root" }), root(KEEPS_ROOT)),
-  row(call("Auth.UserRevokeRole", { name: "root", role: "root" }), root(KEEPS_ROOT)),
+  row(call("Auth.UserDelete", { name: "root" }), root(INVALID_AUTH_MANAGEMENT)),
+  row(call("Auth.RoleDelete", { role: "root" }), root(INVALID_AUTH_MANAGEMENT)),
+  row(call("Auth.UserRevokeRole", { name: "root", role: "root" }), root(INVALID_AUTH_MANAGEMENT)),
 
   recipe(lock("b/l"), uAndRoot("OK b/l/9"), lockKey),
   recipe(call("Lock.Unlock", { key: bytes("b/l/9") }), uAndRoot()),

@@ -2,16 +2,16 @@
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
-import { routesOf } from "../../serve.ts";
+import { getServerRoutes } from "../../serve.ts";
 import { passwordOf } from "./accounts.ts";
-import { KEY, replant, type Attempt, type Expectation, type PlantedServer, type Reply } from "./every-user.ts";
+import { KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./every-user.ts";
 import { DENIED, OK } from "./outcomes.ts";
 
 const reveals = { reveals: true };
 const LOGIN = JSON.stringify({ name: "plain", password: passwordOf("plain") });
 
 /** Each request is a method and a path. */
-const CASES: readonly (readonly [needs: Expectation["needs"], request: string, more?: Omit<Expectation, "needs">])[] = [
+const CASES: readonly (readonly [required: Expectation["required"], request: string, extra?: Omit<Expectation, "required">])[] = [
   ["read", `GET /kv/${KEY}`, reveals],
   ["read", `GET /kv/${KEY}?json&consistency=eventual`, reveals],
   ["read", `HEAD /kv/${KEY}`],
@@ -21,10 +21,10 @@ const CASES: readonly (readonly [needs: Expectation["needs"], request: string, m
   ["root", "GET /kv/?prefix", reveals],
   ["read", "GET /kv/s/?prefix&watch&revision=2", reveals],
   ["root", "GET /kv/?prefix&watch&revision=2", reveals],
-  ["write", `PUT /kv/${KEY}`, replant],
-  ["write", `DELETE /kv/${KEY}`, replant],
-  ["write", "DELETE /kv/s/?prefix", replant],
-  ["root", "DELETE /kv/?prefix", replant],
+  ["write", `PUT /kv/${KEY}`, reseed],
+  ["write", `DELETE /kv/${KEY}`, reseed],
+  ["write", "DELETE /kv/s/?prefix", reseed],
+  ["root", "DELETE /kv/?prefix", reseed],
   ["nothing", "POST /login"],
   ["nothing", "POST /logout"],
   ["nothing", "GET /metrics"],
@@ -36,10 +36,10 @@ const CASES: readonly (readonly [needs: Expectation["needs"], request: string, m
 
 /** At least one request for each route, as routesWithoutCase() verifies. */
 export const ROUTE_REQUESTS: readonly { readonly method: string; readonly path: string; readonly isOpen: boolean }[] = CASES.map(
-  ([needs, request]) => ({ method: request.split(" ")[0]!, path: request.split(" ")[1]!, isOpen: needs === "nothing" }),
+  ([required, request]) => ({ method: request.split(" ")[0]!, path: request.split(" ")[1]!, isOpen: required === "nothing" }),
 );
 
-async function send(server: PlantedServer, request: string, token: string | undefined): Promise<Reply> {
+async function send(server: SeededServer, request: string, token: string | undefined): Promise<Reply> {
   const [method, path] = request.split(" ") as [string, string];
   const headers = token === undefined ? {} : { authorization: token };
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
@@ -47,31 +47,31 @@ async function send(server: PlantedServer, request: string, token: string | unde
       .on("error", reject)
       .end(path === "/login" ? LOGIN : undefined);
   });
-  let shown = response.rawHeaders.join("\n");
-  response.on("data", (chunk: Buffer) => (shown += chunk.toString())).on("error", () => {});
-  await until(() => response.readableEnded || shown.includes("event: put"));
+  let received = response.rawHeaders.join("\n");
+  response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});
+  await until(() => response.readableEnded || received.includes("event: put"));
   const outcome = response.statusCode === 200 ? OK : String(response.statusCode);
-  return { outcome, shows: (secret) => shown.includes(secret), close: () => void response.destroy() };
+  return { outcome, shows: (secret) => received.includes(secret), close: () => void response.destroy() };
 }
 
-export function routeAttempts(server: PlantedServer): readonly Attempt[] {
-  return CASES.map(([needs, request, more]) => ({
+export function routeAttempts(server: SeededServer): readonly Attempt[] {
+  return CASES.map(([required, request, extra]) => ({
     name: request,
-    needs,
+    required,
     send: (token) => send(server, request, token),
-    refusal: (outcome) => (outcome === DENIED ? "403" : "401"),
-    ...more,
+    rejection: (outcome) => (outcome === DENIED ? "403" : "401"),
+    ...extra,
   }));
 }
 
 /** Returns the routes that no case reaches. The server uses the first matching route. */
-export function routesWithoutCase({ server }: PlantedServer): readonly string[] {
-  const { table } = routesOf(server);
+export function routesWithoutCase({ server }: SeededServer): readonly string[] {
+  const { table } = getServerRoutes(server);
   const reached = CASES.map(([, request]) => {
-    const [asked, url] = request.split(" ");
+    const [requestMethod, url] = request.split(" ");
     const { pathname, searchParams: query } = new URL(url!, "http://host");
     const call = { query, header: () => undefined } as unknown as HttpCall;
-    return table.find(({ method, path, when }) => method === asked && path.test(pathname) && when?.(call) !== false);
+    return table.find(({ method, path, when }) => method === requestMethod && path.test(pathname) && when?.(call) !== false);
   });
   return table
     .filter((route) => !reached.includes(route))

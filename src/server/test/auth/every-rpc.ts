@@ -5,43 +5,43 @@
  */
 import { bytes } from "../wire.ts";
 import { grant, idOf, keys, passwordOf, READ } from "./accounts.ts";
-import { CANDIDATE, EMPTY, HELD, KEY, replant, type Expectation, type PlantedServer } from "./every-user.ts";
+import { CANDIDATE_LEASE, EMPTY_LEASE, SECRET_LEASE, KEY, reseed, type Expectation, type SeededServer } from "./every-user.ts";
 import { failed } from "./outcomes.ts";
 import { call, type Call, type RequestOf, type RpcName } from "./ways.ts";
 
 type Case<Name extends RpcName> = readonly [
-  needs: Expectation["needs"],
+  required: Expectation["required"],
   request: RequestOf<Name>,
-  more?: Omit<Expectation, "needs">,
+  extra?: Omit<Expectation, "required">,
 ];
 /** The connect() protocol has its own table, in every-remote-request.ts. */
 type Cases = { readonly [Name in Exclude<RpcName, "Remote.Calls">]: readonly [Case<Name>, ...Case<Name>[]] };
 
 const key = bytes(KEY);
 const PREFIX = keys("s/", "s0");
-const EVERYTHING = keys("\0", "\0");
+const ALL_KEYS = keys("\0", "\0");
 const ELECTION = bytes("s/e");
-const STRANGER = idOf(5);
+const UNKNOWN_MEMBER_ID = idOf(5);
 const reveals = { reveals: true };
-const revealsAndChanges = { ...reveals, ...replant };
+const revealsAndChanges = { ...reveals, ...reseed };
 const noMember = { served: "NOT_FOUND etcdserver: member not found" };
 /** The revision is deliberately wrong, so that the leader stays. */
-const LEADER = { name: ELECTION, key: bytes("s/e/2"), lease: CANDIDATE, rev: 1 };
+const LEADER = { name: ELECTION, key: bytes("s/e/2"), lease: CANDIDATE_LEASE, rev: 1 };
 
 function undoneBy(...calls: readonly Call[]): Pick<Expectation, "undo"> {
   return {
     undo: async (server) => {
-      for (const asked of calls) await server.must(asked);
+      for (const rpc of calls) await server.mustCall(rpc);
     },
   };
 }
 
-async function enableAgain(server: PlantedServer): Promise<void> {
-  await server.must(call("Auth.AuthEnable"));
-  await server.logInAll();
+async function reenableAuth(server: SeededServer): Promise<void> {
+  await server.mustCall(call("Auth.AuthEnable"));
+  await server.authenticateAll();
 }
 
-async function removeLearners({ engine }: PlantedServer): Promise<void> {
+async function removeLearners({ engine }: SeededServer): Promise<void> {
   const { members } = await engine.members();
   for (const { id, role } of members) if (role === "learner") await engine.cluster.remove(id);
 }
@@ -56,18 +56,18 @@ export const RPC_CASES: Cases = {
     ["read", { ...PREFIX, count_only: true }],
     ["read", { ...PREFIX, sort_order: 2, sort_target: 4 }, reveals],
     ["root", keys("s/", "\0"), reveals],
-    ["root", EVERYTHING, reveals],
+    ["root", ALL_KEYS, reveals],
   ],
   "KV.RangeStream": [["read", PREFIX, reveals]],
   "KV.Put": [
-    ["write", { key }, replant],
+    ["write", { key }, reseed],
     ["read and write", { key, prev_kv: true }, revealsAndChanges],
     ["write", { key, ignore_value: true, ignore_lease: true }],
   ],
   "KV.DeleteRange": [
-    ["write", PREFIX, replant],
+    ["write", PREFIX, reseed],
     ["read and write", { key, prev_kv: true }, revealsAndChanges],
-    ["root", EVERYTHING, replant],
+    ["root", ALL_KEYS, reseed],
   ],
   "KV.Txn": [
     ["no bad token", {}],
@@ -78,33 +78,37 @@ export const RPC_CASES: Cases = {
     ["write", { failure: [{ request_txn: { failure: [{ request_delete_range: { key } }] } }] }],
     ["read and write", { success: [{ request_put: { key, prev_kv: true } }] }, revealsAndChanges],
     ["read and write", { success: [{ request_range: { key } }, { request_put: { key } }] }, revealsAndChanges],
-    ["root", { success: [{ request_put: { key: bytes("o/k"), lease: HELD } }] }, undoneBy(call("KV.DeleteRange", keys("o/k")))],
+    [
+      "root",
+      { success: [{ request_put: { key: bytes("o/k"), lease: SECRET_LEASE } }] },
+      undoneBy(call("KV.DeleteRange", keys("o/k"))),
+    ],
   ],
   "KV.Compact": [["root", { revision: 2 }, { served: /^OK$|has been compacted/ }]],
   "Watch.Watch": [
     ["read", { create_request: { ...PREFIX, prev_kv: true } }],
-    ["root", { create_request: EVERYTHING }],
+    ["root", { create_request: ALL_KEYS }],
   ],
 
   "Lease.LeaseGrant": [["any user", { TTL: 600 }]],
   "Lease.LeaseRevoke": [
-    ["write", { ID: HELD }, replant],
-    ["any user", { ID: EMPTY }, replant],
+    ["write", { ID: SECRET_LEASE }, reseed],
+    ["any user", { ID: EMPTY_LEASE }, reseed],
   ],
   "Lease.LeaseKeepAlive": [
-    ["write", { ID: HELD }],
-    ["any user", { ID: EMPTY }],
+    ["write", { ID: SECRET_LEASE }],
+    ["any user", { ID: EMPTY_LEASE }],
   ],
   "Lease.LeaseTimeToLive": [
-    ["read", { ID: HELD, keys: true }, reveals],
-    ["any user", { ID: HELD }],
+    ["read", { ID: SECRET_LEASE, keys: true }, reveals],
+    ["any user", { ID: SECRET_LEASE }],
   ],
   "Lease.LeaseLeases": [["read", {}]],
 
   "Cluster.MemberAdd": [["root", { peerURLs: ["http://127.0.0.1:1"], isLearner: true }, { undo: removeLearners }]],
-  "Cluster.MemberRemove": [["root", { ID: STRANGER }, noMember]],
-  "Cluster.MemberUpdate": [["root", { ID: STRANGER, peerURLs: ["http://127.0.0.1:1"] }, noMember]],
-  "Cluster.MemberPromote": [["root", { ID: STRANGER }, noMember]],
+  "Cluster.MemberRemove": [["root", { ID: UNKNOWN_MEMBER_ID }, noMember]],
+  "Cluster.MemberUpdate": [["root", { ID: UNKNOWN_MEMBER_ID, peerURLs: ["http://127.0.0.1:1"] }, noMember]],
+  "Cluster.MemberPromote": [["root", { ID: UNKNOWN_MEMBER_ID }, noMember]],
   "Cluster.MemberList": [["any user", {}]],
   "Maintenance.Alarm": [
     ["any user", {}],
@@ -116,11 +120,11 @@ export const RPC_CASES: Cases = {
   "Maintenance.Hash": [["root", {}]],
   "Maintenance.HashKV": [["root", {}]],
   "Maintenance.Snapshot": [["root", {}, reveals]],
-  "Maintenance.MoveLeader": [["root", { targetID: STRANGER }, { served: failed("bad leader transferee") }]],
+  "Maintenance.MoveLeader": [["root", { targetID: UNKNOWN_MEMBER_ID }, { served: failed("bad leader transferee") }]],
   "Maintenance.Downgrade": [["root", { action: 2 }]],
 
   "Auth.AuthEnable": [["root", {}]],
-  "Auth.AuthDisable": [["root", {}, { undo: enableAgain }]],
+  "Auth.AuthDisable": [["root", {}, { undo: reenableAuth }]],
   "Auth.AuthStatus": [["no bad token", {}]],
   "Auth.Authenticate": [["nothing", { name: "plain", password: passwordOf("plain") }]],
   "Auth.UserAdd": [["root", { name: "new", password: "p" }, undoneBy(call("Auth.UserDelete", { name: "new" }))]],
@@ -128,7 +132,7 @@ export const RPC_CASES: Cases = {
   "Auth.UserList": [["root", {}, reveals]],
   "Auth.UserDelete": [["root", { name: "spare" }, undoneBy(call("Auth.UserAdd", { name: "spare", password: "p" }), GRANT_SPARE)]],
   "Auth.UserChangePassword": [
-    ["root", { name: "reader", password: passwordOf("reader") }, { undo: (server) => server.logIn("reader") }],
+    ["root", { name: "reader", password: passwordOf("reader") }, { undo: (server) => server.authenticate("reader") }],
   ],
   "Auth.UserGrantRole": [
     ["root", { user: "plain", role: "root" }, undoneBy(call("Auth.UserRevokeRole", { name: "plain", role: "root" }))],
@@ -143,17 +147,17 @@ export const RPC_CASES: Cases = {
   "Auth.RoleGrantPermission": [["root", { name: "other", perm: keys("o/more") }]],
   "Auth.RoleRevokePermission": [["root", { role: "spare", ...keys("spare") }, undoneBy(grant("spare", [READ, "spare"]))]],
 
-  "Lock.Lock": [["read and write", { name: bytes("s/l"), lease: EMPTY }, undoneBy(call("KV.DeleteRange", keys("s/l/3")))]],
-  "Lock.Unlock": [["write", { key: LEADER.key }, replant]],
-  "Election.Campaign": [["read and write", { name: ELECTION, lease: CANDIDATE, value: bytes("mine") }, replant]],
+  "Lock.Lock": [["read and write", { name: bytes("s/l"), lease: EMPTY_LEASE }, undoneBy(call("KV.DeleteRange", keys("s/l/3")))]],
+  "Lock.Unlock": [["write", { key: LEADER.key }, reseed]],
+  "Election.Campaign": [["read and write", { name: ELECTION, lease: CANDIDATE_LEASE, value: bytes("mine") }, reseed]],
   "Election.Proclaim": [["read and write", { leader: LEADER }, { served: "UNKNOWN election: not leader" }]],
   "Election.Resign": [["read and write", { leader: LEADER }]],
   "Election.Leader": [["read", { name: ELECTION }, reveals]],
   "Election.Observe": [["read", { name: ELECTION }, reveals]],
 
   "RaftClientService.HandleClientWrite": [
-    ["write", { command: { insert: { key } } }, replant],
-    ["write", { command: { delete: { key } } }, replant],
+    ["write", { command: { insert: { key } } }, reseed],
+    ["write", { command: { delete: { key } } }, reseed],
     ["read and write", { command: { compare_and_swap: { key, expected_value: bytes("guess") } } }],
   ],
   "RaftClientService.HandleClientRead": [
@@ -170,7 +174,7 @@ export const RPC_CASES: Cases = {
   "RaftClientService.WatchMembership": [["any user", {}]],
   "ClusterManagementService.GetClusterMetadata": [["any user", {}]],
   "ClusterManagementService.FinishUpgrade": [["root", {}]],
-  "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: STRANGER }, noMember]],
+  "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: UNKNOWN_MEMBER_ID }, noMember]],
 
   "Remote.History": [["read", { key }, reveals]],
   "Health.Check": [["nothing", {}]],

@@ -6,10 +6,10 @@ import assert from "node:assert/strict";
 import { until } from "../../../host/test/until.ts";
 import type { Engine } from "../../../index.ts";
 import type { Server } from "../../serve.ts";
-import { bytes, startServed, type Ending } from "../wire.ts";
-import { idOf, keys, passwordOf, READ, READ_WRITE, ServerAccounts, WRITE } from "./accounts.ts";
+import { bytes, startServed, type CleanupScope } from "../wire.ts";
+import { idOf, keys, passwordOf, READ, READ_WRITE, AuthFixture, WRITE } from "./accounts.ts";
 import { BAD_TOKEN, DENIED, NO_USER, OK } from "./outcomes.ts";
-import { call, Ways } from "./ways.ts";
+import { call, RpcTransports } from "./ways.ts";
 
 /**
  * "nobody" sends no token. "stale" is an administrator whose token predates a password change.
@@ -19,10 +19,10 @@ import { call, Ways } from "./ways.ts";
 const USERS = ["nobody", "junk", "stale", "plain", "other", "reader", "writer", "both", "root"] as const;
 type User = (typeof USERS)[number];
 
-type Needs = "nothing" | "no bad token" | "any user" | "read" | "write" | "read and write" | "to be the reader" | "root";
+type Requirement = "nothing" | "no bad token" | "any user" | "read" | "write" | "read and write" | "to be the reader" | "root";
 
 /** The users who are served, by required permission. */
-const SERVED: Readonly<Record<Needs, readonly User[]>> = {
+const AUTHORIZED_USERS: Readonly<Record<Requirement, readonly User[]>> = {
   nothing: USERS,
   "no bad token": ["nobody", ...USERS.slice(3)],
   "any user": USERS.slice(3),
@@ -35,17 +35,17 @@ const SERVED: Readonly<Record<Needs, readonly User[]>> = {
 
 /** No request mentions a secret, so no response can merely echo one. */
 const SECRETS = { key: "hidden-key", value: "hidden-value", account: "hidden-account" } as const;
-/** This key has the secret value and the lease `HELD`, as does the secret key next to it. */
+/** This key has the secret value and the lease `SECRET_LEASE`, as does the secret key next to it. */
 export const KEY = "s/k";
-export const HELD: string = idOf(1);
+export const SECRET_LEASE: string = idOf(1);
 /** The candidate with this lease leads the election "s/e" and has proclaimed the secret value. */
-export const CANDIDATE: string = idOf(2);
+export const CANDIDATE_LEASE: string = idOf(2);
 /** A lease with no keys. */
-export const EMPTY: string = idOf(3);
+export const EMPTY_LEASE: string = idOf(3);
 
 /** A request's required permissions, and its behavior when served. */
 export interface Expectation {
-  readonly needs: Needs;
+  readonly required: Requirement;
   /** The outcome for authorized users. Default: OK. */
   readonly served?: string | RegExp;
   /** Whether the response contains a secret, which proves that the secret search works. */
@@ -53,7 +53,7 @@ export interface Expectation {
   /** Whether the stream is silent until its key is written. */
   readonly waitsForEvent?: boolean;
   /** Reverts the request's changes. */
-  readonly undo?: (server: PlantedServer) => Promise<unknown>;
+  readonly undo?: (server: SeededServer) => Promise<unknown>;
 }
 
 /** A response in any protocol. A stream's response may still grow. */
@@ -68,23 +68,23 @@ export interface Attempt extends Expectation {
   readonly name: string;
   readonly send: (token: string | undefined) => Promise<Reply>;
   /** Translates an etcd rejection to this protocol's form. Default: unchanged. */
-  readonly refusal?: (outcome: string) => string;
+  readonly rejection?: (outcome: string) => string;
 }
 
-export class PlantedServer extends ServerAccounts {
+export class SeededServer extends AuthFixture {
   readonly engine: Engine;
   readonly server: Server;
   readonly address: string;
 
-  private constructor(context: Ending, { engine, server, address }: Awaited<ReturnType<typeof startServed>>) {
-    super(new Ways(context, address));
+  private constructor(context: CleanupScope, { engine, server, address }: Awaited<ReturnType<typeof startServed>>) {
+    super(new RpcTransports(context, address));
     this.engine = engine;
     this.server = server;
     this.address = address;
   }
 
-  static async start(context: Ending): Promise<PlantedServer> {
-    const server = new PlantedServer(context, await startServed(context, { auth: { bcryptCost: 4 } }));
+  static async start(context: CleanupScope): Promise<SeededServer> {
+    const server = new SeededServer(context, await startServed(context, { auth: { bcryptCost: 4 } }));
     await Promise.all([
       server.addUser("stale"),
       server.addUser("plain"),
@@ -95,23 +95,25 @@ export class PlantedServer extends ServerAccounts {
       server.addUser(SECRETS.account, [READ, `s/${SECRETS.key}`]),
       server.addUser("spare", [READ, "spare"]),
     ]);
-    await server.must(call("Auth.UserGrantRole", { user: "stale", role: "root" }));
+    await server.mustCall(call("Auth.UserGrantRole", { user: "stale", role: "root" }));
     await server.enable();
-    await Promise.all([server.logInAll(), server.plant()]);
+    await Promise.all([server.authenticateAll(), server.seedSecrets()]);
     return server;
   }
 
-  async logInAll(): Promise<void> {
-    await Promise.all(USERS.slice(2).map((user) => this.logIn(user)));
-    await this.must(call("Auth.UserChangePassword", { name: "stale", password: passwordOf("stale") }));
+  async authenticateAll(): Promise<void> {
+    await Promise.all(USERS.slice(2).map((user) => this.authenticate(user)));
+    await this.mustCall(call("Auth.UserChangePassword", { name: "stale", password: passwordOf("stale") }));
     this.tokens.set("junk", "junk");
   }
 
   /** Writes the secrets and grants the leases, even if they already exist. */
-  async plant(): Promise<void> {
-    await Promise.all([HELD, CANDIDATE, EMPTY].map((ID) => this.ask("root", call("Lease.LeaseGrant", { ID, TTL: 600 }))));
+  async seedSecrets(): Promise<void> {
+    await Promise.all(
+      [SECRET_LEASE, CANDIDATE_LEASE, EMPTY_LEASE].map((ID) => this.callAs("root", call("Lease.LeaseGrant", { ID, TTL: 600 }))),
+    );
     await Promise.all([KEY, `s/${SECRETS.key}`].map((key) => this.put(key, 1, SECRETS.value)));
-    await this.must(call("Election.Campaign", { name: bytes("s/e"), lease: CANDIDATE, value: bytes(SECRETS.value) }));
+    await this.mustCall(call("Election.Campaign", { name: bytes("s/e"), lease: CANDIDATE_LEASE, value: bytes(SECRETS.value) }));
     // A repeated campaign writes nothing, but observers must get an event.
     await this.put("s/e/2", 2, SECRETS.value);
   }
@@ -119,60 +121,60 @@ export class PlantedServer extends ServerAccounts {
   /** Returns all state that a request could change. */
   async #state(): Promise<unknown> {
     const [data, first, auth, leases, members] = await Promise.all([
-      this.must(call("KV.Range", keys("\0", "\0"))),
-      this.ask("root", call("KV.Range", { ...keys(KEY), revision: 1 })),
-      this.must(call("Auth.AuthStatus")),
-      this.must(call("Lease.LeaseLeases")),
-      this.must(call("Cluster.MemberList", { linearizable: true })),
+      this.mustCall(call("KV.Range", keys("\0", "\0"))),
+      this.callAs("root", call("KV.Range", { ...keys(KEY), revision: 1 })),
+      this.mustCall(call("Auth.AuthStatus")),
+      this.mustCall(call("Lease.LeaseLeases")),
+      this.mustCall(call("Cluster.MemberList", { linearizable: true })),
     ]);
     return [data.header!.revision, data.kvs, first.outcome, auth.enabled, auth.authRevision, leases.leases, members.members];
   }
 
   /** Makes each attempt as each user, and throws with a list of all failures. */
   async tryAll(attempts: readonly Attempt[]): Promise<void> {
-    const wrong = [...(await this.#tryRefused(attempts)), ...(await this.#tryServed(attempts))];
-    assert.ok(wrong.length === 0, wrong.join("\n"));
+    const failures = [...(await this.#tryUnauthorized(attempts)), ...(await this.#tryAuthorized(attempts))];
+    assert.ok(failures.length === 0, failures.join("\n"));
   }
 
-  async #tryRefused(attempts: readonly Attempt[]): Promise<readonly string[]> {
-    const wrong: string[] = [];
+  async #tryUnauthorized(attempts: readonly Attempt[]): Promise<readonly string[]> {
+    const failures: string[] = [];
     const replies: (readonly [string, Reply])[] = [];
     const before = await this.#state();
-    for (const { name, needs, send, refusal = (outcome: string): string => outcome } of attempts) {
-      const refused = USERS.filter((user) => !SERVED[needs].includes(user));
-      const tried = refused.map(async (user) => {
+    for (const { name, required, send, rejection = (outcome: string): string => outcome } of attempts) {
+      const unauthorized = USERS.filter((user) => !AUTHORIZED_USERS[required].includes(user));
+      const checks = unauthorized.map(async (user) => {
         const reply = await send(this.tokens.get(user));
-        const expected = refusal(user === "nobody" ? NO_USER : user === "junk" || user === "stale" ? BAD_TOKEN : DENIED);
-        if (reply.outcome !== expected) wrong.push(`${name} as ${user}: got ${reply.outcome}, expected ${expected}`);
+        const expected = rejection(user === "nobody" ? NO_USER : user === "junk" || user === "stale" ? BAD_TOKEN : DENIED);
+        if (reply.outcome !== expected) failures.push(`${name} as ${user}: got ${reply.outcome}, expected ${expected}`);
         replies.push([`${name} as ${user}`, reply]);
       });
-      await Promise.all(tried);
-      assert.deepEqual(await this.#state(), before, `${name} has changed something\n${wrong.join("\n")}`);
+      await Promise.all(checks);
+      assert.deepEqual(await this.#state(), before, `${name} has changed something\n${failures.join("\n")}`);
     }
     // A rejected stream may still be open, and must not see new writes either.
-    await this.plant();
+    await this.seedSecrets();
     await this.#state();
     for (const [name, reply] of replies) {
-      if (showsSecret(reply)) wrong.push(`${name} shows a secret`);
+      if (containsSecret(reply)) failures.push(`${name} shows a secret`);
       reply.close();
     }
-    return wrong;
+    return failures;
   }
 
-  async #tryServed(attempts: readonly Attempt[]): Promise<readonly string[]> {
-    const wrong: string[] = [];
-    for (const { name, needs, send, served = OK, reveals = false, waitsForEvent, undo } of attempts) {
-      for (const user of SERVED[needs]) {
+  async #tryAuthorized(attempts: readonly Attempt[]): Promise<readonly string[]> {
+    const failures: string[] = [];
+    for (const { name, required, send, served = OK, reveals = false, waitsForEvent, undo } of attempts) {
+      for (const user of AUTHORIZED_USERS[required]) {
         const sent = send(this.tokens.get(user));
         const reply = await (waitsForEvent ? this.#writeUntil(sent) : sent);
         if (typeof served === "string" ? reply.outcome !== served : !served.test(reply.outcome))
-          wrong.push(`${name} as ${user}: got ${reply.outcome}, expected ${served}`);
-        if (showsSecret(reply) !== reveals) wrong.push(`${name} as ${user} shows ${reveals ? "no" : "a"} secret`);
+          failures.push(`${name} as ${user}: got ${reply.outcome}, expected ${served}`);
+        if (containsSecret(reply) !== reveals) failures.push(`${name} as ${user} shows ${reveals ? "no" : "a"} secret`);
         reply.close();
         await undo?.(this);
       }
     }
-    return wrong;
+    return failures;
   }
 
   async #writeUntil(sent: Promise<Reply>): Promise<Reply> {
@@ -181,9 +183,9 @@ export class PlantedServer extends ServerAccounts {
   }
 }
 
-function showsSecret(reply: Reply): boolean {
+function containsSecret(reply: Reply): boolean {
   return Object.values(SECRETS).some((secret) => reply.shows(secret));
 }
 
 /** The `undo` for a request that changes a planted key or lease. */
-export const replant = { undo: (server: PlantedServer): Promise<void> => server.plant() } as const;
+export const reseed = { undo: (server: SeededServer): Promise<void> => server.seedSecrets() } as const;

@@ -9,7 +9,7 @@ export const invalid = (text: string): string => `INVALID_ARGUMENT etcdserver: $
 export const failed = (text: string): string => `FAILED_PRECONDITION etcdserver: ${text}`;
 
 /** Returns an error as the lock and election services report it, without its code. */
-export function unknown(outcome: string): string {
+export function asUnknownError(outcome: string): string {
   return outcome.replace(/^[A-Z_]+ (?=etcdserver)/, "UNKNOWN ");
 }
 

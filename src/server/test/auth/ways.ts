@@ -13,14 +13,14 @@ import { gatewayPathsOf, methodRows, type ServiceName } from "../../../api/schem
 import type { SERVICES } from "../../../api/schema/tables.ts";
 import { GrpcStatus, RpcClient, RpcError, type Method, type MethodKind } from "../../../rpc/index.ts";
 import { listenTo } from "../../../rpc/test/streams.ts";
-import { methodOf, type Ending } from "../wire.ts";
+import { methodOf, type CleanupScope } from "../wire.ts";
 
 type Table = typeof SERVICES;
 type LastPart<Name> = Name extends `${string}.${infer Rest}` ? LastPart<Rest> : Name & string;
 type Rpcs = {
   [S in ServiceName]: { [M in keyof Table[S] & string]: [`${LastPart<S>}.${M}`, Table[S][M]] }[keyof Table[S] & string];
 };
-type MessageOf<Name, Place extends 1 | 2> = Extract<Rpcs[ServiceName], [Name, unknown]>[1][Place] & MessageName;
+type MessageOf<Name, Position extends 1 | 2> = Extract<Rpcs[ServiceName], [Name, unknown]>[1][Position] & MessageName;
 
 /** An RPC name without its package, such as "KV.Range". */
 export type RpcName = Rpcs[ServiceName][0];
@@ -57,10 +57,10 @@ export function call<Name extends RpcName>(name: Name, request?: RequestOf<Name>
 }
 
 /** Finite streams, which are read to the end. */
-const ENDING_STREAMS: ReadonlySet<RpcName> = new Set(["KV.RangeStream", "Maintenance.Snapshot"]);
+const FINITE_STREAMS: ReadonlySet<RpcName> = new Set(["KV.RangeStream", "Maintenance.Snapshot"]);
 
 /** A server's responses so far. A stream keeps appending until it is closed. */
-export class Answer<Response = any> {
+export class RpcResult<Response = any> {
   readonly messages: Response[] = [];
   /** The code name and message, if the call failed. */
   error: string | undefined;
@@ -71,13 +71,13 @@ export class Answer<Response = any> {
   /** Sends another request on a gRPC stream. */
   send = (_request: object): void => {};
   /** Resolves at a stream's first message or at the end of the call. */
-  readonly begun: Promise<this>;
+  readonly ready: Promise<this>;
   readonly #call: Call;
-  #begin = (): void => {};
+  #markReady = (): void => {};
 
-  constructor(asked: Call) {
-    this.#call = asked;
-    this.begun = new Promise((resolve) => (this.#begin = (): void => resolve(this)));
+  constructor(rpc: Call) {
+    this.#call = rpc;
+    this.ready = new Promise((resolve) => (this.#markReady = (): void => resolve(this)));
   }
 
   /** Returns "OK", the error, or the reason that a watch was canceled in band. */
@@ -95,7 +95,7 @@ export class Answer<Response = any> {
 
   onMessage(message: Response): void {
     this.messages.push(message);
-    if (this.#call.kind !== "unary" && !ENDING_STREAMS.has(this.#call.name)) this.#begin();
+    if (this.#call.kind !== "unary" && !FINITE_STREAMS.has(this.#call.name)) this.#markReady();
   }
 
   /** Handles a line from the gateway. Stream lines are wrapped in `result` or `error`. */
@@ -104,18 +104,18 @@ export class Answer<Response = any> {
     if (!line.startsWith("{")) return this.onEnd(line);
     const json = JSON.parse(line);
     const failure = typeof json.error === "object" ? json.error : json;
-    if (failure.code !== undefined) this.onEnd(errorOf(failure));
+    if (failure.code !== undefined) this.onEnd(formatError(failure));
     else this.onMessage(messageFromJson(this.#call.responseType, json.result ?? json) as Response);
   }
 
   onEnd(error?: string): void {
     this.error ??= error;
-    this.#begin();
+    this.#markReady();
   }
 }
 
-function errorOf({ code, message }: { readonly code: number; readonly message: string }): string {
-  return `${Object.entries(GrpcStatus).find(([, number]) => number === code)?.[0]} ${message}`;
+function formatError({ code, message }: { readonly code: number; readonly message: string }): string {
+  return `${Object.entries(GrpcStatus).find(([, value]) => value === code)?.[0]} ${message}`;
 }
 
 /** Alternating header names and values, so that a name can repeat. */
@@ -129,86 +129,82 @@ export interface ClientTls {
 }
 
 /** The transports to one server. Open streams are closed when the test ends. */
-export class Ways {
+export class RpcTransports {
   readonly #address: string;
   readonly #tls: ClientTls | undefined;
   readonly #rpc: RpcClient;
-  readonly #answers: Answer[] = [];
+  readonly #results: RpcResult[] = [];
 
-  constructor(context: Ending, address: string, tls?: ClientTls) {
+  constructor(context: CleanupScope, address: string, tls?: ClientTls) {
     this.#address = address;
     this.#tls = tls;
     this.#rpc = new RpcClient({ endpoints: [address], tls });
     context.after(() => {
-      for (const answer of this.#answers) answer.close();
+      for (const result of this.#results) result.close();
       return this.#rpc.close();
     });
   }
 
-  grpc<Name extends RpcName>(asked: Call<Name>, headers: Headers = [], timeoutMs = 60_000): Promise<Answer<ResponseOf<Name>>> {
-    const answer = this.#answerTo(asked);
-    const closed = new AbortController();
+  grpc<Name extends RpcName>(rpc: Call<Name>, headers: Headers = [], timeoutMs = 60_000): Promise<RpcResult<ResponseOf<Name>>> {
+    const result = this.#createResult(rpc);
+    const controller = new AbortController();
     // On the wire, every call is a bidirectional stream.
-    const method = { ...methodOf(asked.service, asked.method), path: asked.path, kind: "bidi" } as Method<
-      unknown,
-      unknown,
-      "bidi"
-    >;
-    const stream = this.#rpc.stream(method, { headers, timeoutMs, signal: closed.signal });
-    stream.send(asked.request);
-    if (asked.kind !== "bidi") stream.end();
-    answer.send = (request): void => stream.send(request);
-    answer.close = (): void => closed.abort();
+    const method = { ...methodOf(rpc.service, rpc.method), path: rpc.path, kind: "bidi" } as Method<unknown, unknown, "bidi">;
+    const stream = this.#rpc.stream(method, { headers, timeoutMs, signal: controller.signal });
+    stream.send(rpc.request);
+    if (rpc.kind !== "bidi") stream.end();
+    result.send = (request): void => stream.send(request);
+    result.close = (): void => controller.abort();
     listenTo(stream, {
-      onMessage: (message) => answer.onMessage(message),
-      onEnd: (error) => answer.onEnd(RpcError.is(error) ? errorOf(error) : (error as Error | undefined)?.message),
+      onMessage: (message) => result.onMessage(message),
+      onEnd: (error) => result.onEnd(RpcError.is(error) ? formatError(error) : (error as Error | undefined)?.message),
     });
-    return answer.begun;
+    return result.ready;
   }
 
-  gateway(asked: Call, headers: Headers = [], path: string = pathOf(asked)): Promise<Answer> {
-    const answer = this.#answerTo(asked);
+  gateway(rpc: Call, headers: Headers = [], path: string = gatewayPath(rpc)): Promise<RpcResult> {
+    const result = this.#createResult(rpc);
     const options = { method: "POST", headers: ["host", this.#address, "accept", "*/*", ...headers], agent: false, ...this.#tls };
     const request =
       this.#tls === undefined
         ? httpRequest(`http://${this.#address}${path}`, options)
         : httpsRequest(`https://${this.#address}${path}`, options);
-    request.on("error", (error) => answer.onEnd(error.message));
+    request.on("error", (error) => result.onEnd(error.message));
     request.on("response", (response) => {
-      answer.httpStatus = response.statusCode!;
+      result.httpStatus = response.statusCode!;
       createInterface(response)
-        .on("line", (line) => answer.onLine(line))
-        .on("error", (error: Error) => answer.onEnd(error.message))
-        .on("close", () => answer.onEnd());
+        .on("line", (line) => result.onLine(line))
+        .on("error", (error: Error) => result.onEnd(error.message))
+        .on("close", () => result.onEnd());
     });
-    request.end(jsonOf(asked));
-    answer.close = (): void => void request.destroy();
-    return answer.begun;
+    request.end(toJsonBody(rpc));
+    result.close = (): void => void request.destroy();
+    return result.ready;
   }
 
   /** Sends the token in the subprotocol list, as browsers must. */
-  webSocket(asked: Call, token: string | undefined, path: string = pathOf(asked)): Promise<Answer> {
-    const answer = this.#answerTo(asked);
+  webSocket(rpc: Call, token: string | undefined, path: string = gatewayPath(rpc)): Promise<RpcResult> {
+    const result = this.#createResult(rpc);
     const socket = new WebSocket(`ws://${this.#address}${path}`, token === undefined ? [] : ["Bearer", token]);
-    socket.on("open", () => socket.send(jsonOf(asked)));
-    socket.on("message", (data: Buffer) => answer.onLine(data.toString()));
-    socket.on("error", (error) => answer.onEnd(error.message));
-    socket.on("close", () => answer.onEnd());
-    answer.close = (): void => socket.terminate();
-    return answer.begun;
+    socket.on("open", () => socket.send(toJsonBody(rpc)));
+    socket.on("message", (data: Buffer) => result.onLine(data.toString()));
+    socket.on("error", (error) => result.onEnd(error.message));
+    socket.on("close", () => result.onEnd());
+    result.close = (): void => socket.terminate();
+    return result.ready;
   }
 
-  #answerTo(asked: Call): Answer {
-    const answer = new Answer(asked);
-    this.#answers.push(answer);
-    return answer;
+  #createResult(rpc: Call): RpcResult {
+    const result = new RpcResult(rpc);
+    this.#results.push(result);
+    return result;
   }
 }
 
-function pathOf({ service, method }: Call): string {
+function gatewayPath({ service, method }: Call): string {
   return gatewayPathsOf(service, method)[0]!;
 }
 
-function jsonOf({ requestType, request }: Call): string {
+function toJsonBody({ requestType, request }: Call): string {
   return JSON.stringify(messageToJson(requestType, request));
 }

@@ -41,9 +41,9 @@ func resolveFailedWrites(reports []report.ClientReport, persisted []model.EtcdRe
 		if request.Type == model.LeaseRevoke && isAcknowledgedRevoke(reports, request.LeaseRevoke.LeaseID) {
 			continue
 		}
-		wanted := writesOf(request)
+		wanted := collectWrites(request)
 		for _, operation := range failed {
-			if isFailedWrite(*operation) && writesOf(operation.Input.(model.EtcdRequest)) == wanted {
+			if isFailedWrite(*operation) && collectWrites(operation.Input.(model.EtcdRequest)) == wanted {
 				operation.Output = model.MaybeEtcdResponse{Persisted: true, PersistedRevision: state.Revision}
 				operation.Return = math.MaxInt64 - 1
 				break
@@ -100,7 +100,7 @@ func isAcknowledgedRevoke(reports []report.ClientReport, lease int64) bool {
 }
 
 // Returns a text that is equal for a client's request and for its entry in the log, which has no reads.
-func writesOf(request model.EtcdRequest) string {
+func collectWrites(request model.EtcdRequest) string {
 	parts := []any{request.Type, request.LeaseRevoke}
 	if request.Txn != nil {
 		for _, condition := range request.Txn.Conditions {

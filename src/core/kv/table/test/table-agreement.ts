@@ -24,7 +24,7 @@ type Step =
   | { readonly kind: "count"; readonly interval: readonly [number, number] }
   | { readonly kind: "seek"; readonly back: number };
 
-export interface AgreementOptions {
+export interface TableConformanceOptions {
   readonly create: () => Table;
   readonly keys: readonly Uint8Array[];
   /** Maps a value's number to its length. */
@@ -37,8 +37,8 @@ export interface AgreementOptions {
 }
 
 /** Throws fast-check's error if the table diverges. */
-export function checkAgreement(options: AgreementOptions): void {
-  const place = fc.nat(options.keys.length - 1);
+export function checkTableConformance(options: TableConformanceOptions): void {
+  const keyIndex = fc.nat(options.keys.length - 1);
   const interval = fc.tuple(
     fc.integer({ min: -1, max: options.keys.length - 1 }),
     fc.integer({ min: -1, max: options.keys.length - 1 }),
@@ -50,13 +50,16 @@ export function checkAgreement(options: AgreementOptions): void {
       weight: 8,
       arbitrary: fc.record({
         kind: fc.constant("put" as const),
-        key: place,
+        key: keyIndex,
         value: fc.nat(255),
         lease: fc.boolean(),
         sameRevision: fc.boolean(),
       }),
     },
-    { weight: 5, arbitrary: fc.record({ kind: fc.constant("delete" as const), key: place, cause, sameRevision: fc.boolean() }) },
+    {
+      weight: 5,
+      arbitrary: fc.record({ kind: fc.constant("delete" as const), key: keyIndex, cause, sameRevision: fc.boolean() }),
+    },
     { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact" as const), back, recordsMax: fc.nat(20) }) },
     {
       weight: 1,
@@ -69,54 +72,54 @@ export function checkAgreement(options: AgreementOptions): void {
     { weight: 1, arbitrary: fc.record({ kind: fc.constant("count" as const), interval }) },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant("seek" as const), back }) },
   );
-  const restored = fc.uniqueArray(place, { maxLength: 8 });
+  const restored = fc.uniqueArray(keyIndex, { maxLength: 8 });
   const property = fc.property(restored, fc.array(step, { maxLength: options.steps, size: "max" }), (base, steps) =>
     run(options, base, steps),
   );
   fc.assert(property, { numRuns: options.runs, seed: options.seed, endOnFailure: options.shrinks === false });
 }
 
-function run(options: AgreementOptions, base: readonly number[], steps: readonly Step[]): void {
+function run(options: TableConformanceOptions, base: readonly number[], steps: readonly Step[]): void {
   const tested = options.create();
   const model = createSimpleTable();
-  const both = [tested, model] as const;
+  const tables = [tested, model] as const;
   const cursors: (readonly [() => RecordRef, () => RecordRef])[] = [];
   let revision = 1;
 
-  for (const [i, place] of base.entries()) {
-    const key = options.keys[place]!;
-    const value = bytesOf(options.valueBytes(place), place);
-    for (const table of both)
+  for (const [i, keyIndex] of base.entries()) {
+    const key = options.keys[keyIndex]!;
+    const value = filledBytes(options.valueBytes(keyIndex), keyIndex);
+    for (const table of tables)
       table.restore({ key, value, revision: 100 - i, createRevision: 3, version: 7_000_000_000 + i, lease: undefined });
     revision = 100;
   }
-  for (const table of both) table.publish(revision);
+  for (const table of tables) table.publish(revision);
 
   for (const step of steps) {
     switch (step.kind) {
       case "put": {
-        revision = after(model, revision, step.sameRevision, options.keys[step.key]!);
-        const value = bytesOf(options.valueBytes(step.value), step.value);
+        revision = nextRevision(model, revision, step.sameRevision, options.keys[step.key]!);
+        const value = filledBytes(options.valueBytes(step.value), step.value);
         const lease = step.lease ? `89abcdef${step.value.toString(16).padStart(8, "0")}` : undefined;
-        for (const table of both) table.put({ key: options.keys[step.key]!, value, revision, lease });
+        for (const table of tables) table.put({ key: options.keys[step.key]!, value, revision, lease });
         break;
       }
       case "delete": {
         const key = options.keys[step.key]!;
         const head = model.find(key);
         if (head === 0 || model.deletionCause(head) !== undefined) continue;
-        revision = after(model, revision, step.sameRevision, key);
-        for (const table of both) table.delete({ key, revision, cause: step.cause });
+        revision = nextRevision(model, revision, step.sameRevision, key);
+        for (const table of tables) table.delete({ key, revision, cause: step.cause });
         break;
       }
       case "compact": {
-        const answers = both.map((table) => table.compact(revision - step.back, step.recordsMax));
-        assert.equal(answers[0], answers[1], "whether compaction is finished");
+        const results = tables.map((table) => table.compact(revision - step.back, step.recordsMax));
+        assert.equal(results[0], results[1], "whether compaction is finished");
         break;
       }
       case "cursor": {
-        const interval = intervalOf(options, step.interval);
-        const [left, right] = both.map((table) =>
+        const interval = toInterval(options, step.interval);
+        const [left, right] = tables.map((table) =>
           table.cursor(interval, step.ascending ? "ascending" : "descending", step.live ? "live" : "all"),
         );
         cursors.unshift([() => left!.next(), () => right!.next()]);
@@ -126,29 +129,29 @@ function run(options: AgreementOptions, base: readonly number[], steps: readonly
       case "next": {
         const cursor = cursors[step.cursor % Math.max(1, cursors.length)];
         if (cursor === undefined) continue;
-        for (let i = 0; i < step.times; i++) sameRecord(tested, cursor[0](), model, cursor[1]());
+        for (let i = 0; i < step.times; i++) assertSameRecord(tested, cursor[0](), model, cursor[1]());
         break;
       }
       case "count":
-        assert.equal(tested.count(intervalOf(options, step.interval)), model.count(intervalOf(options, step.interval)), "count");
+        assert.equal(tested.count(toInterval(options, step.interval)), model.count(toInterval(options, step.interval)), "count");
         break;
       case "seek":
         assert.equal(tested.seekEvent(revision - step.back), model.seekEvent(revision - step.back), "event position");
         break;
     }
-    for (const table of both) table.publish(revision);
-    sameSizes(tested, model);
+    for (const table of tables) table.publish(revision);
+    assertSameSizes(tested, model);
   }
-  sameEverything(options, tested, model);
+  assertSameContents(options, tested, model);
 }
 
 /** Returns the revision of the next event. A key can have only one event per revision. */
-function after(model: Table, revision: number, same: boolean, key: Uint8Array): number {
+function nextRevision(model: Table, revision: number, reuseRevision: boolean, key: Uint8Array): number {
   const head = model.find(key);
-  return same && (head === 0 || model.revision(head) < revision) ? revision : revision + 1;
+  return reuseRevision && (head === 0 || model.revision(head) < revision) ? revision : revision + 1;
 }
 
-function sameSizes(tested: Table, model: Table): void {
+function assertSameSizes(tested: Table, model: Table): void {
   assert.equal(tested.keys, model.keys, "live keys");
   assert.equal(tested.dataBytes, model.dataBytes, "data bytes");
   assert.equal(tested.historyBytes, model.historyBytes, "history bytes");
@@ -156,37 +159,37 @@ function sameSizes(tested: Table, model: Table): void {
   assert.equal(tested.endEvent, model.endEvent, "end of events");
 }
 
-function sameEverything(options: AgreementOptions, tested: Table, model: Table): void {
+function assertSameContents(options: TableConformanceOptions, tested: Table, model: Table): void {
   for (const key of options.keys) {
     let left = tested.find(key);
     let right = model.find(key);
     for (;;) {
-      sameRecord(tested, left, model, right);
+      assertSameRecord(tested, left, model, right);
       if (left === 0) break;
       const at = model.revision(right) - 1;
-      sameRecord(tested, tested.asOf(tested.find(key), at), model, model.asOf(model.find(key), at));
+      assertSameRecord(tested, tested.asOf(tested.find(key), at), model, model.asOf(model.find(key), at));
       left = tested.previous(left);
       right = model.previous(right);
     }
   }
   for (let position = model.firstEvent; position < model.endEvent; position++)
-    sameRecord(tested, tested.event(position), model, model.event(position));
+    assertSameRecord(tested, tested.event(position), model, model.event(position));
   for (const order of ["ascending", "descending"] as const) {
-    const everything: KeyInterval = { start: new Uint8Array(0), end: undefined };
-    const left = tested.cursor(everything, order);
-    const right = model.cursor(everything, order);
+    const allKeys: KeyInterval = { start: new Uint8Array(0), end: undefined };
+    const left = tested.cursor(allKeys, order);
+    const right = model.cursor(allKeys, order);
     for (;;) {
       const ref = left.next();
-      sameRecord(tested, ref, model, right.next());
+      assertSameRecord(tested, ref, model, right.next());
       if (ref === 0) break;
     }
   }
   for (let i = -1; i < options.keys.length; i += 3) {
-    assert.equal(tested.count(intervalOf(options, [i, -1])), model.count(intervalOf(options, [i, -1])), "count to the end");
+    assert.equal(tested.count(toInterval(options, [i, -1])), model.count(toInterval(options, [i, -1])), "count to the end");
   }
 }
 
-function sameRecord(tested: Table, left: RecordRef, model: Table, right: RecordRef): void {
+function assertSameRecord(tested: Table, left: RecordRef, model: Table, right: RecordRef): void {
   assert.equal(left === 0, right === 0, "whether there is a record");
   if (left === 0) return;
   assert.ok(compareKeys(tested.key(left), model.key(right)) === 0, "key");
@@ -199,11 +202,11 @@ function sameRecord(tested: Table, left: RecordRef, model: Table, right: RecordR
 }
 
 /** Creates an interval. -1 means unbounded: an empty start, or no end. */
-function intervalOf(options: AgreementOptions, [start, end]: readonly [number, number]): KeyInterval {
+function toInterval(options: TableConformanceOptions, [start, end]: readonly [number, number]): KeyInterval {
   return { start: start < 0 ? new Uint8Array(0) : options.keys[start]!, end: end < 0 ? undefined : options.keys[end]! };
 }
 
-export function bytesOf(length: number, fill: number): Uint8Array {
+export function filledBytes(length: number, fill: number): Uint8Array {
   return new Uint8Array(length).fill(fill);
 }
 
@@ -211,7 +214,7 @@ export function bytesOf(length: number, fill: number): Uint8Array {
  * Returns keys that are tricky to compare: prefixes of one another, trailing zeros, single bytes, a
  * long common prefix, and bytes above 127.
  */
-export function awkwardKeys(): Uint8Array[] {
+export function edgeCaseKeys(): Uint8Array[] {
   const texts = [
     "a",
     "a\0",
