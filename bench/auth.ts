@@ -10,7 +10,7 @@ import { WireClient, type CleanupScope } from "../src/server/test/wire.ts";
 import type { BenchContext } from "./interruptions.ts";
 import { keyIndex, runLoad } from "./load.ts";
 import { median, round, summarize } from "./report.ts";
-import { VALUE_BYTES } from "./work.ts";
+import { VALUE_BYTES } from "./protocol.ts";
 
 const AUTH = "etcdserverpb.Auth";
 const KV = "etcdserverpb.KV";

@@ -5,7 +5,7 @@ import { Etcd3 } from "etcd3";
 import type { BenchContext } from "./interruptions.ts";
 import { keyIndex, createKeys, runLoad } from "./load.ts";
 import { median, round, summarize } from "./report.ts";
-import { VALUE_BYTES } from "./work.ts";
+import { VALUE_BYTES } from "./protocol.ts";
 
 const CALLERS = 100;
 const KEYS = createKeys(1_000);

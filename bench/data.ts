@@ -5,7 +5,7 @@ import type { BenchContext } from "./interruptions.ts";
 import { keyIndex, createKeys } from "./load.ts";
 import { measure } from "./measure.ts";
 import { median, round, rowsTable, summarize, type Row } from "./report.ts";
-import { VALUE_BYTES } from "./work.ts";
+import { VALUE_BYTES } from "./protocol.ts";
 
 const KEYS = 10_000;
 const CALLERS = 500;

@@ -1,6 +1,6 @@
 /** Starts a one- or three-member cluster of child processes for benchmarking. */
 import { ProcessCluster, type ClusterOptions } from "../test/support/process-cluster.ts";
-import type { Members, Request } from "./work.ts";
+import type { Members, Request } from "./protocol.ts";
 
 export type Mode = "durable" | "relaxed" | "slow" | "memory" | "timed";
 
@@ -31,7 +31,7 @@ export async function startEngine(options: {
   readonly nodes: 1 | 3;
   readonly mode: Mode;
   readonly keys: number;
-  /** URL of a copy of this directory that resolves to another build of the engine (against.ts). */
+  /** URL of a copy of this directory that resolves to another build of the engine (compare-builds.ts). */
   readonly home?: string;
 }): Promise<Members> {
   const { mode, keys, home = import.meta.url, ...rest } = options;

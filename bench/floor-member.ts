@@ -17,7 +17,7 @@ import { crc32 } from "node:zlib";
 import { serveOrders } from "../test/support/process-cluster.ts";
 import { APPEND, countFrame, onFrames, ROUND } from "./floor-frame.ts";
 import { keyIndex, createKeys, runLoad } from "./load.ts";
-import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";
+import { cpuUs, VALUE_BYTES, type Request } from "./protocol.ts";
 
 const LOG_BYTES = 64 << 20;
 const KEY_BYTES = 8;

@@ -1,6 +1,6 @@
 /** Starts the three floor processes, which are measured the same way as the engine's members. */
 import { NodeProcess } from "../test/support/process-cluster.ts";
-import type { Member, Request } from "./work.ts";
+import type { Member, Request } from "./protocol.ts";
 
 export interface Floor {
   /** The leader comes first. */

@@ -10,7 +10,7 @@ import net from "node:net";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
 import { countFrame, onFrames, ROUND } from "./floor-frame.ts";
 import { keyIndex, createKeys, runLoad, type LoadResult } from "./load.ts";
-import { VALUE_BYTES } from "./work.ts";
+import { VALUE_BYTES } from "./protocol.ts";
 
 const KEY_BYTES = 8;
 

@@ -7,7 +7,7 @@ import path from "node:path";
 import { createMembers, startEngine } from "./engine.ts";
 import type { LoadResult } from "./load.ts";
 import { median, round, summarize, type Goal } from "./report.ts";
-import type { Member, Members } from "./work.ts";
+import type { Member, Members } from "./protocol.ts";
 
 /** Context that the main program passes to each part of the benchmark. */
 export interface BenchContext {

@@ -1,6 +1,6 @@
 /**
  * Benchmark entry point: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json
- * FILE]`. With `--against DIRECTORY`, compares this build with another one instead (against.ts).
+ * FILE]`. With `--against DIRECTORY`, compares this build with another one instead (compare-builds.ts).
  *
  * The main three-node workloads are compared with a floor (floor-member.ts, hop-floor.ts). After a
  * warm-up, the engine and the floor run alternately. The first round of each is discarded, then
@@ -13,11 +13,11 @@ import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "../test/support/process-cluster.ts";
-import { comparisons } from "./against.ts";
+import { comparisons } from "./compare-builds.ts";
 import { measureAuth } from "./auth.ts";
 import { measureConnect } from "./connect.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
-import { measureAuthorization } from "./decisions.ts";
+import { measureAuthorization } from "./authorization.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
@@ -31,10 +31,10 @@ import {
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
-import { measureAuthentication } from "./logins.ts";
+import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
-import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./work.ts";
+import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
 
 const { values: flags } = parseArgs({
   options: {

@@ -1,7 +1,7 @@
 /** Runs workloads on the engine or a floor and measures their cost. */
 import { leaderOf } from "../test/support/process-cluster.ts";
 import type { LoadResult } from "./load.ts";
-import type { Member, Operation, Watchers } from "./work.ts";
+import type { Member, Operation, Watchers } from "./protocol.ts";
 
 export interface Measurement extends LoadResult {
   readonly perSecond: number;

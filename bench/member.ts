@@ -5,12 +5,12 @@
  */
 import { serveOrders } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
-import { runLoadWithBackups } from "./backed-up-load.ts";
+import { runLoadWithBackups } from "./backup-load.ts";
 import { keyIndex, formatKey, createKeys, runLoad } from "./load.ts";
 import { runPacedLoad } from "./paced-load.ts";
 import { takeStalls, watchStalls } from "./stalls.ts";
 import { runWatchedLoad } from "./watched-load.ts";
-import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";
+import { cpuUs, VALUE_BYTES, type Request } from "./protocol.ts";
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
 /** For a single-member cluster, the time from the start of open to the first read. */

@@ -3,7 +3,7 @@
  * shared memory.
  */
 import { setEnvironmentData } from "node:worker_threads";
-import { STALLS, type Stalls } from "./work.ts";
+import { STALLS, type Stalls } from "./protocol.ts";
 
 const memory = new Float64Array(new SharedArrayBuffer(24));
 

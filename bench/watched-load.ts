@@ -4,7 +4,7 @@
  */
 import type { Engine, Watch } from "d-engine";
 import { runLoad, type LoadResult } from "./load.ts";
-import type { Watchers } from "./work.ts";
+import type { Watchers } from "./protocol.ts";
 
 /** Opens the watches, writes, waits for the last event, and closes the watches. */
 export async function runWatchedLoad(

@@ -1,4 +1,4 @@
-// Generates src/api/schema/tables.ts from the .proto files in src/api/proto. The tables drive the
+// Generates src/wire/schema/tables.ts from the .proto files in src/wire/proto. The tables drive the
 // codecs, JSON mapping, reflection and handlers. With `--check`, writes nothing and fails if the
 // file is out of date.
 import { readFileSync, readdirSync, writeFileSync } from "node:fs";
@@ -6,8 +6,8 @@ import path from "node:path";
 import protobuf from "protobufjs";
 import { root } from "./prepare.mjs";
 
-const protoDirectory = path.join(root, "src/api/proto");
-const target = path.join(root, "src/api/schema/tables.ts");
+const protoDirectory = path.join(root, "src/wire/proto");
+const target = path.join(root, "src/wire/schema/tables.ts");
 
 /** A table entry that fits within this width is emitted on one line. */
 const LINE_MAX = 140;

@@ -1,9 +1,9 @@
 /** d-engine: an embeddable, distributed coordination engine. */
-import type { Engine as EngineInterface } from "./client/engine.ts";
-import type { EngineOptions } from "./client/options/engine-options.ts";
-import { openEngine } from "./client/opening/open-engine.ts";
-import { recoverEngine, type RecoverOptions, type RecoverResult } from "./client/opening/recover.ts";
-import { restoreEngine, type RestoreOptions, type RestoreResult } from "./client/opening/restore.ts";
+import type { Engine as EngineInterface } from "./engine/engine.ts";
+import type { EngineOptions } from "./engine/options/engine-options.ts";
+import { openEngine } from "./engine/open-engine.ts";
+import { recoverEngine, type RecoverOptions, type RecoverResult } from "./engine/recover.ts";
+import { restoreEngine, type RestoreOptions, type RestoreResult } from "./engine/restore.ts";
 
 export type Engine = EngineInterface;
 export const Engine: {
@@ -41,13 +41,13 @@ export type {
   Permission,
   UsageLimits,
 } from "./client/auth.ts";
-export type { CloseOptions } from "./client/engine.ts";
+export type { CloseOptions } from "./engine/engine.ts";
 export type { EngineState, LeaderInfo } from "./client/cluster.ts";
-export type { RecoverOptions, RecoverResult } from "./client/opening/recover.ts";
-export type { RestoreOptions, RestoreResult } from "./client/opening/restore.ts";
-export type { PeerTlsOptions } from "./client/certificates/link-certificate.ts";
-export type { AuditOptions, AuditOutcome, AuditRule } from "./client/audit/audit-options.ts";
-export type { EngineOptions, HistoryOptions, PeerOptions } from "./client/options/engine-options.ts";
+export type { RecoverOptions, RecoverResult } from "./engine/recover.ts";
+export type { RestoreOptions, RestoreResult } from "./engine/restore.ts";
+export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
+export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
+export type { EngineOptions, HistoryOptions, PeerOptions } from "./engine/options/engine-options.ts";
 export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export {

@@ -2,12 +2,12 @@
  * The `d-engine/raft` entry point, which replicates a custom state machine using the same log,
  * transport and node as the key-value engine.
  */
-import { openRaftNode } from "./client/opening/open-raft-node.ts";
-import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./client/raft-node.ts";
+import { openRaftNode } from "./engine/raft-node/open-raft-node.ts";
+import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./engine/raft-node/raft-node.ts";
 
 export type RaftNode = RaftNodeInterface;
 export const RaftNode: { open(options: RaftNodeOptions): Promise<RaftNodeInterface> } = { open: openRaftNode };
 
-export type { ProposeResult, QueryOptions, RaftNodeOptions } from "./client/raft-node.ts";
+export type { ProposeResult, QueryOptions, RaftNodeOptions } from "./engine/raft-node/raft-node.ts";
 export type { Command, OpenStateMachine, StateMachine } from "./node/context/state-machine.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";

@@ -1,6 +1,6 @@
 /** The results table of `npm run bench:etcd`, and the interleaving of its measurements. */
 import { readFileSync } from "node:fs";
-import type { Side } from "./etcd-peer.ts";
+import type { Side } from "./bench-cluster.ts";
 
 /** Per-round results for each side that was measured. */
 export type Rounds = Partial<Record<Side["name"], number[]>>;

@@ -2,8 +2,8 @@
  * The messages that the benchmark sends. The client passes raw bytes, so that neither side's codec
  * is measured.
  */
-import { decodeProto, encodeProto } from "../../src/api/codec/message-codec.ts";
-import { NO_ID } from "../../src/api/schema/messages.ts";
+import { decodeProto, encodeProto } from "../../src/wire/codec/message-codec.ts";
+import { NO_ID } from "../../src/wire/schema/messages.ts";
 import type { Method } from "../../src/rpc/index.ts";
 
 const identity = (bytes: Uint8Array): Uint8Array => bytes;

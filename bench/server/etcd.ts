@@ -11,7 +11,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
-import { measureFsyncMs } from "../../src/cli/serving/disk-pace.ts";
+import { measureFsyncMs } from "../../src/cli/serve/fsync-latency.ts";
 import {
   median,
   formatResultRow,
@@ -21,7 +21,7 @@ import {
   type RowHeading,
   type Rounds,
 } from "./comparison.ts";
-import { canRun, findEtcd, createBuildSide, getSideVersion, type Side } from "./etcd-peer.ts";
+import { canRun, findEtcd, createBuildSide, getSideVersion, type Side } from "./bench-cluster.ts";
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
 import { ROOT, compiledPath } from "../../test/support/paths.ts";

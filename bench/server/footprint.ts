@@ -3,7 +3,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
 import { getRequest, parseKeyVersion, PUT, putRequest, RANGE, VALUE } from "./etcd-messages.ts";
-import { BenchCluster, type Side } from "./etcd-peer.ts";
+import { BenchCluster, type Side } from "./bench-cluster.ts";
 import { runKubernetesWorkload } from "./kubernetes.ts";
 
 /** Time for the first server to write its compiled-code cache. */

@@ -4,7 +4,7 @@
  * k8s.io/apiserver/pkg/storage/etcd3, v0.37.4. Object size, page size and concurrency are our own
  * choices.
  */
-import { decodeProto, encodeProto } from "../../src/api/codec/message-codec.ts";
+import { decodeProto, encodeProto } from "../../src/wire/codec/message-codec.ts";
 import { GrpcStatus, RpcError, type RpcClient } from "../../src/rpc/index.ts";
 import { RANGE, RANGE_STREAM, text, TXN, WATCH } from "./etcd-messages.ts";
 

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { RpcClient } from "../../src/rpc/index.ts";
 import { measureInterleaved, median, type Comparison, type RowHeading } from "./comparison.ts";
 import { getRequest, parseKeyVersion, PUT, putRequest, RANGE, VALUE, WATCH, watchRequest } from "./etcd-messages.ts";
-import { BenchCluster } from "./etcd-peer.ts";
+import { BenchCluster } from "./bench-cluster.ts";
 import { runH2load, type Load, type H2loadResult } from "./h2load.ts";
 
 const KEY = "bench/key";

@@ -14,7 +14,7 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { ControlDisk, LoopbackDisk } from "./disk.ts";
+import { ControlDisk, LoopbackDisk } from "./loopback-disk.ts";
 import { retryUntilResult, TrialCluster, type TrialProduct } from "./trial-cluster.ts";
 import { compileRust, ours } from "./trial-products.ts";
 

@@ -5,7 +5,7 @@
  */
 import { openSync, readSync } from "node:fs";
 import { getEnvironmentData } from "node:worker_threads";
-import { STALLS } from "../work.ts";
+import { STALLS } from "../protocol.ts";
 
 /** Event-loop sampling interval. */
 const INTERVAL_MS = 1;

@@ -1,6 +1,6 @@
 /**
  * Follows the advice in the CLI's errors and warnings: each case makes a mistake, checks the message,
- * does what it says, and expects success. client/advice.integration.test.ts does so for the API.
+ * does what it says, and expects success. engine/advice.integration.test.ts does so for the API.
  *
  * Advice that needs a cluster or a failure is followed beside its subject: --if-wiped in
  * serve.corrections, `recover` and --force-new-cluster in recover.cluster, `auth recover` in
@@ -20,7 +20,7 @@ import { loadConfig } from "./config/load-config.ts";
 import { buildNodeConfig } from "./config/node-config.ts";
 import { EXIT } from "./exit.ts";
 import { temporaryDirectory } from "./test/processes.ts";
-import { run, type CliResult } from "./test/world.ts";
+import { run, type CliResult } from "./test/run-cli.ts";
 
 /** A mistake, its message, and the remedies. A remedy that starts with "+" is appended to the mistake. */
 type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];

@@ -9,8 +9,8 @@ import { ListeningServer } from "../rpc/test/listening-server.ts";
 import { serve, type Server } from "../server/index.ts";
 import { startServed } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
-import { createCliClient, startCommand } from "./test/auth-commands.ts";
-import { run } from "./test/world.ts";
+import { createCliClient, startCommand } from "./test/cli-client.ts";
+import { run } from "./test/run-cli.ts";
 
 const SOON = { timeout: 120_000 };
 

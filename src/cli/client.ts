@@ -1,5 +1,5 @@
 /** Runs a command with a connect() client. Locks, elections, watches and paging use it; single requests use remote.ts. */
-import { toWireError } from "../api/etcd-errors.ts";
+import { toWireError } from "../server/grpc/etcd-errors.ts";
 import type { Client } from "../client/client.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { EngineError, messageOf } from "../errors.ts";

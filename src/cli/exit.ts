@@ -1,5 +1,5 @@
 /** The CLI's exit statuses, and the error that carries one. */
-import { isPermissionDeniedError, isAuthFailedError, isInvalidTokenError } from "../api/refused-logins.ts";
+import { isPermissionDeniedError, isAuthFailedError, isInvalidTokenError } from "../wire/auth-errors.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 

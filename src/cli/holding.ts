@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import type { Client } from "../client/client.ts";
 import type { Leadership } from "../client/lock.ts";
-import { KEY_LOST_REASON } from "../client/recipes/locks/candidate.ts";
+import { KEY_LOST_REASON } from "../recipes/locks/candidate.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { toGrpcError, withClient } from "./client.ts";

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { freePorts, isPortFree } from "../host/node-free-ports.ts";
 import { EXIT } from "./exit.ts";
 import { CliProcess, startServer } from "./test/processes.ts";
-import { run } from "./test/world.ts";
+import { run } from "./test/run-cli.ts";
 import { CLI } from "../../test/support/paths.ts";
 
 test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1", { timeout: 60_000 }, async (context) => {

@@ -9,7 +9,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EXIT } from "./exit.ts";
 import { temporaryDirectory } from "./test/processes.ts";
-import { run } from "./test/world.ts";
+import { run } from "./test/run-cli.ts";
 import { ROOT } from "../../test/support/paths.ts";
 
 interface StartedServer {

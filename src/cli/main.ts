@@ -9,9 +9,9 @@ enableCompileCache();
 const args = process.argv.slice(2);
 const [first = ""] = args;
 if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdCommandLine(first))) {
-  const { serveMain } = await import("./serving/serve-main.ts");
+  const { serveMain } = await import("./serve/serve-main.ts");
   await serveMain(args);
 } else {
-  const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-world.ts"), import("./program.ts")]);
+  const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-io.ts"), import("./program.ts")]);
   await runInProcess((io) => runProgram(args, io));
 }

@@ -1,7 +1,7 @@
 /** Formats bytes, key-values, tables and sizes for output. command.ts selects the output format. */
 import type { KeyValue } from "../client/kv.ts";
 import { decodeText } from "../host/text.ts";
-import type { ProtoMessage } from "../api/schema/messages.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
 
 type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
 

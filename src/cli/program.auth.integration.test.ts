@@ -9,8 +9,8 @@ import { ETCDS } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
 import { Remote } from "./remote.ts";
 import { CliProcess, temporaryDirectory } from "./test/processes.ts";
-import { createCliClient, QUICK_AUTH, startCommand } from "./test/auth-commands.ts";
-import { run } from "./test/world.ts";
+import { createCliClient, QUICK_AUTH, startCommand } from "./test/cli-client.ts";
+import { run } from "./test/run-cli.ts";
 import { CLI } from "../../test/support/paths.ts";
 
 const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];

@@ -11,7 +11,7 @@ import { after, before, test, type TestContext } from "node:test";
 import { ListeningServer } from "../rpc/test/listening-server.ts";
 import { EXIT } from "./exit.ts";
 import { startServer, temporaryDirectory, type ServerProcess } from "./test/processes.ts";
-import { run, type CliResult, type RunOptions } from "./test/world.ts";
+import { run, type CliResult, type RunOptions } from "./test/run-cli.ts";
 
 let server: ServerProcess;
 const cleanups: (() => unknown)[] = [];

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { EXIT } from "./exit.ts";
 import { startEtcd } from "../server/test/servers.ts";
 import { CliProcess, temporaryDirectory } from "./test/processes.ts";
-import { run, type CliResult, type RunOptions } from "./test/world.ts";
+import { run, type CliResult, type RunOptions } from "./test/run-cli.ts";
 
 const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? false : "etcd is not installed";
 

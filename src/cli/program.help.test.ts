@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { ETCD_VERSION } from "../api/versions.ts";
+import { ETCD_VERSION } from "../server/grpc/versions.ts";
 import { formatHelp } from "./command-line.ts";
 import { commands } from "./commands/index.ts";
 import { SETTINGS } from "./config/settings.ts";
@@ -10,7 +10,7 @@ import { EXIT } from "./exit.ts";
 import { VERSION } from "../version.ts";
 import { formatOverview } from "./program.ts";
 import { assertGolden } from "./test/golden.ts";
-import { run } from "./test/world.ts";
+import { run } from "./test/run-cli.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
 const block = (text: string): string => `\`\`\`text\n${text.trimEnd()}\n\`\`\`\n`;

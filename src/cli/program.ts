@@ -8,7 +8,7 @@ import { formatHelp, closestMatch, type OptionSpec } from "./command-line.ts";
 import { OUTPUT_OPTION, type CliCommand, type ProcessIo } from "./command.ts";
 import { isEtcdCommandLine } from "./config/etcd-command-line.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
-import { withPassword } from "./login.ts";
+import { withPassword } from "./credentials.ts";
 import { REMOTE_OPTIONS } from "./remote.ts";
 import { reportFailure, runCommand } from "./run-command.ts";
 

@@ -1,18 +1,18 @@
 /** The CLI's connection to the servers. It speaks etcd's gRPC API, so the commands also work against etcd. */
-import { LOCAL_STATUS_HEADER } from "../api/schema/metadata.ts";
+import { LOCAL_STATUS_HEADER } from "../wire/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type ProcessIo } from "./command.ts";
 import { readFileSync } from "node:fs";
 import type { ConnectionOptions } from "node:tls";
-import { clientMethod, untypedMethod } from "../api/codec/client-methods.ts";
-import type { ProtoMessage, MessageInit, MessageName } from "../api/schema/messages.ts";
-import type { SERVICES } from "../api/schema/tables.ts";
+import { clientMethod, untypedMethod } from "../wire/codec/client-methods.ts";
+import type { ProtoMessage, MessageInit, MessageName } from "../wire/schema/messages.ts";
+import type { SERVICES } from "../wire/schema/tables.ts";
 import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import { parseDurationMs } from "./duration.ts";
 import { usageError } from "./exit.ts";
-import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./login.ts";
-import { CliTokenCache } from "./tokens.ts";
+import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
+import { CliTokenCache } from "./token-cache.ts";
 
 /** Options shared by all commands that contact a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [

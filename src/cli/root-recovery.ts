@@ -10,8 +10,8 @@
 import { constants } from "node:fs";
 import { open, readFile, rename, rm, stat, unlink } from "node:fs/promises";
 import path from "node:path";
-import { isPasswordHash } from "../core/kv/accounts/account-change.ts";
-import { parsedFields, parseAsciiJson } from "../core/kv/accounts/ascii-json.ts";
+import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
+import { parsedFields, parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
 
 const REQUEST_FILE = "auth-recovery.request";
 const RESPONSE_FILE = "auth-recovery.response";

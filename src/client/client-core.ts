@@ -5,14 +5,14 @@
  */
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
-import type { FromNode, NodePort, Opened } from "../node/context/boundary.ts";
-import { ClientContext } from "./calls/call-context.ts";
+import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
+import { ClientContext } from "./calls/client-context.ts";
 import { Calls } from "./calls/calls.ts";
-import { postOrFail } from "./calls/posting.ts";
-import { StatusTracker } from "./cluster/state-and-members.ts";
+import { postOrFail } from "./calls/post-messages.ts";
+import { StatusTracker } from "./cluster/status-tracker.ts";
 import { LocalReads } from "./data/reads.ts";
 import { HeldLeases } from "./leases/held-leases.ts";
-import { Lifecycle, type LifecycleOptions } from "./opening/lifecycle.ts";
+import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
 

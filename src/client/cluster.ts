@@ -1,11 +1,11 @@
 /** Types for cluster status, membership changes and maintenance. */
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
+import type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
 import type { LimitStatus } from "./auth.ts";
 import type { AnyEngineError, EngineError } from "../errors.ts";
 
-export type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
+export type { CertificateStatus, FeatureLevelState } from "../protocol/messages.ts";
 
 export interface Member {
   readonly id: MemberId;

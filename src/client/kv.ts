@@ -1,9 +1,9 @@
 /** Types for keys, values, key ranges and the results of key-value operations. */
-import type { Consistency } from "../node/context/boundary.ts";
+import type { Consistency } from "../protocol/messages.ts";
 import type { Lease } from "./lease.ts";
 import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
-export type { Consistency } from "../node/context/boundary.ts";
+export type { Consistency } from "../protocol/messages.ts";
 export type { Bytes, CallOptions, LeaseId } from "./common-types.ts";
 
 export type Key = string | Uint8Array;

@@ -1,5 +1,5 @@
 /** The validated settings that embedded and remote clients have in common. */
-import type { Consistency } from "../node/context/boundary.ts";
+import type { Consistency } from "../protocol/messages.ts";
 
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;

@@ -1,6 +1,6 @@
 /**
  * The payload of a "command" entry: a header identifying the originating member, then the state
- * machine commands, then their callers (kv/accounts/caller.ts).
+ * machine commands, then their callers (kv/auth/caller.ts).
  *
  * The originating member responds to its callers when it applies the entry. The header is therefore
  * enough to find them, and no response crosses the network.

@@ -5,22 +5,22 @@
 import { assert } from "../core/assert.ts";
 import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
-import { QuorumOutage } from "./consensus/outage.ts";
-import { InternalWrites } from "./consensus/own-writes.ts";
+import { QuorumOutage } from "./consensus/quorum-outage.ts";
+import { InternalWrites } from "./consensus/internal-writes.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Reads } from "./consensus/reads.ts";
-import type { CallId, CertificateStatus, ToNode } from "./context/boundary.ts";
-import { getResponseId, type Call, type CallHandlers } from "./context/call-table.ts";
+import type { CallId, CertificateStatus, ToNode } from "../protocol/messages.ts";
+import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import type { NodeComponent } from "./context/node-part.ts";
-import type { InternalWrite } from "./context/internal-write.ts";
+import type { NodeComponent } from "./context/node-component.ts";
+import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { NodeCall, ReadCall, StateHandlers } from "./context/replicated-state.ts";
-import { nodeStoppedError, divergedError } from "./ending.ts";
+import { nodeStoppedError, divergedError } from "./shutdown.ts";
 import { inspect } from "./inspection.ts";
-import type { LeadershipTransfers } from "./leading/leadership-transfers.ts";
-import type { Membership } from "./members/membership.ts";
-import type { StatusReporter } from "./state-reports.ts";
-import type { Quota } from "./stored/quota.ts";
+import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
+import type { Membership } from "./membership/membership.ts";
+import type { StatusReporter } from "./status-reporter.ts";
+import type { Quota } from "./persistence/quota.ts";
 
 /** The granularity of deadlines, so that thousands of pending calls are scanned infrequently. */
 const EXPIRY_INTERVAL_MS = 20;

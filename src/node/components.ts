@@ -6,10 +6,10 @@ import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
 import { Reads } from "./consensus/reads.ts";
-import type { CallId } from "./context/boundary.ts";
+import type { CallId } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-part.ts";
-import type { InternalWrite } from "./context/internal-write.ts";
+import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
+import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { StateRestorer } from "./context/replicated-state.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
 import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST } from "./frames/member-frames.ts";
@@ -20,17 +20,17 @@ import {
   FRAME_SNAPSHOT_BEGIN,
   FRAME_SNAPSHOT_CHUNK,
 } from "./frames/peer-frames.ts";
-import { LeaderProposals } from "./leading/leader-proposals.ts";
-import { LeadershipTransfers } from "./leading/leadership-transfers.ts";
-import { LeaderPriorities } from "./leading/priorities.ts";
-import { SlowDiskTransfer } from "./leading/slow-disk-handover.ts";
-import { FullMembers } from "./members/full-members.ts";
-import type { Membership } from "./members/membership.ts";
-import { StatusReporter } from "./state-reports.ts";
-import { FullDisk } from "./stored/full-disk.ts";
-import { Quota } from "./stored/quota.ts";
-import { Snapshots } from "./stored/snapshots.ts";
-import type { StoreProgress } from "./stored/stored-state.ts";
+import { LeaderProposals } from "./leadership/leader-proposals.ts";
+import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
+import { LeaderPriorities } from "./leadership/leader-priorities.ts";
+import { SlowDiskTransfer } from "./leadership/slow-disk-transfer.ts";
+import { FullMembers } from "./membership/full-members.ts";
+import type { Membership } from "./membership/membership.ts";
+import { StatusReporter } from "./status-reporter.ts";
+import { FullDisk } from "./persistence/full-disk.ts";
+import { Quota } from "./persistence/quota.ts";
+import { Snapshots } from "./persistence/snapshots.ts";
+import type { StoreProgress } from "./persistence/stored-state.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {

@@ -1,10 +1,10 @@
 /** Builds a point-in-time inspection of a node. */
-import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "./context/boundary.ts";
+import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import type { StatusReporter } from "./state-reports.ts";
+import type { StatusReporter } from "./status-reporter.ts";
 import type { Proposals } from "./consensus/proposals.ts";
-import type { Quota } from "./stored/quota.ts";
-import type { Call } from "./context/call-table.ts";
+import type { Quota } from "./persistence/quota.ts";
+import type { Call } from "../protocol/call-table.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 
 /** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */

@@ -3,16 +3,16 @@ import { readdirSync, renameSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import type { EmbeddedEngine } from "../client/opening/local-engine.ts";
+import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { until } from "../host/test/until.ts";
 import { Engine, EngineError, type EngineOptions, type LogRecord } from "../index.ts";
 import { loadIdentity, saveIdentity } from "../storage/identity-file.ts";
 import { encodeFrame } from "../transport/frame.ts";
-import { encodeRejection } from "../transport/hello.ts";
+import { encodeRejection } from "../transport/control-frames.ts";
 import { OTHER_HOST_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
-import { decodeIdentity, encodeIdentity } from "./members/identity.ts";
+import { decodeIdentity, encodeIdentity } from "./membership/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
 /** The code that a call gets depends on how long its node has been without a quorum. */

@@ -8,8 +8,8 @@ import { closeSync, constants, mkdtempSync, openSync, readdirSync, readFileSync,
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { openEmbeddedEngine, type EmbeddedEngine } from "../client/opening/local-engine.ts";
-import { resolveOptions } from "../client/options/engine-options.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../engine/embedded-engine.ts";
+import { resolveOptions } from "../engine/options/engine-options.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";

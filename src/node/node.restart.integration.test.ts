@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EXIT } from "../cli/exit.ts";
-import { createCliClient } from "../cli/test/auth-commands.ts";
+import { createCliClient } from "../cli/test/cli-client.ts";
 import { temporaryDirectory } from "../cli/test/processes.ts";
 import { Engine, EngineError, type LogRecord } from "../index.ts";
 import { serve } from "../server/index.ts";

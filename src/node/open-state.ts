@@ -1,15 +1,15 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
-import { RESULT_BYTES_MAX } from "../core/kv/limits.ts";
+import { RESULT_BYTES_MAX } from "../core/kv/limit-checks.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import type { Storage } from "../storage/storage.ts";
 import { assert } from "../core/assert.ts";
 import type { Environment } from "./context/environment.ts";
 import { KvState } from "./data/kv-state.ts";
-import { toRetentionPolicy } from "./data/history-keeper.ts";
+import { toRetentionPolicy } from "./data/auto-compaction.ts";
 import { UserMachine } from "./user-machine/user-machine.ts";
 import { UserState } from "./user-machine/user-state.ts";
-import { restoreMachine } from "./stored/node-machine.ts";
-import type { StoreProgress } from "./stored/stored-state.ts";
+import { restoreMachine } from "./persistence/node-machine.ts";
+import type { StoreProgress } from "./persistence/stored-state.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import type { ReplicatedState, StateHost } from "./context/replicated-state.ts";
 

@@ -2,14 +2,14 @@
 import { createBufferCollector } from "../host/buffer-collector.ts";
 import { createNodeClock, monotonicOrigin } from "../host/node-clock.ts";
 import { readHostsFile } from "../host/node-hosts-file.ts";
-import { machineAddresses } from "../host/node-listening.ts";
+import { machineAddresses } from "../host/node-listener.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import type { TransportLimits } from "../transport/limits.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
-import { COMMAND_BYTES_MAX } from "../core/kv/limits.ts";
+import { COMMAND_BYTES_MAX } from "../core/kv/limit-checks.ts";
 import type { Environment } from "./context/environment.ts";
 import { loadStateMachine, openStateMachine } from "./user-machine/load-state-machine.ts";
 import type { OpenStateMachine } from "./context/state-machine.ts";

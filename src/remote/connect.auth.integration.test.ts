@@ -6,13 +6,13 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { clientMethod } from "../api/codec/client-methods.ts";
+import { clientMethod } from "../wire/codec/client-methods.ts";
 import { connect, type LogRecord } from "../index.ts";
 import { Servers } from "../server/test/servers.ts";
 import { startServed } from "../server/test/wire.ts";
 import { createBatchReader, blockThread, connectForTest } from "./test/clients.ts";
 import { APP_CREDENTIALS, ROOT_CREDENTIALS, startServerWithUsers } from "./test/users.ts";
-import { runAuthScenario } from "./test/use-auth.ts";
+import { runAuthScenario } from "./test/auth-scenario.ts";
 
 const APP_KEYS = { prefix: "app/" };
 const LONG_TIMEOUTS = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };

@@ -5,7 +5,7 @@ import { Servers } from "../server/test/servers.ts";
 import { connectForTest, FAST_ETCD_FLAGS, TESTED_ETCDS } from "./test/clients.ts";
 import { ROOT_CREDENTIALS } from "./test/users.ts";
 import { checkFailover } from "./test/failover.ts";
-import { runAuthScenario } from "./test/use-auth.ts";
+import { runAuthScenario } from "./test/auth-scenario.ts";
 import { skipWithout } from "../server/test/wire.ts";
 
 if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });

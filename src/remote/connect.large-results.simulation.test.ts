@@ -1,7 +1,7 @@
 /** Writes whose results are larger than any buffer between the node and the caller. None may fail for that. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { internalsOf } from "../client/opening/engine-internals.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { until } from "../host/test/until.ts";
 import type { Client } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Client, ConnectOptions, WatchBatch } from "../index.ts";
-import { buildSimulator } from "../../test/simulation/mutants/canary-bundle.ts";
+import { buildSimulator } from "../../test/simulation/mutants/mutant-bundle.ts";
 import { createTestCluster, type TestCluster } from "../testing/test-cluster.ts";
 import { simulate } from "./test/counting-simulation.ts";
 
@@ -50,7 +50,7 @@ const MUTANTS = {
     expectedFailure: /each call is applied once/,
   },
   "a watch that is resumed at the present": {
-    file: "remote/routing/resumed-watch.ts",
+    file: "remote/routing/resumable-watch.ts",
     find: "fromRevision: this.#next,",
     replace: "",
     expectedFailure: /each watch sees each change once/,

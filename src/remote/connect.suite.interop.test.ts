@@ -26,7 +26,7 @@ if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() }
 for (const { version, program } of TESTED_ETCDS) {
   test(`connect() to etcd ${version}`, async (context) => {
     const { addresses } = await Servers.start(context, program, 1, { flags: () => [...FAST_ETCD_FLAGS, "--unsafe-no-fsync"] });
-    // etcd has no counters. etcd-link.interop.test.ts checks that they are rejected.
+    // etcd has no counters. etcd-connection.interop.test.ts checks that they are rejected.
     for (const { name, run } of clientSuite.filter((testCase) => !counterSuite.includes(testCase))) {
       await context.test(name, { timeout: 60_000 }, async (context) => {
         const client = await connectForTest(context, {

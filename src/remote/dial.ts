@@ -1,17 +1,17 @@
 /** Opens network connections to members. The first server to respond fixes the protocol permanently. */
-import { clientMethod } from "../api/codec/client-methods.ts";
+import { clientMethod } from "../wire/codec/client-methods.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
-import { openEtcdConnection } from "./etcd/etcd-link.ts";
+import { openEtcdConnection } from "./etcd/etcd-connection.ts";
 import { EtcdMembers } from "./etcd/etcd-status.ts";
 import { Channel, readClientTls } from "./grpc/channel.ts";
 import type { Credentials } from "./grpc/credentials.ts";
 import type { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
-import { openNativeConnection, type CallStream, type CallStreamListener } from "./own-link.ts";
-import { noEndpointError, type Dial, type DialOptions, type MemberConnection } from "./routing/link.ts";
+import { openNativeConnection, type CallStream, type CallStreamListener } from "./native-connection.ts";
+import { noEndpointError, type Dial, type DialOptions, type MemberConnection } from "./routing/member-connection.ts";
 
 const CALLS = clientMethod("d_engine.remote.Remote", "Calls");
 

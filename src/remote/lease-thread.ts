@@ -6,7 +6,7 @@ import { VERSION } from "../version.ts";
 import type { Credentials } from "./grpc/credentials.ts";
 import type { LeaseWorkerEvent, LeaseWorkerMessage, LeaseWorkerData } from "./lease-worker.ts";
 import type { ConnectSettings } from "./options.ts";
-import type { RenewalThread, RenewalThreadEvents } from "./renewals.ts";
+import type { RenewalThread, RenewalThreadEvents } from "./lease-renewer.ts";
 
 /** Throws INVALID_ARGUMENT if the thread's file is missing. */
 export function startLeaseThread(

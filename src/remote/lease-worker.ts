@@ -7,14 +7,14 @@ import { parentPort, workerData } from "node:worker_threads";
 import type { LogRecord } from "../client/settings.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { CallId, ToNode } from "../node/context/boundary.ts";
+import type { CallId, ToNode } from "../protocol/messages.ts";
 import { checkThreadVersion } from "../thread-files.ts";
 import { createDial } from "./dial.ts";
 import { Credentials } from "./grpc/credentials.ts";
 import { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
-import { LeaseRenewer } from "./renewals.ts";
-import { EndpointList } from "./routing/addresses.ts";
+import { LeaseRenewer } from "./lease-renewer.ts";
+import { EndpointList } from "./routing/endpoint-list.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
 /** The thread's workerData. */

@@ -1,6 +1,14 @@
 /** The options of connect(), their checks and their defaults, and its result. */
-import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
-import { checkChoice, checkFlag, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
+import { TOKEN_LENGTH_MAX } from "../wire/auth-errors.ts";
+import {
+  checkChoice,
+  checkFlag,
+  checkNumber,
+  checkOptions,
+  checkSignal,
+  checkTimeout,
+  describeValue,
+} from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import { type LogRecord, CALL_TIMEOUT_MS_DEFAULT } from "../client/settings.ts";

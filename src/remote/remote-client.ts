@@ -2,25 +2,25 @@
  * Assembles a remote client. Its core is the same as the embedded engine's, with the port connected
  * to a router instead of a node.
  */
-import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
+import { CLIENT_SESSION, type MemberLimits } from "../wire/remote-protocol.ts";
 import { validatePassword } from "../client/auth/passwords.ts";
 import { rejectWithCallerStack } from "../client/caller-stack.ts";
-import { abortedError } from "../client/calls/call-context.ts";
+import { abortedError } from "../client/calls/client-context.ts";
 import { CALL_BATCH_BYTES_MAX } from "../client/calls/calls.ts";
 import type { Primitives } from "../client/client.ts";
-import { addRecipes } from "../client/recipes/recipes.ts";
+import { addRecipes } from "../recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import type { FromNode, NodePort, ToNode } from "../node/context/boundary.ts";
+import type { FromNode, NodePort, ToNode } from "../protocol/messages.ts";
 import type { ConnectSettings, RemoteClient } from "./options.ts";
-import { REQUEST_OVERHEAD_BYTES } from "./own-link.ts";
-import { LeaseRenewer, type RenewalThread, type RenewalThreadEvents } from "./renewals.ts";
-import { EndpointList } from "./routing/addresses.ts";
-import type { Dial, MemberConnection } from "./routing/link.ts";
+import { REQUEST_OVERHEAD_BYTES } from "./native-connection.ts";
+import { LeaseRenewer, type RenewalThread, type RenewalThreadEvents } from "./lease-renewer.ts";
+import { EndpointList } from "./routing/endpoint-list.ts";
+import type { Dial, MemberConnection } from "./routing/member-connection.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 import { ClientCore } from "../client/client-core.ts";
-import { createOperations } from "../client/primitives.ts";
+import { createOperations } from "../client/operations.ts";
 import {
   CLOSE_TIMEOUT_MS,
   type ClientSettings,

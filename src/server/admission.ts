@@ -9,10 +9,10 @@
  * Authorization is not decided here. The guard (api/auth) still checks every request that is served.
  */
 import { setImmediate } from "node:timers/promises";
-import { etcdError, toWireError } from "../api/etcd-errors.ts";
-import { REQUIRES_USER, type Backend } from "../api/index.ts";
-import type { CallCredentials, Authenticator } from "../api/logins/logins.ts";
-import { FairQueue } from "../client/auth/fair-turns.ts";
+import { etcdError, toWireError } from "./grpc/etcd-errors.ts";
+import { REQUIRES_USER, type Backend } from "./api-index.ts";
+import type { CallCredentials, Authenticator } from "./auth/authenticator.ts";
+import { FairQueue } from "../client/auth/fair-queue.ts";
 import { EngineError } from "../errors.ts";
 import { FairShare, networkSource } from "../host/fair-share.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";

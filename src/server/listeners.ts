@@ -6,15 +6,15 @@ import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { checkCertificateRules } from "../host/certificate-rules.ts";
 import { FairShare } from "../host/fair-share.ts";
-import { listenAt } from "../host/node-listening.ts";
-import { LogRateLimiter } from "../host/rare-lines.ts";
+import { listenAt } from "../host/node-listener.ts";
+import { LogRateLimiter } from "../host/log-rate-limiter.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
-import { HandshakeTracker } from "./handshakes.ts";
+import { HandshakeTracker } from "./handshake-tracker.ts";
 import { sharePort, type ListenAddress } from "./listen-addresses.ts";
-import type { DescriptorReserve } from "./open-files.ts";
+import type { DescriptorReserve } from "./descriptor-reserve.ts";
 import type { ListenerTls } from "./serve-options.ts";
-import type { UnauthenticatedConnections } from "./strangers.ts";
+import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
 
 const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
 /** Beyond this many connections whose protocol is unknown, the oldest from the address with the most is closed. */

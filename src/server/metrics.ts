@@ -4,12 +4,12 @@
  */
 import { readdirSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import type { Backend, ServedMethod } from "../api/index.ts";
-import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../client/metrics/metrics-text.ts";
-import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../api/versions.ts";
-import type { CallCounters } from "./call-counts.ts";
-import { CODE_NAMES, instrumentMethod } from "./counted-calls.ts";
-import { openFilesMax } from "./open-files.ts";
+import type { Backend, ServedMethod } from "./api-index.ts";
+import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../engine/metrics/prometheus-format.ts";
+import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
+import type { CallCounters } from "./call-counters.ts";
+import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
+import { openFilesMax } from "./descriptor-reserve.ts";
 
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   unary: "unary",

@@ -1,17 +1,17 @@
 /** The options of serve(), with their validation and defaults. */
-import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "../api/logins/login-options.ts";
-import { checkChoice, checkOptions, describeValue } from "../client/checks.ts";
+import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions } from "./auth/auth-options.ts";
+import { checkChoice, checkOptions, describeValue } from "../client/validation.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
-import { readCertificate, type Certificate, type CertificateSource } from "../client/certificates/certificate.ts";
-import { checkCertNames, checkCertUris } from "../client/certificates/link-certificate.ts";
-import { computeMemoryLimits } from "../client/options/memory-bounds.ts";
+import { readCertificate, type Certificate, type CertificateSource } from "../engine/certificates/certificate.ts";
+import { checkCertNames, checkCertUris } from "../engine/certificates/peer-certificate.ts";
+import { computeMemoryLimits } from "../engine/options/memory-budget.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { usableMemory } from "../host/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
-import { validateAdvertisedUrls } from "./advertised.ts";
+import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
 
 /** Largest `requestBytesMax`. A request is buffered completely before it is decoded. */

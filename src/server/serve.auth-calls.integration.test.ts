@@ -4,11 +4,11 @@
  * authentication.
  */
 import { describe } from "node:test";
-import { grant, idOf, keys, passwordOf, READ, READ_WRITE, WRITE, type PermissionSpec } from "./test/auth/accounts.ts";
+import { grant, idOf, keys, passwordOf, READ, READ_WRITE, WRITE, type PermissionSpec } from "./test/auth/auth-fixture.ts";
 import { prepareTable, TABLE, USERS } from "./test/auth/etcd-table.ts";
 import { BAD_TOKEN, DENIED, failed, inBand, invalid, NO_USER, OK, asUnknownError } from "./test/auth/outcomes.ts";
-import { authScenario, type AuthScenario } from "./test/auth/scene.ts";
-import { call, type Call } from "./test/auth/ways.ts";
+import { authScenario, type AuthScenario } from "./test/auth/scenario.ts";
+import { call, type Call } from "./test/auth/transports.ts";
 import { bytes, text } from "./test/wire.ts";
 import { until } from "../host/test/until.ts";
 

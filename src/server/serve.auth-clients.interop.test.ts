@@ -10,9 +10,9 @@ import { once } from "node:events";
 import { describe } from "node:test";
 import { Etcd3, EtcdAuthenticationFailedError, EtcdLockFailedError, EtcdPermissionDeniedError } from "etcd3";
 import { CliProcess } from "../cli/test/processes.ts";
-import { passwordOf, READ, READ_WRITE } from "./test/auth/accounts.ts";
-import { runScenariosAgainst, authScenario, type AuthScenario, type StartAuthScenario } from "./test/auth/scene.ts";
-import { call } from "./test/auth/ways.ts";
+import { passwordOf, READ, READ_WRITE } from "./test/auth/auth-fixture.ts";
+import { runScenariosAgainst, authScenario, type AuthScenario, type StartAuthScenario } from "./test/auth/scenario.ts";
+import { call } from "./test/auth/transports.ts";
 import { comparable, etcdctl } from "./test/etcdctl.ts";
 import { repoPath } from "../../test/support/paths.ts";
 

@@ -5,13 +5,13 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { gatewayPathsOf } from "../api/schema/services.ts";
-import { remoteAttempts } from "./test/auth/every-remote-request.ts";
-import { routeAttempts, routesWithoutCase } from "./test/auth/every-route.ts";
-import { RPC_CASES } from "./test/auth/every-rpc.ts";
-import { SeededServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
+import { gatewayPathsOf } from "../wire/schema/services.ts";
+import { remoteAttempts } from "./test/auth/remote-request-cases.ts";
+import { routeAttempts, routesWithoutCase } from "./test/auth/route-cases.ts";
+import { RPC_CASES } from "./test/auth/rpc-cases.ts";
+import { SeededServer, type Attempt, type Reply } from "./test/auth/permission-matrix.ts";
 import { BAD_TOKEN, inBand, asUnknownError } from "./test/auth/outcomes.ts";
-import { RPCS, type Call } from "./test/auth/ways.ts";
+import { RPCS, type Call } from "./test/auth/transports.ts";
 
 const TEST_TIMEOUT = { timeout: 120_000 };
 

@@ -9,7 +9,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { ROWS, type Row } from "./test/compatibility-rows.ts";
-import { methodRows } from "../api/schema/services.ts";
+import { methodRows } from "../wire/schema/services.ts";
 import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed, WireClient } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";

@@ -11,7 +11,7 @@
 import assert from "node:assert/strict";
 import { rm } from "node:fs/promises";
 import { test, type TestContext } from "node:test";
-import { messageToJson } from "../api/codec/json-codec.ts";
+import { messageToJson } from "../wire/codec/json-codec.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import { openProcesses } from "./test/differential-pairs.ts";
 import { compare, formatDifference, shrink } from "./test/differential-run.ts";

@@ -4,11 +4,11 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isOpenEnd } from "../api/intervals.ts";
-import { messageToJson } from "../api/codec/json-codec.ts";
-import type { MessageInit } from "../api/schema/messages.ts";
+import { isOpenEnd } from "./grpc/intervals.ts";
+import { messageToJson } from "../wire/codec/json-codec.ts";
+import type { MessageInit } from "../wire/schema/messages.ts";
 import { RpcError } from "../rpc/index.ts";
-import { id, collectEvents, waitForKeyCount, compareWithEtcd } from "./test/differential-scene.ts";
+import { id, collectEvents, waitForKeyCount, compareWithEtcd } from "./test/differential-scenario.ts";
 import { StepRandom } from "./test/differential-steps.ts";
 import { bytes, comparable, skipWithout, text, type WireClient } from "./test/wire.ts";
 import { listenTo } from "../rpc/test/streams.ts";

@@ -8,8 +8,8 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { messageToJson } from "../api/codec/json-codec.ts";
-import type { MessageInit } from "../api/schema/messages.ts";
+import { messageToJson } from "../wire/codec/json-codec.ts";
+import type { MessageInit } from "../wire/schema/messages.ts";
 import { Servers } from "./test/servers.ts";
 import { bytes, comparable, ETCDS, skipWithout, WireClient } from "./test/wire.ts";
 

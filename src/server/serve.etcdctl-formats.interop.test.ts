@@ -5,9 +5,9 @@
 import assert from "node:assert/strict";
 import { spawn, type ChildProcess } from "node:child_process";
 import { describe, test, type TestContext } from "node:test";
-import { decodeProto } from "../api/codec/message-codec.ts";
-import { messageToJson } from "../api/codec/json-codec.ts";
-import type { MessageName } from "../api/schema/messages.ts";
+import { decodeProto } from "../wire/codec/message-codec.ts";
+import { messageToJson } from "../wire/codec/json-codec.ts";
+import type { MessageName } from "../wire/schema/messages.ts";
 import { etcdctl, withoutAssignedIds } from "./test/etcdctl.ts";
 import { startEtcd } from "./test/servers.ts";
 import { comparable, isInstalled, startServed } from "./test/wire.ts";

@@ -10,7 +10,7 @@ import { credentials, loadPackageDefinition, Metadata, type ClientDuplexStream, 
 import { startServed, type CleanupScope } from "./test/wire.ts";
 import { repoPath } from "../../test/support/paths.ts";
 
-const PROTOS = repoPath("src/api/proto");
+const PROTOS = repoPath("src/wire/proto");
 
 type Reply = Readonly<Record<string, any>>;
 type Unary = (request: object, metadata: Metadata, callback: (error: ServiceError | null, reply: Reply) => void) => void;

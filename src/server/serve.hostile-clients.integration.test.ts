@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
-import { buildEdited } from "../../test/simulation/mutants/canary-bundle.ts";
+import { buildEdited } from "../../test/simulation/mutants/mutant-bundle.ts";
 import { compiledPath } from "../../test/support/paths.ts";
 
 const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
@@ -28,14 +28,14 @@ test("no client crashes the serving application or leaks a watch", { timeout: 30
 for (const { name, file, find, replace, error } of [
   {
     name: "a rejection without a handler",
-    file: "api/services/lease.ts",
+    file: "server/services/lease.ts",
     find: "renewed.catch(() => {});",
     replace: "",
     error: /too many requests|server stopped/,
   },
   {
     name: "a watch that outlives its call",
-    file: "api/services/call-watches.ts",
+    file: "server/services/call-watches.ts",
     find: "if (this.#ended !== undefined) return Promise.reject(this.#ended);",
     replace: "",
     error: /watches are left/,

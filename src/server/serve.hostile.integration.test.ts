@@ -5,10 +5,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { encodeProto } from "../api/codec/message-codec.ts";
-import { messageArbitrary } from "../api/test/messages.ts";
-import type { MessageName } from "../api/schema/messages.ts";
-import { methodRows } from "../api/schema/services.ts";
+import { encodeProto } from "../wire/codec/message-codec.ts";
+import { messageArbitrary } from "../wire/test/message-arbitraries.ts";
+import type { MessageName } from "../wire/schema/messages.ts";
+import { methodRows } from "../wire/schema/services.ts";
 import { RpcError, type Method } from "../rpc/index.ts";
 import { bytes, startServed } from "./test/wire.ts";
 

@@ -16,7 +16,7 @@ import { RpcClient } from "../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../rpc/test/certificate.ts";
 import { serve, type ServeOptions } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
-import { internalsOf } from "../client/opening/engine-internals.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { compiledUrl } from "../../test/support/paths.ts";
 
 void test("invalid options are rejected before the server listens", async (context) => {

@@ -1,7 +1,7 @@
 /** Clients list and then watch from the next revision, so the header revision must match the contents. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ProtoMessage } from "../api/schema/messages.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { bytes, startServed } from "./test/wire.ts";
 
 type RangeResponse = ProtoMessage<"etcdserverpb.RangeResponse">;

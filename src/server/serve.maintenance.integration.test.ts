@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { ProtoMessage } from "../api/schema/messages.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { Engine } from "../index.ts";
 import { bytes, startServed } from "./test/wire.ts";
 

@@ -1,7 +1,7 @@
 /** Tests the Cluster methods that change membership, including etcd's validation. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ProtoMessage } from "../api/schema/messages.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { startServed } from "./test/wire.ts";
 
 const CLUSTER = "etcdserverpb.Cluster";

@@ -2,11 +2,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { ProtoMessage } from "../api/schema/messages.ts";
-import { internalsOf } from "../client/opening/engine-internals.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { Engine } from "../index.ts";
 import { serve } from "./serve.ts";
-import { NAMES, ServedCluster } from "./test/served-members.ts";
+import { NAMES, ServedCluster } from "./test/served-cluster.ts";
 
 void test(
   "every member lists all members' URLs, including a stopped one and one with a new address",

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { isInstalled } from "./test/wire.ts";
-import { ServedCluster } from "./test/served-members.ts";
+import { ServedCluster } from "./test/served-cluster.ts";
 
 const GO_PROGRAM = process.env["ETCD_GO_CLIENT"];
 

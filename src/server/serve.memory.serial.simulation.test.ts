@@ -14,7 +14,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { WebSocket } from "ws";
-import { encodeProto } from "../api/codec/message-codec.ts";
+import { encodeProto } from "../wire/codec/message-codec.ts";
 import { BATCH_PREFIX_BYTES } from "../core/batch.ts";
 import { CommandBatch } from "../core/kv/commands/command.ts";
 import { packTxn } from "../core/kv/commands/txn-codec.ts";
@@ -31,7 +31,7 @@ const skip = process.platform === "linux" ? false : "peak memory usage is only a
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
   // The young generation takes 48 MB.
   const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
-  const child = spawn(process.execPath, [limit, compiledPath("src/server/test/small-application.ts"), dataDir], {
+  const child = spawn(process.execPath, [limit, compiledPath("src/server/test/low-memory-application.ts"), dataDir], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   const closed = once(child, "close");

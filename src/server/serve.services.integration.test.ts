@@ -5,9 +5,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../index.ts";
-import type { ProtoMessage, MessageInit } from "../api/schema/messages.ts";
-import { decodeProto } from "../api/codec/message-codec.ts";
-import { PROTO_FILES } from "../api/schema/tables.ts";
+import type { ProtoMessage, MessageInit } from "../wire/schema/messages.ts";
+import { decodeProto } from "../wire/codec/message-codec.ts";
+import { PROTO_FILES } from "../wire/schema/tables.ts";
 import type { ClientCall } from "../rpc/index.ts";
 import { bytes, startServed, text, type WireClient } from "./test/wire.ts";
 import { until } from "../host/test/until.ts";

@@ -3,18 +3,18 @@
  * clients, d-engine clients, curl and Prometheus. The server owns its sockets and threads. The
  * caller owns the engine, which stays open when the server closes.
  */
-import type { Certificate } from "../client/certificates/certificate.ts";
-import type { CertificateHandle } from "../client/certificates/certificates.ts";
-import { checkNumber, checkOptions } from "../client/checks.ts";
-import type { Engine } from "../client/engine.ts";
-import { canAttach } from "../client/opening/attached-engine.ts";
-import { internalsOf } from "../client/opening/engine-internals.ts";
+import type { Certificate } from "../engine/certificates/certificate.ts";
+import type { CertificateHandle } from "../engine/certificates/certificate-manager.ts";
+import { checkNumber, checkOptions } from "../client/validation.ts";
+import type { Engine } from "../engine/engine.ts";
+import { canAttach } from "../engine/attached-engine.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { EngineError } from "../errors.ts";
-import { filterPublishableUrls, toReachableAddress } from "./advertised.ts";
+import { filterPublishableUrls, toReachableAddress } from "./advertised-urls.ts";
 import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
-import { ServerStack, type ServerThreadLog } from "./threads/front-end.ts";
-import { ServerWorkerPool } from "./threads/front-threads.ts";
+import { ServerStack, type ServerThreadLog } from "./threads/server-stack.ts";
+import { ServerWorkerPool } from "./threads/server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
 import type { Routes } from "./http/routes.ts";
 import { formatListenAddress, sharePort, type ListenAddress } from "./listen-addresses.ts";

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ProtoMessage } from "../api/schema/messages.ts";
+import type { ProtoMessage } from "../wire/schema/messages.ts";
 import { bytes, startServed } from "./test/wire.ts";
 
 const WATCHES = 1_000;

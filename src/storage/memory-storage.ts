@@ -5,7 +5,7 @@
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
-import { checkLogWrite, recordTerms } from "./log/log-checks.ts";
+import { checkLogWrite, recordTerms } from "./log/write-validation.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "./storage.ts";
 import { TermRuns } from "./log/term-runs.ts";
 

@@ -8,7 +8,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { FileSystem } from "../host/file-system.ts";
-import { corruptFileError, newerFormatError } from "./storage-failure.ts";
+import { corruptFileError, newerFormatError } from "./storage-errors.ts";
 
 const VERSION = 1;
 export const SMALL_FILE_HEADER_BYTES = 16;

@@ -4,12 +4,12 @@
  * priority to the log. Only appendInline() writes in the caller's thread. After a failure every
  * call rejects; see `failed`.
  */
-import type { LatencyCounts } from "../core/time-histogram.ts";
+import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { RecoveredLog, Vote } from "../core/raft/ready.ts";
 import type { EngineError } from "../errors.ts";
-import type { DiscardedTail } from "./storage-failure.ts";
+import type { DiscardedTail } from "./storage-errors.ts";
 
 /** One log write, all of which becomes durable together. */
 export interface LogWrite {
@@ -50,7 +50,7 @@ export interface LogStore {
 export interface StoreHeader {
   /** The last entry that the state includes, with its term, configuration and clock. */
   readonly meta: SnapshotMeta;
-  /** Total size of the pages, in bytes (image.ts). */
+  /** Total size of the pages, in bytes (snapshot-stream.ts). */
   readonly pageBytes: number;
   /**
    * True if the pages hold the whole state as a snapshot stream. False if the store holds records,
@@ -106,7 +106,7 @@ export interface Storage extends LogStore {
   readonly recovered: Recovered;
   /**
    * Inline append: writes and syncs entries synchronously, blocking the caller's thread, if they
-   * are small and the disk is fast and idle (log/lent-tail.ts). Returns false if the entries are
+   * are small and the disk is fast and idle (log/inline-appender.ts). Returns false if the entries are
    * not durable, in which case the caller must immediately pass the same entries to append().
    */
   appendInline?(entries: readonly Entry[]): boolean;

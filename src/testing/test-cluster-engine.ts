@@ -5,8 +5,8 @@
  */
 import { rejectWithCallerStack } from "../client/caller-stack.ts";
 import type { Client } from "../client/client.ts";
-import type { Engine } from "../client/engine.ts";
-import { internalsOf } from "../client/opening/engine-internals.ts";
+import type { Engine } from "../engine/engine.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { EngineError } from "../errors.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 

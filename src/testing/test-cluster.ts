@@ -3,10 +3,10 @@
  * and time passes as fast as possible. Many clusters may run concurrently.
  */
 import { randomInt } from "node:crypto";
-import { checkChoice, checkNumber, checkOptions, describeValue } from "../client/checks.ts";
+import { checkChoice, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
-import type { Engine } from "../client/engine.ts";
-import type { EngineOptions } from "../client/options/engine-options.ts";
+import type { Engine } from "../engine/engine.ts";
+import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { ConnectOptions, RemoteClient } from "../remote/options.ts";
 import { SimClients } from "./simulated/sim-clients.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import fc from "fast-check";
 import { encodeFrame, PEER_FRAME_HEADER_BYTES, writeFrameHeader } from "./frame.ts";
-import { encodeHello, PING_BODY } from "./hello.ts";
+import { encodeHello, PING_BODY } from "./control-frames.ts";
 import { ManualClock } from "./test/manual-clock.ts";
 import { toFrameParts, eventually, createTestHello, RawPeer, TestMember, waitIterations } from "./test/test-member.ts";
 import type { TcpTransportOptions } from "./tcp-transport.ts";

@@ -11,12 +11,12 @@ import { EngineError, invalidArgument } from "../errors.ts";
 import type { Timer } from "../host/clock.ts";
 import { formatMemberEndpoints, isLoopback, type MemberEndpoint } from "../host/address.ts";
 import { networkSource } from "../host/fair-share.ts";
-import { listenAt, machineAddresses } from "../host/node-listening.ts";
+import { listenAt, machineAddresses } from "../host/node-listener.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
-import { PeerConnection, PEER_TCP_KEEP_ALIVE_MS } from "./connection.ts";
+import { PeerConnection, PEER_TCP_KEEP_ALIVE_MS } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
-import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./hello.ts";
-import { checkProtocol, type PeerContext } from "./outgoing-link.ts";
+import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./control-frames.ts";
+import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
 import {
   contextOptions,
   isTlsOptional,
@@ -26,7 +26,7 @@ import {
   type PeerSecurity,
   type TlsConfig,
 } from "./peer-tls.ts";
-import { describeSocketError } from "./socket-problem.ts";
+import { describeSocketError } from "./socket-errors.ts";
 import type { Hello, Lane, RejectedConnection } from "./transport.ts";
 
 /** Events that a listener reports to its transport. */

@@ -6,7 +6,7 @@ import { test, type TestContext } from "node:test";
 import { connect as connectTls } from "node:tls";
 import { createCertificate, generatePrivateKey } from "../cli/certificates/x509.ts";
 import { EngineError } from "../errors.ts";
-import { encodeHello } from "./hello.ts";
+import { encodeHello } from "./control-frames.ts";
 import { encodeFrame } from "./frame.ts";
 import type { TlsConfig } from "./peer-tls.ts";
 import type { TcpTransportOptions } from "./tcp-transport.ts";

@@ -14,7 +14,7 @@ import type { SocketPath } from "../host/address.ts";
 import { checkCertificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { InvariantError } from "../core/assert.ts";
 import { joinKeyClientOptions, joinKeyServerOptions, type JoinKeys } from "./join-key.ts";
-import { describeSocketError } from "./socket-problem.ts";
+import { describeSocketError } from "./socket-errors.ts";
 
 /** The extended key usages "TLS Web Server Authentication" and "any". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";

@@ -6,7 +6,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
-import { encodeRejection } from "./hello.ts";
+import { encodeRejection } from "./control-frames.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { ManualClock } from "./test/manual-clock.ts";
 import { Relay } from "./test/relay.ts";

@@ -15,10 +15,10 @@ import { formatMemberEndpoints, parseMemberEndpoints, type Address, type MemberE
 import { assert } from "../core/assert.ts";
 import { TRANSPORT_LIMITS, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";
-import { OutboundConnection, type PeerContext, type InboundDial } from "./outgoing-link.ts";
+import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
-import { sendPeerRequest } from "./question.ts";
+import { sendPeerRequest } from "./peer-request.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
 

@@ -3,7 +3,7 @@
  * receiving incur no extra cost: this class sums the open connections and the totals of closed
  * ones.
  */
-import { LatencyHistogram } from "../core/time-histogram.ts";
+import { LatencyHistogram } from "../core/latency-histogram.ts";
 
 /** A connection that counts its bytes. */
 export interface MeteredConnection {

@@ -3,7 +3,7 @@
  * consensus, on which heartbeats and votes overtake larger frames, and one for snapshots. A frame
  * that cannot be sent immediately is dropped, because Raft retransmits.
  */
-import type { LatencyCounts } from "../core/time-histogram.ts";
+import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { TlsConfig } from "./peer-tls.ts";
 

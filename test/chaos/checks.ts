@@ -7,7 +7,7 @@ import { CheckFailure, DataModel, type DataChange, type Operation } from "../sim
 import { checkKeys } from "../simulation/checkers/key-linearizability.ts";
 import { checkLinearizability } from "../simulation/checkers/linearizability.ts";
 import { checkWatch } from "../simulation/checkers/watch-checker.ts";
-import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
+import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "../simulation/workloads/bank.ts";
 import { LEASE_PREFIX, LIST_PREFIX, LOCK_PREFIX, TOTAL_BALANCE, type History, type LeaseRecord } from "./clients.ts";
 
 /** Step limit for the linearizability search on one key. */

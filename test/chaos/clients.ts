@@ -15,12 +15,12 @@ import type { Consistency, Txn } from "d-engine";
 import type { Operation, OperationBody, ReadValue } from "../simulation/checkers/history.ts";
 import type { WatchRecord } from "../simulation/checkers/watch-checker.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
-import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
-import type { PerformResult } from "../support/orders.ts";
+import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, TXN_PREFIX } from "../simulation/workloads/bank.ts";
+import type { PerformResult } from "../support/node-commands.ts";
 import { NodeCommandError } from "../support/process-cluster.ts";
 import { recordCall } from "../support/recorded-clients.ts";
-import { ChaosEtcdClient, isSupportedByEtcdClient } from "./etcd-port.ts";
-import type { MemberCommand, WatchNotification } from "./member-orders.ts";
+import { ChaosEtcdClient, isSupportedByEtcdClient } from "./etcd-client.ts";
+import type { MemberCommand, WatchNotification } from "./member-protocol.ts";
 import type { ChaosMember, ChaosMembers } from "./members.ts";
 
 const REGISTERS = 8;

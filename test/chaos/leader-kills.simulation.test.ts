@@ -1,6 +1,6 @@
 /** A long fault-injection run with real processes. The quick tier's smoke test kills the leader only once. */
 import { test } from "node:test";
-import { withCluster } from "../support/orders.ts";
+import { withCluster } from "../support/node-commands.ts";
 import { RecordedClients } from "../support/recorded-clients.ts";
 import { checkFailoverTimes, measureFailover } from "../support/failover-times.ts";
 

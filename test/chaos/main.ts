@@ -4,7 +4,7 @@
  */
 import { constants } from "node:os";
 import { parseArgs } from "node:util";
-import type { FaultRecord } from "./faults.ts";
+import type { FaultRecord } from "./nemesis.ts";
 import { namespacesUnavailableReason } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
 import { runChaos, RunFailure, type RunResult } from "./run.ts";

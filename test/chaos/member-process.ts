@@ -8,7 +8,7 @@ import { setEnvironmentData } from "node:worker_threads";
 import { Engine, EngineError, type Lease, type Watch } from "d-engine";
 import { serve } from "d-engine/server";
 import { watchedBatch } from "../simulation/workloads/workload.ts";
-import { readChanges, perform } from "../support/performing.ts";
+import { readChanges, perform } from "../support/operations.ts";
 import { serveOrders, tell, type Leadership } from "../support/process-cluster.ts";
 import type {
   MembershipReport,
@@ -18,7 +18,7 @@ import type {
   MemberStatus,
   WatchNotification,
   SnapshotNotification,
-} from "./member-orders.ts";
+} from "./member-protocol.ts";
 
 /** Log messages that report snapshot progress. */
 const SNAPSHOT_LOG_MESSAGES: Readonly<Record<string, SnapshotNotification>> = {

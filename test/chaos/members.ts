@@ -13,7 +13,7 @@ import type {
   MemberStatus,
   WatchNotification,
   SnapshotNotification,
-} from "./member-orders.ts";
+} from "./member-protocol.ts";
 import type { ChaosNetwork } from "./network.ts";
 import { compiledUrl } from "../support/paths.ts";
 

@@ -10,7 +10,7 @@ import { CheckFailure, type DataChange } from "../simulation/checkers/history.ts
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { checkHashes, checkHistory, commonHistory } from "./checks.ts";
 import { ChaosClients, LEASE_PREFIX, LOCK_PREFIX, type History } from "./clients.ts";
-import { Nemesis, type FaultRecord } from "./faults.ts";
+import { Nemesis, type FaultRecord } from "./nemesis.ts";
 import { ChaosMembers, type ChaosMember } from "./members.ts";
 import { NamespaceNetwork } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";

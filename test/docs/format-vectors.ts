@@ -2,7 +2,7 @@
  * Test vectors for every on-disk and peer wire format, as encoded by the shipped code.
  * docs/formats.md shows the same bytes under the same names, and formats.test.ts compares the two.
  */
-import { readSnapshot } from "../../src/core/kv/snapshots/writing.ts";
+import { readSnapshot } from "../../src/core/kv/snapshots/snapshot-serializer.ts";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -49,7 +49,7 @@ import {
 } from "../../src/storage/log/log-format.ts";
 import { voteRecordBytes, writeVoteRecord, type SegmentHead } from "../../src/storage/log/log-state.ts";
 import { encodeFrame } from "../../src/transport/frame.ts";
-import { encodeHello, encodeRejection, PING_BODY, PONG_BODY } from "../../src/transport/hello.ts";
+import { encodeHello, encodeRejection, PING_BODY, PONG_BODY } from "../../src/transport/control-frames.ts";
 import { encodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { userVectors } from "./user-vectors.ts";
 import { storeSegment } from "./store-vector.ts";

@@ -11,12 +11,12 @@ import { test } from "node:test";
 import { crc32 } from "node:zlib";
 import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../src/core/batch.ts";
 import { CommandBatch, CommandReader } from "../../src/core/kv/commands/command.ts";
-import { REJECTION_CODES } from "../../src/core/kv/refusals.ts";
+import { REJECTION_CODES } from "../../src/core/kv/rejections.ts";
 import { implicitLeaseId } from "../../src/core/kv/table/lease-id.ts";
 import { KvMachine } from "../../src/core/kv/machine/machine.ts";
 import { PointResultReader } from "../../src/core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../src/core/kv/results/result.ts";
-import { SnapshotRestorer } from "../../src/core/kv/snapshots/restoring.ts";
+import { SnapshotRestorer } from "../../src/core/kv/snapshots/snapshot-restorer.ts";
 import { createTable } from "../../src/core/kv/table/packed-table.ts";
 import { decodeWatchEvent } from "../../src/core/kv/watches/event.ts";
 import { decodeConfiguration } from "../../src/core/raft/configuration-codec.ts";
@@ -27,9 +27,9 @@ import {
   decodeBootstrapRequest,
   encodeBootstrapResponse,
   encodeBootstrapRequest,
-} from "../../src/node/frames/founding-frames.ts";
-import { listDigest } from "../../src/node/members/founding-list.ts";
-import { decodeIdentity, encodeIdentity } from "../../src/node/members/identity.ts";
+} from "../../src/node/frames/bootstrap-frames.ts";
+import { listDigest } from "../../src/node/membership/bootstrap-list.ts";
+import { decodeIdentity, encodeIdentity } from "../../src/node/membership/identity.ts";
 import { OpaqueResultReader, OpaqueReader } from "../../src/node/user-machine/opaque-commands.ts";
 import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
 import {
@@ -49,7 +49,7 @@ import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, readGroupHeader, verifyGroup } from "../../src/storage/log/log-format.ts";
 import { LogState, readSegmentHead } from "../../src/storage/log/log-state.ts";
 import { PeerFrameReader } from "../../src/transport/frame.ts";
-import { decodeControl } from "../../src/transport/hello.ts";
+import { decodeControl } from "../../src/transport/control-frames.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
 import { repoPath } from "../support/paths.ts";

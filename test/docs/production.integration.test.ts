@@ -9,7 +9,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parse, parseAllDocuments } from "yaml";
 import { CliProcess, temporaryDirectory } from "../../src/cli/test/processes.ts";
-import { run } from "../../src/cli/test/world.ts";
+import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import type { EngineOptions } from "d-engine";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
-import type { NodeProcessCommand, TestNode } from "../support/orders.ts";
+import type { NodeProcessCommand, TestNode } from "../support/node-commands.ts";
 import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
 import { compiledUrl } from "../support/paths.ts";
 

@@ -9,7 +9,7 @@ import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "d-engine";
-import { inspectBackup } from "../../src/client/opening/restore.ts";
+import { inspectBackup } from "../../src/engine/restore.ts";
 
 const WRITERS = 16;
 const KEYS = 3_000;

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type WatchTotals } from "../support/orders.ts";
+import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type WatchTotals } from "../support/node-commands.ts";
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 

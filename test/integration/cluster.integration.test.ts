@@ -3,7 +3,7 @@
  * write may be lost, and the history must be linearizable.
  */
 import { test } from "node:test";
-import { withCluster } from "../support/orders.ts";
+import { withCluster } from "../support/node-commands.ts";
 import { RecordedClients } from "../support/recorded-clients.ts";
 import { checkFailoverTimes, measureFailover } from "../support/failover-times.ts";
 

@@ -7,7 +7,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { withCluster, type PerformResult, type LeaseCheck, type TestNode } from "../support/orders.ts";
+import { withCluster, type PerformResult, type LeaseCheck, type TestNode } from "../support/node-commands.ts";
 
 const TTL_MS = 2_000;
 const BLOCK_MS = 5_000;

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { computeMemoryLimits } from "../../src/client/options/memory-bounds.ts";
+import { computeMemoryLimits } from "../../src/engine/options/memory-budget.ts";
 
 const LIMIT_MB = 300;
 

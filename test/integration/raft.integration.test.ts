@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { withCluster, type TestNode } from "../support/orders.ts";
+import { withCluster, type TestNode } from "../support/node-commands.ts";
 import { NodeCommandError } from "../support/process-cluster.ts";
 
 const ACCOUNTS = 10;

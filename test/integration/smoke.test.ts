@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { withCluster } from "../support/orders.ts";
+import { withCluster } from "../support/node-commands.ts";
 import { RecordedClients } from "../support/recorded-clients.ts";
 
 const WRITES_PER_PHASE = 50;

@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { leadershipSeenBy, withCluster, type LoadResult, type NodeSummary, type TestNode } from "../support/orders.ts";
+import { leadershipSeenBy, withCluster, type LoadResult, type NodeSummary, type TestNode } from "../support/node-commands.ts";
 import { compiledUrl } from "../support/paths.ts";
 
 const STALL_MS = 5_000;

@@ -268,7 +268,7 @@ test("docs/api.md mentions every exported value and every engine method", () => 
   const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !isDocumented(value)));
   for (const [file, declaration] of [
     ["src/client/client.ts", "Primitives"],
-    ["src/client/engine.ts", "Engine"],
+    ["src/engine/engine.ts", "Engine"],
   ] as const) {
     const text = readFileSync(join(ROOT, file), "utf8");
     const body = text.slice(text.indexOf(`export interface ${declaration} `));
@@ -283,7 +283,7 @@ test("docs/api.md mentions every exported value and every engine method", () => 
 
 test("docs/api.md documents every option of Engine.open", () => {
   const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
-  const text = readFileSync(join(ROOT, "src/client/options/engine-options.ts"), "utf8");
+  const text = readFileSync(join(ROOT, "src/engine/options/engine-options.ts"), "utf8");
   const options = ["LimitOptions", "EngineOptions"].flatMap((name) => {
     const body = text.slice(text.indexOf(`export interface ${name} `));
     return [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}readonly (\w+)\??:/gm)].map((match) => match[1]!);

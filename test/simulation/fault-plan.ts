@@ -6,7 +6,7 @@
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import type { LeaseGuarantees } from "./checkers/lease-history.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
-import type { PermissionPlan } from "./workloads/rights-workload.ts";
+import type { PermissionPlan } from "./workloads/permission-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 

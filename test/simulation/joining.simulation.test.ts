@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../../src/client/settings.ts";
-import { FEATURE_LEVEL } from "../../src/core/levels.ts";
+import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 import type { MemberRecord } from "../../src/core/raft/configuration.ts";
 import { decodeJoinResponse, encodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import { ObservedCluster } from "./observed-cluster.ts";

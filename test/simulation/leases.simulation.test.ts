@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Engine } from "../../src/client/engine.ts";
+import type { Engine } from "../../src/engine/engine.ts";
 import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";

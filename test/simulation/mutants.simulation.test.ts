@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { simulate as simulateShipped } from "./simulation.ts";
-import { SIMULATOR_MUTANTS, type SimulatorMutant } from "./mutants/canaries.ts";
-import { replaceOnce, type Simulate } from "./mutants/canary-bundle.ts";
+import { SIMULATOR_MUTANTS, type SimulatorMutant } from "./mutants/mutants.ts";
+import { replaceOnce, type Simulate } from "./mutants/mutant-bundle.ts";
 import { buildSchemata } from "./mutants/mutant-schemata.ts";
 
 const schemata = await buildSchemata(SIMULATOR_MUTANTS.map(({ edits }) => edits));

@@ -3,7 +3,7 @@
  * and end after a while. Permanent ones, such as a wiped disk or a corrupted file, hit only a
  * minority of members, because no consensus protocol survives more.
  */
-import type { Engine } from "../../src/client/engine.ts";
+import type { Engine } from "../../src/engine/engine.ts";
 import { EngineError } from "../../src/errors.ts";
 import { loadShutdownRecord } from "../../src/storage/log/shutdown-record.ts";
 import { corruptFile } from "./corruption.ts";

@@ -1,5 +1,5 @@
 /** A simulated cluster whose invariants are checked after every event. */
-import type { Engine } from "../../src/client/engine.ts";
+import type { Engine } from "../../src/engine/engine.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
 import { ClusterObserver } from "./checkers/cluster-observer.ts";
 import { ObservedStorage } from "./checkers/observed-storage.ts";

@@ -1,8 +1,8 @@
 /** Tests client address propagation and leadership transfer, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Engine } from "../../src/client/engine.ts";
-import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+import type { Engine } from "../../src/engine/engine.ts";
+import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError, type AnyEngineError } from "../../src/errors.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";

@@ -3,8 +3,8 @@
  * or transfers leadership. After healing, every member must know every other's address. A
  * leadership transfer that reported success must really have happened.
  */
-import type { Engine } from "../../src/client/engine.ts";
-import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+import type { Engine } from "../../src/engine/engine.ts";
+import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError, type ErrorCode } from "../../src/errors.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";

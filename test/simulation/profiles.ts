@@ -2,10 +2,10 @@
  * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
  * profile that catches it quickly.
  */
-import { AUTH_CACHE_STALE_MS_MAX } from "../../src/client/auth/gate.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../src/engine/auth/auth-cache.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
-import type { PermissionPlan } from "./workloads/rights-workload.ts";
+import type { PermissionPlan } from "./workloads/permission-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CROWDED, DISKS, ELECTIONS, LOSSY } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
-import { buildSimulator, type Edit } from "./mutants/canary-bundle.ts";
+import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type SimulateRaft } from "./raft-simulation.ts";
 
 const SEEDS = 6;
@@ -79,7 +79,7 @@ const MUTANTS: readonly {
     name: "a snapshot contains commands applied after it started",
     edits: [
       {
-        file: "node/user-machine/test/tally-machine.ts",
+        file: "node/user-machine/test/recording-machine.ts",
         find: "const texts = this.texts.slice();",
         replace: "const { texts } = this;",
       },

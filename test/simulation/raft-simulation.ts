@@ -6,11 +6,11 @@
  * Each acknowledged command must appear exactly once, at the position that its response gave, and
  * all other responses must be consistent with the list.
  */
-import { openEmbeddedRaftNode } from "../../src/client/opening/local-raft-node.ts";
-import { resolveRaftOptions } from "../../src/client/opening/open-raft-node.ts";
-import type { RaftNode } from "../../src/client/raft-node.ts";
+import { openEmbeddedRaftNode } from "../../src/engine/raft-node/embedded-raft-node.ts";
+import { resolveRaftOptions } from "../../src/engine/raft-node/open-raft-node.ts";
+import type { RaftNode } from "../../src/engine/raft-node/raft-node.ts";
 import { EngineError } from "../../src/errors.ts";
-import { RecordingMachine, type RecordingResult } from "../../src/node/user-machine/test/tally-machine.ts";
+import { RecordingMachine, type RecordingResult } from "../../src/node/user-machine/test/recording-machine.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";

@@ -7,14 +7,14 @@
  * All clients increment one counter with transactions. Its final value must equal the number of
  * acknowledged increments, and two responses to the same call must be identical.
  */
-import { openEmbeddedEngine } from "../../src/client/opening/local-engine.ts";
-import { resolveOptions } from "../../src/client/options/engine-options.ts";
-import type { Engine } from "../../src/client/engine.ts";
+import { openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import { resolveOptions } from "../../src/engine/options/engine-options.ts";
+import type { Engine } from "../../src/engine/engine.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
 import { ResultReader } from "../../src/core/kv/results/result.ts";
 import { writeBatchSession } from "../../src/core/batch.ts";
 import { packTxn } from "../../src/core/kv/commands/txn-codec.ts";
-import type { FromNode, NodePort } from "../../src/node/context/boundary.ts";
+import type { FromNode, NodePort } from "../../src/protocol/messages.ts";
 import { CheckFailure } from "./checkers/history.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ObservedCluster } from "./observed-cluster.ts";

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { CROWDED, DISKS, ELECTIONS, LOSSY } from "./profiles.ts";
 import { simulate as simulateNodes } from "./simulation.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
-import { buildSimulator, type Edit } from "./mutants/canary-bundle.ts";
+import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type SimulateSessions } from "./session-simulation.ts";
 
 /** Forces many snapshots: followers miss many entries, and logs are discarded early. */

@@ -4,14 +4,14 @@
  * phase begins: all members must serve again and agree on the data, and every watch must have
  * received all of its events. Finally, the client histories are checked.
  */
-import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "./workloads/accounts.ts";
+import { checkBankAccounts, checkWatchedBankAccounts, TXN_PREFIX } from "./workloads/bank.ts";
 import { CheckFailure, type Operation } from "./checkers/history.ts";
 import { LEASE_PREFIX, LeaseHistory } from "./checkers/lease-history.ts";
 import { LeaseWorkload } from "./workloads/lease-workload.ts";
 import { checkKeys } from "./checkers/key-linearizability.ts";
 import { checkLinearizability } from "./checkers/linearizability.ts";
-import { PERMISSION_KEY_PREFIX } from "./checkers/rights-checker.ts";
-import { PermissionWorkload } from "./workloads/rights-workload.ts";
+import { PERMISSION_KEY_PREFIX } from "./checkers/permission-checker.ts";
+import { PermissionWorkload } from "./workloads/permission-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
@@ -23,7 +23,7 @@ import { TxnWorkload } from "./workloads/txn-workload.ts";
 import { generatePlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
-import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+import { internalsOf } from "../../src/engine/engine-internals.ts";
 
 /** The cluster did not recover after everything had healed. */
 export class LivenessFailure extends Error {

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Engine } from "../../src/client/engine.ts";
+import type { Engine } from "../../src/engine/engine.ts";
 import type { NodeOptions } from "../../src/node/context/node-options.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";

@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { JOINS } from "./profiles.ts";
-import { buildSimulator, type Edit } from "./mutants/canary-bundle.ts";
+import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_PUT } from "./mutants/next-version.ts";
 
 const SEEDS = 5;
@@ -14,12 +14,12 @@ const SEEDS = 5;
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
-    file: "node/members/founding.ts",
+    file: "node/membership/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL, ...said.map(({ featureLevel }) => featureLevel));",
     replace: "const commonLevel = 1;",
   },
   {
-    file: "client/options/engine-options.ts",
+    file: "engine/options/engine-options.ts",
     find: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;",
     replace: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 1_000;",
   },

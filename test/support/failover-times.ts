@@ -1,6 +1,6 @@
 /** Measures how long a cluster of processes takes to serve writes again after a fault. */
 import assert from "node:assert/strict";
-import type { TestNode } from "./orders.ts";
+import type { TestNode } from "./node-commands.ts";
 import type { RecordedClients } from "./recorded-clients.ts";
 
 const ELECTION_TIMEOUT_MS = 1000;

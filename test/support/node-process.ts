@@ -9,8 +9,8 @@
  */
 import { pbkdf2 } from "node:crypto";
 import { Engine, EngineError, type EngineOptions, type Lease } from "d-engine";
-import type { WriteLoad, LoadResult, NodeProcessCommand, LeaseCheck, WatchTotals } from "./orders.ts";
-import { readChanges, perform } from "./performing.ts";
+import type { WriteLoad, LoadResult, NodeProcessCommand, LeaseCheck, WatchTotals } from "./node-commands.ts";
+import { readChanges, perform } from "./operations.ts";
 import { serveOrders, type Leadership } from "./process-cluster.ts";
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;

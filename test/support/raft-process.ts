@@ -7,7 +7,7 @@
  * OPTIONS are the options of RaftNode.open without the state machine, as JSON.
  */
 import { RaftNode } from "d-engine/raft";
-import type { NodeProcessCommand } from "./orders.ts";
+import type { NodeProcessCommand } from "./node-commands.ts";
 import { serveOrders, type Leadership } from "./process-cluster.ts";
 import { compiledUrl } from "./paths.ts";
 

@@ -6,7 +6,7 @@
 import type { Consistency } from "d-engine";
 import { checkLinearizability } from "../simulation/checkers/linearizability.ts";
 import { DataModel, type DataChange, type Operation, type OperationBody } from "../simulation/checkers/history.ts";
-import type { PerformResult, TestNode } from "./orders.ts";
+import type { PerformResult, TestNode } from "./node-commands.ts";
 import { NodeCommandError } from "./process-cluster.ts";
 
 const KEYS: readonly string[] = Array.from({ length: 8 }, (_, i) => `key/${i}`);

@@ -3,7 +3,7 @@ import { readdirSync } from "node:fs";
 import { describe, test } from "node:test";
 import { Servers } from "../../server/test/servers.ts";
 import { EXIT } from "../exit.ts";
-import { createCliClient, QUICK_AUTH } from "../test/auth-commands.ts";
+import { createCliClient, QUICK_AUTH } from "../test/cli-client.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 
 /** The command does not contact a server. */

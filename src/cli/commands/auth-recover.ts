@@ -3,10 +3,10 @@ import { randomUUID } from "node:crypto";
 import path from "node:path";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { abortableSleep } from "../pause.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
 import { parseTimeoutMs } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
-import { withTimeoutSignal } from "../time-limit.ts";
+import { withTimeoutSignal } from "../timeout-signal.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 
 const AUTH_RECOVER_TIMEOUT_MS = 20_000;
@@ -35,8 +35,8 @@ export const authRecover: CliCommand = {
     const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS);
     // Loaded lazily, so that other commands start faster.
     const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
-      import("../../client/opening/founded-member.ts"),
-      import("../../client/opening/directory-in-use.ts"),
+      import("../../engine/member-identity.ts"),
+      import("../../engine/directory-in-use.ts"),
       import("../../client/auth/passwords.ts"),
     ]);
     if (readMemberIdentity(directory) === undefined)

@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { EXIT } from "../exit.ts";
 import { createCertificate, generatePrivateKey } from "../certificates/x509.ts";
 import { startServer, temporaryDirectory } from "../test/processes.ts";
-import { run, type CliResult } from "../test/world.ts";
+import { run, type CliResult } from "../test/run-cli.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 
 test(

@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import path from "node:path";
 import { test } from "node:test";
 import { temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 
 const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "etcdctl is not installed";

@@ -4,7 +4,7 @@ import { messageOf } from "../../errors.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
-import { abortableSleep } from "../pause.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
 /** Maximum duration of a performance check, which keeps every latency sample in memory. */

@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { commands } from "./index.ts";
 import { EXIT } from "../exit.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 const skipWithoutShell = (shell: string): string | false =>
   spawnSync(shell, ["-c", "true"]).status === 0 ? false : `${shell} is not installed`;

@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { parseCommandLine } from "../command-line.ts";
 import type { CliCommand, ProcessIo } from "../command.ts";
 import { EXIT, ExitError, toExitError, usageError } from "../exit.ts";
-import { withPassword } from "../login.ts";
+import { withPassword } from "../credentials.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";

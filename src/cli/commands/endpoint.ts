@@ -1,8 +1,8 @@
 /** The `endpoint` commands query each server individually, for example for its health. */
 import { encodeText } from "../../host/text.ts";
 import { REQUEST_OPTIONS, createRemote, splitEndpoints, type Remote } from "../remote.ts";
-import { isPermissionDeniedError, isInvalidTokenError } from "../../api/refused-logins.ts";
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import { isPermissionDeniedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";

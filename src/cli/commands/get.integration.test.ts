@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 test("get prints all keys when large values after small ones overflow a response", { timeout: 60_000 }, async (context) => {
   const engine = await Engine.open({ dataDir: "memory:" });

@@ -1,5 +1,5 @@
 /** `get` reads a key or a range. */
-import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
+import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import type { KeyMeta, KeyRange } from "../../client/kv.ts";
 import { withClient } from "../client.ts";
 import type { CommandLine } from "../command-line.ts";

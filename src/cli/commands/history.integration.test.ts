@@ -7,7 +7,7 @@ import { Engine } from "../../index.ts";
 import { APP_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
-import { createCliClient } from "../test/auth-commands.ts";
+import { createCliClient } from "../test/cli-client.ts";
 
 const APP = `${APP_CREDENTIALS.username}:${APP_CREDENTIALS.password}`;
 

@@ -1,5 +1,5 @@
 /** `history` shows the versions of a key and their authors. */
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { printResult, type CliCommand } from "../command.ts";

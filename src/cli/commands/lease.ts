@@ -5,7 +5,7 @@ import { REQUEST_OPTIONS, createRemote, withRemote } from "../remote.ts";
 import { isJson, printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { jsonBytes, formatBytes } from "../output.ts";
-import { abortableSleep } from "../pause.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { parseLeaseId } from "./put.ts";
 

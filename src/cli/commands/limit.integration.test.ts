@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { logIn, outcomeOf } from "../../api/logins/test/served-accounts.ts";
+import { logIn, outcomeOf } from "../../server/auth/test/auth-server.ts";
 import { APP_CREDENTIALS, startServerWithUsers } from "../../remote/test/users.ts";
 import { bytes, startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
-import { createCliClient } from "../test/auth-commands.ts";
+import { createCliClient } from "../test/cli-client.ts";
 
 const KV = "etcdserverpb.KV";
 const TOO_MANY = "8 etcdserver: too many requests";

@@ -1,24 +1,24 @@
 /** Commands for user and prefix limits. etcd has no RPCs for them, so they use the connect() protocol. */
-import { unpackRemoteResponse, type RemoteResponse } from "../../api/remote/protocol.ts";
-import type { MessageInit } from "../../api/schema/messages.ts";
+import { unpackRemoteResponse, type RemoteResponse } from "../../wire/remote-protocol.ts";
+import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { LimitTarget, LimitStatus, UsageLimits } from "../../client/auth.ts";
 import { createLimitsChange } from "../../client/auth/auth-calls.ts";
 import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
-import { rejectionError } from "../../client/calls/refusal-errors.ts";
+import { rejectionError } from "../../client/calls/rejection-errors.ts";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
+import { LIMIT_NAMES } from "../../core/kv/auth/usage-limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { fromWire } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/kv/limits.ts";
+import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/kv/limit-checks.ts";
 import type { CommandLine, OptionSpec, PositionalSpec } from "../command-line.ts";
 import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } from "../output.ts";
 import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
-import { withTimeoutSignal } from "../time-limit.ts";
+import { withTimeoutSignal } from "../timeout-signal.ts";
 import { authChangeCommand, requireName } from "./role.ts";
 
 const SUBJECT_POSITIONALS: readonly PositionalSpec[] = [{ name: "kind" }, { name: "name" }];

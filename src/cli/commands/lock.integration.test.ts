@@ -8,7 +8,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
 import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
-import { run, type CliResult } from "../test/world.ts";
+import { run, type CliResult } from "../test/run-cli.ts";
 
 const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 

@@ -1,6 +1,6 @@
 /** `locks` lists lock holders and waiters. */
 import type { KeyValue } from "../../client/kv.ts";
-import { isLockKey } from "../../client/recipes/locks/candidates.ts";
+import { isLockKey } from "../../recipes/locks/lock-keys.ts";
 import { decodeText } from "../../host/text.ts";
 import { withClient } from "../client.ts";
 import { isJson, type CliCommand } from "../command.ts";

@@ -7,7 +7,7 @@ import { Engine, type EngineOptions } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
-import { run, type CliResult } from "../test/world.ts";
+import { run, type CliResult } from "../test/run-cli.ts";
 
 test("the CLI changes membership, reports the result and explains rejections", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);

@@ -1,13 +1,13 @@
 /** The `member` commands show and change cluster membership. */
-import { isPermissionDeniedError } from "../../api/refused-logins.ts";
+import { isPermissionDeniedError } from "../../wire/auth-errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { REQUEST_OPTIONS, createRemote, type Remote } from "../remote.ts";
-import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
+import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
-import { abortableSleep } from "../pause.ts";
+import { abortableSleep } from "../abortable-sleep.ts";
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
 /** Alarm action and alarm type values in etcd's API. */

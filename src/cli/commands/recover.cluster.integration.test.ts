@@ -8,10 +8,10 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { RECOVERY_REVISION_BUMP } from "../../node/survivor.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/disaster-recovery.ts";
 import { EXIT } from "../exit.ts";
 import { CliProcess, temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 const NAMES = ["n1", "n2", "n3"] as const;
 const READY = /ready to serve client requests/;

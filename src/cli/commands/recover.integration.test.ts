@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 test("a new cluster is created only if the operator confirms at the terminal", async (context) => {
   const directory = path.join(temporaryDirectory(context), "data");

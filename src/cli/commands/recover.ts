@@ -1,6 +1,6 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
 import { createInterface } from "node:readline";
-import type { RecoveryCandidate, RecoveryComparison } from "../../client/opening/recover.ts";
+import type { RecoveryCandidate, RecoveryComparison } from "../../engine/recover.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
@@ -42,7 +42,7 @@ export const recover: CliCommand = {
     const { signal } = io;
     // Loaded lazily, so that other commands start faster.
     const { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } =
-      await import("../../client/opening/recover.ts");
+      await import("../../engine/recover.ts");
     if (line.flag("inspect")) {
       const directories = [...(from === undefined ? [] : [from]), ...line.rest];
       if (directories.length === 0) throw usageError("missing argument DIRECTORY");

@@ -17,7 +17,7 @@ import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { EXIT } from "../exit.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { CliProcess, startServer, temporaryDirectory } from "../test/processes.ts";
-import { run, type CliResult } from "../test/world.ts";
+import { run, type CliResult } from "../test/run-cli.ts";
 
 const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 

@@ -30,7 +30,7 @@ export const snapshotStatus: CliCommand = {
   },
   run: async (line, io) => {
     // Loaded lazily, so that other commands start faster.
-    const { inspectBackup } = await import("../../client/opening/restore.ts");
+    const { inspectBackup } = await import("../../engine/restore.ts");
     const backup = await withFile(line.positional("file"), (stream) => inspectBackup(stream, io.signal));
     const { bytes, digest, keys } = backup;
     const { clusterId, revision } = backup.description;

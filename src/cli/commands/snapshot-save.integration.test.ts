@@ -7,7 +7,7 @@ import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 test("a backup file can be inspected and restored, and a server can start from it", async (context) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));

@@ -1,6 +1,6 @@
 /** `status` shows an operator's summary of the cluster. */
-import { isPermissionDeniedError } from "../../api/refused-logins.ts";
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import { isPermissionDeniedError } from "../../wire/auth-errors.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
 import { isJson, type CliCommand } from "../command.ts";

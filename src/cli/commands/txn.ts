@@ -1,7 +1,7 @@
 /** `txn` parses a transaction from text and runs it. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
-import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
+import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import { readStdin, printResult, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";

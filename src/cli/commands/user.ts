@@ -2,7 +2,7 @@
 import type { CommandLine, OptionSpec } from "../command-line.ts";
 import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { splitUser } from "../login.ts";
+import { splitUser } from "../credentials.ts";
 import { readPassword } from "../password-input.ts";
 import { REQUEST_OPTIONS, withRemote } from "../remote.ts";
 import { authChangeCommand, joinLines, requireName, exitIfNotFound, readRole } from "./role.ts";

@@ -1,5 +1,5 @@
 /** `version` prints the CLI's version. */
-import { ETCD_VERSION } from "../../api/versions.ts";
+import { ETCD_VERSION } from "../../server/grpc/versions.ts";
 import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 import { VERSION } from "../../version.ts";

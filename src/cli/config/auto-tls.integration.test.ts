@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { EXIT } from "../exit.ts";
 import { Servers } from "../../server/test/servers.ts";
 import { startServer, temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 
 test("auto-tls generates and reuses a certificate that clients can trust", { timeout: 120_000 }, async (context) => {
   const directory = temporaryDirectory(context);

@@ -3,7 +3,7 @@
  * generates the certificates and fills their paths into the settings.
  */
 import { parseAddress } from "../../host/address.ts";
-import type { SelfSignedCertificateRequest } from "../certificates/own-certificate.ts";
+import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import type { ListenUrl } from "./listen-urls.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 

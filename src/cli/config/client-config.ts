@@ -1,7 +1,7 @@
 /** Maps settings to the options of serve(): the client and metrics listeners and their certificates. */
 import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
 import type { MetricsAccess } from "../../server/serve-options.ts";
-import type { SelfSignedCertificateRequest } from "../certificates/own-certificate.ts";
+import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { cipherList } from "./ciphers.ts";
 import { parseListenUrl, warnIfExposed, type ListenUrl } from "./listen-urls.ts";

@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EXIT } from "../exit.ts";
-import { startDnsServer, type SrvRecords } from "../test/name-server.ts";
+import { startDnsServer, type SrvRecords } from "../test/dns-server.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 

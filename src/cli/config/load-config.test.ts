@@ -9,7 +9,7 @@ import { serve } from "../commands/serve.ts";
 import { parseDurationMs } from "../duration.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { ETCD_FLAGS, type EtcdFlag } from "../test/etcd-flags.ts";
-import { run } from "../test/world.ts";
+import { run } from "../test/run-cli.ts";
 import { loadConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig } from "./node-config.ts";
 import { environmentNames, findSetting, SETTINGS } from "./settings.ts";

@@ -1,18 +1,18 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
-import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
-import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN_DEFAULT } from "../../client/options/engine-options.ts";
-import { WATCHERS_CEILING } from "../../client/options/memory-bounds.ts";
+import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
+import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN_DEFAULT } from "../../engine/options/engine-options.ts";
+import { WATCHERS_CEILING } from "../../engine/options/memory-budget.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/serve-options.ts";
 import { parseDurationMs } from "../duration.ts";
-import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/own-certificate.ts";
+import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { parseAuditOptions } from "./audit-config.ts";
 import { parseClientListeners } from "./client-config.ts";
 import type { Config, Notice } from "./load-config.ts";
-import { parseAuthOptions } from "./login-config.ts";
+import { parseAuthOptions } from "./auth-config.ts";
 import {
   parseBootstrapMembers,
   parseJoinAddresses,

@@ -1,9 +1,9 @@
 /** Maps settings to the `peer` option of Engine.open. */
 import { readFileSync } from "node:fs";
 import { messageOf } from "../../errors.ts";
-import type { PeerOptions } from "../../client/options/engine-options.ts";
+import type { PeerOptions } from "../../engine/options/engine-options.ts";
 import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
-import type { SelfSignedCertificateRequest } from "../certificates/own-certificate.ts";
+import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { parseListenUrl, warnIfExposed, type ListenUrl } from "./listen-urls.ts";
 import { needsSelfSigned, selfSignedRequest, PENDING_FILE } from "./auto-tls.ts";

@@ -7,15 +7,15 @@
  */
 import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { readMemberIdentity, hasJoined } from "../../client/opening/founded-member.ts";
-import { isRemoved } from "../../client/opening/removed-member.ts";
-import { resolveOptions } from "../../client/options/engine-options.ts";
+import { readMemberIdentity, hasJoined } from "../../engine/member-identity.ts";
+import { isRemoved } from "../../engine/removed-member.ts";
+import { resolveOptions } from "../../engine/options/engine-options.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
-import { SELF_SIGNED_DIRECTORY } from "../certificates/own-certificate.ts";
+import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { toStartupError } from "../serving/start-error.ts";
+import { toStartupError } from "../serve/start-error.ts";
 import { discoverMembers } from "./discovery.ts";
 import { DEFAULT_SOURCE, loadConfig, type Config, type Notice } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";

@@ -5,7 +5,7 @@ import path from "node:path";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Servers } from "../../server/test/servers.ts";
-import { run, type CliResult } from "./world.ts";
+import { run, type CliResult } from "./run-cli.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 

@@ -1,18 +1,18 @@
 /** Implements the user and role management calls. Each change becomes one command. */
 import { mapKeyToBytes, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
-import type { AuthChange } from "../../core/kv/accounts/account-change.ts";
-import { isAuthName } from "../../core/kv/accounts/caller.ts";
-import { isGrant, type Grant } from "../../core/kv/accounts/grants.ts";
+import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
+import { isAuthName } from "../../core/kv/auth/caller.ts";
+import { isGrant, type Grant } from "../../core/kv/auth/grants.ts";
 import {
   KEY_BYTES_MAX,
   USAGE_LIMIT_PREFIX_BYTES_MAX,
   AUTH_NAME_LENGTH_MAX,
   ROLE_GRANTS_MAX,
   USER_ROLES_MAX,
-} from "../../core/kv/limits.ts";
+} from "../../core/kv/limit-checks.ts";
 import { invalidArgument } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
-import type { FromNode } from "../../node/context/boundary.ts";
+import type { FromNode } from "../../protocol/messages.ts";
 import type {
   Auth,
   AuthStatus,
@@ -24,13 +24,13 @@ import type {
   LimitStatus,
   UsageLimits,
 } from "../auth.ts";
-import { withUserOrRoleName } from "../calls/account-errors.ts";
+import { withUserOrRoleName } from "../calls/auth-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/call-context.ts";
-import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../checks.ts";
+import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/client-context.ts";
+import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../validation.ts";
 import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
-import { LIMIT_NAMES, USER_LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
+import { LIMIT_NAMES, USER_LIMIT_NAMES } from "../../core/kv/auth/usage-limits.ts";
 import { toLimitStatuses, toDisplayKey } from "../calls/limit-errors.ts";
 
 const KNOWN_USER: ReadonlySet<string> = new Set(["name", "password", "roles"]);

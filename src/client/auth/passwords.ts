@@ -8,10 +8,10 @@ import { Worker } from "node:worker_threads";
 import { EngineError, fromWire, invalidArgument, messageOf } from "../../errors.ts";
 import { checkThreadFile, passwordThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-import { checkNumber } from "../checks.ts";
-import { FairQueue, type Requester } from "./fair-turns.ts";
+import { checkNumber } from "../validation.ts";
+import { FairQueue, type Requester } from "./fair-queue.ts";
 import type { PasswordResponse, PasswordRequest } from "./password-worker.ts";
-import { isPasswordHash } from "../../core/kv/accounts/account-change.ts";
+import { isPasswordHash } from "../../core/kv/auth/auth-change.ts";
 
 /** The valid range of bcrypt costs, and etcd's default. Each step doubles the time. */
 export const BCRYPT_COSTS = { min: 4, max: 31, default: 10 } as const;

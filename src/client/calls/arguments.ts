@@ -3,9 +3,9 @@
  * are not valid keys.
  */
 import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
-import { describeValue, isKey } from "../checks.ts";
+import { describeValue, isKey } from "../validation.ts";
 import { types } from "node:util";
-import { KEY_BYTES_MAX } from "../../core/kv/limits.ts";
+import { KEY_BYTES_MAX } from "../../core/kv/limit-checks.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";

@@ -7,8 +7,8 @@ import { PointResultReader, ReadBatch, POINT_READS_MAX } from "../../core/kv/rea
 import type { ResultReader, UnpackedKv } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
-import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
-import { readResultsTooLargeError } from "./refusal-errors.ts";
+import type { CallId, Consistency, FromNode, ToNode } from "../../protocol/messages.ts";
+import { readResultsTooLargeError } from "./rejection-errors.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
 

@@ -5,18 +5,18 @@
  */
 import { RETRY_AFTER_CALLS_MS } from "../../host/backoff.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
-import { rejectionError } from "./refusal-errors.ts";
-import { RESULT_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limits.ts";
+import { rejectionError } from "./rejection-errors.ts";
+import { RESULT_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limit-checks.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { PointResultReader, ReadBatch, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError, fromWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
-import { getUnreadBytes } from "../../node/context/call-table.ts";
+import type { CallId, Consistency, FromNode, ToNode } from "../../protocol/messages.ts";
+import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
-import { reserveForCall, reserveForWrite } from "./reserves.ts";
+import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
 
 interface PendingCall {

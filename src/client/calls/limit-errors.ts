@@ -1,12 +1,12 @@
 /** Errors and status formatting for per-user and per-prefix limits. */
 import { isUtf8 } from "node:buffer";
 import { mapKeyToBytes } from "../../core/bytes.ts";
-import type { LimitExcess, LimitSubject } from "../../core/kv/refusals.ts";
+import type { LimitExcess, LimitSubject } from "../../core/kv/rejections.ts";
 import { EngineError } from "../../errors.ts";
-import type { LimitInspection } from "../../node/context/boundary.ts";
+import type { LimitInspection } from "../../protocol/messages.ts";
 import type { LimitStatus } from "../auth.ts";
 import type { Key } from "../kv.ts";
-import { describeKeys } from "./account-errors.ts";
+import { describeKeys } from "./auth-errors.ts";
 
 /** A guess, since there is no way to know when a watch will end. */
 const WATCH_QUOTA_RETRY_AFTER_MS = 1_000;

@@ -1,7 +1,7 @@
 /** Converts range options into a request for the node. */
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
-import { checkChoice, checkFlag, checkNumber } from "../checks.ts";
+import { checkChoice, checkFlag, checkNumber } from "../validation.ts";
 import type { RangeOptions } from "../kv.ts";
 
 /** Throws INVALID_ARGUMENT. The caller must already have validated `revision`. */

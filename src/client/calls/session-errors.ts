@@ -1,5 +1,5 @@
 /** Errors for commands rejected because of their session. */
-import { CACHED_RESULT_BYTES_MAX } from "../../core/kv/limits.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
 import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 

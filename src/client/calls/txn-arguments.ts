@@ -3,13 +3,13 @@
  * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
-import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/kv/limits.ts";
+import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/kv/limit-checks.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CompareResult, CompareTarget, TxnCommand, TxnCompare, TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { invalidArgument } from "../../errors.ts";
-import { checkFlag, checkNumber, checkOptions, describeValue, isKey } from "../checks.ts";
+import { checkFlag, checkNumber, checkOptions, describeValue, isKey } from "../validation.ts";
 import { toLeaseId, toBytes, toInterval } from "./arguments.ts";
 import type { Key, KeyRange, LeaseId, RangeOptions, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";

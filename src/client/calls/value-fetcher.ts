@@ -2,12 +2,12 @@
  * Reads the values that the results of writes have omitted (core/kv/results/omitted-values.ts), and
  * then settles the writes. One read is in flight at a time, so only one result is ever incomplete.
  */
-import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limits.ts";
+import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limit-checks.ts";
 import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import { listOmittedValues, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { CallId, ToNode } from "../../node/context/boundary.ts";
+import type { CallId, ToNode } from "../../protocol/messages.ts";
 
 /** The limits of one read. Its request must fit into the smallest message that a server accepts. */
 const VALUE_FETCH_KEYS_MAX = 256;

@@ -1,12 +1,12 @@
 /** Implements maintenance operations on an embedded engine's data and node. */
-import type { NodeInspection, NodeStatus } from "../../node/context/boundary.ts";
+import type { NodeInspection, NodeStatus } from "../../protocol/messages.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
-import { checkNumber, checkOptions, describeValue } from "../checks.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
+import { checkNumber, checkOptions, describeValue } from "../validation.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
-import type { StatusTracker } from "./state-and-members.ts";
+import type { StatusTracker } from "./status-tracker.ts";
 import { LocalBackup } from "../data/backup.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
 

@@ -6,7 +6,7 @@
 import { EngineError } from "../../errors.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abort-listeners.ts";
-import { abortedError, type SenderContext } from "../calls/call-context.ts";
+import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 

@@ -17,9 +17,9 @@ import {
   type FromNode,
   type NodeStatus,
   type ToNode,
-} from "../../node/context/boundary.ts";
-import { openEmbeddedEngine } from "../opening/local-engine.ts";
-import { resolveOptions } from "../options/engine-options.ts";
+} from "../../protocol/messages.ts";
+import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
+import { resolveOptions } from "../../engine/options/engine-options.ts";
 
 const status: NodeStatus = {
   state: { kind: "ready" },

@@ -18,11 +18,11 @@ import {
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
   type Consistency,
-} from "../../node/context/boundary.ts";
+} from "../../protocol/messages.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
-import { checkOptions } from "../checks.ts";
+import { checkOptions } from "../validation.ts";
 import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
-import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/call-context.ts";
+import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/client-context.ts";
 import type { RangeReply, ReadWaiter } from "../calls/call-sender.ts";
 import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded-kv.ts";

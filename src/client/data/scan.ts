@@ -1,5 +1,5 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
-import { abortedError } from "../calls/call-context.ts";
+import { abortedError } from "../calls/client-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";

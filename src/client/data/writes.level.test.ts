@@ -2,14 +2,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { createTestCluster } from "../../testing/test-cluster.ts";
-import { buildEdited, type Edit } from "../../../test/simulation/mutants/canary-bundle.ts";
+import { buildEdited, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL } from "../../../test/simulation/mutants/next-version.ts";
 
 /** A next version whose clusters start at level 1, and in which an increment requires the new level. */
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
-    file: "node/members/founding.ts",
+    file: "node/membership/bootstrap.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL,",
     replace: "const commonLevel = Math.min(1,",
   },

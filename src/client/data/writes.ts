@@ -1,15 +1,15 @@
 /** Single-key and range writes. Each becomes one command in the current tick's batch. */
-import { TTL_MS_MAX } from "../../core/kv/limits.ts";
+import { TTL_MS_MAX } from "../../core/kv/limit-checks.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
-import { writePermissions } from "../../core/kv/commands/command-needs.ts";
+import { writePermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
-import { withDeniedKeys } from "../calls/account-errors.ts";
-import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
+import { withDeniedKeys } from "../calls/auth-errors.ts";
+import { checkFlag, checkNumber, checkOptions, isKey } from "../validation.ts";
 import { toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
-import { writeResultTooLargeError, packingError } from "../calls/refusal-errors.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
+import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { DeleteOptions, DeleteResult, IncrementOptions, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
 import { createKeyValue } from "../decoded-kv.ts";

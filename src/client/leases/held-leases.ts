@@ -2,14 +2,14 @@
  * Tracks the leases held by an engine's clients. The node sends the keep-alives; the application's
  * thread emits a liveness pulse and monitors the deadlines.
  */
-import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Timer } from "../../host/clock.ts";
-import { AppHeartbeat } from "../../node/data/application-pulse.ts";
-import type { LeaseDeadline, ClockReading } from "../../node/data/lease-deadline.ts";
-import type { ClientContext } from "../calls/call-context.ts";
+import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
+import type { LeaseDeadline, ClockReading } from "../../protocol/leases/lease-deadline.ts";
+import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease } from "../lease.ts";
-import { LocalLease } from "./kept-lease.ts";
+import { LocalLease } from "./local-lease.ts";
 
 /**
  * Maximum interval between the application thread's pulses. Shortened to a quarter of the smallest

@@ -3,14 +3,14 @@ import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
-import { LeaseDeadline, readClocks, type ClockReading } from "../../node/data/lease-deadline.ts";
+import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
-import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
+import { checkFlag, checkNumber, checkOptions } from "../validation.ts";
 import { toLeaseId } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
-import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);

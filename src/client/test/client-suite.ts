@@ -8,7 +8,7 @@ import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
 import { counterSuite } from "./counter-suite.ts";
 import { dataSuite } from "./data-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 import { jobSuite } from "./job-suite.ts";
 import { lockSuite } from "./lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";

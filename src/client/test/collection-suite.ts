@@ -1,7 +1,7 @@
 /** Tests the collection guarantees with three real schema libraries. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 import { type } from "arktype";
 import * as v from "valibot";
 import { z } from "zod";

@@ -1,7 +1,7 @@
 /** Tests the guarantees for counters and for TTLs in transactions, neither of which etcd has. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 
 export const counterSuite: readonly ClientCase[] = [
   {

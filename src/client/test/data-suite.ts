@@ -1,7 +1,7 @@
 /** Data guarantees that hold with every server, including etcd. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 import { collectionSuite } from "./collection-suite.ts";
 import { namespaceSuite } from "./namespace-suite.ts";
 import { viewSuite } from "./view-suite.ts";

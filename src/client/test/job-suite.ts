@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
-import { whenAborted, createLatch, waitForQueueLength } from "./waiting.ts";
+import { hasErrorCode } from "./error-code.ts";
+import { whenAborted, createLatch, waitForQueueLength } from "./wait-helpers.ts";
 
 export const jobSuite: readonly ClientCase[] = [
   {

@@ -4,8 +4,8 @@ import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
-import { whenAborted, createLatch, waitForQueueLength } from "./waiting.ts";
+import { hasErrorCode } from "./error-code.ts";
+import { whenAborted, createLatch, waitForQueueLength } from "./wait-helpers.ts";
 
 /** A TTL long enough that no lease expires or is renewed during a test. */
 const LONG = { ttlMs: 600_000 };

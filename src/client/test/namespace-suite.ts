@@ -1,7 +1,7 @@
 /** Tests the namespace guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 
 export const namespaceSuite: readonly ClientCase[] = [
   {

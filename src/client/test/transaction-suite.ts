@@ -5,7 +5,7 @@ import { EngineError } from "../../errors.ts";
 import type { Client } from "../client.ts";
 import type { PutOptions } from "../kv.ts";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 import type { Comparison, Op } from "../transaction.ts";
 
 /** Returns put options for a one-minute TTL, which on etcd requires a lease. */

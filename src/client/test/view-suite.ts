@@ -1,7 +1,7 @@
 /** Tests the view guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
-import { hasErrorCode } from "./failing.ts";
+import { hasErrorCode } from "./error-code.ts";
 import type { KeyValue } from "../kv.ts";
 
 const texts = (kvs: Iterable<KeyValue>): string[] => Array.from(kvs, (kv) => kv.text());

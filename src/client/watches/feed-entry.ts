@@ -3,7 +3,7 @@
  * events are decoded once, on first use. Each reader then gets its own objects.
  */
 import { decodeText } from "../../host/text.ts";
-import type { WatchUpdate } from "../../node/context/boundary.ts";
+import type { WatchUpdate } from "../../protocol/messages.ts";
 import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/event.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";

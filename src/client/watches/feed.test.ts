@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { singleKeyInterval } from "../../core/bytes.ts";
-import { internalsOf } from "../opening/engine-internals.ts";
-import { Replicas } from "../recipes/test/replicas.ts";
-import { FeedMember } from "./feed-member.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { Replicas } from "../../recipes/test/replicas.ts";
+import { FeedMember } from "./feed-subscriber.ts";
 import type { WatchReader } from "./feed.ts";
 
 test("a reader that declines events and is woken while its feed is throttled receives all of them", async (context) => {

@@ -1,6 +1,6 @@
 /**
  * Fans out a single watch on the node to all identical watches on this thread. Its messages are
- * kept in a short log, in which each watch has a position (feed-member.ts). Each pass delivers to
+ * kept in a short log, in which each watch has a position (feed-subscriber.ts). Each pass delivers to
  * every watch whatever follows its position, so revisions that arrive faster than they can be
  * delivered are batched.
  *
@@ -12,10 +12,10 @@
  * back only for what the watch has consumed.
  */
 import type { EngineError } from "../../errors.ts";
-import type { WatchUpdate, ToNode } from "../../node/context/boundary.ts";
+import type { WatchUpdate, ToNode } from "../../protocol/messages.ts";
 import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
 
 /** Limits on a feed's log: overall if any reader batches, and otherwise per reader. */
 const FEED_LOG_BYTES_MAX: number = 16 << 20;

@@ -8,7 +8,7 @@ import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 import type { WatchFeed, WatchReader } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import type { FeedMember } from "./feed-member.ts";
+import type { FeedMember } from "./feed-subscriber.ts";
 
 /** Resolves a next() call. Given a promise, the call adopts its outcome. */
 type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;

@@ -10,11 +10,11 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
-import type { FromNode, ToNode } from "../../node/context/boundary.ts";
-import { ClientContext } from "../calls/call-context.ts";
+import type { FromNode, ToNode } from "../../protocol/messages.ts";
+import { ClientContext } from "../calls/client-context.ts";
 import { Calls } from "../calls/calls.ts";
 import type { WatchBatch } from "../watch.ts";
-import { resolveOptions } from "../options/engine-options.ts";
+import { resolveOptions } from "../../engine/options/engine-options.ts";
 import { LocalWatches } from "./watches.ts";
 
 type Watched = FromNode & { readonly kind: "watchUpdate" };

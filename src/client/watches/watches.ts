@@ -8,19 +8,19 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, fromWire, invalidArgument, type WireError } from "../../errors.ts";
-import { LimitWarning } from "../../host/bound-warning.ts";
+import { LimitWarning } from "../../host/limit-warning.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { ToNode, WatchUpdate } from "../../node/context/boundary.ts";
-import { checkChoice, checkFlag, checkNumber, checkOptions, checkSignal } from "../checks.ts";
+import type { ToNode, WatchUpdate } from "../../protocol/messages.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions, checkSignal } from "../validation.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
-import type { ClientContext } from "../calls/call-context.ts";
+import type { ClientContext } from "../calls/client-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import { WatchFeed, type WatchOrder, type FeedOwner } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import { FeedMember, type WatchRegistry } from "./feed-member.ts";
+import { FeedMember, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
-import type { WatchPermissions } from "./judged-watch.ts";
+import type { WatchPermissions } from "./watch-authorization.ts";
 
 /** Default interval of progress notifications, which keep the resume revision of an idle watch ahead of compaction. */
 const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;

@@ -50,7 +50,7 @@ export interface Configuration {
   readonly members: readonly MemberRecord[];
   /**
    * The feature level that all members support, whose features may therefore be logged and sent. It
-   * never decreases. The state machine defines what each level means (levels.ts).
+   * never decreases. The state machine defines what each level means (feature-levels.ts).
    */
   readonly featureLevel: number;
 }

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { changeAddresses, isJoint } from "./membership.ts";
 import { createConfiguration, memberIdOf, letterOf, memberRecord, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
-import { changeTo } from "./test/stories.ts";
+import { changeTo } from "./test/scripted-scenarios.ts";
 
 const URLS = ["http://a:2379"];
 

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { isJoint } from "./membership.ts";
 import { createConfiguration, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
-import { changeTo } from "./test/stories.ts";
+import { changeTo } from "./test/scripted-scenarios.ts";
 
 function threeVoters(): TestCluster {
   const cluster = new TestCluster({ letters: "ABCD", configuration: createConfiguration({ voters: "ABC" }) });

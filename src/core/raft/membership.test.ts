@@ -12,7 +12,7 @@ import {
   leaveJoint,
 } from "./membership.ts";
 import { createConfiguration, memberIdOf, memberRecord } from "./test/cluster.ts";
-import { changeTo } from "./test/stories.ts";
+import { changeTo } from "./test/scripted-scenarios.ts";
 
 const letters = fc.subarray(["A", "B", "C", "D", "E", "F"]).map((list) => list.join(""));
 const changes = fc

@@ -11,7 +11,7 @@ import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { Raft } from "./raft.ts";
 import { runSchedule } from "./test/schedule.ts";
-import * as stories from "./test/stories.ts";
+import * as stories from "./test/scripted-scenarios.ts";
 import { compiledPath } from "../../../test/support/paths.ts";
 
 const SCHEDULES_MAX = Number(process.env["RAFT_MUTANT_SCHEDULES"] ?? 200);

@@ -14,8 +14,8 @@ import {
   entryText,
 } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
-import * as stories from "./test/stories.ts";
-import { changeTo, diskWithTerms } from "./test/stories.ts";
+import * as stories from "./test/scripted-scenarios.ts";
+import { changeTo, diskWithTerms } from "./test/scripted-scenarios.ts";
 
 const T = 1_000;
 

@@ -9,9 +9,9 @@ import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { EngineError } from "../../errors.ts";
-import type { CallId } from "../context/boundary.ts";
-import type { PolledComponent } from "../context/node-part.ts";
-import type { CheckpointLag } from "../stored/copy-lag.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
 import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
 
 /** Records per slice, about a millisecond of work. */

@@ -8,10 +8,10 @@ import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { COMMAND_BYTES_MAX } from "../../core/kv/limits.ts";
-import { TwoPriorityQueue } from "./urgent-first.ts";
+import { COMMAND_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
-import type { Quota } from "../stored/quota.ts";
+import type { Quota } from "../persistence/quota.ts";
 
 /** Maximum bytes of forwarded but unapplied batches per member. The last batch may overshoot. */
 export const FORWARDED_BYTES_MAX: number = 8 << 20;

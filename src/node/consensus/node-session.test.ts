@@ -8,9 +8,9 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import { entryPayload } from "../../core/raft/entry.ts";
 import { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import { createInitialBase } from "../members/founding.ts";
+import { createInitialBase } from "../membership/bootstrap.ts";
 import { NODE_SESSION_TTL_MS, NODE_SESSION_WINDOW, NodeSession } from "./node-session.ts";
-import { InternalWrites } from "./own-writes.ts";
+import { InternalWrites } from "./internal-writes.ts";
 import { Proposals } from "./proposals.ts";
 
 const MEMBER = "00000000000000aa";

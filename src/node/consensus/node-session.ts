@@ -10,10 +10,10 @@
 import { assert } from "../../core/assert.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { REJECTION_CODES } from "../../core/kv/refusals.ts";
+import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import type { InternalWrite } from "../context/internal-write.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
 
 /**
  * Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such

@@ -25,13 +25,13 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
-import type { CallId } from "../context/boundary.ts";
-import type { PendingCalls, PolledComponent } from "../context/node-part.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
-import type { Quota } from "../stored/quota.ts";
+import type { Quota } from "../persistence/quota.ts";
 import { decodeForwardAck, encodeForward } from "../frames/peer-frames.ts";
 import { FORWARDED_BYTES_MAX, ForwardedWrites } from "./forwarded-writes.ts";
-import { TwoPriorityQueue } from "./urgent-first.ts";
+import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WideWrites } from "./wide-writes.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 

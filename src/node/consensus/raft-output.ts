@@ -10,9 +10,9 @@ import type { LostTail, Ready, Vote } from "../../core/raft/ready.ts";
 import { asEngineError } from "../../errors.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { PolledComponent } from "../context/node-part.ts";
+import type { PolledComponent } from "../context/node-component.ts";
 import type { Reads } from "./reads.ts";
-import type { Snapshots } from "../stored/snapshots.ts";
+import type { Snapshots } from "../persistence/snapshots.ts";
 
 const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "RequestVote",

@@ -8,8 +8,8 @@
  * node requests one read index at startup, and eventual reads wait until that is applied.
  */
 import { assert } from "../../core/assert.ts";
-import { ANY_STALENESS, type CallId, type Consistency } from "../context/boundary.ts";
-import type { PendingCalls, PolledComponent } from "../context/node-part.ts";
+import { ANY_STALENESS, type CallId, type Consistency } from "../../protocol/messages.ts";
+import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 import { EngineError } from "../../errors.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 

@@ -6,8 +6,8 @@
  */
 import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
-import type { CallId } from "../context/boundary.ts";
-import { threadOfCall } from "../context/call-ids.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import { threadOfCall } from "../../protocol/call-ids.ts";
 
 /**
  * This many writes per thread may have a result of the maximum size. The rest of the window is admitted

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Lane } from "../../transport/transport.ts";
-import type { ToNode } from "./boundary.ts";
+import type { ToNode } from "../../protocol/messages.ts";
 
 /** Maximum number of frames, and of calls, per iteration. */
 const ITERATION_INPUTS_MAX = 10_000;

@@ -1,5 +1,5 @@
 /** Node options: validated, with defaults applied, and plain data that can be sent to another thread. */
-import type { Consistency } from "./boundary.ts";
+import type { Consistency } from "../../protocol/messages.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
 
@@ -30,10 +30,10 @@ export interface NodeOptions {
   readonly staysLearner: boolean;
   /** Whether this node may replace a member of the same name that has lost its disk. */
   readonly replacesLostDisk: boolean;
-  /** How long a voter, or a learner, must be unreachable before the leader acts (upkeep.ts). */
+  /** How long a voter, or a learner, must be unreachable before the leader acts (autopilot.ts). */
   readonly replaceAfterMs: number;
   readonly removeAfterMs: number;
-  /** The voter with the highest priority leads (leading/priorities.ts). */
+  /** The voter with the highest priority leads (leadership/leader-priorities.ts). */
   readonly priority: number;
   /** How long all members must support a higher feature level before it is raised automatically. */
   readonly finishUpgradeAfterMs: number;

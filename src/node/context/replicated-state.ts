@@ -10,10 +10,10 @@ import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import type { AuthStaleness, CallId, FromNode, ToNode } from "./boundary.ts";
-import type { CallHandlers, CallKind } from "./call-table.ts";
-import type { PendingCalls } from "./node-part.ts";
-import type { InternalWrite } from "./internal-write.ts";
+import type { AuthStaleness, CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { CallHandlers, CallKind } from "../../protocol/call-table.ts";
+import type { PendingCalls } from "./node-component.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
 
 /**
  * A committed entry. Without `commands`, only its clock matters. Its bytes must not be modified
@@ -25,11 +25,11 @@ export interface StateEntry {
   readonly clockMs: number;
   readonly commands: Uint8Array | undefined;
   readonly count: number;
-  /** The feature level whose rules govern how the entry is applied (core/levels.ts). */
+  /** The feature level whose rules govern how the entry is applied (core/feature-levels.ts). */
   readonly featureLevel: number;
   /** The commands' sequence numbers in a client session, if the state supports sessions. */
   readonly session: BatchSession | undefined;
-  /** Identifies the commands' callers (core/kv/accounts/caller.ts). */
+  /** Identifies the commands' callers (core/kv/auth/caller.ts). */
   readonly callers?: Uint8Array | undefined;
 }
 

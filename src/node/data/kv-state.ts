@@ -5,7 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
-import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
+import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { classifyGrowth, rejectGrowth, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
@@ -27,15 +27,15 @@ import {
   type CallId,
   type FromNode,
   type ToNode,
-} from "../context/boundary.ts";
-import type { Call } from "../context/call-table.ts";
-import { PinnedHistoryLimiter } from "./held-history.ts";
-import { AutoCompactor, type RetentionPolicy } from "./history-keeper.ts";
-import { KeepAliveManager } from "./lease-keeper.ts";
+} from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
+import { PinnedHistoryLimiter } from "./pinned-history.ts";
+import { AutoCompactor, type RetentionPolicy } from "./auto-compaction.ts";
+import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries } from "./lease-queries.ts";
-import { MaintenanceCalls } from "./backups-and-hashes.ts";
-import { MachineRestorer, type NodeMachine } from "../stored/node-machine.ts";
-import { RangeReads } from "./ranges.ts";
+import { MaintenanceCalls } from "./maintenance-calls.ts";
+import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
+import { RangeReads } from "./range-reads.ts";
 import type {
   ReplicatedState,
   ResultDelivery,
@@ -46,9 +46,9 @@ import type {
   SnapshotSource,
   StateRestorer,
 } from "../context/replicated-state.ts";
-import { LimitWarning } from "../../host/bound-warning.ts";
+import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
-import { AuthSubscribers } from "./account-followers.ts";
+import { AuthSubscribers } from "./auth-subscribers.ts";
 
 /** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
 const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;

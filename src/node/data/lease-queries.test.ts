@@ -7,9 +7,9 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
-import type { FromNode } from "../context/boundary.ts";
+import type { FromNode } from "../../protocol/messages.ts";
 import { LeaseQueries, type LeaseCall } from "./lease-queries.ts";
-import { UnreadResponses } from "./unread-answers.ts";
+import { UnreadResponses } from "./unread-responses.ts";
 
 const encoder = new TextEncoder();
 const LEASE = "00000000000000ab";

@@ -7,11 +7,11 @@
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.ts";
-import { RESULT_BYTES_MAX } from "../../core/kv/limits.ts";
+import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { getUnreadBytes } from "../context/call-table.ts";
-import type { UnreadResponses } from "./unread-answers.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import { getUnreadBytes } from "../../protocol/call-table.ts";
+import type { UnreadResponses } from "./unread-responses.ts";
 
 const LEASE_QUERY_SLICE_RECORDS = 500;
 /** Listing work per slice, which takes under a millisecond. */

@@ -4,12 +4,12 @@
  */
 import { assert } from "../../core/assert.ts";
 import { SCANS_MAX } from "../../core/kv/table/pins.ts";
-import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
+import type { UserQuota } from "../../core/kv/auth/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
-import type { CallId } from "../context/boundary.ts";
-import { userQuotaError } from "../context/user-quota-error.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import { userQuotaError } from "../../protocol/user-quota-error.ts";
 
 /** Idle time after which a scan loses its pin. It ends with COMPACTED if its revision is then freed. */
 const SCAN_PIN_IDLE_MS = 60_000;

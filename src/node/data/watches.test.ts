@@ -4,7 +4,7 @@ import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
-import type { FromNode } from "../context/boundary.ts";
+import type { FromNode } from "../../protocol/messages.ts";
 import { NodeWatches } from "./watches.ts";
 
 const allKeys = { start: new Uint8Array(0), end: undefined };

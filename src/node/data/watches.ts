@@ -4,8 +4,8 @@
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { REVISION_PART_EVENTS, WatchHub } from "../../core/kv/watches/hub.ts";
-import type { FromNode, ToNode } from "../context/boundary.ts";
-import { DeadlineHeap } from "./deadline-heap.ts";
+import type { FromNode, ToNode } from "../../protocol/messages.ts";
+import { DeadlineHeap } from "../../core/deadline-heap.ts";
 
 const WATCH_ITERATION_RECORDS_MAX = 2_000;
 /** Progress notifications may be this late, so that thousands of watches are checked infrequently. */

@@ -5,8 +5,8 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { openEmbeddedEngine, type EmbeddedEngine } from "../../client/opening/local-engine.ts";
-import { resolveOptions, type EngineOptions } from "../../client/options/engine-options.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-engine.ts";
+import { resolveOptions, type EngineOptions } from "../../engine/options/engine-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import type { NodeInternals } from "../context/environment.ts";

@@ -5,8 +5,8 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- a type alone
 import type { MessagePort } from "node:worker_threads";
-import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
-import { getCallBytes } from "../context/call-table.ts";
+import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
+import { getCallBytes } from "../../protocol/call-table.ts";
 
 /** Opens the port returned by NodePort.attach, on the thread that uses it. */
 export function openAttachedPort(port: MessagePort): NodePort {

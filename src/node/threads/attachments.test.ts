@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Attachments, type Attachment } from "./attachments.ts";
-import type { FromNode, NodeStatus, ToNode } from "../context/boundary.ts";
-import { CALL_IDS_PER_THREAD } from "../context/call-ids.ts";
+import type { FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
+import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 
 const OPENED = { kind: "opened", status: {} as NodeStatus, shared: undefined } as const;
 const STATUS: FromNode = { kind: "status", status: {} as NodeStatus };

@@ -7,9 +7,9 @@
  * node need not know about threads. It only relays messages, and has no sockets, clock or data.
  */
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
-import { isLongLivedCall } from "../context/call-table.ts";
-import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { CALL_IDS_PER_THREAD, ATTACHMENTS_MAX, threadOfCall } from "../context/call-ids.ts";
+import { isLongLivedCall } from "../../protocol/call-table.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import { CALL_IDS_PER_THREAD, ATTACHMENTS_MAX, threadOfCall } from "../../protocol/call-ids.ts";
 import { EngineError, toWire } from "../../errors.ts";
 
 /** The port through which the node sends messages to one thread. */

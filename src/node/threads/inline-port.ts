@@ -2,7 +2,7 @@
  * Runs a node on the caller's own thread, for tests, simulation and bundles. The boundary is then
  * just two function calls.
  */
-import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
+import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import type { Environment } from "../context/environment.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { Node } from "../node.ts";

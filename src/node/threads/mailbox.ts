@@ -6,8 +6,8 @@
  * messages. A mailbox holds one payload, and ordinary messages are used until the receiver has
  * copied it out.
  */
-import type { FromNode, ToNode } from "../context/boundary.ts";
-import type { Call } from "../context/call-table.ts";
+import type { FromNode, ToNode } from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
 import type { Node } from "../node.ts";
 
 /** Signals that the mailbox holds a payload. */

@@ -6,7 +6,7 @@
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
 import { getTransferList } from "./attached-port.ts";
-import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
+import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";

@@ -2,7 +2,7 @@
  * Wraps every call to a custom state machine, validating its results and translating its exceptions
  * into engine errors. user-state.ts decides how the node reacts to them.
  */
-import { readPages } from "../../storage/image.ts";
+import { readPages } from "../../storage/snapshot-stream.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";

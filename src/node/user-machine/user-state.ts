@@ -16,7 +16,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
-import type { CallId, ToNode } from "../context/boundary.ts";
+import type { CallId, ToNode } from "../../protocol/messages.ts";
 import type {
   ReplicatedState,
   StateHandlers,

@@ -4,15 +4,15 @@
  * etcd hashes passwords itself and does not always honor a supplied hash, so changes sent to etcd
  * carry the plaintext password in place of the hash (remote-client.ts).
  */
-import { authError, withUserOrRoleName, type AuthRejectionCode } from "../../client/calls/account-errors.ts";
+import { authError, withUserOrRoleName, type AuthRejectionCode } from "../../client/calls/auth-errors.ts";
 import { mapKeyToBytes, mapKey } from "../../core/bytes.ts";
-import type { AuthChange } from "../../core/kv/accounts/account-change.ts";
-import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
-import type { Access, Grant } from "../../core/kv/accounts/grants.ts";
+import type { AuthChange } from "../../core/kv/auth/auth-change.ts";
+import { parseAsciiJson } from "../../core/kv/auth/ascii-json.ts";
+import type { Access, Grant } from "../../core/kv/auth/grants.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import type { FromNode } from "../../node/context/boundary.ts";
-import type { Call } from "../../node/context/call-table.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { unsupportedByEtcd } from "./etcd-requests.ts";

@@ -1,7 +1,7 @@
 /** etcd's RPC methods, and what the translation layer needs to call them. */
-import { untypedMethod } from "../../api/codec/client-methods.ts";
-import type { MessageInit, MessageName, ProtoMessage } from "../../api/schema/messages.ts";
-import type { SERVICES } from "../../api/schema/tables.ts";
+import { untypedMethod } from "../../wire/codec/client-methods.ts";
+import type { MessageInit, MessageName, ProtoMessage } from "../../wire/schema/messages.ts";
+import type { SERVICES } from "../../wire/schema/tables.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";

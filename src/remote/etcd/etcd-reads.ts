@@ -1,14 +1,14 @@
 /** Reads keys, ranges and leases from etcd and packs the responses. */
-import { ANY_STALENESS } from "../../node/context/boundary.ts";
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import { ANY_STALENESS } from "../../protocol/messages.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
 import { ByteWriter, compareBytes } from "../../core/bytes.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { TXN_OPS_MAX, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { READ_ABSENT, READ_FOUND, PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
-import type { FromNode } from "../../node/context/boundary.ts";
-import type { Call } from "../../node/context/call-table.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { toEtcdRange, toEtcdTxn } from "./etcd-requests.ts";

@@ -2,7 +2,7 @@
  * Translates the engine's ranges and transactions into etcd requests. Features that etcd lacks
  * throw UNSUPPORTED.
  */
-import { NO_ID, type MessageInit } from "../../api/schema/messages.ts";
+import { NO_ID, type MessageInit } from "../../wire/schema/messages.ts";
 import { compareBytes, equalBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import {

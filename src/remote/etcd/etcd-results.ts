@@ -1,5 +1,5 @@
 /** Packs etcd's responses in the node's result format, so that the engine's client can read them. */
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { ByteWriter } from "../../core/bytes.ts";
 import { KIND_DELETE, KIND_PUT, KIND_RANGE, KIND_TXN } from "../../core/kv/commands/txn-codec.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";

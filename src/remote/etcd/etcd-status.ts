@@ -1,9 +1,9 @@
 /** Reads an etcd server's identity, membership and leader, and changes its membership. */
-import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
+import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { messageOf } from "../../errors.ts";
-import type { MembersState, NodeStatus } from "../../node/context/boundary.ts";
+import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
 import { ignoreDenied, type EtcdCalls } from "./etcd-calls.ts";
 import { unsupportedByEtcd } from "./etcd-requests.ts";
 

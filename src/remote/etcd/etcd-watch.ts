@@ -3,21 +3,21 @@
  * per stream. While the reader has no credit the stream is not read, which applies backpressure to
  * etcd.
  */
-import { createWatchMessage } from "../../api/remote/protocol.ts";
-import type { MessageInit, ProtoMessage } from "../../api/schema/messages.ts";
+import { createWatchMessage } from "../../wire/remote-protocol.ts";
+import type { MessageInit, ProtoMessage } from "../../wire/schema/messages.ts";
 import { ByteWriter, keyAfter } from "../../core/bytes.ts";
 import { messageOf } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import type { FromNode, WatchUpdate } from "../../node/context/boundary.ts";
-import type { Call } from "../../node/context/call-table.ts";
+import type { FromNode, WatchUpdate } from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
-import { isEtcdBusy } from "./etcd-failures.ts";
+import { isEtcdBusy } from "./etcd-errors.ts";
 import { ETCD_PAGE_KEYS } from "./etcd-reads.ts";
 import { toEtcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 

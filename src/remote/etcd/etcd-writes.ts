@@ -5,7 +5,7 @@ import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/commands/lease-commands
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-command.ts";
 import { ResultWriter } from "../../core/kv/results/result.ts";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { changeEtcdAuth } from "./etcd-auth.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";

@@ -3,8 +3,8 @@
  * never reconnects, because the next server at that address may have different data.
  */
 import { createSecureContext, type ConnectionOptions } from "node:tls";
-import { clientMethod } from "../../api/codec/client-methods.ts";
-import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../api/refused-logins.ts";
+import { clientMethod } from "../../wire/codec/client-methods.ts";
+import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import { readPem } from "../../host/node-pem.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";

@@ -4,14 +4,14 @@
  * node's session, it makes a write wait for its number, because a client cannot see a write's
  * outcome in the log.
  */
-import { CLIENT_SESSION } from "../../api/remote/protocol.ts";
+import { CLIENT_SESSION } from "../../wire/remote-protocol.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { CLIENT_SESSION_POSITION } from "../../core/kv/limits.ts";
+import { CLIENT_SESSION_POSITION } from "../../core/kv/limit-checks.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { InternalWrite } from "../../node/context/internal-write.ts";
-import { readClocks } from "../../node/data/lease-deadline.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
+import { readClocks } from "../../protocol/leases/lease-deadline.ts";
 
 /** Retry interval if the cluster's session table is full. */
 const SESSION_OPEN_RETRY_MS = 10_000;

@@ -1,9 +1,9 @@
 /** The state of one remote call from start to response, across any number of connections. */
-import type { UnaryNodeCall } from "../../node/context/call-table.ts";
+import type { UnaryNodeCall } from "../../protocol/call-table.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { withOverallTimeout, toWire, type EngineError } from "../../errors.ts";
-import type { FromNode } from "../../node/context/boundary.ts";
-import type { DeadlineItem } from "../../node/data/deadline-heap.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import type { DeadlineItem } from "../../core/deadline-heap.ts";
 import type { WriteSequence } from "./client-session.ts";
 
 /**

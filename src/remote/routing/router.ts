@@ -8,20 +8,20 @@
  * router stops sending, waits for the responses to its in-flight changes, and drops the connection.
  * The next connection reauthenticates.
  */
-import type { UnaryNodeCall } from "../../node/context/call-table.ts";
-import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
+import type { UnaryNodeCall } from "../../protocol/call-table.ts";
+import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/remote-protocol.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
-import type { InternalWrite } from "../../node/context/internal-write.ts";
-import { DeadlineHeap } from "../../node/data/deadline-heap.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
+import { DeadlineHeap } from "../../core/deadline-heap.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { ClientSession } from "./client-session.ts";
-import { ConnectionManager, type ConnectionManagerOptions, type ConnectionConsumer } from "./link-choice.ts";
-import { noEndpointError, type MemberConnection } from "./link.ts";
-import { ResumableWatch } from "./resumed-watch.ts";
+import { ConnectionManager, type ConnectionManagerOptions, type ConnectionConsumer } from "./connection-manager.ts";
+import { noEndpointError, type MemberConnection } from "./member-connection.ts";
+import { ResumableWatch } from "./resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
-import { StreamResetRecovery } from "./stream-resets.ts";
+import { StreamResetRecovery } from "./stream-reset-recovery.ts";
 
 /**
  * Extra time for a member's timeout response to arrive, since the member knows best why a call took

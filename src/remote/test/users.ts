@@ -2,7 +2,7 @@
 import { createNodeRandom } from "../../host/node-random.ts";
 import { AuthCalls } from "../../client/auth/auth-calls.ts";
 import { hashPassword } from "../../client/auth/passwords.ts";
-import { internalsOf } from "../../client/opening/engine-internals.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
 import type { Auth, Target } from "../../index.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { startServed, type CleanupScope } from "../../server/test/wire.ts";

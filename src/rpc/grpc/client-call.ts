@@ -16,7 +16,7 @@ import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { RpcCallOptions } from "./call-options.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
-import { MessageQueue } from "./inbox.ts";
+import { MessageQueue } from "./message-queue.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { errorFromHead, parseResponseHead } from "./response-head.ts";

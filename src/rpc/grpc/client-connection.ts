@@ -3,12 +3,12 @@ import { connect as connectTcp, isIP, type Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
-import { ConnectionTimeouts } from "../http2/connection-clock.ts";
+import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
 import type { Http2Error } from "../http2/errors.ts";
-import type { Http2Limits } from "../http2/limits.ts";
+import type { Http2Limits } from "../http2/connection-limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import type { WriteBatcher } from "../http2/turn-end-writes.ts";
-import { FrameHandler } from "../http2/frame-rules.ts";
+import type { WriteBatcher } from "../http2/write-batcher.ts";
+import { FrameHandler } from "../http2/frame-handler.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 

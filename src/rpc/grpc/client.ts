@@ -12,8 +12,8 @@ import {
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-} from "../http2/limits.ts";
-import { WriteBatcher } from "../http2/turn-end-writes.ts";
+} from "../http2/connection-limits.ts";
+import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
 import type { RpcCallOptions } from "./call-options.ts";
 import { ClientCall, type AnyClientCall, type CallOwner } from "./client-call.ts";

@@ -1,6 +1,6 @@
 /** Types of server handlers and their arguments. */
-import type { MessageListener } from "./inbox.ts";
-import type { DeferredResponse } from "./later-response.ts";
+import type { MessageListener } from "./message-queue.ts";
+import type { DeferredResponse } from "./deferred-response.ts";
 import type { LongMessage } from "./long-message.ts";
 import type { Method } from "./method.ts";
 import type { CallPeer } from "./peer.ts";

@@ -7,7 +7,7 @@
  * to a memory budget.
  */
 import type { Stream } from "../http2/stream.ts";
-import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../http2/output.ts";
+import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../http2/output-buffer.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
 import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { DeferredResponse } from "./later-response.ts";
+import { DeferredResponse } from "./deferred-response.ts";
 import { Echo, startClient, startServer } from "../test/server.ts";
 import { rawMethod } from "../test/methods.ts";
 import type { RpcServer } from "./server.ts";

@@ -9,7 +9,7 @@ import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { Http2Connection, HTTP2_LINGER_MS } from "../http2/connection.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
-import { ConnectionTimeouts } from "../http2/connection-clock.ts";
+import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
 import {
   resolveHttp2Limits,
   sweepIntervalMs,
@@ -18,10 +18,10 @@ import {
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-} from "../http2/limits.ts";
+} from "../http2/connection-limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { WriteBatcher } from "../http2/turn-end-writes.ts";
-import { FrameHandler } from "../http2/frame-rules.ts";
+import { WriteBatcher } from "../http2/write-batcher.ts";
+import { FrameHandler } from "../http2/frame-handler.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";

@@ -15,7 +15,7 @@ import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { Http2Error } from "./errors.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
-import type { Http2Limits } from "./limits.ts";
+import type { Http2Limits } from "./connection-limits.ts";
 import {
   CLIENT_PREFACE,
   Http2ErrorCode,
@@ -29,7 +29,7 @@ import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
 import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
-import type { WriteBatcher } from "./turn-end-writes.ts";
+import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
 
 /** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */

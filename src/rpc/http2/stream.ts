@@ -8,7 +8,7 @@ import type { HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { FLAG_END_STREAM } from "./protocol.ts";
 import type { StreamSendQueue } from "./send-queue.ts";
-import type { OutputBuffer } from "./output.ts";
+import type { OutputBuffer } from "./output-buffer.ts";
 
 /**
  * Events that a stream reports to the layer above. They are delivered in frame order, and never

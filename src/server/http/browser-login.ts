@@ -2,9 +2,9 @@
  * POST /login and POST /logout, for browsers. Logging in stores the token in an HttpOnly cookie,
  * which the browser then sends with every same-origin request, event stream and WebSocket.
  */
-import { parseJson } from "../../api/codec/json-codec.ts";
-import type { ServedMethod } from "../../api/index.ts";
-import type { Authenticator } from "../../api/logins/logins.ts";
+import { parseJson } from "../../wire/codec/json-codec.ts";
+import type { ServedMethod } from "../api-index.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { formatTokenCookie } from "./credentials.ts";

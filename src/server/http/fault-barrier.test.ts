@@ -7,7 +7,7 @@ import { InvariantError } from "../../core/assert.ts";
 import { until } from "../../host/test/until.ts";
 import { BodyBudget } from "./body-budget.ts";
 import { readHttp1Request } from "./http-call.ts";
-import { ResponseBacklogBudget } from "./unsent-answers.ts";
+import { ResponseBacklogBudget } from "./response-backlog.ts";
 
 test("a second response to an HTTP/1.1 request is reported and closes only that connection", async (context) => {
   const faults: unknown[] = [];

@@ -1,9 +1,9 @@
 /** Adapts a gateway call, with JSON requests and responses, to the interface that handlers expect. */
-import { MalformedMessage } from "../../api/codec/malformed-message.ts";
-import { decodeProto } from "../../api/codec/message-codec.ts";
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { ServiceResponse, ServedMethod } from "../../api/handlers.ts";
-import type { MessageName } from "../../api/schema/messages.ts";
+import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
+import { decodeProto } from "../../wire/codec/message-codec.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
+import type { MessageName } from "../../wire/schema/messages.ts";
 import {
   MessageQueue,
   LongMessage,

@@ -3,12 +3,12 @@
  * with one object per line. Over a WebSocket, each message is one request or one line. The gateway
  * calls the same handlers as gRPC.
  */
-import { messageFromJson, messageToJsonBytes, parseJson } from "../../api/codec/json-codec.ts";
-import { encodeProto } from "../../api/codec/message-codec.ts";
-import { MalformedMessage } from "../../api/codec/malformed-message.ts";
-import { requestFieldsMax } from "../../api/codec/request-limits.ts";
-import type { ServiceResponse, ServedMethod } from "../../api/handlers.ts";
-import type { MessageName } from "../../api/schema/messages.ts";
+import { messageFromJson, messageToJsonBytes, parseJson } from "../../wire/codec/json-codec.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
+import { requestFieldsMax } from "../../wire/codec/request-limits.ts";
+import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
+import type { MessageName } from "../../wire/schema/messages.ts";
 import { DeferredResponse, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
 import {

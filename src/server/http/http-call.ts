@@ -7,7 +7,7 @@ import { TLSSocket } from "node:tls";
 import { getCallPeer, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type Ticket } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
-import { ResponseBacklog, type ResponseBacklogBudget } from "./unsent-answers.ts";
+import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 
 export const JSON_TYPE = { "content-type": "application/json" } as const;

@@ -1,5 +1,5 @@
 /** Converts route errors to responses. The JSON gateway uses etcd's error format instead. */
-import { etcdError } from "../../api/etcd-errors.ts";
+import { etcdError } from "../grpc/etcd-errors.ts";
 import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";

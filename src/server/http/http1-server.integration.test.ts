@@ -7,10 +7,10 @@ import { once } from "node:events";
 import { createServer, request as httpRequest, type IncomingMessage } from "node:http";
 import { connect, type AddressInfo } from "node:net";
 import { test } from "node:test";
-import { toWireError } from "../../api/etcd-errors.ts";
+import { toWireError } from "../grpc/etcd-errors.ts";
 import { EngineError } from "../../errors.ts";
 import { BodyBudget } from "./body-budget.ts";
-import { ResponseBacklogBudget } from "./unsent-answers.ts";
+import { ResponseBacklogBudget } from "./response-backlog.ts";
 import { readHttp1Request } from "./http-call.ts";
 import { bytes, startServed } from "../test/wire.ts";
 

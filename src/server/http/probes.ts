@@ -3,8 +3,8 @@
  * only on this node, and readiness on a quorum.
  */
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
-import type { Backend } from "../../api/backend.ts";
-import { ETCD_VERSION } from "../../api/versions.ts";
+import type { Backend } from "../grpc/backend.ts";
+import { ETCD_VERSION } from "../grpc/versions.ts";
 import { EngineError } from "../../errors.ts";
 
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };

@@ -1,18 +1,18 @@
 /**
  * The routing table for plain HTTP. A route does not compile without an authorization rule, which
  * is enforced by the same guard as for gRPC methods. JSON gateway paths map to those methods, whose
- * rules are in api/auth/rules.ts.
+ * rules are in server/auth/rules.ts.
  */
-import { ConcurrencyLimiter, Guard, REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER } from "../../api/index.ts";
-import type { Backend, Caller, Rule, ServedMethod } from "../../api/index.ts";
-import type { Authenticator } from "../../api/logins/logins.ts";
+import { ConcurrencyLimiter, Guard, REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER } from "../api-index.ts";
+import type { Backend, Caller, Rule, ServedMethod } from "../api-index.ts";
+import type { Authenticator } from "../auth/authenticator.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";
 import type { MetricsAccess } from "../serve-options.ts";
 import { logIn, logOut } from "./browser-login.ts";
 import { GuardedCall, type AdmittedRequest } from "./guarded-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
-import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./keys.ts";
+import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
 
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };

@@ -9,7 +9,7 @@ import type { WebSocket, WebSocketServer } from "ws";
 import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
 import { Http1Head, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
-import { ResponseBacklog, type ResponseBacklogBudget } from "./unsent-answers.ts";
+import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
 
 /** High-water mark of buffered bytes, at which write() signals backpressure. */
 const WEB_SOCKET_SEND_BYTES_HIGH = 65_536;

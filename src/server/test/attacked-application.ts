@@ -6,10 +6,10 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import type { Engine } from "../../client/engine.ts";
-import { internalsOf } from "../../client/opening/engine-internals.ts";
-import { openEmbeddedEngine } from "../../client/opening/local-engine.ts";
-import { resolveOptions } from "../../client/options/engine-options.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
+import { resolveOptions } from "../../engine/options/engine-options.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import type { Environment } from "../../node/context/environment.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";

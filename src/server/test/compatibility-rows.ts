@@ -2,9 +2,9 @@
  * The rows of the matrix in docs/compatibility.md, by RPC and option. Each row queries a server,
  * and the response is compared with etcd's.
  */
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { MessageInit } from "../../api/schema/messages.ts";
-import { methodRows, type ServiceName } from "../../api/schema/services.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import type { MessageInit } from "../../wire/schema/messages.ts";
+import { methodRows, type ServiceName } from "../../wire/schema/services.ts";
 import { RpcError } from "../../rpc/index.ts";
 import { bytes, comparable, type WireClient } from "./wire.ts";
 import { listenTo } from "../../rpc/test/streams.ts";

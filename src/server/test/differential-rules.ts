@@ -4,8 +4,8 @@
  * excludes is sent to neither server. An outcome that a rule allows may differ.
  */
 import { isDeepStrictEqual } from "node:util";
-import { isOpenEnd } from "../../api/intervals.ts";
-import type { MessageInit } from "../../api/schema/messages.ts";
+import { isOpenEnd } from "../grpc/intervals.ts";
+import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { Step } from "./differential-steps.ts";
 import type { Etcd } from "./wire.ts";
 

@@ -2,8 +2,8 @@
  * One side of a differential test: a server or a cluster. It executes steps and collects what its
  * watches receive.
  */
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import { RpcError, type ClientCall } from "../../rpc/index.ts";
 import type { Servers } from "./servers.ts";
 import { STREAMS, type Step } from "./differential-steps.ts";

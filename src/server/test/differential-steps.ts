@@ -3,7 +3,7 @@
  * shrunk and replayed. Revisions are relative to the latest one at the time of the step, so a
  * shrunk sequence still refers to the past, present and future.
  */
-import type { MessageInit, MessageName } from "../../api/schema/messages.ts";
+import type { MessageInit, MessageName } from "../../wire/schema/messages.ts";
 import type { StopSignal } from "./servers.ts";
 import { bytes } from "./wire.ts";
 

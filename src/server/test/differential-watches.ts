@@ -3,8 +3,8 @@
  * independent of how a server batches them into responses. After a server restart, it recreates the
  * watches where they left off, as clients do.
  */
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import { RpcError, GrpcStatus, type ClientCall } from "../../rpc/index.ts";
 import { bytes, comparable, type WireClient } from "./wire.ts";
 import { listenTo } from "../../rpc/test/streams.ts";

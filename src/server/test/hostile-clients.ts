@@ -4,10 +4,10 @@
  */
 import { connect } from "node:net";
 import { Client as GrpcJsClient, credentials, Metadata } from "@grpc/grpc-js";
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import { encodeProto } from "../../api/codec/message-codec.ts";
-import { ENUMS, fieldsOf, fieldTypeOf, type FieldType, type MessageName } from "../../api/schema/messages.ts";
-import { gatewayPathsOf, methodRows, type MethodRow } from "../../api/schema/services.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { ENUMS, fieldsOf, fieldTypeOf, type FieldType, type MessageName } from "../../wire/schema/messages.ts";
+import { gatewayPathsOf, methodRows, type MethodRow } from "../../wire/schema/services.ts";
 import { RpcClient, type ClientCall, type Method } from "../../rpc/index.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 

@@ -7,11 +7,11 @@ import { once } from "node:events";
 import type { ConnectionOptions } from "node:tls";
 import { Client as GrpcJsClient, credentials, Metadata, type ClientDuplexStream } from "@grpc/grpc-js";
 import { Engine, type EngineOptions } from "../../index.ts";
-import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
-import { messageToJson } from "../../api/codec/json-codec.ts";
-import type { ProtoMessage, MessageInit, MessageName } from "../../api/schema/messages.ts";
-import type { MethodRow, ServiceName } from "../../api/schema/services.ts";
-import { SERVICES } from "../../api/schema/tables.ts";
+import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
+import type { ProtoMessage, MessageInit, MessageName } from "../../wire/schema/messages.ts";
+import type { MethodRow, ServiceName } from "../../wire/schema/services.ts";
+import { SERVICES } from "../../wire/schema/tables.ts";
 import { RpcClient, RpcError, type RpcCallOptions, type ClientCall, type Method } from "../../rpc/index.ts";
 import { serve, type ServeOptions, type Server } from "../serve.ts";
 

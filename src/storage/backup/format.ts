@@ -27,7 +27,7 @@ export interface BackupDescription {
   readonly index: number;
   /** The lease clock at that entry, in milliseconds. */
   readonly clockMs: number;
-  /** The feature level required to read the backup (core/levels.ts). */
+  /** The feature level required to read the backup (core/feature-levels.ts). */
   readonly featureLevel: number;
   /** The d-engine version that wrote the backup. */
   readonly writtenBy: string;

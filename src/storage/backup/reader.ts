@@ -8,7 +8,7 @@
 import { createHash } from "node:crypto";
 import { types } from "node:util";
 import { decodeJson } from "../../host/text.ts";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import {
   BACKUP_DESCRIPTION_BYTES_MAX,
@@ -25,7 +25,7 @@ import {
   readBackupDescription,
   type BackupDescription,
 } from "./format.ts";
-import { newerFeatureLevelError } from "../storage-failure.ts";
+import { newerFeatureLevelError } from "../storage-errors.ts";
 
 /** Receives the parts of a backup as it is read. */
 export interface BackupVisitor {

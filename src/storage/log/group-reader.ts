@@ -14,7 +14,7 @@ import {
   verifyGroup,
 } from "./log-format.ts";
 import { describeBytes, type Segment } from "./segment.ts";
-import { corruptFileError } from "../storage-failure.ts";
+import { corruptFileError } from "../storage-errors.ts";
 
 export class GroupReader {
   readonly #fileSystem: FileSystem;

@@ -8,7 +8,7 @@ import type { Random } from "../../host/random.ts";
 import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, createJsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";
 import { segmentPath, type Segment } from "./segment.ts";
-import { isNoSpace } from "../storage-failure.ts";
+import { isNoSpace } from "../storage-errors.ts";
 import { VERSION } from "../../version.ts";
 
 export interface SegmentLogOptions {

@@ -2,7 +2,7 @@
  * The write-ahead log (WAL). A member persists its votes and entries here before it responds (Raft
  * 5). The log consists of groups of records in segment files, with one sync per group. A group is
  * written only after the previous group's sync has succeeded, so only the last group can be torn by
- * a crash. segment-recovery.ts reads the log at startup.
+ * a crash. wal-recovery.ts reads the log at startup.
  *
  * The log must not be used after a failed call. A failed sync is never retried, because it leaves
  * the disk's contents unknown.
@@ -39,9 +39,9 @@ import {
 } from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
 import { createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
-import type { InlineGrant, InlineReport } from "./lent-tail.ts";
+import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
-import { corruptFileError, isNoSpace } from "../storage-failure.ts";
+import { corruptFileError, isNoSpace } from "../storage-errors.ts";
 
 /** Maximum bytes written by one slice of background work. */
 export const WAL_SLICE_BYTES: number = 256 * 1024;
@@ -213,7 +213,7 @@ export class SegmentLog {
   }
 
   /**
-   * Adopts the groups that the node's thread appended inline (lent-tail.ts), and returns the space
+   * Adopts the groups that the node's thread appended inline (inline-appender.ts), and returns the space
    * in which it may continue. Grants none on a full disk.
    */
   grantInlineAppend({ bytes, failure }: InlineReport): InlineGrant | undefined {

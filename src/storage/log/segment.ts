@@ -21,7 +21,7 @@ import {
   type GroupHeader,
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
-import { corruptFileError, isNoSpace, newerFormatError } from "../storage-failure.ts";
+import { corruptFileError, isNoSpace, newerFormatError } from "../storage-errors.ts";
 
 export interface Segment {
   readonly number: number;

@@ -1,7 +1,7 @@
 /** An in-memory record store, for tests. Its records are lost on close. */
 import { mapKey } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
-import { checkBatch, checkKey } from "./record-checks.ts";
+import { checkBatch, checkKey } from "./record-validation.ts";
 import { compareKeys } from "./record-index.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 

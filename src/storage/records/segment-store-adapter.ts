@@ -5,7 +5,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
-import { checkBatch, checkKey } from "./record-checks.ts";
+import { checkBatch, checkKey } from "./record-validation.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";

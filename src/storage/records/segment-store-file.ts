@@ -7,7 +7,7 @@ import type { Random } from "../../host/random.ts";
 import { STORE_FORMAT_VERSION } from "../log/log-format.ts";
 import { HEAD_TEMP_NAME, createSegmentFile, type NewSegment } from "../log/segment-creation.ts";
 import { SegmentReader, type ReadWindow } from "../log/segment.ts";
-import type { DiscardedTail } from "../storage-failure.ts";
+import type { DiscardedTail } from "../storage-errors.ts";
 import { RECORD_STORE_HEAD } from "./store-format.ts";
 
 export interface SegmentStoreOptions {

@@ -21,7 +21,7 @@
  */
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, describeBytes, describeGroup, type SegmentReader } from "../log/segment.ts";
-import { corruptFileError } from "../storage-failure.ts";
+import { corruptFileError } from "../storage-errors.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";

@@ -15,7 +15,7 @@ import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
-import { corruptFileError } from "../storage-failure.ts";
+import { corruptFileError } from "../storage-errors.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, STORE_OTHER_KEYS_MAX, RecordIndex, type FrozenIndex } from "./record-index.ts";
 import type { RecordRange } from "./record-store.ts";

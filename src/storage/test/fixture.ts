@@ -3,7 +3,7 @@
  * handles each request in a microtask after post().
  */
 import assert from "node:assert/strict";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
@@ -12,9 +12,9 @@ import type { DiskPort, DiskReply, DiskRequest } from "../thread/disk-protocol.t
 import { createDiskServer, type DiskServer } from "../thread/disk-server.ts";
 import { DiskQueue } from "../thread/disk-queue.ts";
 import { openStorage } from "../thread/disk-client.ts";
-import { SnapshotStreamWriter, readPages } from "../image.ts";
+import { SnapshotStreamWriter, readPages } from "../snapshot-stream.ts";
 import type { LogStore, Storage } from "../storage.ts";
-import type { InlineAppendHost } from "../log/lent-tail.ts";
+import type { InlineAppendHost } from "../log/inline-appender.ts";
 
 export const DIRECTORY = "/data";
 export const SEGMENT_BYTES = 8192;

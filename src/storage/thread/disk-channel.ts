@@ -15,7 +15,7 @@
  *
  * Atomics are sequentially consistent, so at least one side sees the other's write.
  */
-import { APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../log/append-gatherer.ts";
+import { APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../log/append-batcher.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 
 /** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */

@@ -10,7 +10,7 @@ import type { Vote } from "../../core/raft/ready.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
-import { SnapshotStreamWriter } from "../image.ts";
+import { SnapshotStreamWriter } from "../snapshot-stream.ts";
 import type { LogWrite, Storage } from "../storage.ts";
 import {
   type DirectPort,

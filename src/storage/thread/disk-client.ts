@@ -10,19 +10,19 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
-import { AppendBatcher, logWriteBytes, type AppendBatch, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-gatherer.ts";
-import { LatencyHistogram } from "../../core/time-histogram.ts";
+import { AppendBatcher, logWriteBytes, type AppendBatch, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-batcher.ts";
+import { LatencyHistogram } from "../../core/latency-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
 import { IDENTITY_BYTES_MAX } from "../identity-file.ts";
-import { SNAPSHOT_SLICE_BYTES } from "../image.ts";
-import { checkLogWrite, recordTerms } from "../log/log-checks.ts";
-import { STORE_HEADER_KEY, missingStoreHeaderError } from "../records/disk-stores.ts";
+import { SNAPSHOT_SLICE_BYTES } from "../snapshot-stream.ts";
+import { checkLogWrite, recordTerms } from "../log/write-validation.ts";
+import { STORE_HEADER_KEY, missingStoreHeaderError } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
-import { corruptFileError, type DiscardedTail } from "../storage-failure.ts";
+import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
-import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/lent-tail.ts";
+import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/inline-appender.ts";
 
 export interface OpenStorageOptions {
   readonly port: DiskPort;

@@ -6,9 +6,9 @@
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
-import type { StoreRequestBody } from "../records/disk-stores.ts";
-import type { InlineGrant, InlineReport } from "../log/lent-tail.ts";
-import type { DiscardedTail } from "../storage-failure.ts";
+import type { StoreRequestBody } from "../records/store-manager.ts";
+import type { InlineGrant, InlineReport } from "../log/inline-appender.ts";
+import type { DiscardedTail } from "../storage-errors.ts";
 
 /** Recovers the directory. This must be the first request, and may be sent only once. */
 export interface OpenRequest {
@@ -32,7 +32,7 @@ export interface AppendRequest {
 export type LogRequest =
   | OpenRequest
   | AppendRequest
-  /** Reports the node's inline appends and requests space for more (log/lent-tail.ts). */
+  /** Reports the node's inline appends and requests space for more (log/inline-appender.ts). */
   | ({ readonly id: number; readonly kind: "tail" } & InlineReport)
   | { readonly id: number; readonly kind: "bootstrap"; readonly meta: SnapshotMeta }
   | {

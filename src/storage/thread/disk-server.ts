@@ -20,11 +20,11 @@ import type {
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
 import { bootstrapBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
-import { recoverLog } from "../log/segment-recovery.ts";
+import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
-import { archiveCorruptMember } from "../replacement.ts";
-import { diskError, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
-import { StoreManager } from "../records/disk-stores.ts";
+import { archiveCorruptMember } from "../member-replacement.ts";
+import { diskError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
+import { StoreManager } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
 
 /** Bytes between progress reports during open. Each report wakes the node's thread. */

@@ -2,9 +2,9 @@
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { lockDataDirectory, type DataDirectoryLock } from "../data-directory-lock.ts";
-import { loadRecordStoreOpener } from "../records/disk-stores.ts";
+import { loadRecordStoreOpener } from "../records/store-manager.ts";
 import type { ModuleRef } from "../records/record-store.ts";
-import { diskError } from "../storage-failure.ts";
+import { diskError } from "../storage-errors.ts";
 import type { DiskProgress } from "./disk-protocol.ts";
 import { createDiskServer, type DiskServer } from "./disk-server.ts";
 

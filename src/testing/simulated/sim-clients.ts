@@ -3,20 +3,20 @@
  * whose messages reach the production server code as bytes. Only HTTP/2 and the sockets are
  * omitted.
  */
-import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
-import { WriteWindow } from "../../api/remote/write-window.ts";
-import { RemoteStream } from "../../api/remote/served-stream.ts";
-import { internalsOf } from "../../client/opening/engine-internals.ts";
+import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
+import { WriteWindow } from "../../server/remote/write-window.ts";
+import { RemoteStream } from "../../server/remote/remote-stream.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
 import { EngineError } from "../../errors.ts";
 import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "../../remote/options.ts";
-import { openNativeConnection, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
+import { openNativeConnection, type CallStream, type CallStreamListener } from "../../remote/native-connection.ts";
 import { openRemoteClient } from "../../remote/remote-client.ts";
-import { noEndpointError, type Dial } from "../../remote/routing/link.ts";
+import { noEndpointError, type Dial } from "../../remote/routing/member-connection.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
-import { ANONYMOUS, type Caller } from "../../core/kv/accounts/caller.ts";
+import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
 
 /** Retransmission delay for lost bytes, as in TCP. */
 const SIM_CLIENT_RETRANSMIT_MS = 200;

@@ -3,29 +3,29 @@
  * code of the node, log, data and client. This class provides the faults; its user decides when and
  * how often to inject them.
  */
-import type { Engine } from "../../client/engine.ts";
+import type { Engine } from "../../engine/engine.ts";
 import type { EngineState } from "../../client/cluster.ts";
-import { openEmbeddedEngine } from "../../client/opening/local-engine.ts";
+import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import {
   resolveOptions,
   type EngineOptions,
   type EngineSettings,
   type ResolvedOptions,
-} from "../../client/options/engine-options.ts";
+} from "../../engine/options/engine-options.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { NodePort } from "../../node/context/boundary.ts";
+import type { NodePort } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
-import { encodeBootstrapResponse } from "../../node/frames/founding-frames.ts";
-import { decodeIdentity } from "../../node/members/identity.ts";
+import { encodeBootstrapResponse } from "../../node/frames/bootstrap-frames.ts";
+import { decodeIdentity } from "../../node/membership/identity.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import type { StateMachine } from "../../node/context/state-machine.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
-import { writeRestoredMember, type LoadedBackup } from "../../node/members/restored-member.ts";
+import { writeRestoredMember, type LoadedBackup } from "../../node/membership/restored-member.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
-import { delayPort } from "./sim-boundary.ts";
+import { delayPort } from "./sim-thread-boundary.ts";
 import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
 import { SimNetwork, type Impostor } from "./sim-network.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";

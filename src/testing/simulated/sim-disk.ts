@@ -10,7 +10,7 @@ import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
-import type { InlineAppendHost } from "../../storage/log/lent-tail.ts";
+import type { InlineAppendHost } from "../../storage/log/inline-appender.ts";
 
 /** Request latency. */
 export interface DiskSpeed {

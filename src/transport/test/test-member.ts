@@ -4,7 +4,7 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "../frame.ts";
-import { decodeControl, encodeHello, type ControlFrame, type ConnectionPurpose } from "../hello.ts";
+import { decodeControl, encodeHello, type ControlFrame, type ConnectionPurpose } from "../control-frames.ts";
 import { createTcpTransport, type TcpTransport, type TcpTransportOptions } from "../tcp-transport.ts";
 import type { Hello, Lane, PeerAddress, RejectedConnection } from "../transport.ts";
 

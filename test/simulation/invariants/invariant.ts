@@ -3,7 +3,7 @@
  * directory, checks events as they happen, and throws CheckFailure at the first violation. It keeps
  * its own records, and reads no member state other than the fields declared here.
  */
-import type { SnapshotView } from "../../../src/core/kv/state/snapshot-basis.ts";
+import type { SnapshotView } from "../../../src/core/kv/state/snapshot-view.ts";
 import type { Configuration, MemberId } from "../../../src/core/raft/configuration.ts";
 import type { Message, SnapshotMeta } from "../../../src/core/raft/message.ts";
 import type { Role, Vote } from "../../../src/core/raft/ready.ts";

@@ -3,7 +3,7 @@
  * This also collects the changes from the members' own event logs into the model against which
  * client responses are checked.
  */
-import { stateHash } from "../../../src/core/kv/snapshots/writing.ts";
+import { stateHash } from "../../../src/core/kv/snapshots/snapshot-serializer.ts";
 import { CheckFailure, type DataChange, type DataEvent, type DataModel } from "../checkers/history.ts";
 import type { Invariant, MachineView, MemberView } from "./invariant.ts";
 

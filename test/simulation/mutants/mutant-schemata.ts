@@ -8,7 +8,7 @@
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { parseSync, Visitor, type ArrowFunctionExpression, type Function as FunctionNode } from "oxc-parser";
-import { SOURCES, buildSimulator, replaceOnce, type Edit, type Simulate } from "./canary-bundle.ts";
+import { SOURCES, buildSimulator, replaceOnce, type Edit, type Simulate } from "./mutant-bundle.ts";
 
 type Mutant = readonly Edit[];
 

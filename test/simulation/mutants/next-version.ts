@@ -1,6 +1,6 @@
 /** A hypothetical next version, for upgrade tests. */
-import { FEATURE_LEVEL, featureLevelOf } from "../../../src/core/levels.ts";
-import type { Edit } from "./canary-bundle.ts";
+import { FEATURE_LEVEL, featureLevelOf } from "../../../src/core/feature-levels.ts";
+import type { Edit } from "./mutant-bundle.ts";
 
 export const NEXT_VERSION = "99.0.0";
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1;
@@ -8,7 +8,7 @@ export const NEXT_PUT: number = featureLevelOf(FEATURE_LEVEL).operationMax + 1;
 
 /** Edits that add a feature level at which every put is the new operation NEXT_PUT. */
 export const NEXT_EDITS: readonly Edit[] = [
-  { file: "core/levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", operationMax: ${NEXT_PUT} }];` },
+  { file: "core/feature-levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", operationMax: ${NEXT_PUT} }];` },
   {
     file: "core/kv/commands/command.ts",
     find: "KNOWN_FLAGS[op];",

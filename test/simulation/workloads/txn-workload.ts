@@ -4,7 +4,7 @@
  * ranges, counts and scans with all options, including historical and bounded-staleness reads.
  * Their keys share a dedicated prefix, and every call is recorded for the checks.
  */
-import type { Consistency } from "../../../src/node/context/boundary.ts";
+import type { Consistency } from "../../../src/protocol/messages.ts";
 import type { RangeResult, KeyMeta, KeyValue } from "../../../src/client/kv.ts";
 import type { Op, Txn, TxnResult } from "../../../src/client/transaction.ts";
 import {
@@ -17,8 +17,8 @@ import {
   type TxnAnswer,
 } from "../checkers/history.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, sumBalances, TXN_PREFIX } from "./accounts.ts";
-import { TXN_KEYS, OLD_KEYS, TxnGenerator } from "./txn-draw.ts";
+import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, sumBalances, TXN_PREFIX } from "./bank.ts";
+import { TXN_KEYS, OLD_KEYS, TxnGenerator } from "./txn-generator.ts";
 import { readValue, type Workload, type WorkloadNode } from "./workload.ts";
 
 export interface TxnPlan {

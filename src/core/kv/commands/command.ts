@@ -20,12 +20,12 @@ import {
   REQUEST_BYTES_MAX,
   isTtl,
   areValidSessionParams,
-} from "../limits.ts";
-import { featureLevelOf } from "../../levels.ts";
-import { type RejectionCode, limitForCode, CommandError } from "../refusals.ts";
+} from "../limit-checks.ts";
+import { featureLevelOf } from "../../feature-levels.ts";
+import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
-import { packAuthChange, type AuthChange } from "../accounts/account-change.ts";
-import { CallerRuns, type Caller } from "../accounts/caller.ts";
+import { packAuthChange, type AuthChange } from "../auth/auth-change.ts";
+import { CallerRuns, type Caller } from "../auth/caller.ts";
 import { copyBytes, type KeyInterval } from "../../bytes.ts";
 import { hasNoPayload, isRenewal, packLeaseIds } from "./lease-commands.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -60,7 +60,7 @@ export const OP_SESSION_CLOSE = 14;
  * only if the command creates the key.
  */
 export const OP_INCREMENT = 15;
-/** `value` is a change to users or roles (accounts/account-change.ts). */
+/** `value` is a change to users or roles (auth/auth-change.ts). */
 export const OP_AUTH = 16;
 
 export const FLAG_PREV_KV = 1;

@@ -2,11 +2,11 @@
  * Tests small commands that cause large growth or heavy work: their computed cost, which ones are
  * always rejected, and that none of them stalls an iteration.
  */
-import { packBatch } from "../test/applying.ts";
+import { packBatch } from "../test/apply-helpers.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { KEPT_BYTES_MAX } from "../limits.ts";
+import { KEPT_BYTES_MAX } from "../limit-checks.ts";
 import { growthCost } from "./growth-cost.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";

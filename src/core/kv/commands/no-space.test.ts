@@ -1,4 +1,4 @@
-import { apply, packBatch, newMachine } from "../test/applying.ts";
+import { apply, packBatch, newMachine } from "../test/apply-helpers.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";

@@ -20,13 +20,13 @@ import {
   OP_PUT,
   OP_TXN,
 } from "./command.ts";
-import type { LimitExcess, LimitSubject, RejectionCode } from "../refusals.ts";
+import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
-import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
-import { readLimitSubject } from "../accounts/account-limits.ts";
+import { asciiJson, parseAsciiJson } from "../auth/ascii-json.ts";
+import { readLimitSubject } from "../auth/usage-limits.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";

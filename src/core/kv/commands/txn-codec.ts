@@ -21,8 +21,8 @@
  * may be applied.
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
-import { CommandError, limitForCode, type RejectionCode } from "../refusals.ts";
-import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
+import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
+import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
 import {
   AMOUNT_BYTES,
   FLAG_IGNORE_LEASE,
@@ -34,7 +34,7 @@ import {
 } from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
-import { checkTxn } from "./txn-check.ts";
+import { checkTxn } from "./txn-validation.ts";
 import {
   isOneKey,
   TXN_OPS_MAX,

@@ -1,6 +1,6 @@
 /**
  * A decoded transaction: its comparisons and the operations of its two branches. txn-codec.ts
- * encodes it, txn-check.ts validates it, and machine/txn.ts applies it.
+ * encodes it, txn-validation.ts validates it, and machine/txn.ts applies it.
  *
  * The byte arrays are views into memory owned by the caller or by the encoded command.
  */

@@ -2,7 +2,7 @@
  * A command is wide if its result can be long even without its values, typically because it returns a
  * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/wide-writes.ts).
  */
-import { NARROW_RESULT_BYTES } from "../limits.ts";
+import { NARROW_RESULT_BYTES } from "../limit-checks.ts";
 import { KV_HEADER_BYTES, VALUE_INLINE_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 

@@ -2,13 +2,13 @@
  * The state that the command handlers share. There is one instance per state machine, which is
  * updated in place, so that applying a command allocates nothing for it.
  */
-import type { Caller } from "../accounts/caller.ts";
+import type { Caller } from "../auth/caller.ts";
 import { CommandReader } from "../commands/command.ts";
-import type { RejectionCode } from "../refusals.ts";
+import type { RejectionCode } from "../rejections.ts";
 import { ResultWriter } from "../results/result.ts";
-import type { MvccStore } from "../state/state.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 import { KeyWriter, type WritePosition } from "./key-writer.ts";
-import { SessionDeduplicator } from "./session-checks.ts";
+import { SessionDeduplicator } from "./session-deduplicator.ts";
 
 export class CommandContext implements WritePosition {
   readonly data: MvccStore;
@@ -21,7 +21,7 @@ export class CommandContext implements WritePosition {
   revision = 1;
   /** The lease clock reading. */
   clockMs = 0;
-  /** The current entry's index, and the feature level whose rules apply to it (levels.ts). */
+  /** The current entry's index, and the feature level whose rules apply to it (feature-levels.ts). */
   index = 0;
   featureLevel = 1;
   /** The current command's position in its entry, and its caller, which is undefined for the application. */

@@ -1,11 +1,11 @@
 /** The commands that write no keys: history retention, sessions, lease grants and the auth store. */
 import type { BatchSession } from "../../batch.ts";
-import { isTokenChange, readAuthChange, type AuthChange } from "../accounts/account-change.ts";
-import { NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
-import { getUserQuota } from "../accounts/user-quota.ts";
+import { isTokenChange, readAuthChange, type AuthChange } from "../auth/auth-change.ts";
+import { NO_OWNER, sessionOwnerOf, type Caller } from "../auth/caller.ts";
+import { getUserQuota } from "../auth/user-quota.ts";
 import { OP_COMPACT, OP_FREE_HISTORY, OP_HISTORY_LIMITS, OP_LEASE_GRANT, OP_SESSION_CLOSE } from "../commands/command.ts";
 import { readNoSpace } from "../commands/no-space.ts";
-import { areValidSessionParams, CLIENT_SESSION_POSITION, CLIENT_SESSIONS_SHARE } from "../limits.ts";
+import { areValidSessionParams, CLIENT_SESSION_POSITION, CLIENT_SESSIONS_SHARE } from "../limit-checks.ts";
 import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
 import { areValidHistoryLimits } from "../table/history-ledger.ts";
 import { commandIdWords } from "../table/lease-id.ts";

@@ -4,10 +4,10 @@ import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { growthCost } from "../commands/growth-cost.ts";
 import { classifyGrowth } from "../commands/no-space.ts";
 import { ResultReader } from "../results/result.ts";
-import { apply, packBatch, newMachine, type Build } from "../test/applying.ts";
+import { apply, packBatch, newMachine, type Build } from "../test/apply-helpers.ts";
 import type { ModelOp } from "../test/model-txn.ts";
 import { bytesOf } from "../test/model.ts";
-import { appendTxn } from "../test/txn-actions.ts";
+import { appendTxn } from "../test/txn-arbitraries.ts";
 
 const increment =
   (by: number): Build =>

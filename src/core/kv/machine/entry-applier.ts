@@ -1,15 +1,15 @@
 /**
  * Applies one log entry at a time, in slices. It first expires the leases that are due at the entry's
- * clock reading, each at its own revision. Each command is then deduplicated (session-checks.ts),
- * authorized (command-judging.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
+ * clock reading, each at its own revision. Each command is then deduplicated (session-deduplicator.ts),
+ * authorized (command-authorizer.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
  *
  * A command that touches many keys stays in progress across slices. The revision advances only when
  * it completes, so readers never see a part of it.
  */
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
-import { localUserOf, CallerReader, type Caller } from "../accounts/caller.ts";
-import { denialToRejectionCode } from "../accounts/judge.ts";
+import { localUserOf, CallerReader, type Caller } from "../auth/caller.ts";
+import { denialToRejectionCode } from "../auth/authorizer.ts";
 import {
   FLAG_PREV_KV,
   OP_AUTH,
@@ -29,12 +29,12 @@ import {
   OP_TXN,
 } from "../commands/command.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
-import { checkTxn } from "../commands/txn-check.ts";
+import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
-import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
+import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
-import { CommandAuthorizer } from "./command-judging.ts";
+import { CommandAuthorizer } from "./command-authorizer.ts";
 import {
   applyAccountChange,
   closeSession,
@@ -63,11 +63,11 @@ export interface MachineEntry {
   readonly clockMs: number;
   readonly commands: Uint8Array | undefined;
   readonly count: number;
-  /** The feature level whose rules apply to this entry (levels.ts). */
+  /** The feature level whose rules apply to this entry (feature-levels.ts). */
   readonly featureLevel: number;
   /** The session and sequence numbers of the commands, or undefined if they have no session. */
   readonly session?: BatchSession | undefined;
-  /** The callers of the commands (accounts/caller.ts). If absent, all commands belong to the application. */
+  /** The callers of the commands (auth/caller.ts). If absent, all commands belong to the application. */
   readonly callers?: Uint8Array | undefined;
 }
 

@@ -4,7 +4,7 @@
  * session caches the rejection.
  */
 import { equalBytes } from "../../bytes.ts";
-import { localUserOf } from "../accounts/caller.ts";
+import { localUserOf } from "../auth/caller.ts";
 import {
   FLAG_COMMAND_LEASE,
   FLAG_EXPECTED,
@@ -17,7 +17,7 @@ import {
   OP_DELETE_RANGE,
   OP_PUT,
 } from "../commands/command.ts";
-import { KEPT_BYTES_MAX } from "../limits.ts";
+import { KEPT_BYTES_MAX } from "../limit-checks.ts";
 import type { CommandContext } from "./command-context.ts";
 import type { PreviousSink } from "./key-writer.ts";
 

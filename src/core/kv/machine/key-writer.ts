@@ -9,11 +9,11 @@
  */
 import { assert } from "../../assert.ts";
 import type { KeyInterval } from "../../bytes.ts";
-import type { Caller } from "../accounts/caller.ts";
-import { getUserQuota, type UserQuota } from "../accounts/user-quota.ts";
-import type { RejectionCode } from "../refusals.ts";
+import type { Caller } from "../auth/caller.ts";
+import { getUserQuota, type UserQuota } from "../auth/user-quota.ts";
+import type { RejectionCode } from "../rejections.ts";
 import { leaseDeadline, LEASE_IMPLICIT } from "../state/lease-table.ts";
-import type { MvccStore } from "../state/state.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { encodeCounter, counterSum } from "./counter.ts";
 import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";

@@ -1,17 +1,17 @@
-import { apply as applyBatch, type Build } from "../test/applying.ts";
-import { readSnapshot, stateHash } from "../snapshots/writing.ts";
+import { apply as applyBatch, type Build } from "../test/apply-helpers.ts";
+import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { CommandError } from "../refusals.ts";
-import { TTL_MS_MAX } from "../limits.ts";
-import { RENEWED_LEASES_MAX } from "../limits.ts";
+import { CommandError } from "../rejections.ts";
+import { TTL_MS_MAX } from "../limit-checks.ts";
+import { RENEWED_LEASES_MAX } from "../limit-checks.ts";
 import { LeaseReader, unpackLeaseKeys, type LeaseReadResult } from "../reads/lease-reads.ts";
-import { EXPIRED_KEYS_MAX } from "../limits.ts";
+import { EXPIRED_KEYS_MAX } from "../limit-checks.ts";
 import { KvMachine } from "./machine.ts";
 import { ResultReader } from "../results/result.ts";
-import { SnapshotRestorer } from "../snapshots/restoring.ts";
+import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 

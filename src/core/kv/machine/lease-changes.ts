@@ -6,13 +6,13 @@
  * that happens and assigns the revisions.
  */
 import { assert } from "../../assert.ts";
-import type { UserQuota } from "../accounts/user-quota.ts";
-import { LEASES_MAX } from "../limits.ts";
-import type { RejectionCode } from "../refusals.ts";
+import type { UserQuota } from "../auth/user-quota.ts";
+import { LEASES_MAX } from "../limit-checks.ts";
+import type { RejectionCode } from "../rejections.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { ResultWriter } from "../results/result.ts";
-import type { MvccStore } from "../state/state.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 import type { DeletionCause } from "../table/table.ts";
 
 export interface LeaseRejection {

@@ -3,7 +3,7 @@ import fc from "fast-check";
 import type { Table } from "../table/table.ts";
 import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
-import { actions, history, ModelHarness } from "../test/world.ts";
+import { actions, history, ModelHarness } from "../test/model-harness.ts";
 
 const TABLES: readonly { readonly name: string; readonly createTable: () => Table; readonly runs: number }[] = [
   { name: "simple", createTable: createSimpleTable, runs: 1_500 },

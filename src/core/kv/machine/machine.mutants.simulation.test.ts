@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
-import { KV_MUTANTS } from "../test/canaries.ts";
-import { loadKvInternals } from "../test/open-privates.ts";
-import { actions, history } from "../test/world.ts";
+import { KV_MUTANTS } from "../test/mutants.ts";
+import { loadKvInternals } from "../test/load-internals.ts";
+import { actions, history } from "../test/model-harness.ts";
 
 const internals = await loadKvInternals();
 

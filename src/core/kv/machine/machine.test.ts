@@ -1,9 +1,9 @@
-import { apply, begin } from "../test/applying.ts";
-import { readSnapshot, stateHash } from "../snapshots/writing.ts";
+import { apply, begin } from "../test/apply-helpers.ts";
+import { readSnapshot, stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CommandBatch } from "../commands/command.ts";
-import { EXPIRED_KEYS_MAX } from "../limits.ts";
+import { EXPIRED_KEYS_MAX } from "../limit-checks.ts";
 import { KvMachine } from "./machine.ts";
 import { PINS_MAX } from "../table/pins.ts";
 import { PointResultReader, ReadBatch, type PackedRangeResult, type ReadRejection } from "../reads/point-reads.ts";

@@ -16,32 +16,32 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import type { UsageLimit } from "../accounts/account-limits.ts";
-import type { AuthStore } from "../accounts/accounts.ts";
-import { NO_OWNER, sessionOwnerOf } from "../accounts/caller.ts";
+import type { UsageLimit } from "../auth/usage-limits.ts";
+import type { AuthStore } from "../auth/auth-store.ts";
+import { NO_OWNER, sessionOwnerOf } from "../auth/caller.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
-import { checkTxn } from "../commands/txn-check.ts";
+import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
 import { isReadOnly, oldestReadRevision } from "../commands/txn-command.ts";
-import { RESULT_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import { KvHasher } from "../reads/hash.ts";
+import { RESULT_BYTES_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { KvHasher } from "../reads/kv-hasher.ts";
 import { LeaseReader } from "../reads/lease-reads.ts";
 import { lookUpPoints, recordAt } from "../reads/point-lookup.ts";
 import type { ReadRejection } from "../reads/point-reads.ts";
-import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range.ts";
-import type { RejectionCode } from "../refusals.ts";
+import { RangeReader, type ReadView, type RangeReaderOptions } from "../reads/range-reader.ts";
+import type { RejectionCode } from "../rejections.ts";
 import { withAllValues } from "../results/omitted-values.ts";
 import type { LeaseColumns } from "../state/lease-table.ts";
-import type { StorageUsage } from "../state/limit-tallies.ts";
-import type { SnapshotView } from "../state/snapshot-basis.ts";
-import { MvccStore } from "../state/state.ts";
+import type { StorageUsage } from "../state/usage-counters.ts";
+import type { SnapshotView } from "../state/snapshot-view.ts";
+import { MvccStore } from "../state/mvcc-store.ts";
 import { DEFAULT_HISTORY_LIMITS, type HistoryLimits } from "../table/history-ledger.ts";
 import { Pins, type Pin } from "../table/pins.ts";
 import type { Table } from "../table/table.ts";
 import { CommandContext } from "./command-context.ts";
 import type { AuthChangeListener } from "./control-commands.ts";
 import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
-import { ReadOnlyTxn } from "./txn-reading.ts";
+import { ReadOnlyTxn } from "./read-only-txn.ts";
 
 export type { Pin } from "../table/pins.ts";
 export type { MachineEntry } from "./entry-applier.ts";
@@ -191,7 +191,7 @@ export class KvMachine {
     return this.data.authStore;
   }
 
-  /** Returns the current usage under a key or byte limit (state/limit-tallies.ts). */
+  /** Returns the current usage under a key or byte limit (state/usage-counters.ts). */
   usageOf(limit: UsageLimit): Readonly<StorageUsage> | undefined {
     return this.data.usageCounters.usageOf(limit);
   }
@@ -205,7 +205,7 @@ export class KvMachine {
     };
   }
 
-  /** Returns the user who wrote a revision, or "" (accounts/authors.ts). */
+  /** Returns the user who wrote a revision, or "" (auth/revision-authors.ts). */
   authorOf(revision: number): string {
     return this.data.authors.get(revision);
   }

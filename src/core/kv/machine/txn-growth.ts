@@ -4,9 +4,9 @@
  * only until they free enough capacity.
  */
 import type { KeyInterval } from "../../bytes.ts";
-import { intervalToSpan, type Span } from "../accounts/grants.ts";
+import { intervalToSpan, type Span } from "../auth/grants.ts";
 import { isOneKey, type TxnPut } from "../commands/txn-command.ts";
-import type { LimitExcess } from "../refusals.ts";
+import type { LimitExcess } from "../rejections.ts";
 import {
   findLimitExcess,
   addUsage,
@@ -14,8 +14,8 @@ import {
   SpanIterator,
   type StorageUsage,
   type UsageCounter,
-} from "../state/limit-tallies.ts";
-import type { MvccStore } from "../state/state.ts";
+} from "../state/usage-counters.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 
 /** Call put() and delete() for each operation on the chosen path, then step() until `isDone`. */
 export class TxnGrowth {

@@ -1,20 +1,20 @@
-import { apply as applyBatch, type Build } from "../test/applying.ts";
-import { getHub } from "../test/hub-of.ts";
-import { stateHash } from "../snapshots/writing.ts";
+import { apply as applyBatch, type Build } from "../test/apply-helpers.ts";
+import { getHub } from "../test/hub-registry.ts";
+import { stateHash } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { CommandError, type RejectionCode } from "../refusals.ts";
-import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
+import { CommandError, type RejectionCode } from "../rejections.ts";
+import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
 import { KvMachine } from "./machine.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { ReadRejection } from "../reads/point-reads.ts";
 import { ResultReader } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
-import { appendTxn, txn as anyTxn } from "../test/txn-actions.ts";
+import { appendTxn, txn as anyTxn } from "../test/txn-arbitraries.ts";
 import { KIND_TXN, packTxn, readTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCompare, TxnCommandOp } from "../commands/txn-command.ts";
 

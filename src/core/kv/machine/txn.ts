@@ -1,5 +1,5 @@
 /**
- * Executes one transaction in slices. Its comparisons first select the path (txn-plan.ts), then
+ * Executes one transaction in slices. Its comparisons first select the path (txn-planner.ts), then
  * every precondition on that path is checked, and only then is anything written. A transaction is
  * therefore either rejected or applied as a whole. Readers see its changes only once the state
  * machine publishes its revision.
@@ -10,15 +10,15 @@
  */
 import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
-import { TXN_KEYS_MAX } from "../limits.ts";
-import type { LimitExcess, RejectionCode } from "../refusals.ts";
+import { TXN_KEYS_MAX } from "../limit-checks.ts";
+import type { LimitExcess, RejectionCode } from "../rejections.ts";
 import { LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { isOmitted, writeResultKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
-import { RangeReader } from "../reads/range.ts";
+import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
-import type { MvccStore } from "../state/state.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
 import {
@@ -31,8 +31,8 @@ import {
 } from "../commands/txn-command.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2, type KeyWriter, type PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
-import { TxnPlanner, type PlannedTxn } from "./txn-plan.ts";
-import { TxnScanCost } from "./txn-weight.ts";
+import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
+import { TxnScanCost } from "./txn-scan-cost.ts";
 import { OP_RESULT_MORE, OP_RESULT_SUCCEEDED, closeOpResult, openOpResult } from "../results/txn-result.ts";
 
 /** The context that a transaction runs in. */

@@ -5,7 +5,7 @@
  */
 import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
-import { IncrementalSort } from "../table/sliced-sort.ts";
+import { IncrementalSort } from "../table/incremental-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
 /** Comparing this many bytes (2 ** 10) costs about as much as handling one record. */

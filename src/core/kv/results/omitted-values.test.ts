@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { packTxn } from "../commands/txn-codec.ts";
 import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
-import { apply, begin, newMachine } from "../test/applying.ts";
+import { apply, begin, newMachine } from "../test/apply-helpers.ts";
 import { listOmittedValues } from "./omitted-values.ts";
 
 test("a value that a transaction read at an earlier revision and omitted survives a compaction", () => {

@@ -22,8 +22,8 @@
  * The revision is the store's revision after the command. If a batch could not be decoded to its
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
-import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../limits.ts";
-import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../refusals.ts";
+import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../limit-checks.ts";
+import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import {
   OP_AUTH,
@@ -41,8 +41,8 @@ import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { OpResultReader } from "./txn-result.ts";
-import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
-import { readLimitSubject } from "../accounts/account-limits.ts";
+import { asciiJson, parseAsciiJson } from "../auth/ascii-json.ts";
+import { readLimitSubject } from "../auth/usage-limits.ts";
 
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 

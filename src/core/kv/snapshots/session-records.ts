@@ -3,8 +3,8 @@
  * sessions that could occur in a valid state are accepted.
  */
 import type { ByteWriter } from "../../bytes.ts";
-import { REJECTION_CODES } from "../refusals.ts";
-import { CACHED_RESULT_BYTES_MAX, areValidSessionParams } from "../limits.ts";
+import { REJECTION_CODES } from "../rejections.ts";
+import { CACHED_RESULT_BYTES_MAX, areValidSessionParams } from "../limit-checks.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,

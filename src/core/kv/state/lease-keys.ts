@@ -5,7 +5,7 @@
  */
 import { compareBytes } from "../../bytes.ts";
 import type { LeaseRefs } from "./lease-table.ts";
-import { IncrementalSort } from "../table/sliced-sort.ts";
+import { IncrementalSort } from "../table/incremental-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
 /** Call prepare() until it returns more than 0, then next() until it returns 0. */

@@ -8,7 +8,7 @@
  * A lease created implicitly by a put (`ttlMs`) is removed with its last key. A lease granted to a
  * client lasts until it expires or is revoked.
  */
-import { LEASES_MAX } from "../limits.ts";
+import { LEASES_MAX } from "../limit-checks.ts";
 import { assert } from "../../assert.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { RecordSet } from "../table/record-set.ts";
@@ -29,7 +29,7 @@ export interface NewLease {
   readonly dueMs: number;
   /** LEASE_GRANTED or LEASE_IMPLICIT. */
   readonly kind: number;
-  /** The user who has created it (accounts/user-quota.ts), if any. */
+  /** The user who has created it (auth/user-quota.ts), if any. */
   readonly owner?: string | undefined;
 }
 

@@ -6,7 +6,7 @@ import {
   SESSION_SLOTS_MAX,
   SESSION_WINDOW_MAX,
   SESSIONS_MAX,
-} from "../limits.ts";
+} from "../limit-checks.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,

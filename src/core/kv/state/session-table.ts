@@ -27,7 +27,7 @@ import {
   SESSION_SLOTS_MAX,
   SESSIONS_MAX,
   COMMANDS_MAX,
-} from "../limits.ts";
+} from "../limit-checks.ts";
 
 /** The possible verdicts on a command. */
 export const SESSION_APPLY = 0;

@@ -14,7 +14,7 @@
  * notified the readers (`retired`, reclaim()).
  */
 import { assert } from "../../assert.ts";
-import type { SlabAllocator } from "./slabs.ts";
+import type { SlabAllocator } from "./slab-allocator.ts";
 import {
   CONTROL_DEPTH,
   CONTROL_DIRECTORY,

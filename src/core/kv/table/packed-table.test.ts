@@ -4,7 +4,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, Table } from "./table.ts";
 import { createSimpleTable, SimpleTable } from "../test/simple-table.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
-import { edgeCaseKeys, filledBytes, checkTableConformance } from "./test/table-agreement.ts";
+import { edgeCaseKeys, filledBytes, checkTableConformance } from "./test/table-conformance.ts";
 
 const ALL: KeyInterval = { start: new Uint8Array(0), end: undefined };
 const seed = { low: 0x12345678, high: 0x9abcdef0 };

@@ -1,7 +1,7 @@
 /**
  * The implementation of Table. Keys and records are packed into SharedArrayBuffer slabs (layout.ts,
- * slabs.ts). A hash index serves point lookups (key-index.ts), a counted B+tree orders the keys
- * (key-order.ts), and events are a queue of references (event-queue.ts). Keys and records have no
+ * slab-allocator.ts). A hash index serves point lookups (key-index.ts), a counted B+tree orders the keys
+ * (key-tree.ts), and events are a queue of references (event-queue.ts). Keys and records have no
  * JavaScript objects, and no structure is ever rebuilt as a whole.
  *
  * Logical sizes are identical on all tables that hold the same records and events:
@@ -24,7 +24,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
 import { INDEX_KEYS_MAX, KeyIndex } from "./key-index.ts";
-import { KeyTree } from "./key-order.ts";
+import { KeyTree } from "./key-tree.ts";
 import {
   CAUSE_SHIFT,
   DELETION_NEXT,
@@ -59,7 +59,7 @@ import {
   type SharedTableHandle,
 } from "./layout.ts";
 import { SharedControl } from "./shared-control.ts";
-import { SlabAllocator } from "./slabs.ts";
+import { SlabAllocator } from "./slab-allocator.ts";
 import { PackedCursor } from "./table-cursor.ts";
 
 const NO_VALUE = new Uint8Array(0);

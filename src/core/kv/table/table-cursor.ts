@@ -4,9 +4,9 @@
  */
 import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, TableCursor } from "./table.ts";
-import type { KeyTree } from "./key-order.ts";
+import type { KeyTree } from "./key-tree.ts";
 import { KEY_BYTES, KEY_HEAD, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
-import type { SlabAllocator } from "./slabs.ts";
+import type { SlabAllocator } from "./slab-allocator.ts";
 import { NONE } from "./tree-nodes.ts";
 
 /** The cursor of PackedTable. */

@@ -5,9 +5,9 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import fc from "fast-check";
-import { loadKvInternals } from "../test/open-privates.ts";
+import { loadKvInternals } from "../test/load-internals.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
-import { ModelHarness, type Action } from "../test/world.ts";
+import { ModelHarness, type Action } from "../test/model-harness.ts";
 
 const key = fc.constantFrom("a", "b", "ab", "c", "ba", "d");
 const watched = fc.oneof(

@@ -1,6 +1,6 @@
 /** Tests the cost of thousands of watchers, measured in events and key bytes examined rather than time. */
-import { apply } from "../test/applying.ts";
-import { getHub } from "../test/hub-of.ts";
+import { apply } from "../test/apply-helpers.ts";
+import { getHub } from "../test/hub-registry.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { IntervalIndex } from "../table/interval-index.ts";

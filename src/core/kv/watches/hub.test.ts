@@ -1,18 +1,18 @@
-import { apply } from "../test/applying.ts";
-import { setHub, getHub, rebaseHub } from "../test/hub-of.ts";
-import { readSnapshot } from "../snapshots/writing.ts";
+import { apply } from "../test/apply-helpers.ts";
+import { setHub, getHub, rebaseHub } from "../test/hub-registry.ts";
+import { readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KvMachine } from "../machine/machine.ts";
 import { decodeKv } from "../table/packed-kv.ts";
-import { SnapshotRestorer } from "../snapshots/restoring.ts";
+import { SnapshotRestorer } from "../snapshots/snapshot-restorer.ts";
 import { createTable } from "../table/packed-table.ts";
-import { loadKvInternals } from "../test/open-privates.ts";
+import { loadKvInternals } from "../test/load-internals.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { decodeWatchEvent } from "./event.ts";
 import { RESET_BYTES_MAX, REVISION_PART_RESUME_MS, REVISION_PART_EVENTS, type WatchOutput, type WatchRequest } from "./hub.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limit-checks.ts";
 
 function create(revisionsMax = 100): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history: { revisionsMax, bytesMax: 1_000_000_000 } });

@@ -19,7 +19,7 @@ import type { KvMachine } from "../machine/machine.ts";
 import { PART_LIMITS, WatchCohort, type CohortSink, type PartLimits } from "./cohort.ts";
 import { watchForcedFreeRevision, RETAINED_HISTORY_LIMITS, RESET_BYTES_MAX, RESET_BYTES_MIN, WatchResets } from "./resets.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limit-checks.ts";
 
 export { REVISION_PART_EVENTS } from "./cohort.ts";
 export { RESET_BYTES_MAX } from "./resets.ts";

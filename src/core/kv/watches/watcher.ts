@@ -3,7 +3,7 @@
  * (watches/hub.ts) and its cohorts (watches/cohort.ts).
  */
 import type { Pin } from "../table/pins.ts";
-import type { RangeReader } from "../reads/range.ts";
+import type { RangeReader } from "../reads/range-reader.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
 /** The parameters of a watch. */

@@ -24,7 +24,7 @@ import type { Configuration } from "../configuration.ts";
 import type { Message } from "../message.ts";
 import { createConfiguration, letterOf, memberIdOf, TestCluster, type TestMember } from "./cluster.ts";
 import { Invariants } from "./invariants.ts";
-import { changeTo, diskWithTerms } from "./stories.ts";
+import { changeTo, diskWithTerms } from "./scripted-scenarios.ts";
 
 /** Runs a scenario's commands and returns its text with the current output. */
 export function runScenario(text: string): string {

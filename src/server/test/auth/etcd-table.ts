@@ -3,9 +3,9 @@
  * from left to right, so a lease that one user revokes is gone for the next.
  */
 import { bytes } from "../wire.ts";
-import { idOf, keys, READ, READ_WRITE, WRITE, type AuthFixture } from "./accounts.ts";
+import { idOf, keys, READ, READ_WRITE, WRITE, type AuthFixture } from "./auth-fixture.ts";
 import { DENIED, failed, inBand, invalid, NO_USER, OK, asUnknownError } from "./outcomes.ts";
-import { call, type Call, type RequestOf } from "./ways.ts";
+import { call, type Call, type RequestOf } from "./transports.ts";
 
 /** The columns. "nobody" sends no token, and "plain" has no role. */
 export const USERS = ["nobody", "plain", "u", "w", "root"] as const;

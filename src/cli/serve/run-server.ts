@@ -1,0 +1,208 @@
+/**
+ * Runs the server: opens the engine and its listeners, announces them, and shuts them down in
+ * order. Loaded only for `serve`, so that other commands start faster.
+ */
+import { existsSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { LogRecord } from "../../client/settings.ts";
+import { checkDirectoryInUse } from "../../engine/directory-in-use.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { readMemberIdentity } from "../../engine/member-identity.ts";
+import { openEngine } from "../../engine/open-engine.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { serve as startServer, type Server } from "../../server/serve.ts";
+import type { CommandLine } from "../command-line.ts";
+import type { ProcessIo } from "../command.ts";
+import { type NodeConfig, withOwnCertificates } from "../config/node-config.ts";
+import { readConfig } from "../config/read-config.ts";
+import { EXIT, ExitError, toExitError, type ExitCode } from "../exit.ts";
+import { resolveClientUrls, announceStartup } from "./startup-banner.ts";
+import { openMetricsListeners, type MetricsListeners } from "./metrics-listeners.ts";
+import { notifyReady } from "./systemd-notify.ts";
+import { pollRecoveryRequests } from "./recovery-requests.ts";
+import { checkPorts } from "./port-check.ts";
+import { createServerLog, type ServerLog } from "./server-log.ts";
+import { translateOptionNames, toStartupError } from "./start-error.ts";
+import { measureFsyncMs } from "./fsync-latency.ts";
+
+/**
+ * Runs the server from argument parsing to shutdown. Rejects only on errors that occur before the
+ * log exists.
+ */
+export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCode> {
+  const { settings, notices } = await readConfig(line, io, true);
+  const log = createServerLog(io, settings);
+  // Register this first: log rotation can send SIGHUP at any time, and an unhandled SIGHUP would
+  // kill the server.
+  io.onHangup(() => log.reopen());
+  if (log.format === "json") io.onNodeMessage((level, text) => log.write(level, text));
+  for (const { level, text } of notices) log.write(level, text);
+  try {
+    // A process that still holds the directory also holds the ports.
+    const hasWaited = await waitForDataDir(settings.engine, log, io.signal);
+    if (io.signal.aborted) return EXIT.ok;
+    // Check the ports first, because opening the engine may bootstrap a new cluster.
+    await checkPorts(settings, hasWaited ? PORT_RELEASE_WAIT_MS : 0);
+    if (settings.forcesNewCluster) await forceNewCluster(settings.engine, log, io.signal);
+    await runServer(settings, log, io);
+    return EXIT.ok;
+  } catch (error) {
+    const { code, message } = toExitError(toStartupError(error), true);
+    log.write("error", message);
+    return code;
+  }
+}
+
+/** A killed process may release its directory slightly before its ports. */
+const PORT_RELEASE_WAIT_MS = 5_000;
+/** Polling interval while waiting for the directory. */
+const DATA_DIR_POLL_MS = 100;
+
+/**
+ * Waits while another process holds the data directory, until wait-for-dir elapses or a signal
+ * arrives. Returns whether it had to wait. Rejects with IN_USE if the directory is still held.
+ */
+async function waitForDataDir(
+  { dataDir, waitForDirMs = 0 }: NodeConfig["engine"],
+  log: ServerLog,
+  signal: AbortSignal,
+): Promise<boolean> {
+  if (waitForDirMs === 0) return false;
+  const directory = path.resolve(String(dataDir));
+  const deadline = performance.now() + waitForDirMs;
+  for (let hasWaited = false; ; hasWaited = true) {
+    // oxlint-disable-next-line no-await-in-loop -- one look after the other
+    const inUse = existsSync(directory) ? await checkDirectoryInUse(directory) : undefined;
+    if (inUse === undefined || signal.aborted) return hasWaited;
+    if (performance.now() >= deadline) throw inUse;
+    if (!hasWaited) log.write("info", `${inUse.message}: waiting for it to be released`, { waitMs: waitForDirMs });
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    // The next iteration checks the signal.
+    await sleep(DATA_DIR_POLL_MS, undefined, { signal }).catch(() => {});
+  }
+}
+
+/**
+ * Creates a new single-member cluster from this member's data. This happens at most once: other
+ * members may have joined since, so a later start with the same setting is a no-op.
+ */
+async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog, signal: AbortSignal): Promise<void> {
+  const directory = path.resolve(String(dataDir));
+  const { isRecovered, recoverEngine } = await import("../../engine/recover.ts");
+  if (isRecovered(directory)) {
+    log.write(
+      "warn",
+      "force-new-cluster is ignored: a new cluster was already created from this member. Remove the setting; use `d-engine recover` to create another",
+    );
+    return;
+  }
+  if (readMemberIdentity(directory) === undefined)
+    throw new ExitError(EXIT.rejected, `force-new-cluster requires member data, but ${directory} contains none`);
+  const recovered = await recoverEngine({ from: directory, signal });
+  log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
+}
+
+/** Fsync latency above which users notice that every write waits for the disk. */
+const SLOW_FSYNC_MS = 20;
+/**
+ * Interval for checking and renewing auto-tls certificates. The engine reloads the new files
+ * automatically.
+ */
+const SELF_SIGNED_RENEWAL_CHECK_MS = 86_400_000;
+
+/** Resolves once a signal has stopped the server and leadership has been transferred. */
+async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): Promise<void> {
+  const isPersistent = settings.engine.dataDir !== "memory:";
+  const dataDir = isPersistent ? path.resolve(String(settings.engine.dataDir)) : "memory: not persisted";
+  const syncMs = isPersistent ? measureFsyncMs(dataDir) : undefined;
+  const engine = await openEngine({
+    ...settings.engine,
+    log: ({ level, message, fields }: LogRecord) => {
+      const translated = { ...fields };
+      for (const key of ["reason", "peerReason"])
+        if (typeof fields[key] === "string") translated[key] = translateOptionNames(fields[key]);
+      log.write(level, translateOptionNames(message), translated);
+    },
+  });
+  const renewalTimer = setInterval(() => {
+    withOwnCertificates(settings, true).catch((error: unknown) =>
+      log.write("error", "failed to renew self-signed certificate", { reason: String(error) }),
+    );
+  }, SELF_SIGNED_RENEWAL_CHECK_MS);
+  let server: Server | undefined;
+  let metrics: MetricsListeners | undefined;
+  let leave = false;
+  const closing = new AbortController();
+  try {
+    server = await startServer(engine, settings.serve);
+    metrics = await openMetricsListeners(server, settings);
+    reloadCertificatesOnHangup(engine, log, io);
+    announceStartup(io, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
+    if (syncMs !== undefined && syncMs > SLOW_FSYNC_MS)
+      log.write("warn", "slow disk: every write waits for fsync", { syncMs: Math.round(syncMs * 100) / 100 });
+    const recover = async (): Promise<void> =>
+      isPersistent ? pollRecoveryRequests(engine, dataDir, log, closing.signal) : undefined;
+    announceReady(engine, { urls: resolveClientUrls(settings, server), recover }, log, io);
+    await waitForShutdown(engine, io.signal);
+    leave = settings.leavesOnStop;
+    log.write(
+      "info",
+      "shutting down: draining in-flight requests, then transferring leadership; send a second signal to exit immediately",
+    );
+  } finally {
+    clearInterval(renewalTimer);
+    closing.abort();
+    try {
+      await Promise.all([server?.close(), metrics?.close()]);
+    } finally {
+      await engine.close({ leave });
+    }
+  }
+}
+
+/** Reloads the peer and client certificates on SIGHUP. The engine logs each result. */
+function reloadCertificatesOnHangup(engine: Engine, log: ServerLog, io: ProcessIo): void {
+  io.onHangup(() => {
+    if (internalsOf(engine)?.certificates.reload() === 0) log.write("info", "received SIGHUP: no certificates to reload");
+  });
+}
+
+/**
+ * Logs that a quorum is available. As with etcd, programs that start the server may wait for this
+ * line. `recover` runs first, so that a root password set by `auth recover` already works by then.
+ */
+function announceReady(
+  engine: Engine,
+  { urls, recover }: { readonly urls: readonly string[]; readonly recover: () => Promise<void> },
+  log: ServerLog,
+  io: ProcessIo,
+): void {
+  const stripScheme = (url: string): string => url.replace(/^https?:\/\//, "");
+  engine.waitReady({ timeoutMs: Number.POSITIVE_INFINITY, signal: io.signal }).then(
+    async () => {
+      await recover();
+      log.write("info", "ready to serve client requests", { addresses: urls.map(stripScheme).join(", ") });
+      for (const url of urls) {
+        const security = /^(?:https|unixs):/.test(url) ? "securely" : "insecurely";
+        log.write("info", `serving client traffic ${security}`, { address: stripScheme(url) });
+      }
+      notifyReady(io, log);
+    },
+    () => {}, // Stopped before becoming ready; the reason is logged elsewhere.
+  );
+}
+
+/** Resolves on a signal. Rejects if the member fails or is removed. */
+async function waitForShutdown(engine: Engine, signal: AbortSignal): Promise<void> {
+  try {
+    for await (const state of engine.stateChanges({ signal })) {
+      if (state.kind === "failed")
+        throw new ExitError(EXIT.rejected, `member failed: ${state.error.message}`, { cause: state.error });
+      if (state.kind === "removed")
+        throw new ExitError(EXIT.rejected, "the member has been permanently removed from the cluster");
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  }
+}

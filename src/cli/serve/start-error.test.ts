@@ -1,0 +1,64 @@
+/** Tests the startup errors of `serve`. A configuration mistake must leave nothing behind. */
+import assert from "node:assert/strict";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { EngineError } from "../../errors.ts";
+import { EXIT, ExitError } from "../exit.ts";
+import { translateOptionNames, toStartupError } from "./start-error.ts";
+import { temporaryDirectory } from "../test/processes.ts";
+import { run } from "../test/run-cli.ts";
+
+test("errors name CLI settings instead of engine options", () => {
+  assert.equal(
+    translateOptionNames("a `bootstrap` list cannot change who is in it"),
+    "a initial-cluster cannot change who is in it",
+  );
+  assert.equal(
+    translateOptionNames("electionTimeoutMs: at least three times heartbeatMs"),
+    "election-timeout: at least three times heartbeat-interval",
+  );
+});
+
+test("a startup error does not claim that something may have been applied", () => {
+  const failed = new EngineError(
+    "DISK_FAILED",
+    "the disk failed: x",
+    { operation: "write", path: "x", errno: "EIO" },
+    { mayHaveApplied: true },
+  );
+  const reported = toStartupError(failed);
+  assert.ok(reported instanceof ExitError);
+  assert.deepEqual([reported.code, reported.message], [EXIT.rejected, "the disk failed: x"]);
+  const other = new Error("no engine's");
+  assert.equal(toStartupError(other), other);
+});
+
+test("a server with an invalid certificate does not bootstrap a cluster", async (context) => {
+  const dataDir = path.join(temporaryDirectory(context), "data");
+  const { code, stderr } = await run([
+    ...["serve", "--data-dir", dataDir, "--listen-client-urls", "https://127.0.0.1:0"],
+    ...["--cert-file", "/nowhere/cert.pem", "--key-file", "/nowhere/key.pem"],
+  ]);
+  assert.equal(code, EXIT.usage);
+  assert.match(stderr, /cert-file: neither PEM nor a file that can be read/);
+  assert.equal(existsSync(dataDir), false);
+});
+
+test("an etcd data directory is rejected and left untouched", async (context) => {
+  const dataDir = temporaryDirectory(context);
+  mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
+  const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
+  assert.equal(code, EXIT.rejected);
+  assert.match(stderr, /holds the data of an etcd/);
+  assert.deepEqual(readdirSync(dataDir), ["member"]);
+});
+
+test("a data directory that is a file is rejected, with its path in the error", async (context) => {
+  const file = path.join(temporaryDirectory(context), "file");
+  writeFileSync(file, "");
+  const { code, stderr } = await run(["serve", "--data-dir", file, "--listen-client-urls", "http://127.0.0.1:0"]);
+  assert.equal(code, EXIT.usage);
+  assert.ok(stderr.includes(file), stderr);
+  assert.doesNotMatch(stderr, /sync-time|may have been done/);
+});

@@ -1,0 +1,196 @@
+/**
+ * State and helpers shared by all of a client's calls: settings and defaults, option validation,
+ * abort handling, and adding commands to the current tick's batch. Independent of any specific
+ * call.
+ */
+import { ANY_STALENESS, type Consistency } from "../../protocol/messages.ts";
+import type { CommandBatch } from "../../core/kv/commands/command.ts";
+import type { ResultReader } from "../../core/kv/results/result.ts";
+import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "./abort-listeners.ts";
+import { rejectWithCallerStack } from "../caller-stack.ts";
+import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../validation.ts";
+import { packingError, rejectionError } from "./rejection-errors.ts";
+import type { Calls } from "./calls.ts";
+import type { ReadOptions } from "../kv.ts";
+import type { CallSender } from "./call-sender.ts";
+import type { ClientSettings } from "../settings.ts";
+
+/** Options accepted by every call. */
+export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+/** Options accepted by every read. */
+export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "stalenessMsMax"];
+
+/** Validated read options with defaults applied. */
+export interface CheckedRead {
+  readonly consistency: Consistency;
+  readonly minRevision: number;
+  readonly stalenessMsMax: number | undefined;
+  readonly timeoutMs: number;
+}
+
+/** Options for sending one command. */
+export interface CommandCall {
+  readonly signal: AbortSignal | undefined;
+  readonly timeoutMs: number;
+  /** The command must not queue behind others. */
+  readonly isUrgent?: boolean;
+  /** The command changes the auth store. Administrators get reserved capacity for it. */
+  readonly isAuthChange?: boolean;
+  /** Enriches the members' error with context that only the caller has. */
+  readonly enrichError?: (error: EngineError) => EngineError;
+}
+
+/** Context for calls made by either the application or a user. */
+export type SenderContext = ClientContext<CallSender>;
+
+/** One per client, including each client returned by `engine.as()`. */
+export class ClientContext<Sender extends CallSender = Calls> {
+  readonly calls: Sender;
+  readonly clock: Clock;
+  readonly settings: ClientSettings;
+  /**
+   * Set once the client starts closing or its node is gone. Nothing may be served from shared
+   * memory after that.
+   */
+  isClosed = false;
+
+  constructor(deps: { readonly calls: Sender; readonly clock: Clock; readonly settings: ClientSettings }) {
+    this.calls = deps.calls;
+    this.clock = deps.clock;
+    this.settings = deps.settings;
+  }
+
+  /**
+   * Returns the effective timeout in milliseconds. Throws if `timeoutMs` is invalid or the signal
+   * is already aborted.
+   */
+  timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): number {
+    checkTimeout(timeoutMs);
+    checkSignal(signal);
+    if (signal?.aborted === true) throw abortedError(signal, false);
+    const effectiveMs = timeoutMs ?? this.settings.timeoutMs;
+    return effectiveMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : effectiveMs;
+  }
+
+  /** Throws INVALID_ARGUMENT for an invalid value or an option not in `known`. */
+  checkRead(options: ReadOptions, known: ReadonlySet<string>): CheckedRead {
+    checkOptions(options, known, "options");
+    const { consistency, revision, minRevision, timeoutMs, signal } = options;
+    const { settings } = this;
+    checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
+    if (consistency !== undefined && consistency !== settings.consistency && !settings.allowConsistencyOverride) {
+      throw invalidArgument("consistency", `cannot override "${settings.consistency}" because allowConsistencyOverride is false`);
+    }
+    checkNumber(revision, "revision", { min: 1 });
+    checkNumber(minRevision, "minRevision", { min: 0 });
+    const stalenessMsMax = options.stalenessMsMax === Number.POSITIVE_INFINITY ? ANY_STALENESS : options.stalenessMsMax;
+    checkNumber(stalenessMsMax, "stalenessMsMax", { min: 0, integer: false });
+    return {
+      consistency: consistency ?? settings.consistency,
+      minRevision: minRevision ?? 0,
+      stalenessMsMax,
+      timeoutMs: this.timeout(timeoutMs, signal),
+    };
+  }
+
+  /**
+   * Packs one command into the current tick's batch and resolves with the result as decoded by
+   * `read` (undefined by default). `read` may throw to reject the call.
+   */
+  command<T>(
+    call: CommandCall,
+    add: (batch: CommandBatch) => void,
+    read: (result: ResultReader) => T = () => undefined as T,
+  ): Promise<T> {
+    const { signal, timeoutMs, isUrgent, isAuthChange, enrichError } = call;
+    return this.abortable<T>(signal, true, (resolve, reject) => {
+      try {
+        add(this.calls.beginWrite(timeoutMs, isUrgent, isAuthChange));
+      } catch (error) {
+        throw packingError(error);
+      }
+      this.calls.finishWrite({
+        onResult: (result) => resolve(read(result)),
+        reject: enrichError === undefined ? reject : (error) => reject(enrichError(error)),
+      });
+    });
+  }
+
+  /**
+   * Sends a call that requires a higher feature level than this thread has seen. A freshly started
+   * node may not know the level yet, so it is first fetched with a linearizable read. If it is too
+   * low, the call rejects with UNSUPPORTED and nothing reaches the log.
+   */
+  async withFeatureLevel<T>(
+    level: number,
+    { signal, timeoutMs }: CommandCall,
+    send: (remainingMs: number) => Promise<T>,
+  ): Promise<T> {
+    const { calls, clock } = this;
+    const startedAt = clock.now();
+    const { call, reply } = calls.members(timeoutMs);
+    const { members } = await this.cancellable(signal, call, reply);
+    calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
+    if (calls.featureLevel < level) throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
+    try {
+      return await send(Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt))));
+    } catch (error) {
+      throw withOverallTimeout(error, timeoutMs);
+    }
+  }
+
+  /**
+   * Returns a promise that rejects when the signal aborts. The call stays in its batch, but its
+   * response is ignored.
+   */
+  abortable<T>(
+    signal: AbortSignal | undefined,
+    isWrite: boolean,
+    start: (resolve: (value: T) => void, reject: (error: EngineError) => void) => void,
+  ): Promise<T> {
+    if (signal === undefined)
+      return new Promise<T>((resolve) => start(resolve, (error) => resolve(rejectWithCallerStack(error))));
+    return new Promise<T>((resolve) => {
+      const onAbort = (): void => resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
+      const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
+      start(
+        (value) => {
+          removeListener();
+          resolve(value);
+        },
+        (error) => {
+          removeListener();
+          resolve(rejectWithCallerStack(error));
+        },
+      );
+      addSharedAbortListener(signal, onAbort);
+    });
+  }
+
+  /** Like abortable(), for a call with its own ID. Also asks the node to cancel it. */
+  cancellable<T>(signal: AbortSignal | undefined, call: number, reply: Promise<T>, isWrite = false): Promise<T> {
+    if (signal === undefined) return reply;
+    return new Promise<T>((resolve, reject) => {
+      const onAbort = (): void => {
+        this.calls.cancel(call);
+        resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
+      };
+      const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
+      reply.then(resolve, reject).finally(removeListener);
+      addSharedAbortListener(signal, onAbort);
+    });
+  }
+}
+
+/** Creates the error for an aborted call. */
+export function abortedError(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
+  const reason: unknown = signal.reason;
+  return new EngineError(
+    "ABORTED",
+    mayHaveApplied ? "operation was aborted; the write may have been applied" : "operation was aborted",
+    { reason },
+    { mayHaveApplied, cause: reason },
+  );
+}

@@ -1,0 +1,150 @@
+/** Maps command rejections to the errors and messages that callers see. */
+import { userQuotaError } from "../../protocol/user-quota-error.ts";
+import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { CommandError, type Rejection } from "../../core/kv/rejections.ts";
+import { EngineError, invalidArgument, invalidValue, noSpaceError } from "../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { sessionError } from "./session-errors.ts";
+import { authError, isAuthRejection } from "./auth-errors.ts";
+import { limitError } from "./limit-errors.ts";
+
+/** Translates an error thrown while packing a command. */
+export function packingError(error: unknown): unknown {
+  return error instanceof CommandError ? rejectionError(error.rejection) : error;
+}
+
+/**
+ * Returns the error of a write whose outcome is known, but whose values cannot be returned. `outcome`
+ * says what happened, and names the values.
+ */
+export function writeResultTooLargeError(outcome: string, max: number, hasWritten = true): EngineError {
+  const details = { limit: "responseBytes", max, retryAfterMs: 0 };
+  const message = `${outcome} cannot be returned: they exceed ${max} bytes or are no longer available; read them separately`;
+  return new EngineError("OVERLOADED", message, details, { mayHaveApplied: hasWritten });
+}
+
+/** Creates the error for reads whose combined results exceed the response size limit. */
+export function readResultsTooLargeError(): EngineError {
+  return new EngineError("OVERLOADED", "response is too large: read fewer or smaller values at a time", {
+    limit: "responseBytes",
+    max: RESULT_BYTES_MAX,
+    retryAfterMs: 0,
+  });
+}
+
+/**
+ * Returns the error for a rejected command. The command changed nothing, unless its session may
+ * have seen it before, in which case the outcome is unknown.
+ */
+export function rejectionError(rejection: Rejection): EngineError {
+  const { code, max, lease } = rejection;
+  if (isAuthRejection(code)) return authError(code);
+  switch (code) {
+    case "keyBytes":
+      return invalidArgument("key", `must be 1 to ${max} bytes`);
+    case "requestBytes":
+      return invalidArgument(
+        "value",
+        `request is too large: key and value together must be at most ${max} bytes (limits.requestBytesMax)`,
+      );
+    case "ttlMs":
+      return invalidArgument("ttlMs", `must be an integer from 1 to ${max}`);
+    case "leaseAndTtl":
+      return invalidArgument("ttlMs", "cannot be combined with lease");
+    case "leaseId":
+      return invalidArgument("lease", "must be a non-zero lease ID of 1 to 16 lowercase hex digits");
+    case "leaseNotFound":
+      return new EngineError("NOT_FOUND", `lease ${lease} not found`, { what: "lease", id: lease ?? "" });
+    case "leaseExists":
+      return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { what: "lease", id: lease ?? "" });
+    case "leasesMax":
+      return new EngineError("OVERLOADED", `too many leases (limit ${max})`, {
+        limit: "leasesMax",
+        max,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
+      });
+    case "userLeasesMax":
+      return userQuotaError("leases", max);
+    case "userSessionsMax":
+      return userQuotaError("sessions", max);
+    case "keysMax":
+      return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, { of: "keys", used: max, max });
+    case "dataBytesMax":
+      return new EngineError("NO_SPACE", `write would exceed the storage quota of ${max} bytes: delete some keys first`, {
+        of: "quota",
+        used: max,
+        max,
+      });
+    case "keptBytes":
+      return new EngineError(
+        "OVERLOADED",
+        `concurrent writes retain more than ${max} bytes of existing values: send fewer at a time`,
+        {
+          limit: "keptBytes",
+          max,
+          retryAfterMs: RETRY_AFTER_QUEUE_MS,
+        },
+      );
+    case "keyNotFound":
+      return new EngineError("NOT_FOUND", "key not found, so its value or lease cannot be kept", { what: "key", id: "" });
+    case "notCounter":
+      return invalidValue("", [{ message: "a counter must be a decimal integer of at most 16 digits" }]);
+    case "counterRange":
+      return invalidValue("", [
+        { message: `a counter must stay between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` },
+      ]);
+    case "txnOps":
+      return invalidArgument(
+        "txn",
+        `too many operations: at most ${max} comparisons and as many operations per branch are allowed (limits.txnOpsMax)`,
+      );
+    case "txnKeys":
+      return invalidArgument(
+        "txn",
+        `a write transaction may examine at most about ${max} keys: read large ranges outside the transaction`,
+      );
+    case "txnDepth":
+      return invalidArgument("txn", `transactions can be nested at most ${max} levels deep`);
+    case "duplicateKey":
+      return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
+    case "quotaFull":
+      return noSpaceError("quota", rejection.used ?? max, max);
+    case "keysFull":
+      return noSpaceError("keys", rejection.used ?? max, max);
+    case "diskFull":
+      return noSpaceError("disk", rejection.used ?? max, max);
+    case "keysLimit":
+    case "bytesLimit":
+    case "operationsLimit":
+      return limitError({ code, max, used: rejection.used ?? max, of: rejection.of });
+    case "compacted":
+      return compactedError(max);
+    case "future":
+      return new EngineError("FUTURE_REVISION", `requested revision is a future revision: the current revision is ${max}`, {
+        currentRevision: max,
+      });
+    case "sessionNotFound":
+    case "sessionWindow":
+    case "resultNotCached":
+    case "sessionsMax":
+    case "sessionSlotsMax":
+      return sessionError(code, max);
+    case "malformed":
+      return new EngineError("UNSUPPORTED", "cluster rejected the command as malformed", { feature: code, server: "member" });
+    case "unsupported":
+      return new EngineError(
+        "UNSUPPORTED",
+        "cluster does not support this command yet: upgrade all members, then call cluster.finishUpgrade",
+        { feature: code, server: "member" },
+      );
+  }
+}
+
+/** `compactRevision` is the oldest readable revision. */
+export function compactedError(compactRevision: number): EngineError {
+  return new EngineError(
+    "COMPACTED",
+    `requested revision has been compacted: the oldest available revision is ${compactRevision}`,
+    { compactRevision },
+  );
+}

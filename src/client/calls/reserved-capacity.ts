@@ -1,0 +1,30 @@
+/**
+ * Reserves capacity for the calls that keep a cluster alive. Each priority class may exceed
+ * `pendingCallsMax` by more than the one below it, so a flood in one class never starves a higher
+ * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
+ */
+import type { ToNode } from "../../protocol/messages.ts";
+
+const RESERVED_CALLS_PER_PRIORITY = 1_024;
+
+/** Number of calls allowed beyond `pendingCallsMax`, by class. */
+export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {
+  none: 0,
+  status: RESERVED_CALLS_PER_PRIORITY,
+  renewal: 2 * RESERVED_CALLS_PER_PRIORITY,
+  admin: 3 * RESERVED_CALLS_PER_PRIORITY,
+  // The auth cache limits its own requests. If they were blocked, it would reject all users after
+  // ten seconds.
+  authCache: Number.POSITIVE_INFINITY,
+};
+
+export function reserveForWrite(isUrgent: boolean | undefined, isAuthChange: boolean | undefined): number {
+  return isAuthChange === true ? RESERVED_CALLS.admin : isUrgent === true ? RESERVED_CALLS.renewal : RESERVED_CALLS.none;
+}
+
+export function reserveForCall(call: ToNode): number {
+  const { kind } = call;
+  if (kind === "write") return reserveForWrite(call.isUrgent, call.isAuthChange);
+  if (kind === "inspect" || kind === "members" || kind === "authInfo") return RESERVED_CALLS.status;
+  return kind === "changeMember" || kind === "moveLeader" ? RESERVED_CALLS.admin : RESERVED_CALLS.none;
+}

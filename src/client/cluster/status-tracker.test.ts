@@ -1,0 +1,46 @@
+/** Tests log messages about leadership. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { NodeStatus } from "../../protocol/messages.ts";
+import type { ClientContext } from "../calls/client-context.ts";
+import type { LogRecord } from "../settings.ts";
+import { StatusTracker } from "./status-tracker.ts";
+
+const members = { members: [], leader: undefined, index: 1, featureLevel: 1 };
+
+const createStatus = (kind: string, term: number, leader?: string): NodeStatus =>
+  ({ state: { kind }, term, leader, ready: kind === "ready", members }) as unknown as NodeStatus;
+
+/**
+ * Returns the log lines of a member that has a leader in term 1, then sees `statuses`, then runs
+ * its timers.
+ */
+function captureLog(statuses: readonly NodeStatus[]): readonly string[] {
+  const lines: string[] = [];
+  const timers = new Set<() => void>();
+  const setTimer = (_ms: number, run: () => void): unknown => {
+    timers.add(run);
+    return { cancel: () => timers.delete(run) };
+  };
+  const log = ({ level, message }: LogRecord): void => void lines.push(`${level} ${message}`);
+  const context = { clock: { now: () => 0, setTimer }, settings: { log } } as unknown as ClientContext;
+  const withLeader = createStatus("ready", 1, "a");
+  const engineStatus = new StatusTracker(context, withLeader);
+  for (const status of [withLeader, ...statuses]) engineStatus.onStatus(status, false);
+  for (const run of timers) run();
+  return lines;
+}
+
+const captureWarnings = (statuses: readonly NodeStatus[]): readonly string[] =>
+  captureLog(statuses).filter((line) => line.startsWith("warn"));
+
+test("a leadership transfer warns only if its election fails, but a lost leader warns immediately", () => {
+  const electing = createStatus("noQuorum", 2);
+  assert.deepEqual(captureWarnings([electing, electing, createStatus("ready", 2, "b")]), []);
+  assert.deepEqual(captureWarnings([electing, electing]), ["warn no other leader was elected"]);
+  assert.deepEqual(captureWarnings([createStatus("noQuorum", 1), createStatus("noQuorum", 1)]), ["warn state noQuorum"]);
+});
+
+test("a closing member does not log that there is no leader", () => {
+  assert.deepEqual(captureLog([createStatus("closed", 0)]), ["info state closed"]);
+});

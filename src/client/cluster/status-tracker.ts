@@ -1,0 +1,180 @@
+/**
+ * Tracks a client's view of its node and cluster (state, leader and members), and reports changes
+ * to subscribers and the log.
+ */
+import { AsyncResource } from "node:async_hooks";
+import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
+import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
+import { checkOptions } from "../validation.ts";
+import { CALL_OPTIONS, type ClientContext } from "../calls/client-context.ts";
+import type { CallOptions } from "../kv.ts";
+import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
+import type { LogRecord } from "../settings.ts";
+import type { Timer } from "../../host/clock.ts";
+import { LatestValue } from "./latest-value.ts";
+
+/** The election after a leadership transfer normally takes milliseconds. Warn if it takes this long. */
+const TRANSFER_ELECTION_WARNING_MS = 1_000;
+
+/** One per client. A remote client tracks the member that it is connected to. */
+export class StatusTracker {
+  readonly state: LatestValue<EngineState>;
+  readonly leader: LatestValue<LeaderInfo | undefined>;
+  readonly members: LatestValue<Members>;
+  readonly #context: ClientContext;
+  readonly #asyncResource = new AsyncResource("d-engine");
+  #status: NodeStatus;
+  /** Whether there has ever been a leader to lose. */
+  #hadLeader = false;
+  #electionTimer: Timer | undefined;
+  /** When the node last lost its leader. */
+  #leaderLostAt: number | undefined;
+
+  constructor(context: ClientContext, status: NodeStatus) {
+    this.#context = context;
+    this.#status = status;
+    this.state = new LatestValue(toEngineState(status));
+    this.leader = new LatestValue(toLeaderInfo(status));
+    this.members = new LatestValue<Members>(toMembers(status.members));
+  }
+
+  /** The status last reported by the node. */
+  get node(): NodeStatus {
+    return this.#status;
+  }
+
+  /** Time since the node lost its leader; 0 if it has one or never had one. */
+  get leaderlessMs(): number {
+    return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
+  }
+
+  /** Handles a status update from the node. Returns the error if the node has just failed. */
+  onStatus(status: NodeStatus, isClosing: boolean): EngineError | undefined {
+    const previous = this.#status;
+    this.#status = status;
+    if (status.ready !== previous.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
+    // A leadership transfer starts an election and bumps the term immediately, whereas losing a
+    // leader initially leaves the term unchanged.
+    const hasLostLeader =
+      status.state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
+    this.#hadLeader ||= status.leader !== undefined;
+    let failure: EngineError | undefined;
+    if ((!isClosing || status.state.kind === "closed") && previous.state.kind !== status.state.kind) {
+      this.state.set(toEngineState(status));
+      this.log(
+        status.state.kind === "failed" || status.state.kind === "corrupt"
+          ? "error"
+          : status.state.kind === "full" || status.state.kind === "removed" || hasLostLeader
+            ? "warn"
+            : "info",
+        `state ${status.state.kind}`,
+        {
+          ...(status.state.kind === "failed" ? { code: status.state.error.code, reason: status.state.error.message } : {}),
+          ...(status.state.kind === "full" ? { reason: status.state.error.message } : {}),
+        },
+      );
+      if (status.state.kind === "failed") failure = fromWire(status.state.error);
+      this.#electionTimer?.cancel();
+      if (status.state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
+    }
+    if (previous.leader !== status.leader || (status.leader !== undefined && previous.term !== status.term)) {
+      this.leader.set(toLeaderInfo(status));
+      const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
+      // A stopped node knows no leader, but the cluster may well have one.
+      const hasStopped = status.state.kind === "closed" || status.state.kind === "failed";
+      if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
+    }
+    if (previous.members.index > 0 && previous.members.featureLevel < status.members.featureLevel)
+      this.log("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
+    if (previous.members.index !== status.members.index) {
+      this.members.set(toMembers(status.members));
+      const members = formatRoles(status.members);
+      if (previous.members.index > 0 && members !== formatRoles(previous.members))
+        this.log("info", "membership changed", { members });
+      const leader = toLeaderInfo(status);
+      // Same leader, new addresses.
+      if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
+    } else if (previous.leader !== status.leader) this.members.setSilently(toMembers(status.members));
+    return failure;
+  }
+
+  #checkElection(): void {
+    this.#electionTimer = this.#context.clock.setTimer(TRANSFER_ELECTION_WARNING_MS, () => {
+      const { state, leader, term } = this.#status;
+      if (state.kind === "noQuorum" && leader === undefined) this.log("warn", "no new leader was elected", { term });
+    });
+    this.#electionTimer.unref?.();
+  }
+
+  /** Calls the log callback, ignoring any error from it. */
+  log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {
+    const { log } = this.#context.settings;
+    if (log === undefined) return;
+    try {
+      // Run in the async context that opened the engine, not that of the call whose response just
+      // arrived.
+      const result: unknown = this.#asyncResource.runInAsyncScope(log, undefined, { level, message, fields });
+      // An async logger's rejection must not crash the process.
+      if (result instanceof Promise) result.catch(() => {});
+    } catch {
+      // A logger that throws must not stop the engine.
+    }
+  }
+
+  async readMembers(options: CallOptions = {}): Promise<Members> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const { call, reply } = this.#context.calls.members(this.#context.timeout(options.timeoutMs, options.signal));
+    return toMembers((await this.#context.cancellable(options.signal, call, reply)).members);
+  }
+
+  /** Reports a failure on behalf of a node whose thread has exited. */
+  fail(error: EngineError): void {
+    this.state.set({ kind: "failed", error: error as AnyEngineError });
+  }
+
+  /** Ends all subscriptions. */
+  close(): void {
+    this.#electionTimer?.cancel();
+    if (this.state.value.kind !== "closed") this.state.set({ kind: "closed" });
+    this.state.close();
+    this.leader.close();
+    this.members.close();
+  }
+}
+
+function toLeaderInfo(status: NodeStatus): LeaderInfo | undefined {
+  const { leader, term, members } = status;
+  if (leader === undefined) return undefined;
+  return { id: leader, term, clientAddresses: members.members.find(({ id }) => id === leader)?.clientAddresses ?? [] };
+}
+
+function toEngineState(status: NodeStatus): EngineState {
+  const { state } = status;
+  if (state.kind === "failed") return { kind: "failed", error: fromWire(state.error) as AnyEngineError };
+  if (state.kind === "full") return { kind: "full", error: fromWire(state.error) as EngineError<"NO_SPACE"> };
+  return state;
+}
+
+/** Converts the membership to its public form. */
+function toMembers({ members, leader, index }: MembersState): Members {
+  return {
+    members: members.map(({ id, name, peerAddress, clientAddresses, role, promotable }) => ({
+      id,
+      name,
+      peerAddress,
+      clientAddresses,
+      role,
+      promotable,
+    })),
+    leader,
+    index,
+  };
+}
+
+/** Returns a summary such as "n1 voter, n2 learner". */
+function formatRoles({ members }: NodeStatus["members"]): string {
+  return members
+    .map(({ id, name, role }) => `${name || id} ${role}`)
+    .toSorted()
+    .join(", ");
+}

@@ -1,0 +1,120 @@
+/** Closes a client within a time limit, and reports an unexpected exit of its node's thread. */
+import { EngineError } from "../errors.ts";
+import type { NodePort } from "../protocol/messages.ts";
+import type { ClientContext } from "./calls/client-context.ts";
+import type { StatusTracker } from "./cluster/status-tracker.ts";
+
+/** Portion of closeTimeoutMs reserved for terminating a thread that does not exit on its own. */
+const NODE_TERMINATE_MS_MAX = 250;
+
+export interface LifecycleOptions {
+  readonly port: NodePort;
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
+  /** Called when closing starts, after the last calls have been sent. */
+  onClosing(): void;
+  /** Closes watches and everything else that is not a call. */
+  closeStreams(error: EngineError): void;
+  /** Called last, with the time that remains of `closeTimeoutMs`. */
+  finishClosing?(remainingMs: number): Promise<void> | undefined;
+}
+
+/** Closes a client and its node. */
+export class Lifecycle {
+  readonly #options: LifecycleOptions;
+  #closing: Promise<void> | undefined;
+  #onClosed: (() => void) | undefined;
+  #hasExited = false;
+
+  constructor(options: LifecycleOptions) {
+    this.#options = options;
+    const { name, memberId: member, clusterId: cluster, durable, listening } = options.status.node;
+    options.status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
+  }
+
+  get isClosing(): boolean {
+    return this.#closing !== undefined;
+  }
+
+  /** Called when the node reports that it has closed. */
+  onClosed(): void {
+    if (this.#closing === undefined) {
+      // Another thread closed the engine that this one is attached to.
+      this.#hasExited = true;
+      this.close().catch(() => {}); // close() does not reject.
+    } else this.#onClosed?.();
+  }
+
+  /** Called when the node's thread has exited. */
+  onExit(reason: string | undefined): void {
+    const { context, status, closeStreams } = this.#options;
+    this.#hasExited = true;
+    context.isClosed = true;
+    this.#onClosed?.();
+    if (this.#closing !== undefined) return;
+    const error = new EngineError("INTERNAL", `node thread exited unexpectedly: ${reason ?? "unknown reason"}`, {
+      invariant: "node thread exits only when closed",
+    });
+    status.log("error", "node thread exited unexpectedly", { reason: reason ?? "" });
+    status.fail(error);
+    context.calls.close(
+      (mayHaveApplied) => new EngineError("UNAVAILABLE", error.message, { reason: "failed" }, { mayHaveApplied, cause: error }),
+    );
+    closeStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
+  }
+
+  /** Settles within closeTimeoutMs, whatever the node does. `elapsedMs` of that has already elapsed. */
+  close(elapsedMs = 0): Promise<void> {
+    this.#closing ??= this.#close(elapsedMs);
+    return this.#closing;
+  }
+
+  async #close(elapsedMs: number): Promise<void> {
+    const { port, context, status, closeStreams } = this.#options;
+    const { calls, clock, settings } = context;
+    context.isClosed = true;
+    // This tick's calls must be sent before the close message.
+    calls.flush();
+    calls.rejectNewCalls(new EngineError("CLOSED", "engine is closed", {}));
+    this.#options.onClosing();
+    port.ref();
+    const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - elapsedMs);
+    const deadline = clock.now() + closeTimeoutMs;
+    const waitMs = closeTimeoutMs - Math.min(NODE_TERMINATE_MS_MAX, closeTimeoutMs / 4);
+    if (!this.#hasExited) {
+      await new Promise<void>((resolve) => {
+        const timer = clock.setTimer(waitMs, resolve);
+        this.#onClosed = () => {
+          timer.cancel();
+          resolve();
+        };
+        port.post([{ kind: "close", timeoutMs: waitMs }]);
+      });
+    }
+    calls.close(
+      (mayHaveApplied) =>
+        new EngineError(
+          "CLOSED",
+          mayHaveApplied ? "engine was closed while the write was in flight; it may have been applied" : "engine is closed",
+          {},
+          { mayHaveApplied },
+        ),
+    );
+    closeStreams(new EngineError("CLOSED", "engine is closed", {}));
+    status.close();
+    // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
+    // settles.
+    const terminated = port.terminate();
+    await new Promise<void>((resolve) => {
+      const timer = clock.setTimer(Math.max(0, deadline - clock.now()), resolve);
+      const done = (): void => {
+        timer.cancel();
+        resolve();
+      };
+      terminated.then(done, done);
+    });
+    const finished = this.#options.finishClosing?.(Math.max(0, deadline - clock.now()));
+    if (finished !== undefined) await finished;
+    status.log("info", "closed", {});
+  }
+}

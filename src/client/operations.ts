@@ -1,0 +1,61 @@
+/** Assembles the methods of the Primitives interface from the objects that implement each kind of call. */
+import type { Caller } from "../core/kv/auth/caller.ts";
+import type { Random } from "../host/random.ts";
+import { AuthCalls } from "./auth/auth-calls.ts";
+import type { SenderContext } from "./calls/client-context.ts";
+import { checkSubscribeOptions } from "./validation.ts";
+import type { Primitives } from "./client.ts";
+import { ClusterCalls } from "./cluster/cluster-calls.ts";
+import { LocalMaintenance } from "./cluster/maintenance.ts";
+import type { StatusTracker } from "./cluster/status-tracker.ts";
+import type { LocalReads } from "./data/reads.ts";
+import { LocalTransactions } from "./data/transactions.ts";
+import { LocalWrites } from "./data/writes.ts";
+import type { HeldLeases } from "./leases/held-leases.ts";
+import { LocalLeases } from "./leases/leases.ts";
+import type { WatchPermissions } from "./watches/watch-authorization.ts";
+import type { LocalWatches } from "./watches/watches.ts";
+
+/** The primitives except for closing, which differs between kinds of clients. */
+export type Operations = Omit<Primitives, "close" | typeof Symbol.asyncDispose>;
+
+export interface OperationParts {
+  readonly context: SenderContext;
+  readonly status: StatusTracker;
+  readonly reads: LocalReads;
+  readonly watches: LocalWatches;
+  readonly heldLeases: HeldLeases;
+  readonly random: Random;
+  /** Set if the calls are made on behalf of a user. */
+  readonly user?: WatchPermissions & { readonly caller: Caller };
+  /** Replaces bcrypt, for a server that hashes passwords itself. */
+  readonly hashPassword?: ((password: string) => Promise<string>) | undefined;
+}
+
+export function createOperations(parts: OperationParts): Operations {
+  const { context, status, reads, watches, heldLeases, random, user, hashPassword } = parts;
+  const writes = new LocalWrites(context);
+  const transactions = new LocalTransactions(context);
+  const leases = new LocalLeases(context, random, heldLeases, user?.caller);
+  return {
+    get: reads.get.bind(reads),
+    getMany: reads.getMany.bind(reads),
+    range: reads.range.bind(reads),
+    count: reads.count.bind(reads),
+    scan: reads.scan.bind(reads),
+    put: writes.put.bind(writes),
+    delete: writes.delete.bind(writes),
+    compareAndSwap: writes.compareAndSwap.bind(writes),
+    increment: writes.increment.bind(writes),
+    txn: transactions.txn.bind(transactions) as Primitives["txn"],
+    watch: (target, options) => watches.watch(target, options, user),
+    lease: leases.lease.bind(leases),
+    leases,
+    auth: new AuthCalls(context, random, hashPassword),
+    maintenance: new LocalMaintenance(context, status),
+    cluster: new ClusterCalls(context, () => status.members.value, random),
+    // Every user may list the members.
+    members: (options) => status.readMembers(options),
+    watchMembers: (options = {}) => status.members.subscribe(checkSubscribeOptions(options)),
+  };
+}

@@ -1,0 +1,232 @@
+/**
+ * One watch on this thread: its reader and its position in a feed (feed.ts). A watch that starts at
+ * the current revision joins the feed shared by identical watches. One that starts in the past, or
+ * whose reader was too slow, reads from a private feed until it catches up.
+ */
+import { truncateBounds } from "../../core/kv/limit-checks.ts";
+import { asEngineError, type EngineError } from "../../errors.ts";
+import type { WatchUpdate } from "../../protocol/messages.ts";
+import { cloneError } from "../calls/calls.ts";
+import type { WatchFeed, WatchOrder, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
+import type { FeedEntry } from "./feed-entry.ts";
+import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.ts";
+
+/** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
+export const NEEDS_PRIVATE_FEED = -1;
+
+/** A watch's interface to the manager of all watches on its thread. `LocalWatches` documents the members. */
+export interface WatchRegistry extends Pick<FeedOwner, "revision" | "findFeed" | "share"> {
+  readonly restores: number;
+  readonly closedError: EngineError | undefined;
+  readonly progressError: EngineError | undefined;
+  admit(): EngineError | undefined;
+  release(): void;
+  openFeed(spec: WatchOrder, entries?: readonly FeedEntry[]): WatchFeed;
+}
+
+export class FeedMember implements FeedSubscriber {
+  /** Replaced by a placeholder while authorization is pending. */
+  reader: WatchReader;
+  readonly #permissions: WatchPermissions | undefined;
+  #releasePermissions: (() => void) | undefined;
+  readonly #watches: WatchRegistry;
+  #spec: WatchOrder;
+  #isOpen = false;
+  #isRegistered = false;
+  /** The restore count that this watch's revisions belong to. */
+  #restores: number;
+  /** Whether the watch was restarted after a restore. */
+  isRestored = false;
+  /** The store revision when progress was requested, or undefined if no request is pending. */
+  #progressRequestedAt: number | undefined;
+  /** Events consumed from the revision after `deliveredRevision`. Nonzero only between two parts of a revision. */
+  #consumedEvents = 0;
+  /** Events of that revision that will be redelivered because the watch left its feed between parts. */
+  #duplicateEvents = 0;
+  /** Everything up to this revision has been consumed or is not needed. */
+  deliveredRevision = 0;
+  /** Managed by the feed. `at` is the position of the next entry to deliver. */
+  feed: WatchFeed | undefined = undefined;
+  position = 0;
+  isQueued = false;
+  /** Set while the reader is not ready. */
+  isBlocked = false;
+  /** The log head at which the reader started waiting for more entries. */
+  waitingAtHead = -1;
+
+  /** Without `permissions`, the watch runs as the application. */
+  constructor(watches: WatchRegistry, spec: WatchOrder, reader: WatchReader, permissions?: WatchPermissions) {
+    this.#permissions = permissions;
+    this.#watches = watches;
+    this.#spec = { ...spec, interval: truncateBounds(spec.interval) };
+    this.reader = reader;
+    this.#restores = watches.restores;
+  }
+
+  /** Whether there may be entries left to consume. */
+  get hasMore(): boolean {
+    return this.feed !== undefined && this.position !== this.feed.head;
+  }
+
+  /** Opens the watch. Must be called exactly once. The reader may be invoked before this returns. */
+  open(): void {
+    const rejection = this.#watches.admit();
+    if (rejection !== undefined) {
+      this.reader.onEnd(rejection);
+      return;
+    }
+    this.#isOpen = true;
+    if (this.#permissions === undefined) this.#joinFeed();
+    else this.#authorize(this.#permissions);
+  }
+
+  #joinFeed(): void {
+    const { fromRevision, initial } = this.#spec;
+    // When replaying history, one-by-one readers would only drift apart, so they do not share a
+    // feed.
+    const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
+    if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
+    const existing = isShared ? this.#watches.findFeed(this.#spec) : undefined;
+    if (fromRevision !== undefined && existing?.joinBehind(this) === true) return;
+    const feed = fromRevision === undefined && existing !== undefined ? existing : this.#watches.openFeed(this.#spec);
+    if (isShared && feed !== existing) this.#watches.share(feed, fromRevision === undefined);
+    // Share the feed's range bounds, so that a large key is stored only once.
+    this.#spec = feed.spec;
+    feed.join(this, this.#watches.revision());
+  }
+
+  #authorize(permissions: WatchPermissions): void {
+    const { reader } = this;
+    const required: readonly RequiredPermission[] = [{ kind: "read", where: this.#spec.interval }];
+    let isActive = true;
+    const deny = (error: unknown): void => {
+      if (!isActive) return;
+      // Drop unconsumed events, because the reader is no longer permitted to see them.
+      this.close();
+      reader.onEnd(asEngineError(error));
+    };
+    if (permissions.allows(required)) {
+      try {
+        this.#releasePermissions = permissions.trackWatch(required, deny);
+      } catch (error) {
+        return deny(error);
+      }
+      return this.#joinFeed();
+    }
+    // A watch that will probably be denied must cost the node nothing, because unauthenticated
+    // clients can request one.
+    const isDeferred = permissions.isDeniedByCache(required);
+    const placeholder = new PlaceholderReader(reader);
+    this.reader = placeholder;
+    this.#releasePermissions = () => (isActive = false);
+    const onAdmitted = (): void => {
+      if (!isActive) return;
+      // Users and roles may have changed since the watch was admitted.
+      if (!permissions.allows(required)) return void permissions.admit(required).then(onAdmitted).catch(deny);
+      this.#releasePermissions = permissions.trackWatch(required, deny);
+      this.reader = reader;
+      placeholder.replay(reader);
+      if (!isDeferred) return this.wake();
+      this.#joinFeed();
+      if (this.#progressRequestedAt !== undefined) this.feed?.requestProgress(this.#progressRequestedAt);
+    };
+    permissions.admit(required).then(onAdmitted).catch(deny);
+    if (!isDeferred) this.#joinFeed();
+  }
+
+  close(): void {
+    if (!this.#isOpen) return;
+    this.#releasePermissions?.();
+    this.#isOpen = false;
+    this.#watches.release();
+    this.feed?.leave(this);
+  }
+
+  wake(): void {
+    this.feed?.wake(this);
+  }
+
+  /** Throws UNSUPPORTED if the server cannot report progress. */
+  requestProgress(): void {
+    const { progressError } = this.#watches;
+    if (progressError !== undefined) throw cloneError(progressError);
+    this.#progressRequestedAt = this.#watches.revision();
+    this.feed?.requestProgress(this.#progressRequestedAt);
+  }
+
+  /**
+   * Strips redelivered events from an entry, returning undefined if none remain. A one-by-one
+   * reader must call this for every entry.
+   */
+  skipDuplicates(entry: FeedEntry): FeedEntry | undefined {
+    if (this.#duplicateEvents === 0 || entry.message.type !== "events") return entry;
+    const skip = Math.min(this.#duplicateEvents, entry.message.count);
+    this.#duplicateEvents -= skip;
+    return entry.skipEvents(skip);
+  }
+
+  // The following methods are called by the feed.
+
+  onRegistered(revision: number): void {
+    if (this.#isRegistered) return;
+    this.#isRegistered = true;
+    this.deliveredRevision = revision;
+    this.reader.onRegistered(revision);
+  }
+
+  onConsumed({ type, revision, count, more }: WatchUpdate): void {
+    if (!more) this.deliveredRevision = revision;
+    this.#consumedEvents = more && type === "events" ? this.#consumedEvents + count : 0;
+    if (this.#consumedEvents === 0) this.#duplicateEvents = 0;
+  }
+
+  onProgress(revision: number, isPeriodic: boolean): void {
+    // The response to an earlier request by another watch on the feed may be too old for this one.
+    const isResponse = this.#progressRequestedAt !== undefined && revision >= this.#progressRequestedAt;
+    if (isResponse) this.#progressRequestedAt = undefined;
+    if (isResponse || (isPeriodic && this.#spec.progressMs > 0)) this.reader.onProgress(revision);
+  }
+
+  onCaughtUp(): void {
+    this.#spec = this.feed!.spec;
+    if (this.#progressRequestedAt !== undefined) this.feed!.requestProgress(this.#progressRequestedAt);
+  }
+
+  onCompacted(compactRevision: number): void {
+    this.close();
+    this.reader.onCompacted(compactRevision);
+  }
+
+  /** Continues on a private feed, first with the given entries and then from history. */
+  moveToPrivateFeed(entries: readonly FeedEntry[] = []): void {
+    if (!this.#isOpen) return;
+    const { closedError } = this.#watches;
+    if (closedError !== undefined) {
+      this.reader.onEnd(closedError);
+      return;
+    }
+    if (this.#restores !== this.#watches.restores) return this.#restartAfterRestore();
+    if (entries.length === 0) {
+      this.#duplicateEvents += this.#consumedEvents;
+      this.#consumedEvents = 0;
+    }
+    const fromRevision = (entries.at(-1)?.revision ?? this.deliveredRevision) + 1;
+    this.#spec = { ...this.#spec, fromRevision, initial: false };
+    this.#watches.openFeed(this.#spec, entries).joinFirst(this);
+  }
+
+  /** Restarts after a cluster restore, which counts as a gap unless the watch has no revision yet. */
+  #restartAfterRestore(): void {
+    this.#restores = this.#watches.restores;
+    if (this.#isRegistered || this.#spec.fromRevision !== undefined) {
+      if (this.#spec.onGap === "throw") return this.onCompacted(this.#watches.revision());
+      this.#spec = { ...this.#spec, fromRevision: undefined, initial: true };
+      this.isRestored = true;
+    }
+    this.#isRegistered = false;
+    this.#consumedEvents = this.#duplicateEvents = this.deliveredRevision = 0;
+    if (this.#progressRequestedAt !== undefined) this.#progressRequestedAt = 0;
+    this.#watches.openFeed(this.#spec).joinFirst(this);
+  }
+}

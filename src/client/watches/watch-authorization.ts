@@ -1,0 +1,61 @@
+/** Authorizes a user's watch when it opens, and again whenever users or roles change. */
+import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import type { EngineError } from "../../errors.ts";
+import type { WatchReader } from "./feed.ts";
+
+/** One caller's permissions. See auth/auth-cache.ts for method documentation. */
+export interface WatchPermissions {
+  allows(required: readonly RequiredPermission[]): boolean;
+  /**
+   * Returns whether the auth cache is loaded and denies this. The permission may just have been
+   * granted elsewhere.
+   */
+  isDeniedByCache(required: readonly RequiredPermission[]): boolean;
+  admit(required: readonly RequiredPermission[]): Promise<void>;
+  /**
+   * Monitors the permissions and counts the watch. Throws OVERLOADED if its user or a prefix is at
+   * its watch limit.
+   */
+  trackWatch(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void): () => void;
+}
+
+/**
+ * A placeholder reader for a watch whose authorization is pending. Unless it appears to be denied,
+ * the watch opens immediately so that it does not miss its caller's next writes, but the real
+ * reader sees nothing until replay().
+ */
+export class PlaceholderReader implements WatchReader {
+  readonly gathers: boolean;
+  #registeredRevision: number | undefined;
+  #endError: EngineError | undefined;
+
+  constructor({ gathers: isBatching }: WatchReader) {
+    this.gathers = isBatching;
+  }
+
+  isReady(): boolean {
+    return false;
+  }
+
+  take(_feed: unknown, position: number): number {
+    return position;
+  }
+
+  onRegistered(revision: number): void {
+    this.#registeredRevision = revision;
+  }
+
+  // A feed calls these two only on a ready reader.
+  onProgress(): void {}
+  onCompacted(): void {}
+
+  onEnd(error: EngineError): void {
+    this.#endError ??= error;
+  }
+
+  /** Replays the buffered notifications to the real reader. */
+  replay(reader: WatchReader): void {
+    if (this.#registeredRevision !== undefined) reader.onRegistered(this.#registeredRevision);
+    if (this.#endError !== undefined) reader.onEnd(this.#endError);
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * The revoked tokens of an external (OpenID Connect) issuer. Their users need not exist in the auth
+ * store, so the revocations are kept apart from it.
+ *
+ * The list is bounded and needs no clock. A revocation that is evicted raises a cutoff, which
+ * invalidates every token that was issued no later and expires no later: first the cutoff of its
+ * user, and when the user is evicted too, the cutoff of all users. New tokens are never below one.
+ */
+import { isCount } from "../../count.ts";
+import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../limit-checks.ts";
+import { asciiJson, isListOf, parsedFields } from "./ascii-json.ts";
+import { isAuthName, isIssuerToken, type IssuerToken } from "./caller.ts";
+
+type Cutoff = readonly [issuedAt: number, expiresAt: number];
+
+interface UserRevocations {
+  readonly cutoff: Cutoff;
+  /** Oldest revocation first. */
+  readonly tokens: readonly IssuerToken[];
+}
+
+/** Every token expires after 1970. */
+const NO_CUTOFF: Cutoff = [0, 0];
+
+export class IssuerRevocations {
+  /** The user whose last logout is oldest comes first. */
+  readonly #users = new Map<string, UserRevocations>();
+  #cutoff = NO_CUTOFF;
+  #count = 0;
+
+  has(user: string, token: IssuerToken): boolean {
+    if (isBelow(token, this.#cutoff)) return true;
+    const revoked = this.#users.get(user);
+    return revoked !== undefined && (isBelow(token, revoked.cutoff) || revoked.tokens.some(([id]) => id === token[0]));
+  }
+
+  add(user: string, token: IssuerToken): void {
+    const { cutoff, tokens } = this.#remove(user);
+    const all = [...tokens, token];
+    const evicted = all.splice(0, all.length - USER_REVOCATIONS_MAX);
+    this.#insert(user, { cutoff: raised(cutoff, evicted), tokens: all });
+    while (this.#count > ISSUER_REVOCATIONS_MAX) {
+      const oldest = this.#remove(this.#users.keys().next().value!);
+      this.#cutoff = raised(this.#cutoff, [["", ...oldest.cutoff], ...oldest.tokens]);
+    }
+  }
+
+  #insert(user: string, revoked: UserRevocations): void {
+    this.#users.set(user, revoked);
+    this.#count += revoked.tokens.length;
+  }
+
+  #remove(user: string): UserRevocations {
+    const revoked = this.#users.get(user) ?? { cutoff: NO_CUTOFF, tokens: [] };
+    this.#users.delete(user);
+    this.#count -= revoked.tokens.length;
+    return revoked;
+  }
+
+  /** Serializes the list as JSON strings. */
+  copy(): string[] {
+    const texts = Array.from(this.#users, ([user, revoked]) => asciiJson({ issuerUser: user, ...revoked }));
+    return this.#cutoff === NO_CUTOFF ? texts : [asciiJson({ issuerUser: "", cutoff: this.#cutoff }), ...texts];
+  }
+
+  /** Restores one parsed string from copy(). Returns false if it is invalid. */
+  restore(parsed: unknown): boolean {
+    const { issuerUser: user, cutoff, tokens } = parsedFields(parsed);
+    if (!isCutoff(cutoff)) return false;
+    if (user === "") this.#cutoff = cutoff;
+    else {
+      if (!isAuthName(user) || this.#users.has(user)) return false;
+      if (!isListOf(tokens, USER_REVOCATIONS_MAX, isIssuerToken) || tokens.length === 0) return false;
+      this.#insert(user, { cutoff, tokens });
+    }
+    return this.#count <= ISSUER_REVOCATIONS_MAX;
+  }
+}
+
+function isBelow(token: IssuerToken, cutoff: Cutoff): boolean {
+  return token[1] <= cutoff[0] && token[2] <= cutoff[1];
+}
+
+function raised(cutoff: Cutoff, tokens: readonly IssuerToken[]): Cutoff {
+  return [Math.max(cutoff[0], ...tokens.map((token) => token[1])), Math.max(cutoff[1], ...tokens.map((token) => token[2]))];
+}
+
+function isCutoff(value: unknown): value is Cutoff {
+  return Array.isArray(value) && value.length === 2 && value.every((each) => isCount(each));
+}

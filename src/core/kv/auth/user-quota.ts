@@ -1,0 +1,30 @@
+/** Each user's share of the leases, sessions and scans. These pools are fixed, so one user could otherwise take all of them. */
+import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../limit-checks.ts";
+import type { USER_LIMIT_NAMES } from "./usage-limits.ts";
+import type { AuthStore } from "./auth-store.ts";
+import { localUserOf, sessionOwnerOf, type Caller } from "./caller.ts";
+import { authorize, REQUIRES_ADMIN } from "./authorizer.ts";
+
+type QuotaName = (typeof USER_LIMIT_NAMES)[number];
+
+const DEFAULTS: Readonly<Record<QuotaName, number>> = {
+  leasesMax: USER_LEASES_MAX,
+  sessionsMax: USER_SESSIONS_MAX,
+  scansMax: USER_SCANS_MAX,
+};
+
+export interface UserQuota {
+  /** Whom the resource is counted for (sessionOwnerOf). */
+  readonly owner: string;
+  readonly max: number;
+}
+
+/** Returns undefined if the caller is no user. An administrator has no limit unless one is set. */
+export function getUserQuota(authStore: AuthStore, caller: Caller | undefined, name: QuotaName): UserQuota | undefined {
+  const owner = sessionOwnerOf(caller);
+  if (caller === undefined || owner === "") return undefined;
+  const user = localUserOf(caller);
+  const configured = user === undefined ? undefined : authStore.limits.get({ user })?.values[name];
+  const isAdmin = authorize(authStore, caller, REQUIRES_ADMIN) === undefined;
+  return { owner, max: configured ?? (isAdmin ? Number.POSITIVE_INFINITY : DEFAULTS[name]) };
+}

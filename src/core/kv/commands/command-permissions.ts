@@ -1,0 +1,112 @@
+/** Derives the permissions that commands and transactions require (auth/authorizer.ts). */
+import type { KeyInterval } from "../../bytes.ts";
+import { readAuthChange } from "../auth/auth-change.ts";
+import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../auth/authorizer.ts";
+import * as command from "./command.ts";
+import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
+import { readTxn } from "./txn-codec.ts";
+import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
+import { hasPuts } from "./no-space.ts";
+
+/** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
+export function writePermissions(
+  where: Uint8Array | KeyInterval,
+  isRead: boolean,
+  lease?: string,
+): readonly RequiredPermission[] {
+  const required: RequiredPermission[] = [{ kind: "write", where }];
+  if (isRead) required.push({ kind: "read", where });
+  if (lease !== undefined) required.push({ kind: "lease", id: lease });
+  return required;
+}
+
+/** Returns the permissions that the reader's current command requires. They alias its bytes. */
+export function commandPermissions(reader: command.CommandReader): readonly RequiredPermission[] {
+  const { op, flags } = reader;
+  const wantsPrevious = (flags & command.FLAG_PREV_KV) !== 0;
+  const lease = (flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
+  switch (op) {
+    case command.OP_PUT:
+    case command.OP_DELETE_KEY:
+      return writePermissions(reader.key(), wantsPrevious, lease);
+    case command.OP_COMPARE_AND_SWAP:
+    case command.OP_INCREMENT:
+      return writePermissions(reader.key(), true, lease);
+    case command.OP_DELETE_RANGE:
+      return writePermissions(
+        { start: reader.key(), end: (flags & command.FLAG_NO_END) === 0 ? reader.value() : undefined },
+        wantsPrevious,
+      );
+    case command.OP_TXN: {
+      const txn = readTxn(reader.value());
+      return typeof txn === "string" ? REQUIRES_ADMIN : txnPermissions(txn);
+    }
+    case command.OP_LEASE_REVOKE:
+      return [{ kind: "lease", id: lease! }];
+    case command.OP_LEASE_RENEW: {
+      const ids = reader.value();
+      return Array.from({ length: ids.length / LEASE_ID_BYTES }, (_, at) => ({ kind: "lease", id: leaseIdAt(ids, at) ?? "" }));
+    }
+    case command.OP_LEASE_GRANT:
+    case command.OP_SESSION_OPEN:
+    case command.OP_SESSION_CLOSE:
+      return REQUIRES_USER;
+    case command.OP_NO_SPACE:
+      return REQUIRES_NOTHING;
+    case command.OP_AUTH: {
+      const change = readAuthChange(reader.value());
+      if (change?.kind === "logOut") return [{ kind: "self", name: change.user }];
+      // A server derives both from the caller's own token, and clients cannot send them.
+      return change?.kind === "logIn" || change?.kind === "revokeIssuerToken" ? REQUIRES_USER : REQUIRES_ADMIN;
+    }
+    default:
+      return REQUIRES_ADMIN;
+  }
+}
+
+/** Returns the permissions required by the comparisons and by both branches, taken or not. */
+export function txnPermissions(txn: TxnCommand, required: RequiredPermission[] = []): readonly RequiredPermission[] {
+  for (const { where } of txn.compare) required.push({ kind: "read", where });
+  for (const op of txn.success) addOpPermissions(op, required);
+  for (const op of txn.failure) addOpPermissions(op, required);
+  return required;
+}
+
+function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unknown {
+  switch (op.kind) {
+    case "put":
+      return required.push(...writePermissions(op.key, op.prevKv, op.lease));
+    case "increment":
+      return required.push(...writePermissions(op.key, true, op.lease));
+    case "delete":
+      return required.push(...writePermissions(op.where, op.prevKv));
+    case "get":
+      return required.push({ kind: "read", where: op.key });
+    case "range":
+      return required.push({ kind: "read", where: op.request.interval });
+    case "txn":
+      // Even an empty nested transaction goes through the log, so it requires authentication.
+      required.push(...REQUIRES_USER);
+      return txnPermissions(op.txn, required);
+  }
+}
+
+/** Returns whether the command counts toward operation limits. Deletions and renewals never do. */
+export function isRateLimitedCommand(reader: command.CommandReader): boolean {
+  const { op } = reader;
+  if (op !== command.OP_TXN)
+    return (
+      op === command.OP_PUT || op === command.OP_COMPARE_AND_SWAP || op === command.OP_INCREMENT || op === command.OP_LEASE_GRANT
+    );
+  const txn = readTxn(reader.value());
+  return typeof txn === "string" || !isDeleteOnlyTxn(txn);
+}
+
+/** Returns whether a transaction can delete keys but cannot put any. */
+export function isDeleteOnlyTxn(txn: TxnCommand): boolean {
+  return hasDeletes(txn) && !hasPuts(txn);
+}
+
+function hasDeletes({ success, failure }: TxnCommand): boolean {
+  return [success, failure].some((ops) => ops.some((op) => op.kind === "delete" || (op.kind === "txn" && hasDeletes(op.txn))));
+}

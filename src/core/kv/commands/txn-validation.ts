@@ -1,0 +1,218 @@
+/**
+ * Validates a transaction as far as is possible without the data. The builder in the caller's
+ * thread and every member that applies the transaction run the same function. Both branches are
+ * checked, regardless of which one will run.
+ *
+ * The duplicate-key rule: no path through the nested transactions may put a key twice, or both put
+ * and delete it, in either order. The two branches of a transaction are mutually exclusive, so they
+ * may write the same keys. Deletions may overlap. An increment counts as a put.
+ */
+import { isCount } from "../../count.ts";
+import { compareBytes, singleKeyInterval, type KeyInterval } from "../../bytes.ts";
+import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import type { RejectionCode } from "../rejections.ts";
+import { canonicalLease } from "../table/lease-id.ts";
+import type { RangeRequest } from "./range-request.ts";
+import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
+
+/**
+ * Returns the reason for rejecting a transaction, or undefined if it is valid. `opsMax` limits the
+ * number of comparisons and the number of operations in each branch. A nested transaction gets what
+ * its parent leaves of that limit.
+ */
+export function checkTxn(txn: TxnCommand, opsMax: number): RejectionCode | undefined {
+  const counts: TxnCounts = { total: 0, puts: 0, deletions: 0 };
+  const rejection = checkBranches(txn, opsMax, 1, counts);
+  if (rejection !== undefined) return rejection;
+  // Fast path: most transactions have too few writes to touch a key twice.
+  if (counts.puts === 0 || (counts.puts === 1 && counts.deletions === 0)) return undefined;
+  return collectWrites(txn.success) === undefined || collectWrites(txn.failure) === undefined ? "duplicateKey" : undefined;
+}
+
+interface TxnCounts {
+  total: number;
+  puts: number;
+  deletions: number;
+}
+
+function checkBranches(txn: TxnCommand, opsMax: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
+  const { compare, success, failure } = txn;
+  if (depth > TXN_DEPTH_MAX) return "txnDepth";
+  const ownOps = Math.max(compare.length, success.length, failure.length);
+  counts.total += compare.length + success.length + failure.length;
+  if (ownOps > opsMax || counts.total > TXN_OPS_CEILING) return "txnOps";
+  for (const comparison of compare) {
+    const rejection = checkCompare(comparison);
+    if (rejection !== undefined) return rejection;
+  }
+  return checkOps(success, opsMax - ownOps, depth, counts) ?? checkOps(failure, opsMax - ownOps, depth, counts);
+}
+
+function checkCompare(compare: TxnCompare): RejectionCode | undefined {
+  if (!Number.isSafeInteger(compare.number)) return "malformed";
+  if (compare.value.length > COMMAND_BYTES_MAX) return "requestBytes";
+  if (compare.lease !== undefined && canonicalLease(compare.lease) === undefined) return "leaseId";
+  return checkWhere(compare.where);
+}
+
+function checkWhere(where: Uint8Array | KeyInterval): RejectionCode | undefined {
+  if (isOneKey(where)) return isValidKey(where) ? undefined : "keyBytes";
+  return where.start.length > KEY_BYTES_MAX + 1 || (where.end?.length ?? 0) > KEY_BYTES_MAX + 1 ? "keyBytes" : undefined;
+}
+
+function isValidKey(key: Uint8Array): boolean {
+  return key.length > 0 && key.length <= KEY_BYTES_MAX;
+}
+
+function checkOps(
+  ops: readonly TxnCommandOp[],
+  opsRemaining: number,
+  depth: number,
+  counts: TxnCounts,
+): RejectionCode | undefined {
+  for (const op of ops) {
+    const rejection = checkOp(op, opsRemaining, depth, counts);
+    if (rejection !== undefined) return rejection;
+  }
+  return undefined;
+}
+
+function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
+  switch (op.kind) {
+    case "put":
+      counts.puts++;
+      return checkPut(op);
+    case "increment":
+      counts.puts++;
+      if (!isValidKey(op.key)) return "keyBytes";
+      return Number.isSafeInteger(op.by) ? checkLease(op, false) : "malformed";
+    case "delete":
+      counts.deletions++;
+      return checkWhere(op.where);
+    case "get":
+      return isValidKey(op.key) ? undefined : "keyBytes";
+    case "range":
+      return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
+    case "txn":
+      return checkBranches(op.txn, opsRemaining, depth + 1, counts);
+  }
+}
+
+function checkPut(op: TxnPut): RejectionCode | undefined {
+  if (!isValidKey(op.key)) return "keyBytes";
+  if (op.value.length > COMMAND_BYTES_MAX) return "requestBytes";
+  if (op.ignoreValue && op.value.length > 0) return "malformed";
+  return checkLease(op, op.ignoreLease);
+}
+
+function checkLease(op: TxnPut | TxnIncrement, ignoreLease: boolean): RejectionCode | undefined {
+  if (op.lease !== undefined && canonicalLease(op.lease) === undefined) return "leaseId";
+  if (op.ttlMs !== undefined && !isTtl(op.ttlMs)) return "ttlMs";
+  const leases = Number(op.lease !== undefined) + Number(op.ttlMs !== undefined) + Number(ignoreLease);
+  return leases > 1 ? "leaseAndTtl" : undefined;
+}
+
+function isValidRange(request: RangeRequest): boolean {
+  const { limit, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = request;
+  const isValidBound = (bound: number | undefined): boolean => bound === undefined || isCount(bound);
+  if (!isCount(limit)) return false;
+  if (!isValidBound(revision) || revision === 0) return false;
+  return (
+    isValidBound(minModRevision) &&
+    isValidBound(maxModRevision) &&
+    isValidBound(minCreateRevision) &&
+    isValidBound(maxCreateRevision)
+  );
+}
+
+interface BranchPut {
+  readonly key: Uint8Array;
+  /** The position of the operation in its branch. */
+  readonly opIndex: number;
+}
+
+interface BranchDeletion {
+  readonly interval: KeyInterval;
+  readonly opIndex: number;
+}
+
+interface Writes {
+  readonly puts: readonly BranchPut[];
+  readonly deletions: readonly BranchDeletion[];
+}
+
+/**
+ * Returns the writes of a branch, including nested transactions, or undefined if some path through
+ * it writes a key twice.
+ *
+ * Runs in O(n log n): the result for a nested transaction lists each key once and its deletions do
+ * not overlap, so each put inside a deletion is visited only once.
+ */
+function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
+  const puts: BranchPut[] = [];
+  const deletions: BranchDeletion[] = [];
+  for (let opIndex = 0; opIndex < ops.length; opIndex++) {
+    const op = ops[opIndex]!;
+    if (op.kind === "put" || op.kind === "increment") {
+      puts.push({ key: op.key, opIndex });
+    } else if (op.kind === "delete") {
+      deletions.push({ interval: isOneKey(op.where) ? singleKeyInterval(op.where) : op.where, opIndex });
+    } else if (op.kind === "txn") {
+      const success = collectWrites(op.txn.success);
+      const failure = collectWrites(op.txn.failure);
+      if (success === undefined || failure === undefined) return undefined;
+      for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
+      for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
+    }
+  }
+  if (puts.length > 1) {
+    puts.sort(byKey);
+    for (let i = 1; i < puts.length; i++) {
+      if (compareBytes(puts[i - 1]!.key, puts[i]!.key) === 0) return undefined;
+    }
+  }
+  for (const deletion of deletions) {
+    if (overlapsPut(deletion, puts)) return undefined;
+  }
+  return { puts, deletions };
+}
+
+function byKey(left: BranchPut, right: BranchPut): number {
+  return compareBytes(left.key, right.key);
+}
+
+function uniqueKeys(puts: BranchPut[]): Uint8Array[] {
+  puts.sort(byKey);
+  return puts.filter(({ key }, at) => at === 0 || compareBytes(puts[at - 1]!.key, key) !== 0).map(({ key }) => key);
+}
+
+function mergeIntervals(deletions: BranchDeletion[]): KeyInterval[] {
+  const isNonEmpty = ({ start, end }: KeyInterval): boolean => end === undefined || compareBytes(start, end) < 0;
+  const sorted = deletions.map(({ interval }) => interval).filter(isNonEmpty);
+  sorted.sort((left, right) => compareBytes(left.start, right.start));
+  const merged: KeyInterval[] = [];
+  for (const interval of sorted) {
+    const last = merged.at(-1);
+    if (last === undefined || (last.end !== undefined && compareBytes(interval.start, last.end) > 0)) merged.push(interval);
+    else if (last.end !== undefined && (interval.end === undefined || compareBytes(interval.end, last.end) > 0))
+      merged[merged.length - 1] = { start: last.start, end: interval.end };
+  }
+  return merged;
+}
+
+/** Returns whether the deletion covers a put from another operation. `puts` must be sorted by key. */
+function overlapsPut({ interval, opIndex }: BranchDeletion, puts: readonly BranchPut[]): boolean {
+  let low = 0;
+  let high = puts.length;
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (compareBytes(puts[middle]!.key, interval.start) < 0) low = middle + 1;
+    else high = middle;
+  }
+  for (let at = low; at < puts.length; at++) {
+    const put = puts[at]!;
+    if (interval.end !== undefined && compareBytes(put.key, interval.end) >= 0) return false;
+    if (put.opIndex !== opIndex) return true;
+  }
+  return false;
+}

@@ -1,0 +1,72 @@
+/**
+ * A read-only transaction, which bypasses the log. It pins one revision and reads it in slices
+ * while writes continue. Its result has the same encoding as that of a logged transaction.
+ */
+import { assert } from "../../assert.ts";
+import type { Pin } from "../table/pins.ts";
+import { RESULT_BYTES_MAX } from "../limit-checks.ts";
+import type { ReadRejection } from "../reads/point-reads.ts";
+import { ResultWriter } from "../results/result.ts";
+import type { TxnCommand } from "../commands/txn-command.ts";
+import { TxnExecutor, type TxnContext } from "./txn.ts";
+
+/** Created by KvMachine.readTxn(). Call step() until it returns true and then result(), or cancel(). */
+export class ReadOnlyTxn {
+  readonly #results: ResultWriter;
+  readonly #executor: TxnExecutor | undefined;
+  readonly #pin: Pin | undefined;
+  #rejection: ReadRejection | undefined;
+  #isDone = false;
+
+  /**
+   * `context` omits the result buffer, which this object creates. `pin` holds the revision and is
+   * released on completion.
+   */
+  constructor(
+    context: Omit<TxnContext, "results" | "resultsEnd">,
+    txn: TxnCommand,
+    pin: Pin | undefined,
+    responseBytesMax: number = RESULT_BYTES_MAX,
+  ) {
+    this.#results = new ResultWriter(responseBytesMax);
+    this.#pin = pin;
+    if (pin === undefined) {
+      this.#rejection = { rejected: "pins", revision: context.revision };
+      this.#executor = undefined;
+      this.#isDone = true;
+      return;
+    }
+    const results = this.#results.beginTxn();
+    this.#executor = new TxnExecutor({ ...context, results, resultsEnd: responseBytesMax }, txn);
+  }
+
+  /** Processes up to `recordsMax` comparisons, operations and keys. Returns true when the result is ready. */
+  step(recordsMax: number): boolean {
+    const executor = this.#executor;
+    if (this.#isDone || executor === undefined) return true;
+    executor.step(Math.max(1, recordsMax));
+    if (!executor.isDone) return false;
+    this.#isDone = true;
+    this.#pin?.release();
+    if (executor.truncated) this.#rejection = { rejected: "tooLarge", revision: executor.revision };
+    else if (executor.rejection !== undefined) {
+      this.#rejection = {
+        rejected: executor.rejection.code === "future" ? "future" : "compacted",
+        revision: executor.rejection.max ?? executor.revision,
+      };
+    } else this.#results.endTxn(executor.revision, executor.succeeded, false);
+    return true;
+  }
+
+  /** Returns the result, encoded for ResultReader. */
+  result(): Uint8Array<ArrayBuffer> | ReadRejection {
+    assert(this.#isDone, "step() must finish the transaction before result() is called");
+    return this.#rejection ?? this.#results.take();
+  }
+
+  cancel(): void {
+    this.#executor?.cancel();
+    this.#pin?.release();
+    this.#isDone = true;
+  }
+}

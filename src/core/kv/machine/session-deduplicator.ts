@@ -1,0 +1,130 @@
+/**
+ * Deduplicates session commands: decides whether the state machine applies a command, and how much
+ * of its result the session caches. A command applied in slices is in progress until the machine
+ * starts the next one.
+ */
+import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
+import type { BatchSession } from "../../batch.ts";
+import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
+import type { RejectionCode } from "../rejections.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../limit-checks.ts";
+import {
+  FLAG_BODY_CACHED,
+  FLAG_BODY_DROPPED,
+  SESSION_DUPLICATE,
+  SESSION_APPLY,
+  SESSION_NOT_FOUND,
+  SESSION_MALFORMED,
+  type SessionTable,
+} from "../state/session-table.ts";
+
+/** The result flag that carries the command's outcome. The other flags describe the result's body. */
+const OUTCOME_FLAGS = 2;
+/** The command belongs to no session. */
+const SESSION_NONE = -1;
+const NO_BODY = new Uint8Array(0);
+
+/** Handles session commands. One per state machine. */
+export class SessionDeduplicator {
+  /** Whether a session command is being applied and its result must be cached. */
+  isInProgress = false;
+  #isPlain = false;
+  #hasWaiter = false;
+  #clockMs = 0;
+  #batch: BatchSession | undefined = undefined;
+  #isBatchValidated = false;
+  readonly #table: SessionTable;
+  readonly #results: ResultWriter;
+
+  constructor(table: SessionTable, results: ResultWriter) {
+    this.#table = table;
+    this.#results = results;
+  }
+
+  /**
+   * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `hasWaiter`
+   * is whether a caller is waiting for the results.
+   */
+  beginEntry(batch: BatchSession | undefined, clockMs: number, hasWaiter: boolean): void {
+    this.#batch = batch;
+    this.#isBatchValidated = false;
+    this.#clockMs = clockMs;
+    this.#hasWaiter = hasWaiter;
+    this.#table.expire(clockMs);
+  }
+
+  /**
+   * Returns whether the command should be applied. If not, its result is written here, provided
+   * that a caller is waiting.
+   *
+   * `position` is the command's position in its batch. `isPlain` means that only the result's revision
+   * needs to be cached, unless the command is rejected.
+   */
+  begin(command: CommandReader, position: number, isPlain: boolean, revision: number): boolean {
+    const table = this.#table;
+    const results = this.#results;
+    const verdict = this.#check(command, position);
+    if (verdict === SESSION_APPLY) {
+      this.isInProgress = true;
+      this.#isPlain = isPlain;
+      results.beginResult(this.#hasWaiter, isPlain);
+      return true;
+    }
+    if (verdict === SESSION_NONE) return true;
+    if (!this.#hasWaiter) return false;
+    if (verdict === SESSION_DUPLICATE) this.#replay(table);
+    else results.reject(command.op, revision, verdictToRejectionCode(verdict), undefined);
+    return false;
+  }
+
+  /** Finishes the current command and caches its result in the session. */
+  end(op: number, revision: number): void {
+    const table = this.#table;
+    const results = this.#results;
+    this.isInProgress = false;
+    // A rejection is larger than a plain result, so the length distinguishes them.
+    if (this.#isPlain && results.resultBytes <= RESULT_HEADER_BYTES) {
+      table.cacheRevision(op, revision);
+      return;
+    }
+    const result = results.currentResult();
+    const flags = result[6]!;
+    const bytes = result.length - RESULT_HEADER_BYTES;
+    const isCached = bytes <= CACHED_RESULT_BYTES_MAX && (flags & FLAG_RESULT_TRUNCATED) === 0;
+    if (!isCached) table.cacheResult(op, result[4]!, (flags & OUTCOME_FLAGS) | FLAG_BODY_DROPPED, revision);
+    else if (bytes === 0) table.cacheResult(op, result[4]!, flags, revision);
+    else table.cacheResult(op, result[4]!, flags, revision, result.slice(RESULT_HEADER_BYTES));
+    results.endResult(this.#hasWaiter);
+  }
+
+  #check(command: CommandReader, position: number): number {
+    const table = this.#table;
+    const batch = this.#batch;
+    if (batch === undefined || command.op === OP_SESSION_OPEN || command.op === OP_SESSION_CLOSE) return SESSION_NONE;
+    // The first command of a batch validated the session. The rest need only a sequence check.
+    if (this.#isBatchValidated && table.isLast(batch.high, batch.low)) return table.beginNext(batch.sequence + position);
+    const verdict = table.begin(position === 0 ? batch : { ...batch, sequence: batch.sequence + position }, this.#clockMs);
+    this.#isBatchValidated = verdict !== SESSION_NOT_FOUND && verdict !== SESSION_MALFORMED;
+    return verdict;
+  }
+
+  #replay(table: SessionTable): void {
+    const { cachedOp: op, cachedRejection: rejection, cachedFlags: flags, cachedRevision: revision, cachedBytes } = table;
+    const isLost = rejection === 0 && (flags & FLAG_BODY_DROPPED) !== 0;
+    // The caller of a transaction must still learn which branch was taken, and so whether it has written.
+    if (isLost && op === OP_TXN) this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, NO_BODY);
+    else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);
+    else
+      this.#results.replay(
+        op,
+        rejection,
+        flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED),
+        revision,
+        (flags & FLAG_BODY_CACHED) === 0 ? NO_BODY : cachedBytes,
+      );
+  }
+}
+
+function verdictToRejectionCode(verdict: number): RejectionCode {
+  return verdict === SESSION_NOT_FOUND ? "sessionNotFound" : verdict === SESSION_MALFORMED ? "malformed" : "sessionWindow";
+}

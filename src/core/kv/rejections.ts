@@ -1,0 +1,148 @@
+/** The reasons for rejecting a command, from which both logged results and callers' errors are derived. */
+import {
+  KEY_BYTES_MAX,
+  COMMAND_BYTES_MAX,
+  TTL_MS_MAX,
+  LEASES_MAX,
+  KEYS_MAX,
+  DATA_BYTES_MAX,
+  TXN_OPS_CEILING,
+  TXN_DEPTH_MAX,
+  TXN_KEYS_MAX,
+  KEPT_BYTES_MAX,
+  SESSIONS_MAX,
+  SESSION_SLOTS_MAX,
+} from "./limit-checks.ts";
+
+/** Rejection codes. Each is encoded as its 1-based position, so the list is append-only. */
+export const REJECTION_CODES = [
+  "malformed",
+  "unsupported",
+  "keyBytes",
+  "requestBytes",
+  "ttlMs",
+  "leaseAndTtl",
+  "leaseId",
+  "leaseNotFound",
+  "leasesMax",
+  "keysMax",
+  "dataBytesMax",
+  "leaseExists",
+  "keyNotFound",
+  "txnOps",
+  "txnDepth",
+  "duplicateKey",
+  "compacted",
+  "future",
+  "quotaFull",
+  "keysFull",
+  "diskFull",
+  "sessionNotFound",
+  "sessionWindow",
+  "resultNotCached",
+  "sessionsMax",
+  "sessionSlotsMax",
+  "keptBytes",
+  "txnKeys",
+  "notCounter",
+  "counterRange",
+  "noUser",
+  "badToken",
+  "readDenied",
+  "writeDenied",
+  "adminDenied",
+  "authDisabled",
+  "userNotFound",
+  "userExists",
+  "roleNotFound",
+  "roleExists",
+  "roleNotGranted",
+  "permissionNotFound",
+  "rootMissing",
+  "rootRoleMissing",
+  "rootRequired",
+  "authStoreFull",
+  "limitsFull",
+  "keysLimit",
+  "bytesLimit",
+  "operationsLimit",
+  "userLeasesMax",
+  "userSessionsMax",
+] as const;
+
+export type RejectionCode = (typeof REJECTION_CODES)[number];
+/**
+ * Why a command was rejected.
+ *
+ * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
+ * revision for "compacted", the current revision for "future", and the revision at which the
+ * command was first applied for "resultNotCached". `lease` is the lease that was not found or already
+ * exists.
+ */
+export interface Rejection {
+  readonly code: RejectionCode;
+  readonly max: number;
+  readonly lease: string | undefined;
+  /** For an out-of-space rejection, how much of `max` is in use. */
+  readonly used?: number;
+  /** For a rejection by a user or prefix limit, whose limit it is. */
+  readonly of?: LimitSubject | undefined;
+}
+
+/** The user or prefix that a limit applies to. A prefix has one character per byte (mapKey). */
+export type LimitSubject = { readonly user: string } | { readonly prefix: string };
+
+/** The limit that a call would exceed. For "operationsLimit", `used` is the retry delay in milliseconds. */
+export interface LimitExcess {
+  readonly code: "keysLimit" | "bytesLimit" | "operationsLimit";
+  readonly used: number;
+  readonly max: number;
+  readonly of: LimitSubject;
+}
+
+export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] {
+  return code === "keysLimit" || code === "bytesLimit" || code === "operationsLimit";
+}
+
+/** Thrown by a builder for a command that no member would apply. The batch is left unchanged. */
+export class CommandError extends Error {
+  readonly rejection: Rejection;
+
+  constructor(rejection: Rejection) {
+    super(`command rejected: ${rejection.code}`);
+    this.name = "CommandError";
+    this.rejection = rejection;
+  }
+}
+
+/** Returns the fixed limit that this rejection code refers to, or 0 if there is none. */
+export function limitForCode(code: RejectionCode): number {
+  switch (code) {
+    case "keyBytes":
+      return KEY_BYTES_MAX;
+    case "requestBytes":
+      return COMMAND_BYTES_MAX;
+    case "ttlMs":
+      return TTL_MS_MAX;
+    case "leasesMax":
+      return LEASES_MAX;
+    case "keysMax":
+      return KEYS_MAX;
+    case "dataBytesMax":
+      return DATA_BYTES_MAX;
+    case "txnOps":
+      return TXN_OPS_CEILING;
+    case "txnDepth":
+      return TXN_DEPTH_MAX;
+    case "sessionsMax":
+      return SESSIONS_MAX;
+    case "sessionSlotsMax":
+      return SESSION_SLOTS_MAX;
+    case "keptBytes":
+      return KEPT_BYTES_MAX;
+    case "txnKeys":
+      return TXN_KEYS_MAX;
+    default:
+      return 0;
+  }
+}

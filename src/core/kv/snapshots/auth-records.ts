@@ -1,0 +1,43 @@
+/**
+ * Users, roles, authors and session owners in the portable snapshot stream (snapshots/format.ts),
+ * each stored as one JSON record.
+ */
+import { mapKeyToBytes, type ByteWriter } from "../../bytes.ts";
+import { isCount } from "../../count.ts";
+import { asciiJson, parsedFields, parseAsciiJson } from "../auth/ascii-json.ts";
+import { isSessionOwner } from "../auth/caller.ts";
+import type { SnapshotView } from "../state/snapshot-view.ts";
+import type { MvccStore } from "../state/mvcc-store.ts";
+import { TAG_AUTH } from "./format.ts";
+
+/** Yields the JSON of every such record. There are none if no user was ever added. */
+export function* authRecordTexts({ authStore, authors, sessions }: SnapshotView): Generator<string, undefined> {
+  yield* authStore;
+  for (const page of authors) yield page();
+  for (const { high, low, owner } of sessions.sessions) if (owner !== "") yield asciiJson({ owner, high, low });
+}
+
+export function writeAuthRecord(writer: ByteWriter, text: string): void {
+  writer.u32(TAG_AUTH);
+  writer.u32(text.length);
+  writer.raw(mapKeyToBytes(text));
+}
+
+/** Restores one JSON record. Returns false if it is invalid. */
+export function restoreAuthRecord({ authStore, authors, sessions }: MvccStore, json: Uint8Array): boolean {
+  const parsed = parseAsciiJson(json);
+  const { page, owner, high, low } = parsedFields(parsed);
+  if (owner === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);
+  return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
+}
+
+/** Returns the record that names the owner of the leases that follow it. */
+export function leaseOwnerText(owner: string | undefined): string {
+  return asciiJson({ leasesOf: owner ?? "" });
+}
+
+/** Reads such a record. Returns false if the JSON is anything else. */
+export function readLeaseOwner(json: Uint8Array): string | undefined | false {
+  const { leasesOf } = parsedFields(parseAsciiJson(json));
+  return leasesOf === "" ? undefined : isSessionOwner(leasesOf) && leasesOf;
+}

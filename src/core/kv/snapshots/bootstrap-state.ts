@@ -1,0 +1,44 @@
+/**
+ * Turns the state of a backup into the state with which a new cluster begins.
+ *
+ * Every lease gets its whole time again, because nobody knows how long ago the backup was made.
+ * The state has no sessions, because their clients numbered their writes for another log.
+ *
+ * No token of the old cluster is valid, because the backup may lack a later logout or password change.
+ *
+ * With `bumpRevision`, the data get a revision that is higher by this number, and the history
+ * before it is removed. This helps a client that saw more of the old cluster than the backup
+ * holds. It finds the revisions that it has seen compacted, and does not find other events under
+ * the same numbers.
+ */
+import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
+import { parseAsciiJson } from "../auth/ascii-json.ts";
+import { leaseDeadline } from "../state/lease-table.ts";
+import type { SnapshotView } from "../state/snapshot-view.ts";
+
+/** The first text of the accounts has their revision (Accounts.copy). */
+function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
+  if (head === undefined) return [];
+  const authStore = new AuthStore();
+  authStore.restore(parseAsciiJson(head));
+  authStore.invalidateTokens(RESTORE_REVISION_STEP);
+  return [...authStore.copy(), ...rest];
+}
+
+/**
+ * Creates the bootstrap state. It is deterministic, so members that bootstrap from the same backup
+ * start with the same state.
+ */
+export function createBootstrapState(source: Omit<SnapshotView, "sessions">, bumpRevision: number): SnapshotView {
+  const { leases, clockMs } = source;
+  const dueMs = leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs));
+  const state = {
+    ...source,
+    leases: { ...leases, dueMs },
+    sessions: { sessions: [], results: [] },
+    authStore: withoutTokens(source.authStore),
+  };
+  if (bumpRevision === 0) return state;
+  const revision = source.revision + bumpRevision;
+  return { ...state, revision, compactRevision: revision };
+}

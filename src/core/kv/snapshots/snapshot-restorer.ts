@@ -1,0 +1,400 @@
+/**
+ * Restores a state from the portable snapshot stream (snapshots/format.ts), in slices of any size.
+ * The input is untrusted: each record's contents and order are validated before use, and the final
+ * checksum is authoritative. A state built from a corrupt stream is never exposed, and the caller
+ * must discard the table.
+ */
+import { isCount } from "../../count.ts";
+import { ByteWriter, compareBytes } from "../../bytes.ts";
+import { crc32 } from "../../checksum.ts";
+import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../limit-checks.ts";
+import { leaseFromWords } from "../table/lease-id.ts";
+import { LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
+import { KvMachine } from "../machine/machine.ts";
+import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../table/packed-kv.ts";
+import { MvccStore } from "../state/mvcc-store.ts";
+import { restoreCachedResult, restoreSession } from "./session-records.ts";
+import {
+  AUTH_HEADER_BYTES,
+  CACHED_RESULT_HEADER_BYTES,
+  DELETE_HEADER_BYTES,
+  END_BYTES,
+  LEASE_RECORD_BYTES,
+  SESSION_HEADER_BYTES,
+  SESSION_SLOT_BYTES,
+  SNAPSHOT_HEADER_BYTES,
+  SNAPSHOT_MAGIC,
+  SNAPSHOT_VERSION,
+  TAG_AUTH,
+  TAG_RESULT,
+  TAG_BASE,
+  TAG_DELETE,
+  TAG_END,
+  TAG_LEASE,
+  TAG_PUT,
+  TAG_SESSION,
+} from "./format.ts";
+import { CAUSES } from "../table/event-queue.ts";
+import type { Table } from "../table/table.ts";
+import { readLeaseOwner, restoreAuthRecord } from "./auth-records.ts";
+
+export { SnapshotSerializer } from "./snapshot-serializer.ts";
+
+/**
+ * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
+ * means that it is corrupt or truncated.
+ */
+export type SnapshotFaultReason =
+  | "magic"
+  | "version"
+  | "malformed"
+  | "order"
+  | "lease"
+  | "session"
+  | "account"
+  | "count"
+  | "checksum"
+  | "trailing"
+  | "truncated";
+
+/** The reason that a stream was rejected, and the approximate offset of the fault. */
+export class SnapshotFault {
+  readonly reason: SnapshotFaultReason;
+  readonly offset: number;
+
+  constructor(reason: SnapshotFaultReason, offset: number) {
+    this.reason = reason;
+    this.offset = offset;
+  }
+}
+
+const RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + KV_HEADER_BYTES + 1;
+const EMPTY_BYTES = new Uint8Array(0);
+
+/** Call write() for each slice, then finish(). */
+export class SnapshotRestorer {
+  readonly #table: Table;
+  readonly #isFromRecordStore: boolean;
+  #data: MvccStore | undefined = undefined;
+  #fault: SnapshotFault | undefined = undefined;
+  /** The start of a partially received record. */
+  readonly #pending: ByteWriter = new ByteWriter();
+  #offset = 0;
+  #crc = 0;
+  #ended = false;
+  /** Whether the limit tallies have yet to pick up the restored auth store. */
+  #leaseOwner: string | undefined = undefined;
+  #hasAuthChanges = false;
+  #revision = 0;
+  #compactRevision = 0;
+  #clockMs = 0;
+  #leasesRemaining = 0;
+  #sessionsRemaining = 0;
+  #bases = 0;
+  #events = 0;
+  #lastKey: Uint8Array = EMPTY_BYTES;
+  #lastRevision = 0;
+  #bytes: Uint8Array = EMPTY_BYTES;
+  #view: DataView = new DataView(EMPTY_BYTES.buffer);
+
+  /**
+   * Takes an empty table, which will belong to the restored state machine.
+   *
+   * `isFromRecordStore` means that the stream comes from a record store, which has already verified its
+   * integrity. The base records are then ordered by revision instead of by key, and there is no end
+   * record.
+   */
+  constructor(options: { readonly table: Table; readonly isStored?: boolean }) {
+    this.#table = options.table;
+    this.#isFromRecordStore = options.isStored ?? false;
+  }
+
+  /**
+   * Consumes the next slice, in time proportional to its length. Returns a fault if there is one,
+   * after which all further input is ignored.
+   */
+  write(slice: Uint8Array): SnapshotFault | undefined {
+    if (this.#fault !== undefined || slice.length === 0) return this.#fault;
+    const pending = this.#pending;
+    if (pending.length === 0) {
+      const consumed = this.#consume(slice);
+      if (this.#fault === undefined) pending.raw(slice.subarray(consumed));
+      return this.#fault;
+    }
+    pending.raw(slice);
+    const consumed = this.#consume(pending.written());
+    if (consumed > 0) {
+      const rest = pending.written(consumed).slice();
+      pending.length = 0;
+      pending.raw(rest);
+    }
+    return this.#fault;
+  }
+
+  /**
+   * Returns the state machine as of the entry given in the snapshot's metadata, or else the fault.
+   * Can be called only once.
+   */
+  finish(applied: { readonly index: number; readonly term: number }): KvMachine | SnapshotFault {
+    const data = this.#data;
+    if (this.#isFromRecordStore)
+      this.#ended =
+        this.#pending.length === 0 &&
+        this.#leasesRemaining === 0 &&
+        this.#sessionsRemaining === 0 &&
+        this.#lastRevision === this.#revision;
+    if (this.#fault === undefined && (!this.#ended || data === undefined)) this.#fail("truncated", this.#offset);
+    if (this.#fault === undefined && !data!.leases.finishRestore()) this.#fail("lease", this.#offset);
+    if (this.#fault === undefined && !data!.sessions.isComplete) this.#fail("session", this.#offset);
+    if (this.#fault !== undefined) return this.#fault;
+    this.#syncUsageCounters();
+    return new KvMachine({
+      table: this.#table,
+      state: {
+        data: data!,
+        revision: this.#revision,
+        clockMs: this.#clockMs,
+        appliedIndex: applied.index,
+        appliedTerm: applied.term,
+      },
+    });
+  }
+
+  /** Consumes the complete records at the start of `bytes` and returns their total size. */
+  #consume(bytes: Uint8Array): number {
+    this.#bytes = bytes;
+    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    let at = 0;
+    let digested = 0;
+    while (this.#fault === undefined && at < bytes.length) {
+      const length = this.#recordBytes(at);
+      if (length === 0 || at + length > bytes.length) {
+        if (length > RECORD_BYTES_MAX) this.#fail("malformed", this.#offset);
+        break;
+      }
+      if (this.#data !== undefined && bytes[at] === TAG_END) {
+        this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
+        digested = at + length;
+      }
+      const reason = this.#data === undefined ? this.#readHeader(at) : this.#readRecord(at);
+      if (reason !== undefined) this.#fail(reason, this.#offset);
+      at += length;
+      this.#offset += length;
+    }
+    if (digested < at && !this.#isFromRecordStore) this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
+    this.#bytes = EMPTY_BYTES;
+    return at;
+  }
+
+  /** Returns the length of the record at `at`, or 0 if too little of it has arrived to know. */
+  #recordBytes(at: number): number {
+    const remaining = this.#bytes.length - at;
+    if (this.#data === undefined) return SNAPSHOT_HEADER_BYTES;
+    switch (this.#bytes[at]) {
+      case TAG_LEASE:
+        return LEASE_RECORD_BYTES;
+      case TAG_BASE:
+      case TAG_PUT: {
+        const kvBytes = packedKvBytes(this.#bytes, at + 1);
+        return kvBytes === 0 ? 0 : kvBytes + 1;
+      }
+      case TAG_DELETE:
+        return remaining < DELETE_HEADER_BYTES ? 0 : DELETE_HEADER_BYTES + this.#view.getUint32(at + 12, true);
+      case TAG_SESSION: {
+        if (remaining < SESSION_HEADER_BYTES) return 0;
+        const resultCount = this.#view.getUint32(at + 40, true);
+        return resultCount > SESSION_WINDOW_MAX ? RECORD_BYTES_MAX + 1 : SESSION_HEADER_BYTES + resultCount * SESSION_SLOT_BYTES;
+      }
+      case TAG_RESULT:
+        return remaining < CACHED_RESULT_HEADER_BYTES ? 0 : CACHED_RESULT_HEADER_BYTES + this.#view.getUint32(at + 20, true);
+      case TAG_AUTH:
+        return remaining < AUTH_HEADER_BYTES ? 0 : AUTH_HEADER_BYTES + this.#view.getUint32(at + 4, true);
+      case TAG_END:
+        return END_BYTES;
+      default:
+        this.#fail("malformed", this.#offset);
+        return 0;
+    }
+  }
+
+  #readHeader(at: number): SnapshotFaultReason | undefined {
+    const view = this.#view;
+    if (view.getUint32(at, true) !== SNAPSHOT_MAGIC) return "magic";
+    if (view.getUint32(at + 4, true) !== SNAPSHOT_VERSION) return "version";
+    const revision = view.getFloat64(at + 8, true);
+    const compactRevision = view.getFloat64(at + 16, true);
+    const clockMs = view.getFloat64(at + 24, true);
+    const revisionsMax = view.getFloat64(at + 32, true);
+    const bytesMax = view.getFloat64(at + 40, true);
+    const leases = view.getFloat64(at + 48, true);
+    const sessions = view.getFloat64(at + 56, true);
+    if (!Number.isSafeInteger(revision) || revision < 1) return "malformed";
+    if (!isCount(compactRevision) || compactRevision > revision) return "malformed";
+    if (!(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return "malformed";
+    if (!Number.isSafeInteger(revisionsMax) || revisionsMax < 1) return "malformed";
+    if (!isCount(bytesMax)) return "malformed";
+    if (!isCount(leases) || leases > LEASES_MAX) return "malformed";
+    if (!isCount(sessions) || sessions > SESSIONS_MAX) return "malformed";
+    this.#revision = revision;
+    this.#compactRevision = compactRevision;
+    this.#clockMs = clockMs;
+    this.#leasesRemaining = leases;
+    this.#sessionsRemaining = sessions;
+    // An empty store is at revision 1, so the first change is revision 2.
+    this.#lastRevision = Math.max(1, compactRevision);
+    this.#data = new MvccStore(this.#table, { revisionsMax, bytesMax }, compactRevision);
+    this.#data.leases.beginRestore();
+    return undefined;
+  }
+
+  #readRecord(at: number): SnapshotFaultReason | undefined {
+    if (this.#ended) return "trailing";
+    if (this.#hasAuthChanges && this.#bytes[at] !== TAG_AUTH) this.#syncUsageCounters();
+    switch (this.#bytes[at]) {
+      case TAG_LEASE:
+        return this.#readLease(at);
+      case TAG_SESSION:
+        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        return restoreSession(this.#data!.sessions, this.#view, at) ? undefined : "session";
+      case TAG_RESULT:
+        if (this.#sessionsRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        return restoreCachedResult(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
+      case TAG_AUTH: {
+        if (this.#bases > 0 || this.#events > 0) return "order";
+        const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
+        if (this.#leasesRemaining > 0) {
+          const owner = readLeaseOwner(json);
+          if (owner === false) return "lease";
+          this.#leaseOwner = owner;
+          return undefined;
+        }
+        this.#hasAuthChanges = true;
+        return restoreAuthRecord(this.#data!, json) ? undefined : "account";
+      }
+      case TAG_BASE:
+        return this.#readBase(decodeKv(this.#bytes, at + 1));
+      case TAG_PUT:
+        return this.#readPut(decodeKv(this.#bytes, at + 1));
+      case TAG_DELETE:
+        return this.#readDelete(at);
+      default:
+        return this.#readEnd(at);
+    }
+  }
+
+  /** Auth records precede all keys, so the limit tallies start empty and count each key as it arrives. */
+  #syncUsageCounters(): void {
+    if (!this.#hasAuthChanges) return;
+    this.#hasAuthChanges = false;
+    const { usageCounters } = this.#data!;
+    usageCounters.sync();
+    if (usageCounters.isCounting) usageCounters.count(Number.POSITIVE_INFINITY);
+  }
+
+  #readLease(at: number): SnapshotFaultReason | undefined {
+    const view = this.#view;
+    const { leases } = this.#data!;
+    const kind = view.getUint8(at + 1);
+    const id = leaseFromWords(view.getUint32(at + 2, true), view.getUint32(at + 6, true));
+    const ttlMs = view.getFloat64(at + 10, true);
+    const dueMs = view.getFloat64(at + 18, true);
+    if (this.#leasesRemaining-- === 0 || this.#bases > 0 || this.#events > 0) return "order";
+    if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
+    if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT) return "lease";
+    leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
+    return undefined;
+  }
+
+  #readBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    if (!isValidKv(kv)) return "malformed";
+    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
+      return "order";
+    if (this.#isFromRecordStore ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
+    if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
+    const data = this.#data;
+    const table = this.#table;
+    const { key, value, createRevision, version, lease } = kv;
+    const ref = table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
+    data!.onRestored(key, value);
+    if (lease !== undefined) data!.leases.attach(lease, ref);
+    if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
+    this.#bases++;
+    return undefined;
+  }
+
+  #readPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    if (!isValidKv(kv)) return "malformed";
+    const data = this.#data;
+    const table = this.#table;
+    const newest = table.find(kv.key);
+    if (!this.#acceptRevision(kv.modRevision, newest)) return "order";
+    const isLive = newest !== 0 && table.version(newest) > 0;
+    const version = isLive ? table.version(newest) + 1 : 1;
+    const createRevision = isLive ? table.createRevision(newest) : kv.modRevision;
+    if (kv.version !== version || kv.createRevision !== createRevision) return "malformed";
+    data!.put(kv.key, kv.value, kv.modRevision, kv.lease);
+    this.#events++;
+    return undefined;
+  }
+
+  #readDelete(at: number): SnapshotFaultReason | undefined {
+    const data = this.#data;
+    const table = this.#table;
+    const view = this.#view;
+    const cause = CAUSES[this.#bytes[at + 1]!];
+    const revision = view.getFloat64(at + 4, true);
+    const keyAt = at + DELETE_HEADER_BYTES;
+    const key = this.#bytes.subarray(keyAt, keyAt + view.getUint32(at + 12, true));
+    if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
+    const newest = table.find(key);
+    if (!this.#acceptRevision(revision, newest)) return "order";
+    if (newest === 0 || table.version(newest) === 0) return "malformed";
+    data!.delete(newest, revision, cause);
+    this.#events++;
+    return undefined;
+  }
+
+  /**
+   * Returns whether the next event may have this revision. Revisions have no gaps, and a key has at
+   * most one event per revision.
+   */
+  #acceptRevision(revision: number, newest: number): boolean {
+    if (
+      this.#leasesRemaining > 0 ||
+      this.#sessionsRemaining > 0 ||
+      revision > this.#revision ||
+      revision <= this.#compactRevision
+    )
+      return false;
+    if (revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
+    if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
+    this.#lastRevision = revision;
+    return true;
+  }
+
+  #readEnd(at: number): SnapshotFaultReason | undefined {
+    const view = this.#view;
+    if (view.getUint32(at + 20, true) !== this.#crc) return "checksum";
+    if (view.getUint32(at, true) !== TAG_END) return "malformed";
+    if (view.getFloat64(at + 4, true) !== this.#bases || view.getFloat64(at + 12, true) !== this.#events) return "count";
+    if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#lastRevision !== this.#revision) return "count";
+    this.#ended = true;
+    return undefined;
+  }
+
+  #fail(reason: SnapshotFaultReason, offset: number): void {
+    this.#fault ??= new SnapshotFault(reason, offset);
+    this.#pending.length = 0;
+  }
+}
+
+function isValidTime(ms: number): boolean {
+  return ms >= 0 && ms <= Number.MAX_SAFE_INTEGER;
+}
+
+function isValidKv(kv: UnpackedKv): boolean {
+  if (kv.key.length === 0 || kv.key.length > KEY_BYTES_MAX || kv.value.length > COMMAND_BYTES_MAX) return false;
+  if (!Number.isSafeInteger(kv.modRevision) || !Number.isSafeInteger(kv.createRevision) || !Number.isSafeInteger(kv.version))
+    return false;
+  return kv.createRevision >= 2 && kv.createRevision <= kv.modRevision && kv.version >= 1;
+}

@@ -1,0 +1,190 @@
+/**
+ * The MVCC data: records, leases and the history ledger, which change together. Applying a command
+ * and replaying a snapshot's events both go through this file, so both produce the same state. It
+ * knows nothing about commands, results or entries.
+ */
+import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
+import { HistoryLedger, type HistoryLimits } from "../table/history-ledger.ts";
+import { DATA_BYTES_MAX, KEYS_MAX } from "../limit-checks.ts";
+import { LeaseTable } from "./lease-table.ts";
+import { SessionTable } from "./session-table.ts";
+import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
+import { AuthStore } from "../auth/auth-store.ts";
+import { RevisionAuthors } from "../auth/revision-authors.ts";
+import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId, LEASE_ORDINAL_MAX } from "../table/lease-id.ts";
+import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
+import type { UserQuota } from "../auth/user-quota.ts";
+import type { LimitExcess } from "../rejections.ts";
+import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
+
+const EMPTY_BYTES = new Uint8Array(0);
+
+/** The replicated data, without the state machine's position in the log. */
+export class MvccStore {
+  readonly table: Table;
+  readonly leases: LeaseTable = new LeaseTable();
+  readonly sessions: SessionTable = new SessionTable();
+  readonly authStore: AuthStore = new AuthStore();
+  readonly authors: RevisionAuthors = new RevisionAuthors();
+  readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
+  readonly ledger: HistoryLedger;
+  readonly usageCounters: UsageCounters;
+  /** Logical size of the live keys (docs/formats.md). */
+  #liveByteCount: number = 0;
+  /** Reused for every record. The table copies what it needs from them. */
+  readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
+  /** The number of leased keys that this object has deleted. Not replicated state. */
+  leasedKeysDeleted = 0;
+  readonly #deletedRecord: { key: Uint8Array; revision: number; cause: DeletionCause };
+
+  constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
+    this.table = table;
+    this.usageCounters = new UsageCounters(this.authStore, table);
+    this.ledger = new HistoryLedger(limits, compactRevision);
+    this.#putRecord = { key: EMPTY_BYTES, value: EMPTY_BYTES, revision: 0, lease: undefined };
+    this.#deletedRecord = { key: EMPTY_BYTES, revision: 0, cause: "request" };
+  }
+
+  /** Returns the key's newest record if the key is live, otherwise 0. */
+  live(key: Uint8Array): RecordRef {
+    const ref = this.table.find(key);
+    return ref !== 0 && this.table.version(ref) > 0 ? ref : 0;
+  }
+
+  get liveBytes(): number {
+    return this.#liveByteCount;
+  }
+
+  /**
+   * Returns the reason for rejecting a put, or undefined. The limits are part of the replicated
+   * state, so every member rejects the same puts.
+   */
+  checkPutCapacity(key: Uint8Array, valueBytes: number): "keysMax" | "dataBytesMax" | undefined {
+    const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
+    if (this.table.keys < KEYS_MAX && this.#liveByteCount + bytes <= DATA_BYTES_MAX) return undefined;
+    const previous = this.live(key);
+    if (previous === 0) return this.table.keys >= KEYS_MAX ? "keysMax" : "dataBytesMax";
+    const addedBytes = valueBytes - this.table.valueBytes(previous);
+    return addedBytes > 0 && this.#liveByteCount + addedBytes > DATA_BYTES_MAX ? "dataBytesMax" : undefined;
+  }
+
+  /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
+  checkCapacity(keys: number, bytes: number): "keysMax" | "dataBytesMax" | undefined {
+    if (this.table.keys + keys > KEYS_MAX && keys > 0) return "keysMax";
+    return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "dataBytesMax" : undefined;
+  }
+
+  /** Returns how much a put would add to the key count and to the total size of keys and values. */
+  growthOf(key: Uint8Array, valueBytes: number): StorageUsage {
+    const previous = this.live(key);
+    return previous === 0
+      ? { keys: 1, bytes: key.length + valueBytes }
+      : { keys: 0, bytes: valueBytes - this.table.valueBytes(previous) };
+  }
+
+  /**
+   * Returns the limit that a put would exceed, or undefined. `user` is undefined unless the writer
+   * is a user in the auth store.
+   */
+  checkUsageLimits(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
+    const counters = this.usageCounters.forKey(key).filter((counter) => limitAppliesTo(counter, user));
+    if (counters.length === 0) return undefined;
+    const growth = this.growthOf(key, valueBytes);
+    // Index order differs between members, but all must cache the same result.
+    const [first] = counters
+      .filter((counter) => findLimitExcess(counter, growth))
+      .toSorted((a, b) => a.limit.slot - b.limit.slot);
+    return first && findLimitExcess(first, growth);
+  }
+
+  /**
+   * Returns the `ordinal` of leaseIdOf() for the next lease of a command, from `from` on. While auth is
+   * on, it passes over ids that are taken. Or any user could grant them ahead, and make the puts of others fail.
+   */
+  nextFreeLeaseOrdinal(index: number, command: number, from: number): number {
+    let ordinal = from;
+    while (this.authStore.isEnabled && ordinal < LEASE_ORDINAL_MAX && this.leases.has(this.leaseIdOf(index, command, ordinal)))
+      ordinal++;
+    return ordinal;
+  }
+
+  /** Returns the id of the `ordinal` lease that a command creates. Once auth has been enabled, users cannot predict it. */
+  leaseIdOf(index: number, command: number, ordinal: number): string {
+    const plain = implicitLeaseId(index, command, ordinal);
+    const encrypted = this.authStore.leaseCipher?.encrypt(leaseHigh(plain), leaseLow(plain));
+    // etcd's clients expect a positive id.
+    return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plain;
+  }
+
+  /** Returns whether the user may not have `count` more leases. */
+  exceedsLeaseQuota(quota: UserQuota | undefined, count: number): boolean {
+    return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
+  }
+
+  /** Accounts for a record that was restored into the table. */
+  onRestored(key: Uint8Array, value: Uint8Array): void {
+    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
+  }
+
+  /** Puts a key. Returns its previous live record, or 0 if there was none. */
+  put(key: Uint8Array, value: Uint8Array, revision: number, lease: string | undefined): RecordRef {
+    const putRecord = this.#putRecord;
+    const { table } = this;
+    putRecord.key = key;
+    putRecord.value = value;
+    putRecord.revision = revision;
+    putRecord.lease = lease;
+    const ref = table.put(putRecord);
+    putRecord.key = EMPTY_BYTES;
+    putRecord.value = EMPTY_BYTES;
+    let previous = table.previous(ref);
+    if (previous !== 0 && table.version(previous) === 0) previous = 0;
+    let bytes = EVENT_BYTES;
+    this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    if (previous !== 0) {
+      const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
+      bytes += superseded;
+      this.#liveByteCount -= superseded;
+    }
+    this.ledger.add(revision, bytes);
+    if (this.usageCounters.isActive)
+      this.usageCounters.record(
+        key,
+        previous === 0 ? 1 : 0,
+        value.length + (previous === 0 ? key.length : -table.valueBytes(previous)),
+      );
+    // Attach before detaching, because the old and new lease may be the same and must not be
+    // removed in between.
+    if (lease !== undefined) this.leases.attach(lease, ref);
+    if (previous !== 0) this.detachFromLease(previous);
+    if (lease !== undefined) this.leaseWriters.onKeyAttached(lease, key);
+    return previous;
+  }
+
+  /** Deletes a key. `previous` is its live record. */
+  delete(previous: RecordRef, revision: number, cause: DeletionCause): void {
+    const deletedRecord = this.#deletedRecord;
+    const { table } = this;
+    const key = table.key(previous);
+    const keyBytes = key.length;
+    deletedRecord.key = key;
+    deletedRecord.revision = revision;
+    deletedRecord.cause = cause;
+    const valueBytes = table.valueBytes(previous);
+    this.ledger.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
+    this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
+    if (this.usageCounters.isActive) this.usageCounters.record(key, -1, -keyBytes - valueBytes);
+    table.delete(deletedRecord);
+    deletedRecord.key = EMPTY_BYTES;
+    if (this.detachFromLease(previous)) this.leasedKeysDeleted++;
+  }
+
+  /** Detaches a superseded record from its lease. Returns whether it had one. */
+  protected detachFromLease(ref: RecordRef): boolean {
+    if (this.leases.count === 0) return false;
+    const lease = this.table.lease(ref);
+    if (lease !== undefined) this.leases.detach(lease, ref);
+    return lease !== undefined;
+  }
+}

@@ -1,0 +1,470 @@
+/**
+ * The ordered key index, a B+tree (Bayer and McCreight; Comer, "The Ubiquitous B-Tree", 1979).
+ *
+ * Inner nodes also count the live keys under each child, so counting the keys in an interval takes
+ * just two descents from the root. The tree holds every key that has a record, including deleted
+ * keys until they are compacted. A slot references the key rather than its newest record, so
+ * overwriting a key does not touch the tree. Only the writer thread uses it.
+ *
+ * Empty nodes are removed. A node that is less than a quarter full is merged with a neighbor if the
+ * result is at most three-quarters full.
+ */
+import { assert } from "../../assert.ts";
+import { KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
+import type { SlabAllocator } from "./slab-allocator.ts";
+import { CHILDREN, HIGH, KEYS, LOW, NODE_SLOTS, NONE, TreeNodes } from "./tree-nodes.ts";
+
+const MERGE_BELOW = NODE_SLOTS / 4;
+const MERGED_SLOTS_MAX = (NODE_SLOTS * 3) / 4;
+/** Maximum height, enough for 2^26 keys even with only two slots in use per node. */
+const HEIGHT_MAX = 27;
+/** The longest common prefix that a node can record. */
+const COMMON_PREFIX_BYTES_MAX = 65_535;
+
+/** The ordered index of one table. */
+export class KeyTree {
+  readonly leaves: TreeNodes = new TreeNodes("leaf");
+  readonly inner: TreeNodes = new TreeNodes("inner");
+  /**
+   * Incremented whenever a key is added or removed, which invalidates the positions that cursors
+   * have saved.
+   */
+  generation = 0;
+  /** The number of levels of inner nodes above the leaves. */
+  height = 0;
+  /** The root. It is a leaf if `height` is 0, and NONE if there are no keys. */
+  root: number = NONE;
+
+  readonly #slabs: SlabAllocator;
+  /**
+   * The path of the last descent: the inner node and the slot taken at each level. Level 0 is
+   * directly above the leaves.
+   */
+  readonly #path: Uint32Array = new Uint32Array(HEIGHT_MAX);
+  readonly #pathSlots: Uint8Array = new Uint8Array(HEIGHT_MAX);
+  /** The search key. */
+  #bytes: Uint8Array = new Uint8Array(0);
+  #from = 0;
+  #length = 0;
+  /** The eight bytes of the search key that start at `#prefixAt`. */
+  #prefixAt = 0;
+  #high = 0;
+  #low = 0;
+
+  constructor(slabs: SlabAllocator) {
+    this.#slabs = slabs;
+  }
+
+  get memoryBytes(): number {
+    return this.leaves.memoryBytes + this.inner.memoryBytes;
+  }
+
+  /** The number of live keys. */
+  get total(): number {
+    if (this.root === NONE) return 0;
+    return this.height === 0 ? this.leaves.total(this.root) : this.inner.total(this.root);
+  }
+
+  /** Inserts a new key and marks it live. */
+  insert(ref: number): void {
+    this.generation++;
+    this.#seekRef(ref);
+    if (this.root === NONE) {
+      this.root = this.leaves.allocate();
+      this.height = 0;
+    }
+    let node = this.root;
+    let isLast = true;
+    for (let level = this.height - 1; level >= 0; level--) {
+      let slot = this.#lowerBound(this.inner, node, true) - 1;
+      if (slot < 0) {
+        slot = 0;
+        this.#setKey(this.inner, node, 0, ref);
+      }
+      isLast &&= slot === this.inner.size(node) - 1;
+      this.#path[level] = node;
+      this.#pathSlots[level] = slot;
+      node = this.inner.child(node, slot);
+    }
+
+    let right = this.#insertIntoLeaf(node, ref);
+    for (let level = 0; level < this.height; level++) {
+      const parent = this.#path[level]!;
+      const slot = this.#pathSlots[level]!;
+      const childNodes = level === 0 ? this.leaves : this.inner;
+      if (right === NONE) {
+        this.inner.setCount(parent, slot, this.inner.count(parent, slot) + 1);
+      } else {
+        this.inner.setCount(parent, slot, childNodes.total(this.inner.child(parent, slot)));
+        right = this.#insertChild(parent, slot + 1, childNodes, right, isLast);
+      }
+    }
+    if (right !== NONE) this.#growRoot(right);
+  }
+
+  /** Removes a key that is in the tree and not live. */
+  remove(ref: number): void {
+    this.generation++;
+    this.#seekRef(ref);
+    const leaf = this.#descend();
+    const slot = this.#lowerBound(this.leaves, leaf, false);
+    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "a removed key must be in the key tree");
+    assert(this.leaves.count(leaf, slot) === 0, "a removed key must not be live");
+    this.leaves.removeSlot(leaf, slot);
+
+    let childNodes = this.leaves;
+    let child = leaf;
+    for (let level = 0; level < this.height; level++) {
+      const parent = this.#path[level]!;
+      this.#rebalanceChild(parent, this.#pathSlots[level]!, childNodes, child);
+      childNodes = this.inner;
+      child = parent;
+    }
+    while (this.height > 0 && this.inner.size(this.root) === 1) {
+      const onlyChild = this.inner.child(this.root, 0);
+      this.inner.free(this.root);
+      this.root = onlyChild;
+      this.height--;
+    }
+    if (this.height === 0 && this.leaves.size(this.root) === 0) {
+      this.leaves.free(this.root);
+      this.root = NONE;
+    }
+  }
+
+  /** Marks a key in the tree as live or deleted. Does not invalidate cursors. */
+  setLive(ref: number, live: boolean): void {
+    this.#seekRef(ref);
+    const leaf = this.#descend();
+    const slot = this.#lowerBound(this.leaves, leaf, false);
+    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "an updated key must be in the key tree");
+    assert(this.leaves.count(leaf, slot) === (live ? 0 : 1), "setLive() must change the key's liveness");
+    this.leaves.setCount(leaf, slot, live ? 1 : 0);
+    for (let level = 0; level < this.height; level++) {
+      const parent = this.#path[level]!;
+      const pathSlot = this.#pathSlots[level]!;
+      this.inner.setCount(parent, pathSlot, this.inner.count(parent, pathSlot) + (live ? 1 : -1));
+    }
+  }
+
+  /** Returns the number of live keys less than this key. */
+  rank(key: Uint8Array): number {
+    if (this.root === NONE) return 0;
+    this.#seek(key, 0, key.length);
+    let rank = 0;
+    let node = this.root;
+    for (let level = this.height - 1; level >= 0; level--) {
+      const slot = this.#lowerBound(this.inner, node, true) - 1;
+      if (slot < 0) return rank;
+      rank += this.inner.sum(node, slot);
+      node = this.inner.child(node, slot);
+    }
+    return rank + this.leaves.sum(node, this.#lowerBound(this.leaves, node, false));
+  }
+
+  /** Returns the leaf where the key is or would be, or NONE if there are no keys. */
+  findLeaf(key: Uint8Array, length: number): number {
+    if (this.root === NONE) return NONE;
+    this.#seek(key, 0, length);
+    return this.#descend();
+  }
+
+  /**
+   * Returns how many keys in the leaf are less than this key or, with `orEqual`, less than or equal
+   * to it.
+   */
+  slotsBelow(leaf: number, key: Uint8Array, length: number, orEqual: boolean): number {
+    this.#seek(key, 0, length);
+    return this.#lowerBound(this.leaves, leaf, orEqual);
+  }
+
+  /** Returns the first or the last leaf, or NONE if there are no keys. */
+  outermostLeaf(end: "first" | "last"): number {
+    let node = this.root;
+    if (node === NONE) return NONE;
+    for (let level = this.height - 1; level >= 0; level--) {
+      const slot = end === "first" ? 0 : this.inner.size(node) - 1;
+      node = this.inner.child(node, slot);
+    }
+    return node;
+  }
+
+  #seekRef(ref: number): void {
+    const slab = ref >>> SLAB_UNITS_LOG2;
+    const at = (ref & SLAB_UNITS_MASK) << 1;
+    this.#seek(this.#slabs.bytes[slab]!, at * 4 + KEY_HEADER_BYTES, this.#slabs.words[slab]![at + KEY_BYTES]!);
+  }
+
+  #seek(bytes: Uint8Array, from: number, length: number): void {
+    this.#bytes = bytes;
+    this.#from = from;
+    this.#length = length;
+    this.#seekPrefix(0);
+  }
+
+  #seekPrefix(at: number): void {
+    this.#prefixAt = at;
+    this.#high = readPrefixWord(this.#bytes, this.#from + at, this.#length - at);
+    this.#low = readPrefixWord(this.#bytes, this.#from + at + 4, this.#length - at - 4);
+  }
+
+  /** Descends to the leaf for the search key, recording the path in #path and #taken. */
+  #descend(): number {
+    let node = this.root;
+    for (let level = this.height - 1; level >= 0; level--) {
+      const slot = Math.max(0, this.#lowerBound(this.inner, node, true) - 1);
+      this.#path[level] = node;
+      this.#pathSlots[level] = slot;
+      node = this.inner.child(node, slot);
+    }
+    return node;
+  }
+
+  /**
+   * Returns how many keys in the node are less than the search key or, with `orEqual`, less than or
+   * equal to it.
+   */
+  #lowerBound(nodes: TreeNodes, node: number, orEqual: boolean): number {
+    const words = nodes.words(node);
+    const base = nodes.base(node);
+    const size = nodes.size(node);
+    const shared = nodes.shared(node);
+    if (shared > 0 && size > 0) {
+      const comparison = this.#compareCommonPrefix(words[base + KEYS]!, shared);
+      if (comparison !== 0) return comparison > 0 ? size : 0;
+    }
+    if (shared !== this.#prefixAt) this.#seekPrefix(shared);
+    let low = 0;
+    let high = size;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const comparison = this.#compare(words, base + middle);
+      if (comparison > 0 || (orEqual && comparison === 0)) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  /**
+   * Compares the search key with the node's common prefix, the first `shared` bytes of this key.
+   * The result is positive if the search key is greater than all of the node's keys, and negative
+   * if it is less.
+   */
+  #compareCommonPrefix(ref: number, shared: number): number {
+    const bytes = this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!;
+    const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
+    const commonLength = Math.min(shared, this.#length);
+    for (let i = 0; i < commonLength; i++) {
+      const difference = this.#bytes[this.#from + i]! - bytes[from + i]!;
+      if (difference !== 0) return difference;
+    }
+    return this.#length < shared ? -1 : 0;
+  }
+
+  /**
+   * Compares the search key with a slot's key, returning a positive number if the search key is
+   * greater. Both must start with the node's common prefix.
+   */
+  #compare(words: Uint32Array, at: number): number {
+    const high = words[at + HIGH]!;
+    if (high !== this.#high) return this.#high > high ? 1 : -1;
+    const low = words[at + LOW]!;
+    if (low !== this.#low) return this.#low > low ? 1 : -1;
+    const ref = words[at + KEYS]!;
+    const slab = ref >>> SLAB_UNITS_LOG2;
+    const wordOffset = (ref & SLAB_UNITS_MASK) << 1;
+    const length = this.#slabs.words[slab]![wordOffset + KEY_BYTES]!;
+    const bytes = this.#slabs.bytes[slab]!;
+    const from = wordOffset * 4 + KEY_HEADER_BYTES;
+    const commonLength = Math.min(length, this.#length);
+    for (let i = this.#prefixAt + 8; i < commonLength; i++) {
+      const difference = this.#bytes[this.#from + i]! - bytes[from + i]!;
+      if (difference !== 0) return difference;
+    }
+    return this.#length - length;
+  }
+
+  /** Writes a key into a slot, which may shorten the node's common prefix. */
+  #setKey(nodes: TreeNodes, node: number, slot: number, ref: number): void {
+    nodes.words(node)[nodes.base(node) + KEYS + slot] = ref;
+    const shared = nodes.shared(node);
+    if (nodes.size(node) === 1) {
+      nodes.setShared(node, this.#commonPrefixLength(ref, ref, COMMON_PREFIX_BYTES_MAX));
+    } else if (shared > 0) {
+      const commonLength = this.#commonPrefixLength(ref, nodes.key(node, slot === 0 ? 1 : 0), shared);
+      if (commonLength < shared) {
+        this.#setShared(nodes, node, commonLength);
+        return;
+      }
+    }
+    this.#setPrefix(nodes, node, slot);
+  }
+
+  /** Returns the length of the two keys' common prefix, up to `lengthMax`. */
+  #commonPrefixLength(left: number, right: number, lengthMax: number): number {
+    const leftBytes = this.#slabs.bytes[left >>> SLAB_UNITS_LOG2]!;
+    const rightBytes = this.#slabs.bytes[right >>> SLAB_UNITS_LOG2]!;
+    const leftAt = (left & SLAB_UNITS_MASK) << 1;
+    const rightAt = (right & SLAB_UNITS_MASK) << 1;
+    const leftLength = this.#slabs.words[left >>> SLAB_UNITS_LOG2]![leftAt + KEY_BYTES]!;
+    const rightLength = this.#slabs.words[right >>> SLAB_UNITS_LOG2]![rightAt + KEY_BYTES]!;
+    const end = Math.min(lengthMax, leftLength, rightLength);
+    let i = 0;
+    while (i < end && leftBytes[leftAt * 4 + KEY_HEADER_BYTES + i] === rightBytes[rightAt * 4 + KEY_HEADER_BYTES + i]) i++;
+    return i;
+  }
+
+  /** Recomputes the common prefix after slots have moved. It is that of the lowest and highest keys. */
+  #recomputeShared(nodes: TreeNodes, node: number): void {
+    const size = nodes.size(node);
+    if (size === 0) return;
+    this.#setShared(
+      nodes,
+      node,
+      this.#commonPrefixLength(nodes.key(node, 0), nodes.key(node, size - 1), COMMON_PREFIX_BYTES_MAX),
+    );
+  }
+
+  #setShared(nodes: TreeNodes, node: number, shared: number): void {
+    nodes.setShared(node, shared);
+    const size = nodes.size(node);
+    for (let slot = 0; slot < size; slot++) this.#setPrefix(nodes, node, slot);
+  }
+
+  #setPrefix(nodes: TreeNodes, node: number, slot: number): void {
+    const words = nodes.words(node);
+    const at = nodes.base(node) + slot;
+    const shared = nodes.shared(node);
+    const ref = words[at + KEYS]!;
+    const slab = ref >>> SLAB_UNITS_LOG2;
+    const wordOffset = (ref & SLAB_UNITS_MASK) << 1;
+    const bytes = this.#slabs.bytes[slab]!;
+    const rest = this.#slabs.words[slab]![wordOffset + KEY_BYTES]! - shared;
+    const from = wordOffset * 4 + KEY_HEADER_BYTES + shared;
+    words[at + HIGH] = readPrefixWord(bytes, from, rest);
+    words[at + LOW] = readPrefixWord(bytes, from + 4, rest - 4);
+  }
+
+  /** Inserts a key into a leaf. Returns the new right sibling if the leaf split, otherwise NONE. */
+  #insertIntoLeaf(leaf: number, ref: number): number {
+    let slot = this.#lowerBound(this.leaves, leaf, false);
+    let target = leaf;
+    let right = NONE;
+    if (this.leaves.size(leaf) === NODE_SLOTS) {
+      right = this.leaves.allocate();
+      const next = this.leaves.next(leaf);
+      // If the new key is the greatest in the tree, leave this leaf full and start a new one, so
+      // that sequential inserts fill their leaves.
+      const splitAt = next === NONE && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
+      this.leaves.move(leaf, splitAt, right);
+      this.leaves.setNext(leaf, right);
+      this.leaves.setPrevious(right, leaf);
+      this.leaves.setNext(right, next);
+      if (next !== NONE) this.leaves.setPrevious(next, right);
+      if (slot > splitAt || splitAt === NODE_SLOTS) {
+        target = right;
+        slot -= splitAt;
+      }
+      if (splitAt < NODE_SLOTS) {
+        this.#recomputeShared(this.leaves, leaf);
+        this.#recomputeShared(this.leaves, right);
+      }
+    }
+    this.leaves.insertSlot(target, slot);
+    this.#setKey(this.leaves, target, slot, ref);
+    this.leaves.setCount(target, slot, 1);
+    return right;
+  }
+
+  /**
+   * Inserts `child`, a node of `childNodes`, into an inner node. Returns the new right sibling if the
+   * node split, otherwise NONE.
+   */
+  #insertChild(node: number, slot: number, childNodes: TreeNodes, child: number, isLast: boolean): number {
+    let target = node;
+    let at = slot;
+    let right = NONE;
+    if (this.inner.size(node) === NODE_SLOTS) {
+      right = this.inner.allocate();
+      const splitAt = isLast && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
+      this.inner.move(node, splitAt, right);
+      if (slot > splitAt || splitAt === NODE_SLOTS) {
+        target = right;
+        at -= splitAt;
+      }
+      if (splitAt < NODE_SLOTS) {
+        this.#recomputeShared(this.inner, node);
+        this.#recomputeShared(this.inner, right);
+      }
+    }
+    this.inner.insertSlot(target, at);
+    this.#setChild(target, at, childNodes, child);
+    return right;
+  }
+
+  /** Fills in an inner node's slot for a child, which must not be empty. */
+  #setChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
+    this.inner.words(node)[this.inner.base(node) + CHILDREN + slot] = child;
+    this.inner.setCount(node, slot, childNodes.total(child));
+    this.#setKey(this.inner, node, slot, childNodes.key(child, 0));
+  }
+
+  #growRoot(right: number): void {
+    assert(this.height < HEIGHT_MAX, "the key tree must not exceed its maximum height");
+    const childNodes = this.height === 0 ? this.leaves : this.inner;
+    const root = this.inner.allocate();
+    this.inner.setSize(root, 1);
+    this.#setChild(root, 0, childNodes, this.root);
+    this.inner.setSize(root, 2);
+    this.#setChild(root, 1, childNodes, right);
+    this.root = root;
+    this.height++;
+  }
+
+  /**
+   * Updates an inner node after a key was removed under one of its slots. The child may be dropped
+   * if empty, be merged with a neighbor, or have a new lowest key.
+   */
+  #rebalanceChild(node: number, slot: number, childNodes: TreeNodes, child: number): void {
+    const size = childNodes.size(child);
+    if (size === 0) {
+      if (childNodes === this.leaves) this.#unlinkLeaf(child);
+      childNodes.free(child);
+      this.inner.removeSlot(node, slot);
+      return;
+    }
+    const lowest = childNodes.key(child, 0);
+    if (lowest !== this.inner.key(node, slot)) this.#setKey(this.inner, node, slot, lowest);
+    if (size >= MERGE_BELOW) return;
+    if (slot + 1 < this.inner.size(node)) this.#merge(node, slot, childNodes);
+    if (slot > 0) this.#merge(node, slot - 1, childNodes);
+  }
+
+  /** Merges the slot's child with the next one if the result is at most three-quarters full. */
+  #merge(node: number, slot: number, childNodes: TreeNodes): void {
+    const left = this.inner.child(node, slot);
+    const right = this.inner.child(node, slot + 1);
+    if (childNodes.size(left) + childNodes.size(right) > MERGED_SLOTS_MAX) return;
+    childNodes.move(right, 0, left);
+    this.#recomputeShared(childNodes, left);
+    this.inner.setCount(node, slot, this.inner.count(node, slot) + this.inner.count(node, slot + 1));
+    if (childNodes === this.leaves) this.#unlinkLeaf(right);
+    childNodes.free(right);
+    this.inner.removeSlot(node, slot + 1);
+  }
+
+  #unlinkLeaf(leaf: number): void {
+    const next = this.leaves.next(leaf);
+    const previous = this.leaves.previous(leaf);
+    if (previous !== NONE) this.leaves.setNext(previous, next);
+    if (next !== NONE) this.leaves.setPrevious(next, previous);
+  }
+}
+
+/** Reads four bytes as a big-endian number, zero-padded past the end. */
+function readPrefixWord(bytes: Uint8Array, from: number, length: number): number {
+  if (length >= 4) return ((bytes[from]! << 24) | (bytes[from + 1]! << 16) | (bytes[from + 2]! << 8) | bytes[from + 3]!) >>> 0;
+  let word = 0;
+  for (let i = 0; i < 4; i++) word = (word << 8) | (i < length ? bytes[from + i]! : 0);
+  return word >>> 0;
+}

@@ -1,0 +1,134 @@
+/**
+ * Writes the audit lines of all threads, on the thread that opened the engine. Also reports dropped
+ * lines, both in the audit log itself and in the engine's log.
+ */
+// oxlint-disable-next-line no-restricted-imports -- other threads send their lines through ports
+import { MessageChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import { messageOf } from "../../errors.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { LineOutput } from "../../host/node-line-output.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { formatAuditPrefix } from "./audit-line.ts";
+import { AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
+import type { AuditSettings } from "./audit-options.ts";
+
+/** Lines dropped within this window are reported together. */
+const AUDIT_DROP_REPORT_MS = 1_000;
+
+/** Connects another thread to the writer. The port must be transferred. */
+export interface AuditChannel {
+  readonly counts: BigInt64Array;
+  readonly port: MessagePort;
+}
+
+/** Per-thread settings. Only attached threads have a `link`. */
+export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditChannel };
+
+/** Dependencies that the engine provides to its audit log. */
+export interface AuditDependencies {
+  readonly clock: Clock;
+  /** The name of this member. */
+  readonly member: string;
+  readonly warn: (message: string, fields: Readonly<Record<string, string | number>>) => void;
+}
+
+const writers = new WeakMap<AuditLog, AuditWriter>();
+
+/** Creates this thread's audit log. */
+export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps: AuditDependencies): AuditLog {
+  if (link !== undefined) {
+    const { counts, port } = link;
+    const outlet: AuditSink = { add: (lines) => port.postMessage(lines), close: () => Promise.resolve(port.close()) };
+    return new AuditLog({ settings, counts }, outlet, deps);
+  }
+  const counts = new BigInt64Array(new SharedArrayBuffer(Object.keys(AUDIT_COUNT).length * BigInt64Array.BYTES_PER_ELEMENT));
+  const writer = new AuditWriter({ settings, counts }, deps);
+  const log = new AuditLog({ settings, counts }, writer, deps);
+  writers.set(log, writer);
+  return log;
+}
+
+/** Returns the settings for an additional thread. `log` must belong to the writer thread. */
+export function attachAuditLog(log: AuditLog): ThreadAuditSettings {
+  return { ...log.shared.settings, link: { counts: log.shared.counts, port: writers.get(log)!.openPort() } };
+}
+
+class AuditWriter implements AuditSink {
+  readonly #counts: BigInt64Array;
+  readonly #deps: AuditDependencies;
+  readonly #output: LineOutput;
+  readonly #ports = new Set<MessagePort>();
+  readonly #warnings = new LogRateLimiter();
+  /** Number of dropped lines already reported in the audit log. */
+  #reportedDrops = 0;
+  /** Whether the last dropped-lines report may still be buffered. Keeps such reports from piling up. */
+  #isReportBuffered = false;
+  #timer: Timer | undefined;
+
+  constructor({ settings, counts }: SharedAudit, deps: AuditDependencies) {
+    this.#counts = counts;
+    this.#deps = deps;
+    this.#output = new LineOutput(settings.to, {
+      onWritten: (bytes) => {
+        Atomics.sub(counts, AUDIT_COUNT.waitingBytes, BigInt(bytes));
+        this.#isReportBuffered = false;
+        this.#scheduleDropReport();
+      },
+      onFailure: (error) => this.#warn("failed to write audit log; buffering lines", { reason: messageOf(error) }),
+    });
+  }
+
+  openPort(): MessagePort {
+    const { port1: localPort, port2: remotePort } = new MessageChannel();
+    this.#ports.add(localPort);
+    localPort.on("message", (lines: string) => this.add(lines)).on("close", () => this.#ports.delete(localPort));
+    localPort.unref();
+    return remotePort;
+  }
+
+  add(lines: string): void {
+    if (lines !== "") this.#output.add(lines);
+    this.#scheduleDropReport();
+  }
+
+  get #dropped(): number {
+    return Number(Atomics.load(this.#counts, AUDIT_COUNT.droppedLines));
+  }
+
+  #scheduleDropReport(): void {
+    if (this.#timer !== undefined || this.#dropped === this.#reportedDrops) return;
+    this.#timer = this.#deps.clock.setTimer(AUDIT_DROP_REPORT_MS, () => {
+      this.#timer = undefined;
+      this.#warn("dropped audit log lines", { droppedLines: this.#dropped });
+      if (!this.#isReportBuffered) this.#reportDrops();
+    });
+    this.#timer.unref?.();
+  }
+
+  #reportDrops(): void {
+    const droppedLines = this.#dropped - this.#reportedDrops;
+    if (droppedLines === 0) return;
+    this.#reportedDrops += droppedLines;
+    this.#isReportBuffered = true;
+    const line = `${formatAuditPrefix(this.#deps.clock.wallNow(), this.#deps.member)},"droppedLines":${droppedLines}}\n`;
+    Atomics.add(this.#counts, AUDIT_COUNT.waitingBytes, BigInt(Buffer.byteLength(line)));
+    this.#output.add(line);
+  }
+
+  #warn(message: string, fields: Readonly<Record<string, string | number>>): void {
+    if (this.#warnings.record(message, this.#deps.clock.now()) > 0) this.#deps.warn(message, fields);
+  }
+
+  async close(timeoutMs: number): Promise<void> {
+    for (const port of this.#ports) {
+      for (let received = receiveMessageOnPort(port); received !== undefined; received = receiveMessageOnPort(port))
+        this.add(received.message as string);
+      port.close();
+    }
+    this.#timer?.cancel();
+    this.#reportDrops();
+    const unwrittenLines = await this.#output.close(timeoutMs);
+    if (unwrittenLines + this.#dropped > 0)
+      this.#deps.warn("audit log is incomplete", { droppedLines: this.#dropped, unwrittenLines });
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * Decides which of a user's calls count as operations and charges them to the throttle. An
+ * operation reads or writes keys or grants a lease. Deletes and keep-alives are exempt, so that a
+ * limit never prevents freeing space or holding a lock.
+ */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { isRateLimitedCommand, commandPermissions } from "../../core/kv/commands/command-permissions.ts";
+import { CommandReader } from "../../core/kv/commands/command.ts";
+import { withRejections } from "../../core/kv/commands/no-space.ts";
+import type { LimitExcess } from "../../core/kv/rejections.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { ToNode } from "../../protocol/messages.ts";
+import { limitError } from "../../client/calls/limit-errors.ts";
+import type { RateLimiter } from "./rate-limiter.ts";
+
+/** Returns, for each packed command, the limit it exceeds, or undefined. */
+export function chargeCommands(rateLimiter: RateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
+  const reader = new CommandReader();
+  reader.open(commands, FEATURE_LEVEL);
+  const excesses = [];
+  for (let fault = reader.next(); fault !== "end"; fault = reader.next())
+    excesses.push(
+      fault === undefined && isRateLimitedCommand(reader) ? rateLimiter.charge(caller, commandPermissions(reader)) : undefined,
+    );
+  return excesses;
+}
+
+/**
+ * Returns the call to send, or throws OVERLOADED. If only some commands in a batch are rejected,
+ * they are replaced by their rejections and the rest proceed.
+ */
+export function applyRateLimits(
+  rateLimiter: RateLimiter,
+  caller: Caller,
+  call: ToNode,
+  required: readonly RequiredPermission[],
+): ToNode {
+  let excess: LimitExcess | undefined;
+  if (call.kind === "write") {
+    const excesses = chargeCommands(rateLimiter, caller, call.record.subarray(BATCH_PREFIX_BYTES));
+    if (excesses.every((commandExcess) => commandExcess === undefined)) return call;
+    if (excesses.includes(undefined)) return { ...call, record: withRejections(call.record, excesses) };
+    // Logging a rejection would cost the cluster as much as the write, so fail the whole batch with
+    // one error.
+    excess = excesses[0];
+  }
+  // Fetching the values of a write's result costs one operation, like a range.
+  else if (call.kind === "read")
+    excess = call.modRevisions === undefined ? rateLimiter.chargeEach(caller, required) : rateLimiter.charge(caller, required);
+  // Later pages of a scan are part of the operation that started it.
+  else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = rateLimiter.charge(caller, required);
+  if (excess !== undefined) throw limitError(excess);
+  return call;
+}

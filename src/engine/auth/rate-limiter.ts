@@ -1,0 +1,154 @@
+/**
+ * Enforces watch limits and operation rate limits. They protect the member, so each member counts
+ * independently (usage-meters.ts). The application is exempt.
+ *
+ * A call is charged to a prefix only if the prefix fully contains one of its keys or ranges;
+ * otherwise one busy prefix would block every reader of the whole keyspace. Denied calls are not
+ * charged to any prefix, so that an unauthenticated client cannot exhaust the budget of others.
+ */
+import { compareBytes, type KeyInterval } from "../../core/bytes.ts";
+import { prefixInterval, type UsageLimit } from "../../core/kv/auth/usage-limits.ts";
+import type { AuthStore } from "../../core/kv/auth/auth-store.ts";
+import { localUserOf, type Caller } from "../../core/kv/auth/caller.ts";
+import { authorize, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { USAGE_LIMITS_MAX } from "../../core/kv/limit-checks.ts";
+import type { LimitExcess } from "../../core/kv/rejections.ts";
+import { IntervalIndex } from "../../core/kv/table/interval-index.ts";
+import type { Clock } from "../../host/clock.ts";
+import type { LimitInspection } from "../../protocol/messages.ts";
+import { watchLimitError } from "../../client/calls/limit-errors.ts";
+import { createMeterMemory, UsageMeters } from "./usage-meters.ts";
+
+interface LimitedPrefix {
+  readonly limit: UsageLimit;
+  readonly end: Uint8Array | undefined;
+}
+
+interface CountedWatch {
+  readonly caller: Caller;
+  readonly required: readonly RequiredPermission[];
+  limits: readonly UsageLimit[];
+}
+
+const NO_LIMITS: readonly UsageLimit[] = [];
+
+/** One per auth cache. */
+export class RateLimiter {
+  readonly #authCache: { readonly authStore: AuthStore };
+  readonly #clock: Clock;
+  #meters: UsageMeters | undefined;
+  /** All callers' watches, tracked because a limit may be set while they are open. */
+  readonly #watches = new Set<CountedWatch>();
+  #prefixes = new IntervalIndex<LimitedPrefix>();
+  /** The limits from which #prefixes and the watch counts were built. */
+  #syncedLimits: AuthStore["limits"] | undefined;
+  #syncedChanges = 0;
+
+  /** `meters` is undefined on the thread that opened the node, which creates them lazily. */
+  constructor(authCache: { readonly authStore: AuthStore }, clock: Clock, meters: UsageMeters | undefined) {
+    this.#authCache = authCache;
+    this.#clock = clock;
+    this.#meters = meters;
+  }
+
+  /** While false, charge() can be skipped. */
+  get isActive(): boolean {
+    return this.#authCache.authStore.limits.size > 0;
+  }
+
+  get meters(): UsageMeters {
+    return (this.#meters ??= new UsageMeters(createMeterMemory(), 0));
+  }
+
+  /** Charges one operation, or returns why it is rejected, in which case nothing is charged. */
+  charge(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
+    return this.#charge(this.#findLimits(caller, required), () => 1);
+  }
+
+  /** Like charge(), for a batch of reads with one operation per key. All or none are rejected. */
+  chargeEach(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
+    const counts = new Map<UsageLimit, number>();
+    for (const permission of required)
+      if ("where" in permission)
+        for (const limit of this.#findLimits(caller, [permission])) counts.set(limit, (counts.get(limit) ?? 0) + 1);
+    return this.#charge([...counts.keys()], (limit) => counts.get(limit)!);
+  }
+
+  #charge(limits: readonly UsageLimit[], countOf: (limit: UsageLimit) => number): LimitExcess | undefined {
+    if (limits.length === 0) return undefined;
+    const { meters } = this;
+    const nowMs = this.#clock.now();
+    for (const limit of limits) {
+      const waitMs = meters.waitMs(limit, nowMs);
+      if (waitMs === 0) continue;
+      meters.recordRejected(limit, countOf(limit));
+      return { code: "operationsLimit", used: waitMs, max: limit.values.operationsPerSecondMax!, of: limit.of };
+    }
+    for (const limit of limits) meters.charge(limit, countOf(limit), nowMs);
+    return undefined;
+  }
+
+  /** Counts a watch, or throws OVERLOADED. Returns a function that must be called when the watch ends. */
+  countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
+    this.syncLimits();
+    const watch = { caller, required, limits: this.isActive ? this.#findLimits(caller, required) : NO_LIMITS };
+    const release = (): void => {
+      if (this.#watches.delete(watch)) for (const limit of watch.limits) this.meters.addWatches(limit, -1);
+    };
+    // Increment before checking, so that two threads cannot both take the last slot.
+    this.#watches.add(watch);
+    for (const limit of watch.limits) this.meters.addWatches(limit, 1);
+    const exceeded = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.watchesMax ?? Infinity));
+    if (exceeded === undefined) return release;
+    release();
+    throw watchLimitError(exceeded.of, exceeded.values.watchesMax!);
+  }
+
+  /** Adds this member's usage counts. For a remote client, limits arrive with their usage or not at all. */
+  withUsage(limits: readonly LimitInspection[] = []): readonly LimitInspection[] {
+    return limits.map((limit) => ({ ...limit, usage: limit.usage ?? this.meters.getUsage(limit) }));
+  }
+
+  /** Recounts open watches if the limits changed. Lowering a limit does not cancel any. */
+  syncLimits(): void {
+    const { limits } = this.#authCache.authStore;
+    if (limits === this.#syncedLimits && limits.changeCount === this.#syncedChanges) return;
+    this.#syncedLimits = limits;
+    this.#syncedChanges = limits.changeCount;
+    if (limits.size === 0 && this.#meters === undefined) return;
+    this.#prefixes = new IntervalIndex();
+    for (const limit of limits.all()) {
+      if (!("prefix" in limit.of)) continue;
+      const interval = prefixInterval(limit.of.prefix);
+      this.#prefixes.add(interval, { limit, end: interval.end });
+    }
+    const counts = new Int32Array(USAGE_LIMITS_MAX);
+    const { meters } = this;
+    for (const watch of this.#watches) {
+      watch.limits = this.#findLimits(watch.caller, watch.required);
+      for (const { slot } of watch.limits) counts[slot]!++;
+    }
+    meters.setWatches(counts);
+  }
+
+  #findLimits(caller: Caller, required: readonly RequiredPermission[]): readonly UsageLimit[] {
+    this.syncLimits();
+    const { authStore } = this.#authCache;
+    const user = localUserOf(caller);
+    const userLimit = user === undefined ? undefined : authStore.limits.get({ user });
+    const prefixes = new Set<UsageLimit>();
+    if (this.#prefixes.size > 0)
+      for (const permission of required) if ("where" in permission) this.#addPrefixes(permission.where, prefixes);
+    const limits = prefixes.size > 0 && authorize(authStore, caller, required) === undefined ? [...prefixes] : [];
+    if (userLimit !== undefined) limits.push(userLimit);
+    return limits;
+  }
+
+  #addPrefixes(where: Uint8Array | KeyInterval, into: Set<UsageLimit>): void {
+    const matches: LimitedPrefix[] = [];
+    this.#prefixes.collect("length" in where ? where : where.start, matches);
+    for (const { limit, end } of matches)
+      if ("length" in where || end === undefined || (where.end !== undefined && compareBytes(where.end, end) <= 0))
+        into.add(limit);
+  }
+}

@@ -1,0 +1,285 @@
+/**
+ * Sends calls to the node on behalf of one caller. Writes carry the caller through the log. All
+ * other calls are authorized before they are sent, and reads again when their response arrives.
+ */
+import { localUserOf, type Caller } from "../../core/kv/auth/caller.ts";
+import { REQUIRES_ADMIN, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
+import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
+import { asEngineError, EngineError } from "../../errors.ts";
+import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import { isLongLivedCall } from "../../protocol/call-table.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
+import { rejectWithCallerStack } from "../../client/caller-stack.ts";
+import { authError } from "../../client/calls/auth-errors.ts";
+import { ClientContext } from "../../client/calls/client-context.ts";
+import {
+  CallSender,
+  type InFlightCall,
+  type Freshness,
+  type ReadWaiter,
+  type WriteWaiter,
+} from "../../client/calls/call-sender.ts";
+import type { Calls } from "../../client/calls/calls.ts";
+import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import { auditDenial, AuditedCall } from "../audit/audited-calls.ts";
+import { requiresCatchUp, permissionsForResponse, permissionsForCall } from "../../protocol/call-permissions.ts";
+import type { AuthCache } from "./auth-cache.ts";
+import { limitError } from "../../client/calls/limit-errors.ts";
+import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";
+
+/** Returns a context in which the engine's calls run as `caller`. */
+export function createUserContext(engineContext: ClientContext, authCache: AuthCache, caller: Caller): ClientContext<UserCalls> {
+  return new ClientContext({
+    calls: new UserCalls(engineContext, authCache, caller),
+    clock: engineContext.clock,
+    settings: engineContext.settings,
+  });
+}
+
+/** An unbatched request. */
+interface UserRequest {
+  readonly call: CallId;
+  readonly request: ToNode;
+  readonly required: readonly RequiredPermission[];
+  readonly timeoutMs: number;
+  readonly isWrite: boolean;
+}
+
+export class UserCalls extends CallSender implements WatchPermissions {
+  readonly caller: Caller;
+  readonly resultBytesMax: number;
+  readonly #calls: Calls;
+  readonly #clock: Clock;
+  readonly #authCache: AuthCache;
+  readonly #audit: AuditLog | undefined;
+  /** In-flight requests that must be reported to the audit log. */
+  readonly #audited = new Map<CallId, AuditedCall>();
+  /** Requests waiting on the auth cache. */
+  readonly #waiting = new Set<CallId>();
+  /** Keeps writes and backup chunks in order. Settles once all waiting ones have been sent. */
+  #lastOrdered: Promise<unknown> | undefined;
+  readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
+  #isClosed = false;
+  /** The batch into which the caller packs its command. */
+  #batch: CommandBatch | undefined;
+
+  constructor({ calls, clock, settings }: ClientContext, authCache: AuthCache, caller: Caller) {
+    super();
+    this.caller = caller;
+    this.resultBytesMax = settings.responseBytesMax;
+    this.#calls = calls;
+    this.#clock = clock;
+    this.#authCache = authCache;
+    this.#audit = authCache.audit;
+  }
+
+  get featureLevel(): number {
+    return this.#calls.featureLevel;
+  }
+
+  set featureLevel(level: number) {
+    this.#calls.featureLevel = level;
+  }
+
+  beginWrite(timeoutMs: number, isUrgent?: boolean, isAuthChange = false): CommandBatch {
+    this.#checkOpen();
+    this.#authCache.openInBackground();
+    return (this.#batch = this.#calls.beginWrite(timeoutMs, isUrgent, isAuthChange && this.#authCache.isAdmin(this.caller)));
+  }
+
+  finishWrite(waiter: WriteWaiter): void {
+    const { rateLimiter } = this.#authCache;
+    const batch = this.#batch!;
+    this.#batch = undefined;
+    const excess = rateLimiter.isActive ? chargeCommands(rateLimiter, this.caller, batch.lastCommand())[0] : undefined;
+    if (excess === undefined) return this.#calls.finishWrite(waiter, this.caller);
+    batch.removeLast();
+    // Waiters do not expect a result before finishWrite() returns.
+    void Promise.resolve().then(() => waiter.reject(limitError(excess)));
+  }
+
+  read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
+    this.#checkOpen();
+    const where = new Uint8Array(key);
+    const required: readonly RequiredPermission[] = [{ kind: "read", where }];
+    const authorizingWaiter: ReadWaiter = {
+      onResult: (kv, revision) => {
+        const denial = this.#authCache.check(this.caller, required);
+        if (denial === undefined) waiter.onResult(kv, revision);
+        else waiter.reject(this.#auditError("Range", required, denial));
+      },
+      reject: (error) => waiter.reject(error),
+    };
+    const send = (): void => {
+      const { rateLimiter } = this.#authCache;
+      const excess = rateLimiter.isActive ? rateLimiter.charge(this.caller, required) : undefined;
+      if (excess !== undefined) throw limitError(excess);
+      this.#calls.read(where, options, authorizingWaiter);
+    };
+    if (this.allows(required)) return send();
+    this.#admitWithin(options.timeoutMs, required, false)
+      .then(send)
+      .catch((error: unknown) => waiter.reject(this.#auditError("Range", required, asEngineError(error))));
+  }
+
+  request<K extends FromNode["kind"]>(
+    timeoutMs: number,
+    createRequest: (call: CallId) => ToNode,
+    isWrite = false,
+  ): InFlightCall<K> {
+    this.#checkOpen();
+    const call = this.#calls.newId();
+    const request = createRequest(call);
+    const required = permissionsForCall(request);
+    if (this.#audit === undefined) return this.#request<K>({ call, request, required, timeoutMs, isWrite });
+    const audited = new AuditedCall(this.#audit, this.caller, request, required);
+    const { reply } = this.#request<K>({ call, request, required, timeoutMs, isWrite });
+    this.#audited.set(call, audited);
+    void reply.then(
+      (response) => this.#audited.delete(call) && audited.onResponse(response),
+      (error: unknown) => this.#audited.delete(call) && audited.onError(asEngineError(error)),
+    );
+    return { call, reply };
+  }
+
+  #request<K extends FromNode["kind"]>({ call, request: message, required, timeoutMs, isWrite }: UserRequest): InFlightCall<K> {
+    const send = (): InFlightCall<K>["reply"] => {
+      const { reply } = this.#calls.requestWithId<K>(call, timeoutMs, () => this.#prepareRequest(message, required), isWrite);
+      return isWrite ? reply : reply.then((response) => this.#authorizeResponse(message, required, response));
+    };
+    const mustCatchUp = requiresCatchUp(message);
+    const isOrdered = message.kind === "backup" || message.kind === "write";
+    const previous = isOrdered ? this.#lastOrdered : undefined;
+    if (previous === undefined && !mustCatchUp && this.allows(required)) return { call, reply: send() };
+    this.#waiting.add(call);
+    const authorized = this.#admitWithin(timeoutMs, required, mustCatchUp);
+    const admitted = previous === undefined ? authorized : Promise.all([previous, authorized]);
+    const reply = new Promise<Awaited<InFlightCall<K>["reply"]>>((resolve) => {
+      const sent = admitted
+        .then(() => {
+          if (this.#waiting.has(call)) resolve(send());
+        })
+        .catch((error: unknown) => {
+          if (this.#waiting.has(call)) resolve(rejectWithCallerStack(asEngineError(error)));
+        })
+        .finally(() => {
+          this.#waiting.delete(call);
+          if (this.#waiting.size === 0) this.#lastOrdered = undefined;
+        });
+      if (isOrdered) this.#lastOrdered = Promise.all([previous, sent]);
+    });
+    return { call, reply };
+  }
+
+  /** Returns the call as it is sent to the node. Throws OVERLOADED if it exceeds a limit. */
+  #prepareRequest(request: ToNode, required: readonly RequiredPermission[]): ToNode {
+    const { caller } = this;
+    const authCache = this.#authCache;
+    const call = authCache.rateLimiter.isActive ? applyRateLimits(authCache.rateLimiter, caller, request, required) : request;
+    if (call.kind === "inspect" && !authCache.allows(caller, REQUIRES_ADMIN)) {
+      // Limits reveal user names and prefixes, so only administrators see those of others.
+      const user = localUserOf(caller);
+      return { ...call, limitsFor: user === undefined ? undefined : { user } };
+    }
+    if (call.kind === "range" && call.pin) return { ...call, quota: getUserQuota(authCache.authStore, caller, "scansMax") };
+    if (call.kind !== "write") return call;
+    const isAuthChange = call.isAuthChange === true && authCache.isAdmin(caller);
+    return { ...call, record: withCaller(call.record, call.commands, caller), isAuthChange };
+  }
+
+  #authorizeResponse<T extends FromNode>(message: ToNode, required: readonly RequiredPermission[], response: T): T {
+    if (this.#authCache.isUnrestricted(this.caller)) return response;
+    const denial = this.#authCache.check(this.caller, required);
+    // The error must not reveal a key that appears only in the response.
+    const error = denial ?? (this.#authCache.check(this.caller, permissionsForResponse(response)) && authError("readDenied"));
+    if (error === undefined) return response;
+    if (isLongLivedCall(message) && "call" in message) this.send({ kind: "cancel", call: message.call });
+    throw error;
+  }
+
+  #admitWithin(timeoutMs: number, required: readonly RequiredPermission[], mustCatchUp: boolean): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const timer = this.#clock.setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
+        const details = { timeoutMs, waitedFor: "leader" } as const;
+        reject(
+          new EngineError(
+            "TIMEOUT",
+            `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`,
+            details,
+          ),
+        );
+      });
+      void this.#authCache
+        .admit(this.caller, required, mustCatchUp)
+        .then(resolve, reject)
+        .finally(() => timer.cancel());
+    });
+  }
+
+  send(message: ToNode): void {
+    this.#calls.send(message);
+  }
+
+  cancel(call: CallId): void {
+    this.#audited.get(call)?.onCancel();
+    this.#audited.delete(call);
+    this.#waiting.delete(call);
+    this.#calls.cancel(call);
+  }
+
+  allows(required: readonly RequiredPermission[]): boolean {
+    return !this.#isClosed && this.#authCache.allows(this.caller, required);
+  }
+
+  isDeniedByCache(required: readonly RequiredPermission[]): boolean {
+    return !this.#authCache.isAuthStateUnknown && this.#authCache.check(this.caller, required) !== undefined;
+  }
+
+  async admit(required: readonly RequiredPermission[]): Promise<void> {
+    await this.#authCache.admit(this.caller, required).catch((error: unknown) => {
+      throw this.#auditError("Watch", required, error);
+    });
+    this.#checkOpen();
+  }
+
+  trackWatch(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void): () => void {
+    return this.track(required, onEnd, this.#authCache.rateLimiter.countWatch(this.caller, required));
+  }
+
+  track(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void, onReleased?: () => void): () => void {
+    const release = (): void => {
+      onReleased?.();
+      this.#cancelCallbacks.delete(cancel);
+      untrack();
+    };
+    const cancel = (error: EngineError): void => {
+      release();
+      onEnd(this.#auditError("Watch", required, error));
+    };
+    const untrack = this.#authCache.track(this.caller, required, cancel);
+    this.#cancelCallbacks.add(cancel);
+    return release;
+  }
+
+  /** Cancels watches and rejects later calls. In-flight calls continue. */
+  close(): void {
+    this.#isClosed = true;
+    for (const cancel of this.#cancelCallbacks) cancel(userClosedError());
+  }
+
+  /** Audits the error if it is a denial, and returns it. */
+  #auditError<T>(operation: string, required: readonly RequiredPermission[], error: T): T {
+    auditDenial(this.#audit, { caller: this.caller, operation, required }, error);
+    return error;
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw userClosedError();
+  }
+}
+
+function userClosedError(): EngineError {
+  return new EngineError("CLOSED", "user client is closed", {});
+}

@@ -1,0 +1,156 @@
+/**
+ * Manages the certificates that an embedded engine presents to peers and to its servers' clients.
+ * The thread that opened the engine polls their files synchronously, bypassing libuv's thread pool.
+ * Their status is sent to the node so that any thread can query it, and anything that needs
+ * operator action is logged.
+ */
+import { messageOf } from "../../errors.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import type { CertificateStatus, ToNode } from "../../protocol/messages.ts";
+import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
+import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
+
+/** File polling interval. */
+const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
+/** Shorter polling interval used after a change is detected. */
+const CERTIFICATE_SETTLE_MS = 1_000;
+
+export interface CertificateManagerOptions {
+  readonly clock: Clock;
+  readonly peerAdmission: PeerAdmission;
+  readonly send: (message: ToNode) => void;
+  readonly log: (level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string>>) => void;
+}
+
+/** Handle for one of the engine's certificates. */
+export interface CertificateHandle {
+  /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
+  reload(): void;
+  /** Stops watching a certificate that is no longer in use. */
+  close(): void;
+}
+
+/** One per engine. */
+export class CertificateManager {
+  readonly #options: CertificateManagerOptions;
+  /** Maps each certificate to the last warning logged for it. */
+  readonly #watched = new Map<WatchedCertificate, string | undefined>();
+  #lastReport = JSON.stringify({ certificates: [] });
+  #isAuthEnabled = false;
+  /** The cached peer port warning and the CAs it was computed for. */
+  #peerPort: { readonly caPems: string; readonly warning: string | undefined } | undefined;
+  #timer: Timer | undefined;
+
+  constructor(options: CertificateManagerOptions) {
+    this.#options = options;
+  }
+
+  add(options: WatchedCertificateOptions): CertificateHandle {
+    const watched = new WatchedCertificate(options);
+    this.#watched.set(watched, undefined);
+    this.#report();
+    this.#schedulePoll(CERTIFICATE_POLL_INTERVAL_MS);
+    return {
+      reload: () => this.#reload(watched),
+      close: () => {
+        if (this.#watched.delete(watched)) this.#report();
+      },
+    };
+  }
+
+  /**
+   * Reloads all certificates now. If one fails, logs the error and keeps the old certificate.
+   * Returns the number of certificates.
+   */
+  reload(): number {
+    for (const watched of this.#watched.keys()) {
+      try {
+        this.#reload(watched);
+      } catch (error) {
+        const reason = messageOf(error);
+        this.#options.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
+      }
+    }
+    return this.#watched.size;
+  }
+
+  /** While auth is enabled, the log and the status warn if users could connect to the peer port. */
+  setAuthEnabled(isEnabled: boolean): void {
+    if (isEnabled === this.#isAuthEnabled) return;
+    this.#isAuthEnabled = isEnabled;
+    this.#peerPort = undefined;
+    this.#report();
+  }
+
+  /** Stops watching the files when the engine closes. */
+  close(): void {
+    this.#watched.clear();
+    this.#timer?.cancel();
+  }
+
+  #reload(watched: WatchedCertificate): void {
+    watched.reload(this.#options.clock.wallNow());
+    this.#logRenewed(watched);
+    this.#report();
+  }
+
+  #poll(): void {
+    const wallMs = this.#options.clock.wallNow();
+    let isChanging = false;
+    for (const watched of this.#watched.keys()) {
+      const outcome = watched.poll(wallMs);
+      if (outcome === "renewed") this.#logRenewed(watched);
+      isChanging ||= outcome === "changed";
+    }
+    this.#report();
+    this.#schedulePoll(isChanging ? CERTIFICATE_SETTLE_MS : CERTIFICATE_POLL_INTERVAL_MS);
+  }
+
+  #logRenewed(watched: WatchedCertificate): void {
+    const { use, expiresAtMs } = watched.status(this.#options.clock.wallNow());
+    this.#options.log("info", "reloaded certificates", { use, expires: new Date(expiresAtMs).toISOString() });
+  }
+
+  /** Reports any changes to the node and the log. */
+  #report(): void {
+    const wallMs = this.#options.clock.wallNow();
+    const certificates: CertificateStatus[] = [];
+    for (const [watched, lastWarning] of this.#watched) {
+      const status = watched.status(wallMs);
+      certificates.push(status);
+      if (status.warning === lastWarning) continue;
+      this.#watched.set(watched, status.warning);
+      if (status.warning === undefined) continue;
+      const expires = new Date(status.expiresAtMs).toISOString();
+      this.#options.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
+    }
+    const peerPortWarning = this.#isAuthEnabled ? this.#checkPeerPort() : undefined;
+    const report = JSON.stringify({ certificates, peerPortWarning });
+    if (report === this.#lastReport) return;
+    this.#lastReport = report;
+    this.#options.send({ kind: "certificates", certificates, peerPortWarning });
+  }
+
+  /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */
+  #checkPeerPort(): string | undefined {
+    const joinCaPems = (use: CertificateStatus["use"]): string =>
+      [...this.#watched.keys()]
+        .map((watched) => (watched.use === use ? watched.caPems : ""))
+        .join("\n")
+        .trim();
+    const trusted = { members: joinCaPems("members"), clients: joinCaPems("clients") };
+    const caPems = JSON.stringify(trusted);
+    if (caPems === this.#peerPort?.caPems) return this.#peerPort.warning;
+    const warning = getPeerPortWarning(this.#options.peerAdmission, trusted);
+    if (warning !== undefined && warning !== this.#peerPort?.warning) this.#options.log("warn", warning, {});
+    this.#peerPort = { caPems, warning };
+    return warning;
+  }
+
+  #schedulePoll(delayMs: number): void {
+    this.#timer?.cancel();
+    if (this.#watched.size === 0) return;
+    this.#timer = this.#options.clock.setTimer(delayMs, () => this.#poll());
+    this.#timer.unref?.();
+  }
+}

@@ -1,0 +1,204 @@
+/**
+ * Certificates for peer connections. Converts the `peer.tls` option into the transport's TLS
+ * configuration, at startup and on every renewal.
+ */
+import { invalidArgument } from "../../errors.ts";
+import { certificateRules } from "../../host/certificate-rules.ts";
+import type { TlsConfig } from "../../transport/peer-tls.ts";
+import { checkFlag, checkOptions, describeValue } from "../../client/validation.ts";
+import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  "cert",
+  "key",
+  "ca",
+  "crl",
+  "client",
+  "certNames",
+  "certHosts",
+  "certUris",
+  "optional",
+  "serverName",
+  "rejectUnauthorized",
+]);
+const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
+
+/** The `peer.tls` option. */
+export interface PeerTlsOptions {
+  /**
+   * Paths or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
+   * restart.
+   */
+  readonly cert: string | Uint8Array;
+  readonly key: string | Uint8Array;
+  /**
+   * The CA that must have signed the peers' certificates. Defaults to `cert` itself, in which case
+   * all members share one certificate.
+   */
+  readonly ca?: string | Uint8Array | undefined;
+  /**
+   * The client certificate that this member presents when it connects to a peer. Defaults to `cert`
+   * and `key`, which must then be valid for both server and client authentication. Set it on all
+   * members or none. When it is set, any holder of a client certificate from `ca` can connect as a
+   * member, unless `certNames` or `certHosts` restrict that.
+   */
+  readonly client?: { readonly cert: string | Uint8Array; readonly key: string | Uint8Array } | undefined;
+  /**
+   * Certificate revocation lists (CRLs), as a path or PEM. Listed certificates are rejected until
+   * the file is replaced.
+   */
+  readonly crl?: string | Uint8Array | undefined;
+  /**
+   * Allowed common names for peer certificates. By default any name is accepted. Rejected in
+   * combination with `rejectUnauthorized: false`, where it would have no effect.
+   */
+  readonly certNames?: readonly string[] | undefined;
+  /** A peer's certificate must cover one of these hosts or IP addresses. By default any is accepted. */
+  readonly certHosts?: readonly string[] | undefined;
+  /**
+   * Another member's certificate must have one of these URIs, such as the SPIFFE ID
+   * "spiffe://example.org/d-engine". One that ends in "/*" matches every URI below it. Certificates
+   * then need no host name, unless `serverName` is set. By default any URI is accepted.
+   */
+  readonly certUris?: readonly string[] | undefined;
+  /**
+   * With true, this member also accepts plaintext connections, and falls back to plaintext for members
+   * without TLS. It protects nothing, and is the intermediate step when a running cluster enables or
+   * disables TLS. Beyond loopback it needs `insecure: true`. The default is false.
+   */
+  readonly optional?: boolean | undefined;
+  /** The name expected in peer certificates, if it differs from the host in their address. */
+  readonly serverName?: string | undefined;
+  /**
+   * If false, peer connections are encrypted but unauthenticated: anyone who can reach the port can
+   * connect as a member. Requires `insecure: true`.
+   */
+  readonly rejectUnauthorized?: boolean | undefined;
+}
+
+/** The validated option with its files loaded, as plain data. */
+export interface PeerCertificateConfig {
+  readonly source: CertificateSource;
+  readonly current: Certificate;
+  /** The certificate for outgoing peer connections, if it is a separate one. */
+  readonly client: { readonly source: CertificateSource; readonly current: Certificate } | undefined;
+  readonly serverName: string | undefined;
+  readonly certNames: readonly string[] | undefined;
+  readonly certHosts: readonly string[] | undefined;
+  readonly certUris: readonly string[] | undefined;
+  readonly optional: boolean;
+  readonly rejectUnauthorized: boolean;
+}
+
+/** `host` is the host at which peers reach this member. Throws INVALID_ARGUMENT. */
+export function readPeerCertificate(tls: PeerTlsOptions, host: string): PeerCertificateConfig {
+  checkOptions(tls, KNOWN_OPTIONS, "peer.tls");
+  const {
+    cert,
+    key,
+    ca,
+    crl,
+    client,
+    certNames,
+    certHosts,
+    certUris,
+    serverName,
+    rejectUnauthorized = true,
+    optional = false,
+  } = tls;
+  if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
+    throw invalidArgument("peer.tls.serverName", `must be a host name, got ${describeValue(serverName)}`);
+  checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
+  checkCertNames(certNames, "peer.tls.certNames");
+  checkCertNames(certHosts, "peer.tls.certHosts");
+  checkCertUris(certUris, "peer.tls.certUris");
+  checkFlag(optional, "peer.tls.optional");
+  if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
+    throw invalidArgument(
+      optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
+      `${optional} admits any peer, so it cannot be combined with crl, certNames, certHosts or certUris`,
+    );
+  const source: CertificateSource = {
+    option: "peer.tls",
+    cert,
+    key,
+    ca: ca ?? cert,
+    crl,
+    mustChainToCa: rejectUnauthorized,
+    uses: !rejectUnauthorized ? [] : client === undefined ? ["server", "client"] : ["server"],
+    host: rejectUnauthorized ? (serverName ?? (certUris === undefined ? host : undefined)) : undefined,
+  };
+  return {
+    source,
+    current: readCertificate(source),
+    client: client === undefined ? undefined : readClientCertificate(client, source),
+    serverName,
+    certNames,
+    certHosts,
+    certUris,
+    optional,
+    rejectUnauthorized,
+  };
+}
+
+function readClientCertificate(
+  client: NonNullable<PeerTlsOptions["client"]>,
+  { ca, mustChainToCa }: CertificateSource,
+): PeerCertificateConfig["client"] {
+  checkOptions(client, KNOWN_CLIENT_OPTIONS, "peer.tls.client");
+  const { cert, key } = client;
+  // Used only for outgoing connections, so it need not cover this host.
+  const source: CertificateSource = {
+    option: "peer.tls.client",
+    cert,
+    key,
+    ca,
+    mustChainToCa,
+    uses: mustChainToCa ? ["client"] : [],
+    host: undefined,
+  };
+  return { source, current: readCertificate(source) };
+}
+
+/** Throws INVALID_ARGUMENT unless given a list of names. An empty list would lock out everyone. */
+export function checkCertNames(names: readonly string[] | undefined, argument: string): void {
+  if (names === undefined) return;
+  if (!Array.isArray(names) || names.length === 0 || !names.every((name) => typeof name === "string" && name !== ""))
+    throw invalidArgument(argument, `must be a non-empty array of names, got ${describeValue(names)}`);
+}
+
+/** Throws INVALID_ARGUMENT for anything but a list of URIs, each of which may end in "/*". */
+export function checkCertUris(uris: readonly string[] | undefined, argument: string): void {
+  checkCertNames(uris, argument);
+  const invalid = uris?.find((uri) => !/^[a-z][a-z\d+.-]*:(?:\/\/)?[^\s*/][^\s*]*?(?:\/\*)?$/i.test(uri));
+  if (invalid !== undefined)
+    throw invalidArgument(
+      argument,
+      `${JSON.stringify(invalid)} is not a URI such as spiffe://example.org/name or spiffe://example.org/path/*`,
+    );
+}
+
+/** Returns the TLS configuration for the transport. */
+export function toPeerTlsConfig({
+  current,
+  client,
+  serverName,
+  certNames: names,
+  certHosts: hosts,
+  certUris: uris,
+  optional,
+  rejectUnauthorized,
+}: PeerCertificateConfig): TlsConfig {
+  const { cert, key, ca, revoked } = current;
+  const rules = certificateRules({ names, hosts, uris, revoked });
+  return {
+    cert,
+    key,
+    ca: ca ?? cert,
+    client: client === undefined ? undefined : { cert: client.current.cert, key: client.current.key },
+    rules,
+    optional,
+    serverName,
+    rejectUnauthorized,
+  };
+}

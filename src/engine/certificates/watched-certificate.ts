@@ -1,0 +1,168 @@
+/**
+ * Watches the files of an active certificate and reloads them once they are complete. The old
+ * certificate stays in use until then, or if others would reject the new one, and the status
+ * reports why.
+ *
+ * A renewal replaces several files one at a time with no completion signal, so two consecutive
+ * polls must see the same contents and the parts must match.
+ */
+import { statSync } from "node:fs";
+import { invalidArgument, messageOf } from "../../errors.ts";
+import type { CertificateStatus } from "../../protocol/messages.ts";
+import {
+  checkCertificate,
+  readCertificatePems,
+  certificateProblemsAt,
+  type Certificate,
+  type CertificateSource,
+  type CertificatePems,
+} from "./certificate.ts";
+import { isPem } from "../../host/node-pem.ts";
+
+const HOUR_MS = 3_600_000;
+const DAY_MS: number = 24 * HOUR_MS;
+/**
+ * Warnings start three weeks before expiry, or in the last quarter of a lifetime shorter than
+ * twelve weeks.
+ */
+const CERTIFICATE_EXPIRY_WARNING_MS: number = 21 * DAY_MS;
+const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
+
+export interface WatchedCertificateOptions {
+  readonly use: CertificateStatus["use"];
+  readonly source: CertificateSource;
+  /** The certificate currently in use, as read from `source`. */
+  readonly current: Certificate;
+  /** Switches new connections to the new certificate. Open connections are unaffected. */
+  readonly onRenewed: (certificate: Certificate) => void;
+}
+
+/**
+ * One certificate for one purpose. It has no timer; the caller passes in the wall-clock time in
+ * milliseconds.
+ */
+export class WatchedCertificate {
+  readonly #options: WatchedCertificateOptions;
+  #current: Certificate;
+  /** The contents seen by the last poll, if they differ from those in use. */
+  #lastSeen: string | undefined;
+  /** Why those contents were not loaded. */
+  #problem: string | undefined;
+
+  constructor(options: WatchedCertificateOptions) {
+    this.#options = options;
+    this.#current = options.current;
+  }
+
+  get use(): CertificateStatus["use"] {
+    return this.#options.use;
+  }
+
+  /** The trusted CAs, as PEM. */
+  get caPems(): string {
+    return this.#current.ca ?? "";
+  }
+
+  /** Polls the files. Returns "changed" if they changed, in which case the next poll may load them. */
+  poll(wallMs: number): "same" | "changed" | "renewed" {
+    let pems: CertificatePems | undefined;
+    let contents: string;
+    try {
+      pems = this.#read();
+      contents = joinPems(pems);
+    } catch (error) {
+      contents = messageOf(error);
+    }
+    if (contents === joinPems(this.#current)) {
+      this.#lastSeen = undefined;
+      this.#problem = undefined;
+      return "same";
+    }
+    if (contents !== this.#lastSeen) {
+      this.#lastSeen = contents;
+      return "changed";
+    }
+    if (pems === undefined) {
+      this.#problem = contents;
+      return "same";
+    }
+    try {
+      this.#load(pems, wallMs);
+      return "renewed";
+    } catch (error) {
+      this.#problem = messageOf(error);
+      return "same";
+    }
+  }
+
+  /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
+  reload(wallMs: number): void {
+    this.#load(this.#read(), wallMs);
+  }
+
+  status(wallMs: number): CertificateStatus {
+    const { use } = this.#options;
+    return { use, expiresAtMs: this.#current.expiresAtMs, warning: this.#warning(wallMs) };
+  }
+
+  /**
+   * Returns the current warning. Its text changes only when there is news, which is at most daily
+   * until shortly before expiry.
+   */
+  #warning(wallMs: number): string | undefined {
+    const { validFromMs, expiresAtMs } = this.#current;
+    if (this.#problem !== undefined) return `failed to load new certificate files: ${this.#problem}`;
+    const [problem] = certificateProblemsAt(this.#current, wallMs);
+    if (problem !== undefined) return `connections will be rejected: ${problem}`;
+    const remainingMs = expiresAtMs - wallMs;
+    return remainingMs <
+      Math.min(CERTIFICATE_EXPIRY_WARNING_MS, (expiresAtMs - validFromMs) * CERTIFICATE_EXPIRY_WARNING_FRACTION)
+      ? `certificate expires ${formatTimeUntil(remainingMs)}`
+      : undefined;
+  }
+
+  #read(): CertificatePems {
+    const { source } = this.#options;
+    return isReloadable(source) ? readCertificatePems(source) : this.#current;
+  }
+
+  #load(pems: CertificatePems, wallMs: number): void {
+    const { source, onRenewed } = this.#options;
+    const renewed = checkCertificate(pems, source);
+    const currentProblems = certificateProblemsAt(this.#current, wallMs);
+    const newProblem = certificateProblemsAt(renewed, wallMs).find((problem) => !currentProblems.includes(problem));
+    if (newProblem !== undefined) throw invalidArgument(source.option, `new certificate would be rejected: ${newProblem}`);
+    onRenewed(renewed);
+    this.#current = renewed;
+    this.#lastSeen = undefined;
+    this.#problem = undefined;
+  }
+}
+
+/** Returns whether the source can be reloaded. Inline PEM never changes. */
+function isReloadable({ cert, key, ca, crl }: CertificateSource): boolean {
+  const paths = [cert, key, ca, crl].filter((part) => typeof part === "string").filter((part) => !isPem(part));
+  return paths.length > 0 && !paths.some(isStream);
+}
+
+/**
+ * Returns whether the path is a pipe, socket or device. These can be read only once, and reading
+ * again would block this thread forever.
+ */
+function isStream(path: string): boolean {
+  try {
+    const stats = statSync(path);
+    return stats.isFIFO() || stats.isSocket() || stats.isCharacterDevice();
+  } catch {
+    return false; // Reading the file will report the error.
+  }
+}
+
+function joinPems({ cert, key, ca = "", crl = "" }: CertificatePems): string {
+  return `${cert}\n${key}\n${ca}\n${crl}`;
+}
+
+function formatTimeUntil(ms: number): string {
+  if (ms >= 2 * DAY_MS) return `in ${Math.floor(ms / DAY_MS)} days`;
+  return ms >= 2 * HOUR_MS ? `in ${Math.floor(ms / HOUR_MS)} hours` : "within two hours";
+}

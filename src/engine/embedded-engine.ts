@@ -1,0 +1,171 @@
+/**
+ * The embedded engine: a client (client-core.ts) of an in-process node, plus what only a member
+ * has: reads from shared memory, authorization, the audit log, certificates and metrics.
+ */
+import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
+import { EngineError } from "../errors.ts";
+import type { Clock } from "../host/clock.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import type { Random } from "../host/random.ts";
+import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
+import { createAuditLog } from "./audit/audit-writer.ts";
+import type { CloseOptions, Engine } from "./engine.ts";
+import type { EngineSettings } from "./options/engine-options.ts";
+import { ClientAddresses } from "./client-addresses.ts";
+import { exposeInternals } from "./engine-internals.ts";
+import { engineMetrics } from "./metrics/engine-metrics.ts";
+import { NodeClient } from "./node-client.ts";
+import { openNodeClient } from "./node-opening.ts";
+import type { Client, Recipes } from "../client/client.ts";
+import { addRecipes } from "../recipes/recipes.ts";
+import type { Scope } from "../recipes/scope.ts";
+import { createCaller } from "../core/kv/auth/caller.ts";
+import { checkUserOrRoleName } from "../client/auth/auth-calls.ts";
+import { auditedWaiter } from "./audit/audited-calls.ts";
+import { AuthCache } from "./auth/auth-cache.ts";
+import { createUserClient } from "./user-client.ts";
+import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
+import { UsageMeters } from "./auth/usage-meters.ts";
+import { type Operations, createOperations } from "../client/operations.ts";
+import { ClientCore } from "../client/client-core.ts";
+import type { CertificateManager } from "./certificates/certificate-manager.ts";
+import { watchCertificates } from "./certificates/certificate-watcher.ts";
+import { defineMethods } from "../client/define-methods.ts";
+
+/** Time allowed for flushing the audit log. */
+const AUDIT_FLUSH_MS_MAX = 1_000;
+
+/** Waits for the node to open. Rejects like Engine.open. */
+export function openEmbeddedEngine(
+  port: NodePort,
+  clock: Clock,
+  settings: EngineSettings,
+  random: Random = createNodeRandom(),
+): Promise<EmbeddedEngine> {
+  return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
+}
+
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
+export interface EmbeddedEngine extends Operations, Recipes {}
+
+/** See the Engine interface for method documentation. */
+export class EmbeddedEngine extends NodeClient implements Engine {
+  readonly #core: ClientCore;
+  readonly #authCache: AuthCache;
+  readonly #certificates: CertificateManager;
+  readonly #scope: Scope;
+  #closing: Promise<void> | undefined;
+
+  constructor(port: NodePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
+    const core = new ClientCore({
+      port,
+      clock,
+      settings,
+      opened,
+      onClosing: () => this.#certificates.close(),
+      onEnd: () => {
+        // The node can also stop without close() being called.
+        this.#certificates.close();
+        this.#scope.close().catch(() => {}); // Never rejects.
+      },
+      finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
+    });
+    const { context, status, reads, watches, heldLeases } = core;
+    super(port, context, status);
+    this.#core = core;
+    reads.shared = opened.shared && new SharedTableReader(opened.shared);
+    const audit =
+      settings.audit &&
+      createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
+    if (audit !== undefined) context.calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
+    const thread = Math.floor((opened.firstCall ?? 0) / CALL_IDS_PER_THREAD);
+    this.#authCache = new AuthCache(context, settings.meterMemory && new UsageMeters(settings.meterMemory, thread), audit);
+    this.#certificates = watchCertificates(settings, context, status);
+    defineMethods(this, createOperations({ context, status, reads, watches, heldLeases, random }));
+    this.#scope = addRecipes(this, {
+      clock,
+      random,
+      timeoutMs: settings.timeoutMs,
+      closeTimeoutMs: settings.closeTimeoutMs,
+      clusterId: () => this.clusterId,
+    });
+    exposeInternals(this, {
+      settings,
+      context,
+      status,
+      reads,
+      watches,
+      heldLeases,
+      authCache: this.#authCache,
+      scope: this.#scope,
+      addresses: new ClientAddresses(context.calls),
+      certificates: this.#certificates,
+      attach: port.attach,
+    });
+  }
+
+  receive(message: FromNode): void {
+    const core = this.#core;
+    if (message.kind === "authUpdate") this.#authCache.onUpdate(message.call, message.update);
+    else this.#authCache.reauthorize();
+    switch (message.kind) {
+      case "status":
+        this.#certificates.setAuthEnabled(message.status.isAuthEnabled === true);
+        return core.receive(message);
+      case "shared":
+        core.reads.shared = new SharedTableReader(message.shared);
+        return;
+      case "sharedGrowth":
+        return core.reads.shared?.add(message.growth);
+      case "inspect": {
+        const { inspection } = message;
+        return core.receive({
+          ...message,
+          inspection: { ...inspection, limits: this.#authCache.rateLimiter.withUsage(inspection.limits) },
+        });
+      }
+      default:
+        core.receive(message);
+    }
+  }
+
+  onExit(reason: string | undefined): void {
+    this.#core.lifecycle.onExit(reason);
+  }
+
+  as(user: string): Client {
+    return createUserClient(this, createCaller({ user: checkUserOrRoleName(user, "user"), alwaysAuthorize: true }));
+  }
+
+  metrics(): Promise<string> {
+    const { context, status, reads } = this.#core;
+    return engineMetrics(context.calls, status, reads, this.#authCache.audit);
+  }
+
+  close(options?: CloseOptions): Promise<void> {
+    this.#closing ??= this.#close(options?.leave === true);
+    return this.#closing;
+  }
+
+  async #close(leave: boolean): Promise<void> {
+    const { clock } = this.#core.context;
+    const startedAt = clock.now();
+    const recipesClosed = this.#scope.close();
+    // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
+    if (!this.#scope.isEmpty) await recipesClosed;
+    const elapsedMs = clock.now() - startedAt;
+    if (leave && !this.#core.lifecycle.isClosing) await this.#leave();
+    await this.#core.lifecycle.close(elapsedMs);
+  }
+
+  async #leave(): Promise<void> {
+    const options = { timeoutMs: this.#core.context.settings.closeTimeoutMs / 2 };
+    try {
+      await this.cluster.remove(this.memberId, options);
+    } catch (error) {
+      // The member often learns of its removal before the call returns.
+      if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;
+      this.#core.status.log("warn", "failed to leave the cluster", { reason: String(error) });
+    }
+  }
+}

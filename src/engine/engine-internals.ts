@@ -1,0 +1,50 @@
+/**
+ * Internals of an in-process engine, for this package's servers, which work directly with packed
+ * commands and responses. Not public API.
+ */
+import type { NodePort } from "../protocol/messages.ts";
+import type { ClientContext } from "../client/calls/client-context.ts";
+import type { CertificateManager } from "./certificates/certificate-manager.ts";
+import type { ClientAddresses } from "./client-addresses.ts";
+import type { Engine } from "./engine.ts";
+import type { StatusTracker } from "../client/cluster/status-tracker.ts";
+import type { LocalReads } from "../client/data/reads.ts";
+import type { Scope } from "../recipes/scope.ts";
+import type { LocalWatches } from "../client/watches/watches.ts";
+import type { AuthCache } from "./auth/auth-cache.ts";
+import type { HeldLeases } from "../client/leases/held-leases.ts";
+import type { EngineSettings } from "./options/engine-options.ts";
+
+export { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../core/latency-histogram.ts";
+
+/** The parts of an embedded engine. */
+export interface EngineInternals {
+  readonly settings: EngineSettings;
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
+  readonly reads: LocalReads;
+  readonly watches: LocalWatches;
+  readonly heldLeases: HeldLeases;
+  /** Authorizes users' calls on this thread. */
+  readonly authCache: AuthCache;
+  /** Owns the engine's locks, jobs and similar resources. */
+  readonly scope: Scope;
+  /** The addresses at which this member serves clients. */
+  readonly addresses: ClientAddresses;
+  /** The certificates presented to peers and clients. */
+  readonly certificates: CertificateManager;
+  /** Creates a port for an additional thread (attached-engine.ts). Undefined if the node runs inline. */
+  readonly attach: NodePort["attach"];
+}
+
+const internals = new WeakMap<Engine, EngineInternals>();
+
+/** Called once by the engine. */
+export function exposeInternals(engine: Engine, parts: EngineInternals): void {
+  internals.set(engine, parts);
+}
+
+/** Returns undefined unless `engine` is an embedded engine from this copy of the package. */
+export function internalsOf(engine: Engine): EngineInternals | undefined {
+  return internals.get(engine);
+}

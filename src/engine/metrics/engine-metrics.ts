@@ -1,0 +1,136 @@
+/**
+ * Engine metrics, using etcd's names where dashboards expect them. A server adds request and
+ * process metrics (server/metrics.ts); an embedding application provides its own process metrics.
+ */
+import type { CertificateStatus, NodeInspection } from "../../protocol/messages.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
+import type { Calls } from "../../client/calls/calls.ts";
+import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
+import type { LocalReads } from "../../client/data/reads.ts";
+import { counter, gauge, histogram, infoGauge, metric, type MetricSample } from "./prometheus-format.ts";
+
+/** Keeps a scrape from waiting long on an unresponsive node. */
+const METRICS_INSPECT_TIMEOUT_MS = 1_000;
+const DROPPED_HELP = "Total number of audit records dropped because the buffer was full.";
+
+/** Never rejects. If the node does not respond, the metrics that depend on it are omitted. */
+export async function engineMetrics(calls: Calls, status: StatusTracker, reads: LocalReads, audit?: AuditLog): Promise<string> {
+  const node = await inspect(calls).catch(() => undefined);
+  return [
+    ...memberMetrics(status, reads),
+    ...nodeMetrics(node),
+    ...certificateMetrics(node?.certificates ?? []),
+    ...peerMetrics(status.node.memberId, node?.peers ?? []),
+    ...(audit === undefined ? [] : [counter("d_engine_audit_dropped_lines_total", DROPPED_HELP, audit.droppedLines)]),
+  ].join("");
+}
+
+async function inspect(calls: Calls): Promise<NodeInspection> {
+  return (await calls.inspect(METRICS_INSPECT_TIMEOUT_MS).reply).inspection;
+}
+
+/** Returns the metrics available on this thread without querying the node. */
+function memberMetrics({ node, state: { value: state } }: StatusTracker, reads: LocalReads): string[] {
+  const { commitIndex, appliedIndex } = reads.indexes();
+  const server_id = formatMemberIdLabel(node.memberId);
+  const isCorrupt = state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
+  return [
+    gauge("etcd_server_has_leader", "1 if a leader is known, otherwise 0.", node.leader !== undefined),
+    gauge("etcd_server_is_leader", "1 if this member is the leader, otherwise 0.", node.role === "leader"),
+    gauge("etcd_server_is_learner", "1 if this member is a learner, otherwise 0.", node.role === "learner"),
+    gauge("etcd_server_proposals_committed_total", "The index of the last committed entry.", commitIndex),
+    gauge("etcd_server_proposals_applied_total", "The index of the last applied entry.", appliedIndex),
+    gauge("etcd_debugging_mvcc_current_revision", "The revision of the data on this member.", reads.revision()),
+    metric("gauge", "etcd_debugging_server_alarms", "1 while this member has the alarm, otherwise 0.", [
+      { labels: { server_id, alarm_type: "NOSPACE" }, value: Number(state.kind === "full") },
+      { labels: { server_id, alarm_type: "CORRUPT" }, value: Number(isCorrupt) },
+    ]),
+    infoGauge("etcd_server_id", "Always 1. The label is this member's ID.", { server_id }),
+  ];
+}
+
+/** Returns the metrics queried from the node, all sampled in one iteration of its loop. */
+function nodeMetrics(node: NodeInspection | undefined): string[] {
+  const pendingHelp = "Number of pending write batches from this member's clients.";
+  const sizeHelp = "Size of the data and its history in bytes, as counted against the quota.";
+  const diskHistogram = (name: string, help: string, kind: "sync" | "commit"): string =>
+    metric("histogram", name, help, node?.diskTimes === undefined ? [] : histogram(name, node.diskTimes[kind], {}));
+  return [
+    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.leaderChanges),
+    gauge("etcd_server_proposals_pending", pendingHelp, node?.proposalsPending),
+    counter(
+      "etcd_server_proposals_failed_total",
+      "Writes that timed out, or were rejected for lack of a quorum or of space.",
+      node?.proposalsFailed,
+    ),
+    gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.dataBytesMax),
+    // etcd's alerts compare this size with the quota. Older dashboards use the second name.
+    gauge("etcd_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),
+    gauge("etcd_debugging_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),
+    gauge(
+      "etcd_mvcc_db_total_size_in_use_in_bytes",
+      "Size of the data in use in bytes. Equal to the total size, because there is no fragmentation.",
+      node?.dataBytes,
+    ),
+    gauge("etcd_debugging_mvcc_keys_total", "The number of keys.", node?.keys),
+    gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision that has not been compacted.", node?.compactRevision),
+    gauge("etcd_debugging_mvcc_watcher_total", "The number of watches.", node?.watches),
+    gauge("d_engine_disk_bytes", "Size of the WAL and the record store on disk in bytes.", node?.diskBytes),
+    diskHistogram("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fdatasync calls.", "sync"),
+    diskHistogram("etcd_disk_backend_commit_duration_seconds", "Latency of batch writes to the record store.", "commit"),
+  ];
+}
+
+/**
+ * Returns one sample for peer certificates and one for client-facing certificates, of which each
+ * server may have its own.
+ */
+function certificateMetrics(certificates: readonly CertificateStatus[]): string[] {
+  const byUse = (read: (statuses: readonly CertificateStatus[]) => number): MetricSample[] =>
+    [...new Set(certificates.map(({ use }) => use))].map((use) => ({
+      labels: { use },
+      value: read(certificates.filter((certificate) => certificate.use === use)),
+    }));
+  const expirySamples = byUse((statuses) => Math.floor(Math.min(...statuses.map(({ expiresAtMs }) => expiresAtMs)) / 1e3));
+  const warningSamples = byUse((statuses) => Number(statuses.some(({ warning }) => warning !== undefined)));
+  const expiryHelp = "Certificate expiration time as a Unix timestamp.";
+  return [
+    metric("gauge", "d_engine_certificate_expiration_timestamp_seconds", expiryHelp, expirySamples),
+    metric(
+      "gauge",
+      "d_engine_certificate_warning",
+      "1 if a certificate expires soon or its new files are invalid.",
+      warningSamples,
+    ),
+  ];
+}
+
+/** Returns metrics for this member's peer connections. */
+function peerMetrics(localId: string, peers: NodeInspection["peers"]): string[] {
+  const peerCounter = (name: string, help: string, field: "sentBytes" | "receivedBytes" | "sendFailures"): string => {
+    const label = field === "receivedBytes" ? "From" : "To";
+    const samples = peers.map((peer) => ({ labels: { [label]: formatMemberIdLabel(peer.member) }, value: peer[field] }));
+    return metric("counter", name, help, samples);
+  };
+  const activePeers = peers.map(({ member, isUp }) => ({
+    labels: { Local: formatMemberIdLabel(localId), Remote: formatMemberIdLabel(member) },
+    value: Number(isUp),
+  }));
+  const failuresHelp = "Total number of messages to the peer dropped because the connection was down or congested.";
+  const name = "etcd_network_peer_round_trip_time_seconds";
+  const roundTripSamples = peers.flatMap(({ member, roundTrips }) =>
+    histogram(name, roundTrips, { To: formatMemberIdLabel(member) }),
+  );
+  return [
+    metric("gauge", "etcd_network_active_peers", "1 if the peer is connected, otherwise 0.", activePeers),
+    peerCounter("etcd_network_peer_sent_bytes_total", "Total number of bytes sent to the peer.", "sentBytes"),
+    peerCounter("etcd_network_peer_received_bytes_total", "Total number of bytes received from the peer.", "receivedBytes"),
+    peerCounter("etcd_network_peer_sent_failures_total", failuresHelp, "sendFailures"),
+    metric("histogram", name, "Round-trip time to the peer.", roundTripSamples),
+  ];
+}
+
+/** Formats a member ID as etcd's metrics do. */
+function formatMemberIdLabel(id: string): string {
+  return id.replace(/^0+/, "");
+}

@@ -1,0 +1,133 @@
+/**
+ * Base class for clients of an in-process node, exposing its identity, state and leader. The
+ * embedded engine and the custom state machine client add their own calls.
+ */
+import type { MemberId } from "../core/raft/configuration.ts";
+import type { NodePort } from "../protocol/messages.ts";
+import { checkSubscribeOptions, checkOptions } from "../client/validation.ts";
+import type { EngineState, LeaderInfo } from "../client/cluster.ts";
+import type { StatusTracker } from "../client/cluster/status-tracker.ts";
+import type { CallOptions, ClusterId } from "../client/kv.ts";
+import { type ClientContext, CALL_OPTIONS, abortedError } from "../client/calls/client-context.ts";
+import { addSharedAbortListener, removeSharedAbortListener } from "../client/calls/abort-listeners.ts";
+import { EngineError } from "../errors.ts";
+import { withPeerProblems } from "../protocol/peer-problems.ts";
+
+/** See the Engine and RaftNode interfaces for method documentation. */
+export abstract class NodeClient {
+  readonly name: string;
+  readonly #port: NodePort;
+  readonly #context: ClientContext;
+  readonly #status: StatusTracker;
+
+  constructor(port: NodePort, context: ClientContext, status: StatusTracker) {
+    this.#context = context;
+    this.name = status.node.name;
+    this.#port = port;
+    this.#status = status;
+  }
+
+  get memberId(): MemberId {
+    return this.#status.node.memberId;
+  }
+
+  get clusterId(): ClusterId {
+    return this.#status.node.clusterId;
+  }
+
+  get state(): EngineState {
+    return this.#status.state.value;
+  }
+
+  stateChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
+    return this.#status.state.subscribe(checkSubscribeOptions(options));
+  }
+
+  leader(): LeaderInfo | undefined {
+    return this.#status.leader.value;
+  }
+
+  leaderChanges(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
+    return this.#status.leader.subscribe(checkSubscribeOptions(options));
+  }
+
+  isLeader(): boolean {
+    const { kind } = this.#status.state.value;
+    return this.#status.node.role === "leader" && (kind === "ready" || kind === "full");
+  }
+
+  health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
+    const state = this.#status.state.value;
+    const ready = state.kind === "ready";
+    const live = state.kind !== "failed" && state.kind !== "closed";
+    const { peerProblems } = this.#status.node;
+    const reasons = ready
+      ? []
+      : state.kind === "failed"
+        ? [`failed: ${state.error.code} ${state.error.message}`]
+        : state.kind === "full"
+          ? [`full: ${state.error.message}`]
+          : state.kind === "starting"
+            ? [`starting: ${state.phase}`]
+            : state.kind === "corrupt"
+              ? ["corrupt: this member's data has diverged from the majority"]
+              : [state.kind];
+    return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
+  }
+
+  async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
+    const ended = new AbortController();
+    const { clock } = this.#context;
+    const timer = timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => ended.abort("timeout"));
+    const onAbort = (): void => ended.abort("signal");
+    if (options.signal !== undefined) addSharedAbortListener(options.signal, onAbort);
+    try {
+      for await (const state of this.#status.state.subscribe(ended.signal)) {
+        const leader = this.leader();
+        if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
+        if (state.kind === "failed")
+          throw new EngineError(
+            "UNAVAILABLE",
+            `node has failed: ${state.error.message}`,
+            { reason: "failed" },
+            { cause: state.error },
+          );
+        if (state.kind === "removed")
+          throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
+        if (state.kind === "closed") break;
+      }
+      if (options.signal?.aborted === true) throw abortedError(options.signal, false);
+      if (ended.signal.aborted)
+        throw new EngineError(
+          "TIMEOUT",
+          withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems),
+          {
+            timeoutMs,
+            waitedFor: "leader",
+          },
+        );
+      throw new EngineError("CLOSED", "the engine is closed", {});
+    } finally {
+      timer?.cancel();
+      if (options.signal !== undefined) removeSharedAbortListener(options.signal, onAbort);
+    }
+  }
+
+  ref(): this {
+    this.#port.ref();
+    return this;
+  }
+
+  unref(): this {
+    this.#port.unref();
+    return this;
+  }
+
+  abstract close(): Promise<void>;
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

@@ -1,0 +1,46 @@
+/** Implements Engine.open: starts a node, on its own thread or inline, and returns an engine backed by it. */
+import { EngineError, asEngineError, invalidArgument, messageOf } from "../errors.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { checkLineDestination } from "../host/node-line-output.ts";
+import type { NodePort } from "../protocol/messages.ts";
+import { openInlineNode } from "../node/threads/inline-port.ts";
+import type { OpenStateMachine } from "../node/context/state-machine.ts";
+import { createEnvironment } from "../node/real-environment.ts";
+import { openNodeThread } from "../node/threads/thread-port.ts";
+import type { Engine } from "./engine.ts";
+import { openEmbeddedEngine } from "./embedded-engine.ts";
+import { replaceRemovedMember } from "./removed-member.ts";
+import { resolveOptions, type EngineOptions, type ResolvedOptions } from "./options/engine-options.ts";
+
+/**
+ * Resolves once the data directory is locked and recovered and the node is participating in its
+ * cluster. It does not wait for a quorum, so three nodes can be opened sequentially. Rejects with
+ * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, NO_SPACE or DISK_FAILED.
+ */
+export async function openEngine(options: EngineOptions): Promise<Engine> {
+  const resolved = resolveOptions(options);
+  try {
+    if (resolved.settings.audit !== undefined) checkLineDestination(resolved.settings.audit.to);
+  } catch (cause) {
+    throw invalidArgument("audit.to", messageOf(cause));
+  }
+  return openEmbeddedEngine(await openNode(resolved), createNodeClock(), resolved.settings);
+}
+
+/**
+ * Starts a node, on its own thread or inline. `openMachine` opens a custom state machine on this
+ * thread. Rejects like Engine.open.
+ */
+export async function openNode(
+  { node, thread, workerUrl }: ResolvedOptions,
+  openMachine?: OpenStateMachine<void>,
+): Promise<NodePort> {
+  try {
+    await replaceRemovedMember(node);
+    if (thread === "worker") return openNodeThread(node, workerUrl);
+    return await openInlineNode(createEnvironment(node, { thread, diskWorkerUrl: undefined }, openMachine), node);
+  } catch (cause) {
+    if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
+    throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * Validates the bootstrap list against this member's other options. Mismatched lists on different
+ * members cannot be detected here; the members detect and log that while waiting for each other
+ * (node/membership/bootstrap-logger.ts).
+ */
+import { isIP } from "node:net";
+import { isMemberName } from "../../core/raft/configuration-codec.ts";
+import { invalidArgument } from "../../errors.ts";
+import { INITIAL_MEMBERS_MAX } from "../../node/membership/bootstrap-list.ts";
+import type { PeerListener } from "../../node/context/node-options.ts";
+import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
+import { describeValue } from "../../client/validation.ts";
+
+/** Throws INVALID_ARGUMENT. */
+export function checkMemberName(name: unknown, argument: string): void {
+  if (!isMemberName(name)) {
+    throw invalidArgument(
+      argument,
+      `must be a string of 1 to 255 characters without control characters, "=" or ",", got ${describeValue(name)}`,
+    );
+  }
+}
+
+/** Throws INVALID_ARGUMENT. Returns a copy of the list. */
+export function checkJoin(
+  join: unknown,
+  local: { readonly peer: PeerListener | undefined; readonly bootstrap: unknown },
+): readonly string[] {
+  const isAddress = (text: unknown): boolean =>
+    typeof text === "string" &&
+    parseMemberEndpoints(text)?.every((endpoint) => "path" in endpoint || endpoint.port !== 0) === true;
+  if (!Array.isArray(join) || join.length === 0 || join.length > INITIAL_MEMBERS_MAX || !join.every(isAddress))
+    throw invalidArgument(
+      "join",
+      `must be an array of 1 to ${INITIAL_MEMBERS_MAX} "host:port" addresses, got ${describeValue(join)}`,
+    );
+  if (local.peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
+  if (local.bootstrap !== undefined)
+    throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
+  return [...(join as readonly string[])];
+}
+
+export interface LocalMemberOptions {
+  readonly name: string | undefined;
+  readonly peer: PeerListener | undefined;
+}
+
+/** Throws INVALID_ARGUMENT. */
+export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, local: LocalMemberOptions): void {
+  if (typeof bootstrap !== "object" || bootstrap === null || Array.isArray(bootstrap))
+    throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
+  const entries = Object.entries(bootstrap);
+  if (entries.length === 0 || entries.length > INITIAL_MEMBERS_MAX)
+    throw invalidArgument("bootstrap", `must have 1 to ${INITIAL_MEMBERS_MAX} members, got ${entries.length}`);
+  for (const [member, address] of entries) {
+    checkMemberName(member, "bootstrap");
+    const endpoints = typeof address === "string" ? parseMemberEndpoints(address) : undefined;
+    if (endpoints === undefined || endpoints.some((endpoint) => "port" in endpoint && endpoint.port === 0))
+      throw invalidArgument("bootstrap", `address of ${member} must be "host:port", got ${describeValue(address)}`);
+  }
+  if (new Set(entries.map(([, address]) => address)).size !== entries.length)
+    throw invalidArgument("bootstrap", "two members have the same address");
+  const { name, peer } = local;
+  if (name === undefined || !Object.hasOwn(bootstrap, name)) {
+    throw invalidArgument("name", `must be one of the members in \`bootstrap\`: ${entries.map(([member]) => member).join(", ")}`);
+  }
+  if (entries.length > 1 && peer === undefined)
+    throw invalidArgument("peer", "peer.listen is required for a multi-member cluster");
+  if (peer !== undefined) checkLocalAddress({ name, address: bootstrap[name] ?? "", peer });
+}
+
+/** Peers dial the address in the list, so a member that listened elsewhere would wait for them forever. */
+function checkLocalAddress(local: { readonly name: string; readonly address: string; readonly peer: PeerListener }): void {
+  const { name, address, peer } = local;
+  const { isAdvertised } = peer;
+  const configured = parseMemberEndpoints(isAdvertised ? peer.advertise : peer.listen) ?? [];
+  const matchesConfigured = (listed: MemberEndpoint): boolean =>
+    configured.some((endpoint) => (isAdvertised ? isSameAddress(listed, endpoint) : mayBeSameAddress(listed, endpoint)));
+  if (parseMemberEndpoints(address)?.every(matchesConfigured) === true) return;
+  const movedHint =
+    "if the member has moved since the cluster was created, omit `bootstrap` and it will advertise its new address";
+  if (isAdvertised) {
+    throw invalidArgument(
+      "peer.advertise",
+      `${peer.advertise} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; make them the same, or, ${movedHint}`,
+    );
+  }
+  throw invalidArgument(
+    "peer.listen",
+    `${peer.listen} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; listen on that address, or set peer.advertise: "${address}" if it routes to this node; ${movedHint}`,
+  );
+}
+
+function isSameAddress(a: MemberEndpoint, b: MemberEndpoint): boolean {
+  return formatMemberEndpoints([a]) === formatMemberEndpoints([b]);
+}
+
+/** Returns whether two addresses may be the same. A hostname may resolve to any IP address. */
+function mayBeSameAddress(a: MemberEndpoint, b: MemberEndpoint): boolean {
+  if (isSameAddress(a, b)) return true;
+  if ("path" in a || "path" in b || a.port !== b.port) return false;
+  if (isLoopback(a.host) || isLoopback(b.host))
+    return a.host === "localhost" ? isLoopback(b.host) : b.host === "localhost" && isLoopback(a.host);
+  return isIP(a.host) === 0 || isIP(b.host) === 0;
+}

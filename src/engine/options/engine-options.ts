@@ -1,0 +1,613 @@
+/** Types, validation and defaults for the options of Engine.open. */
+import { SNAPSHOT_LOG_BYTES } from "../../node/persistence/snapshots.ts";
+import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
+import { hostname } from "node:os";
+import { resolve } from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { DATA_BYTES_MAX, KEYS_MAX, REQUEST_BYTES_MAX, TXN_OPS_CEILING, COMMAND_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { TXN_OPS_MAX } from "../../core/kv/commands/txn-command.ts";
+import { invalidArgument } from "../../errors.ts";
+import { usableMemory } from "../../host/node-memory.ts";
+import { LEADER_PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
+import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
+import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
+import type { JoinKeys } from "../../transport/join-key.ts";
+import { resolveAudit, type AuditOptions } from "../audit/audit-options.ts";
+import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
+import {
+  toPeerTlsConfig,
+  readPeerCertificate,
+  type PeerCertificateConfig,
+  type PeerTlsOptions,
+} from "../certificates/peer-certificate.ts";
+import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
+import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
+import type { Consistency } from "../../protocol/messages.ts";
+import { computeMemoryLimits, WATCHERS_CEILING } from "./memory-budget.ts";
+import type { ModuleRef } from "../../storage/records/record-store.ts";
+import { resolveStore } from "./store-option.ts";
+import {
+  type LogRecord,
+  WATCH_WINDOW_BYTES,
+  CLOSE_TIMEOUT_MS,
+  PENDING_CALLS_MAX,
+  SCAN_PAGE_BYTES,
+  type ClientSettings,
+  CALL_TIMEOUT_MS_DEFAULT,
+} from "../../client/settings.ts";
+
+/** Default election timeout, as in etcd. */
+const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
+/** Shortest election timeout. Timers are not precise enough for less. */
+const ELECTION_TIMEOUT_MS_MIN = 10;
+/** Longest election timeout. A larger value is probably in the wrong unit. */
+const ELECTION_TIMEOUT_MS_MAX = 600_000;
+/** Default heartbeat interval, as in etcd. */
+const HEARTBEAT_MS_DEFAULT = 100;
+/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
+const HEARTBEAT_MS_MAX = 60_000;
+/** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
+const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
+/** Smallest `limits.requestBytesMax`. Ordinary requests would not fit in less. */
+const REQUEST_BYTES_LIMIT_MIN = 1_024;
+/** Largest `limits.pendingCallsMax`. Each pending call holds memory. */
+const PENDING_CALLS_CEILING = 10_000_000;
+/** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
+const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
+
+export interface PeerOptions {
+  /**
+   * The address to listen on for peer connections, such as "0.0.0.0:2380", or "unix:PATH" for an
+   * unencrypted Unix socket. Like `advertise` and `bootstrap`, it accepts a comma-separated list,
+   * which peers try in order.
+   */
+  readonly listen: string;
+  /**
+   * The address that peers use to reach this node. Defaults to `listen`, and is required if that is
+   * a wildcard address.
+   */
+  readonly advertise?: string | undefined;
+  /**
+   * TLS for peer connections. Anyone admitted on this port can rewrite the log, so listening beyond
+   * loopback requires `tls`, `joinKey` or `insecure`.
+   */
+  readonly tls?: PeerTlsOptions | undefined;
+  /**
+   * An alternative to `tls`: a random secret of at least 32 characters, shared by all members. It
+   * encrypts peer connections, and only nodes that have it can connect or join. Given a list, the
+   * member presents the first key and accepts any of them.
+   */
+  readonly joinKey?: string | readonly string[] | undefined;
+  readonly insecure?: true | undefined;
+  /**
+   * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a
+   * caught-up learner. Defaults to 600,000 (ten minutes); Infinity disables it. The leader's
+   * setting applies.
+   */
+  readonly replaceAfterMs?: number | undefined;
+  /**
+   * A learner that the leader cannot reach for this many milliseconds is permanently removed.
+   * Defaults to 86,400,000 (one day); Infinity disables it. The leader's setting applies.
+   */
+  readonly removeAfterMs?: number | undefined;
+  /**
+   * Leadership priority, from 0 (the default) to 100. Leadership is transferred to the connected,
+   * caught-up voter with the highest priority.
+   */
+  readonly priority?: number | undefined;
+}
+
+export interface HistoryOptions {
+  /** Retains history newer than this many milliseconds. With Infinity, age is ignored. */
+  readonly ms?: number | undefined;
+  readonly revisionsMin?: number | undefined;
+  readonly revisionsMax?: number | undefined;
+  readonly bytesMax?: number | undefined;
+}
+
+export interface LimitOptions {
+  /**
+   * How many logical bytes (docs/formats.md) the keys, values and history may have. Beyond that,
+   * writes that make the data grow reject with NO_SPACE. The default is a quarter of the memory
+   * that this process may use beyond the first 96 MiB, and 2 GiB at most. At most 4 GiB are
+   * allowed. Give all members the same, because the limit of the leader decides. A node also
+   * checks its own callers' writes against its own limit.
+   */
+  readonly dataBytesMax?: number | undefined;
+  /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
+  readonly keysMax?: number | undefined;
+  /** Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. */
+  readonly requestBytesMax?: number | undefined;
+  /** Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. */
+  readonly pendingCallsMax?: number | undefined;
+  /**
+   * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory,
+   * clamped to between 1,000 and 1,000,000. A warning is logged at 80%.
+   */
+  readonly watchersMax?: number | undefined;
+  /**
+   * Maximum number of comparisons in a transaction, and of operations in each branch. Defaults to
+   * 128; at most 10,000.
+   */
+  readonly txnOpsMax?: number | undefined;
+}
+
+export interface EngineOptions {
+  /**
+   * The data directory, created if missing and locked while open. IN_USE names the process that
+   * holds the lock. "memory:" persists nothing and is meant for tests.
+   */
+  readonly dataDir: string | URL;
+  /**
+   * How long to wait for another process to release the directory. Defaults to 0, which fails
+   * immediately with IN_USE.
+   */
+  readonly waitForDirMs?: number | undefined;
+  /** This member's name, which is stored with its data. Defaults to the hostname. */
+  readonly name?: string | undefined;
+  /** If omitted, the node has no peer listener and forms a single-member cluster. */
+  readonly peer?: PeerOptions | undefined;
+  /**
+   * The initial members of a new cluster and their addresses: { n1: "10.0.0.1:2380", ... }. Pass
+   * the same list to each. All of them must be up for the initial bootstrap; afterward the option
+   * may be kept or omitted. Without it, a new data directory starts a single-member cluster.
+   */
+  readonly bootstrap?: Readonly<Record<string, string>> | undefined;
+  /**
+   * Distinguishes clusters that are bootstrapped from the same list, as etcd's --initial-cluster-token
+   * does. A member with an empty directory ignores members that run with another token, so a new
+   * cluster can replace an old one at the same addresses. It is neither stored nor a credential.
+   */
+  readonly bootstrapToken?: string | undefined;
+  /**
+   * Addresses ("host:port") of members of the cluster that a node with a new data directory should
+   * join. One reachable member is enough. The node catches up as a learner and is then promoted as
+   * soon as that leaves an odd number of voters, up to five. Afterward the option may be kept or
+   * omitted. Members on other machines require `peer.tls` or `peer.joinKey`.
+   */
+  readonly join?: readonly string[] | undefined;
+  /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
+  readonly role?: "voter" | "learner" | undefined;
+  /**
+   * What a member does when it restarts with an empty directory. With "refuse" (the default), it
+   * does not participate. With "replace", it joins as a new member and takes over the lost member's
+   * vote, so containers need no volumes as long as a majority of members still have their disks.
+   * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
+   * quorum of the other members has admitted the replacement.
+   */
+  readonly ifWiped?: "fail" | "replace" | undefined;
+  /**
+   * "worker" (the default) runs the node on its own threads, so a blocked application does not cost
+   * it leadership. "inline" runs it on this thread, for tests and bundles.
+   */
+  readonly thread?: "worker" | "inline" | undefined;
+  /** Location of the package's worker.mjs, if it was moved. disk-worker.mjs must be in the same directory. */
+  readonly workerUrl?: string | URL | undefined;
+  /** Acknowledges writes without fsync, so a power failure loses acknowledged writes. For tests only. */
+  readonly unsafeNoFsync?: boolean | undefined;
+  /**
+   * Where data is stored besides the WAL. "segments" (the default) is a record store in plain
+   * files. "memory" keeps the data in memory and writes periodic snapshots. A module provides a
+   * custom store (RecordStore in d-engine/storage).
+   */
+  readonly store?: "segments" | "memory" | ModuleRef | undefined;
+  /** The election timeout defaults to 1,000 and the heartbeat interval to 100. */
+  readonly electionTimeoutMs?: number | undefined;
+  readonly heartbeatMs?: number | undefined;
+  /** The default read consistency. Defaults to "linearizable". */
+  readonly consistency?: Consistency | undefined;
+  /** If false, reads that request a different consistency are rejected. Defaults to true. */
+  readonly allowConsistencyOverride?: boolean | undefined;
+  /** Timeout for calls that do not set their own. Defaults to 5,000. */
+  readonly timeoutMs?: number | undefined;
+  /** Defaults to 10,000. */
+  readonly closeTimeoutMs?: number | undefined;
+  /**
+   * How long all members must have run a newer version before the cluster enables its new features.
+   * Until then, any member can be downgraded. `cluster.finishUpgrade()` finalizes the upgrade
+   * immediately. Defaults to 86,400,000 (one day); Infinity waits for that call.
+   */
+  readonly finishUpgradeAfterMs?: number | undefined;
+  /**
+   * Automatic compaction policy. Revisions newer than `ms` (default: one hour) are retained, as are
+   * the last `revisionsMin` (10,000) of the older ones, subject to hard limits of `revisionsMax`
+   * revisions (1,000,000) and `bytesMax` logical bytes (half of `limits.dataBytesMax`). "forever"
+   * retains everything until it is compacted manually. Use the same value on all members, because
+   * the leader's setting applies.
+   */
+  readonly history?: HistoryOptions | "forever" | undefined;
+  readonly limits?: LimitOptions | undefined;
+  /** Receives log records. Without it, nothing is printed. Errors that it throws are ignored. */
+  readonly log?: ((record: LogRecord) => void) | undefined;
+  /**
+   * Enables the audit log: one JSON line for every change that a client or user makes through this
+   * member, and for every denied call. Disabled by default.
+   */
+  readonly audit?: AuditOptions | undefined;
+}
+
+/** The settings for the caller's thread. */
+export interface EngineSettings extends ClientSettings {
+  /** The peer certificate. The thread that opened the node watches its files. */
+  readonly peerCertificate: PeerCertificateConfig | undefined;
+  /** Whether peer connections use TLS. */
+  readonly hasPeerTls: boolean;
+  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
+  readonly peerAdmission?: PeerAdmission | undefined;
+  readonly audit?: ThreadAuditSettings | undefined;
+  /** On an attached thread, the member's shared usage counters (auth/usage-meters.ts). */
+  readonly meterMemory?: SharedArrayBuffer | undefined;
+}
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  "dataDir",
+  "name",
+  "peer",
+  "bootstrap",
+  "bootstrapToken",
+  "join",
+  "role",
+  "ifWiped",
+  "thread",
+  "workerUrl",
+  "waitForDirMs",
+  "unsafeNoFsync",
+  "store",
+  "electionTimeoutMs",
+  "heartbeatMs",
+  "consistency",
+  "allowConsistencyOverride",
+  "timeoutMs",
+  "closeTimeoutMs",
+  "finishUpgradeAfterMs",
+  "history",
+  "limits",
+  "log",
+  "audit",
+]);
+const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
+const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
+/** Size at which the WAL rolls over to a new segment. */
+const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
+/** Defaults for `history`. */
+const HISTORY_MS_DEFAULT = 3_600_000;
+export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
+const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
+/** Defaults for `peer.replaceAfterMs` and `peer.removeAfterMs`. */
+const REPLACE_AFTER_MS_DEFAULT = 600_000;
+const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
+const KNOWN_PEER: ReadonlySet<string> = new Set([
+  "listen",
+  "advertise",
+  "tls",
+  "joinKey",
+  "insecure",
+  "replaceAfterMs",
+  "removeAfterMs",
+  "priority",
+]);
+const KNOWN_LIMITS: ReadonlySet<string> = new Set([
+  "dataBytesMax",
+  "keysMax",
+  "requestBytesMax",
+  "pendingCallsMax",
+  "watchersMax",
+  "txnOpsMax",
+]);
+
+/** Validated options with defaults applied. */
+export interface ResolvedOptions {
+  readonly node: NodeOptions;
+  readonly settings: EngineSettings;
+  readonly thread: "worker" | "inline";
+  readonly workerUrl: URL | undefined;
+}
+
+/**
+ * Throws INVALID_ARGUMENT. The result is plain data, so mutating the caller's objects later has no
+ * effect.
+ */
+export function resolveOptions(input: EngineOptions): ResolvedOptions {
+  if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
+  checkOptions(input, KNOWN_OPTIONS, "options");
+  const options: EngineOptions = { ...input };
+  checkOptions(options.limits, KNOWN_LIMITS, "limits");
+  const { name, consistency = "linearizable", thread = "worker", log } = options;
+  const limits = { ...options.limits };
+  const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
+  const {
+    electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT,
+    heartbeatMs = HEARTBEAT_MS_DEFAULT,
+    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
+    closeTimeoutMs = CLOSE_TIMEOUT_MS,
+  } = options;
+  const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
+  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_MAX, txnOpsMax = TXN_OPS_MAX } = limits;
+  const memory = computeMemoryLimits(usableMemory());
+  const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
+  checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
+  checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
+  checkChoice(thread, "thread", ["worker", "inline"]);
+  // The string "false" is truthy and must not disable fsync.
+  checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
+  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
+  checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
+  checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
+  checkNumber(heartbeatMs, "heartbeatMs", { min: 1, max: HEARTBEAT_MS_MAX, integer: false });
+  checkNumber(electionTimeoutMs, "electionTimeoutMs", {
+    min: ELECTION_TIMEOUT_MS_MIN,
+    max: ELECTION_TIMEOUT_MS_MAX,
+    integer: false,
+  });
+  if (electionTimeoutMs < 3 * heartbeatMs)
+    throw invalidArgument(
+      "electionTimeoutMs",
+      `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
+    );
+  checkTimeout(timeoutMs);
+  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
+  if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
+    checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
+  checkNumber(requestBytesMax, "limits.requestBytesMax", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
+  checkNumber(pendingCallsMax, "limits.pendingCallsMax", { min: 1, max: PENDING_CALLS_CEILING });
+  checkNumber(txnOpsMax, "limits.txnOpsMax", { min: 1, max: TXN_OPS_CEILING });
+  checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
+  if (log !== undefined && typeof log !== "function")
+    throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
+  if (name !== undefined) checkMemberName(name, "name");
+  const directory = resolveDirectory(options.dataDir);
+  const { listener: peer, certificate: peerCertificate } = resolvePeer(options.peer);
+  const join = options.join === undefined ? [] : checkJoin(options.join, { peer, bootstrap });
+  checkChoice(options.role, "role", ["voter", "learner"]);
+  checkChoice(options.ifWiped, "ifWiped", ["fail", "replace"]);
+  if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
+  const { bootstrapToken } = options;
+  if (bootstrapToken !== undefined && (typeof bootstrapToken !== "string" || bootstrapToken === ""))
+    throw invalidArgument("bootstrapToken", `must be a non-empty string, got ${describeValue(bootstrapToken)}`);
+  return {
+    node: {
+      directory,
+      name: name ?? "",
+      defaultName: hostname().slice(0, 255) || "node",
+      peer,
+      bootstrap,
+      bootstrapToken,
+      join,
+      staysLearner: options.role === "learner",
+      replacesLostDisk: options.ifWiped === "replace",
+      replaceAfterMs: resolveUnreachableMs(options.peer, "replaceAfterMs", REPLACE_AFTER_MS_DEFAULT),
+      removeAfterMs: resolveUnreachableMs(options.peer, "removeAfterMs", REMOVE_AFTER_MS_DEFAULT),
+      priority: options.peer?.priority ?? 0,
+      finishUpgradeAfterMs,
+      unsafeNoFsync: options.unsafeNoFsync ?? false,
+      waitForDirMs: options.waitForDirMs ?? 0,
+      electionTimeoutMs,
+      heartbeatMs,
+      consistency,
+      ...resolveHistory(options.history, dataBytesMax),
+      dataBytesMax,
+      keysMax,
+      logMemoryBytesMax: memory.logMemoryBytesMax,
+      storeLagBytesMax: memory.storeLagBytesMax,
+      pendingBytesMax: memory.pendingBytesMax,
+      requestBytesMax,
+      watchersMax,
+      responseBytesMax: memory.responseBytesMax,
+      // Without a directory, the whole log is held in memory.
+      snapshotLogBytesMin: directory === undefined ? memory.logMemoryBytesMax : SNAPSHOT_LOG_BYTES,
+      logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
+      store: resolveStore(options.store),
+      stateMachine: undefined,
+      searchDomains: peer === undefined ? [] : readSearchDomains(),
+    },
+    settings: {
+      consistency,
+      allowConsistencyOverride: options.allowConsistencyOverride ?? true,
+      watchersMax,
+      watchCreditBytes: WATCH_WINDOW_BYTES,
+      scanPageBytes: SCAN_PAGE_BYTES,
+      timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
+      closeTimeoutMs,
+      pendingCallsMax,
+      requestBytesMax,
+      txnOpsMax,
+      responseBytesMax: memory.responseBytesMax,
+      keptTtlMsMin: Math.ceil(3 * heartbeatMs),
+      log,
+      peerCertificate,
+      hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
+      peerAdmission: getPeerAdmission(options.peer),
+      audit: resolveAudit(options.audit),
+    },
+    thread,
+    workerUrl: resolveWorkerUrl(options.workerUrl),
+  };
+}
+
+function getPeerAdmission(peer: PeerOptions | undefined): PeerAdmission {
+  if (peer === undefined || peer.joinKey !== undefined) return "members";
+  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anyone";
+  return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "ca" : "members";
+}
+
+function isRecord(value: unknown): boolean {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+type HistorySettings = Pick<NodeOptions, "historyMs" | "historyRevisionsMin" | "historyRevisionsMax" | "historyBytesMax">;
+
+function resolveHistory(history: HistoryOptions | "forever" | undefined, dataBytesMax: number): HistorySettings {
+  if (history === "forever") {
+    const unlimited = Number.MAX_SAFE_INTEGER;
+    return {
+      historyMs: Number.POSITIVE_INFINITY,
+      historyRevisionsMin: 0,
+      historyRevisionsMax: unlimited,
+      historyBytesMax: unlimited,
+    };
+  }
+  if (history !== undefined && (typeof history !== "object" || history === null))
+    throw invalidArgument(
+      "history",
+      `must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", got ${describeValue(history)}`,
+    );
+  checkOptions(history, KNOWN_HISTORY, "history");
+  const {
+    ms = HISTORY_MS_DEFAULT,
+    revisionsMax = HISTORY_REVISIONS_MAX_DEFAULT,
+    bytesMax = Math.floor(dataBytesMax / 2),
+  } = history ?? {};
+  if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, "history.ms", { min: 0, integer: false });
+  checkNumber(revisionsMax, "history.revisionsMax", { min: 1 });
+  const { revisionsMin = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, revisionsMax) } = history ?? {};
+  checkNumber(revisionsMin, "history.revisionsMin", { min: 0, max: revisionsMax });
+  checkNumber(bytesMax, "history.bytesMax", { min: 0 });
+  return { historyMs: ms, historyRevisionsMin: revisionsMin, historyRevisionsMax: revisionsMax, historyBytesMax: bytesMax };
+}
+
+function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined {
+  if (workerUrl === undefined) return undefined;
+  try {
+    const url = workerUrl instanceof URL || workerUrl.startsWith("file:") ? new URL(workerUrl) : pathToFileURL(workerUrl);
+    if (statSync(url).isFile()) return url;
+  } catch {
+    // Fall through to the error below.
+  }
+  throw invalidArgument("workerUrl", `must be the path or file: URL of an existing file, got ${describeValue(workerUrl)}`);
+}
+
+/** Returns an absolute path, or undefined for "memory:". Throws INVALID_ARGUMENT. */
+export function resolveDirectory(dataDir: string | URL): string | undefined {
+  if (dataDir instanceof URL) {
+    let path: string;
+    try {
+      path = fileURLToPath(dataDir);
+    } catch {
+      throw invalidArgument("dataDir", `must be a file: URL, got ${dataDir.href}`);
+    }
+    return checkDirectory(path);
+  }
+  if (typeof dataDir !== "string" || dataDir === "" || dataDir.includes("\0"))
+    throw invalidArgument("dataDir", 'must be a path, a file: URL or "memory:"');
+  return dataDir === "memory:" ? undefined : checkDirectory(resolve(dataDir));
+}
+
+/**
+ * Throws INVALID_ARGUMENT if the path exists and is not a directory. The disk thread detects all
+ * other problems.
+ */
+function checkDirectory(path: string): string {
+  let stats: Stats | undefined;
+  try {
+    // Avoid `throwIfNoEntry: false`: newer Node.js versions then also return undefined for a path
+    // under a file.
+    stats = statSync(path);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOTDIR")
+      throw invalidArgument("dataDir", `${path} cannot be a directory because one of its parents is a file`);
+  }
+  if (stats !== undefined && !stats.isDirectory()) throw invalidArgument("dataDir", `${path} is a file, not a directory`);
+  return path;
+}
+
+function resolveUnreachableMs(
+  peer: PeerOptions | undefined,
+  option: "replaceAfterMs" | "removeAfterMs",
+  defaultMs: number,
+): number {
+  const ms = peer?.[option] ?? defaultMs;
+  if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, `peer.${option}`, { min: PEER_AUTOPILOT_DELAY_MS_MIN, integer: false });
+  return ms;
+}
+
+interface ResolvedPeer {
+  readonly listener: PeerListener | undefined;
+  readonly certificate: PeerCertificateConfig | undefined;
+}
+
+function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
+  if (peer === undefined) return { listener: undefined, certificate: undefined };
+  checkOptions(peer, KNOWN_PEER, "peer");
+  checkFlag(peer.insecure, "peer.insecure");
+  checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
+  const listen = typeof peer.listen === "string" ? parseMemberEndpoints(peer.listen) : undefined;
+  if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
+  const advertise = peer.advertise ?? peer.listen;
+  const advertised = typeof advertise === "string" ? parseMemberEndpoints(advertise) : undefined;
+  if (advertised === undefined)
+    throw invalidArgument("peer.advertise", `must be "host:port", got ${describeValue(peer.advertise)}`);
+  const hosts = advertised.flatMap((address) => ("host" in address ? [address.host] : []));
+  if (hosts.some(isWildcard))
+    throw invalidArgument(
+      "peer.advertise",
+      "peers cannot connect to a wildcard address; specify the address at which they reach this node",
+    );
+  const isExposed = listen.some((address) => "host" in address && !isLoopback(address.host));
+  const joinKeys = checkJoinKeys(peer);
+  const isEncrypted = peer.tls !== undefined || joinKeys !== undefined;
+  if (isExposed && !isEncrypted && peer.insecure !== true) {
+    throw invalidArgument(
+      "peer.tls",
+      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
+    );
+  }
+  if (isExposed && peer.tls?.optional === true && peer.insecure !== true)
+    throw invalidArgument(
+      "peer.tls.optional",
+      "true lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
+    );
+  if (peer.tls?.rejectUnauthorized === false && peer.insecure !== true)
+    throw invalidArgument(
+      "peer.tls.rejectUnauthorized",
+      "false lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
+    );
+  if (isEncrypted && [...listen, ...advertised].some((address) => "path" in address))
+    throw invalidArgument(
+      joinKeys === undefined ? "peer.tls" : "peer.joinKey",
+      "peer connections over a Unix socket are not encrypted; omit this option or listen on a TCP address",
+    );
+  const certificate = peer.tls === undefined ? undefined : readPeerCertificate(peer.tls, hosts[0] ?? "");
+  return {
+    listener: {
+      listen: peer.listen,
+      advertise,
+      isAdvertised: peer.advertise !== undefined,
+      tls: certificate === undefined ? joinKeys : toPeerTlsConfig(certificate),
+    },
+    certificate,
+  };
+}
+
+/** A shorter key could be brute-forced from a recorded handshake. */
+const JOIN_KEY_LENGTH_MIN = 32;
+
+/** Throws INVALID_ARGUMENT, without ever revealing the key. */
+function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
+  if (joinKey === undefined) return undefined;
+  if (tls !== undefined)
+    throw invalidArgument("peer.joinKey", "cannot be combined with peer certificates; specify only one of the two");
+  const joinKeys = [joinKey].flat().map((key) => (typeof key === "string" ? key.trim() : ""));
+  // Any listed key grants access, so reject guessable ones: a path, a comment or a PEM header line.
+  if (joinKeys.some((key) => existsSync(key)))
+    throw invalidArgument("peer.joinKey", "is a file path; pass the contents of the file instead");
+  if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key)))
+    return { joinKeys };
+  const reason = `must be a random string of at least ${JOIN_KEY_LENGTH_MIN} characters without whitespace or comments; generate one with \`openssl rand -hex 32\``;
+  throw invalidArgument("peer.joinKey", reason);
+}
+
+function readSearchDomains(): readonly string[] {
+  try {
+    const lines = readFileSync("/etc/resolv.conf", "utf8").split("\n");
+    return (
+      lines
+        .findLast((line) => /^\s*search\s/.test(line))
+        ?.trim()
+        .split(/\s+/)
+        .slice(1) ?? []
+    );
+  } catch {
+    return []; // No such file on this system; resolve names as given.
+  }
+}

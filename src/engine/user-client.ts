@@ -1,0 +1,40 @@
+/**
+ * Assembles a client restricted to one caller's permissions. It reuses the engine's components,
+ * with calls routed through UserCalls. It holds no resources until used, so it can be created per
+ * request and need not be closed.
+ */
+import type { Caller } from "../core/kv/auth/caller.ts";
+import { createUserContext } from "./auth/user-calls.ts";
+import type { Client, Primitives } from "../client/client.ts";
+import { LocalReads } from "../client/data/reads.ts";
+import { Cancellation } from "../recipes/cancellation.ts";
+import { closedError } from "../recipes/recipe-errors.ts";
+import { addRecipes } from "../recipes/recipes.ts";
+import type { Engine } from "./engine.ts";
+import { internalsOf } from "./engine-internals.ts";
+import { createOperations } from "../client/operations.ts";
+
+export function createUserClient(engine: Engine, caller: Caller): Client {
+  const { context: engineContext, authCache, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
+  const context = createUserContext(engineContext, authCache, caller);
+  const { calls } = context;
+  // Without shared memory, every read goes to the node and is thus ordered with permission changes.
+  const reads = new LocalReads(context, undefined);
+  const { random } = parent.host;
+  const operations = createOperations({ context, status, reads, watches, heldLeases, random, user: calls });
+  const cancellation = new Cancellation();
+  const close = async (): Promise<void> => {
+    const recipesClosed = scope.close();
+    if (!scope.isEmpty) await recipesClosed;
+    calls.close();
+    cancellation.cancel(() => closedError("user client"));
+  };
+  const client: Primitives = {
+    ...operations,
+    lease: async (options) => cancellation.abandonOnCancel(await operations.lease(options)),
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+  const scope = addRecipes(client, parent.host, parent);
+  return client as Client;
+}

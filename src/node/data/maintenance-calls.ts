@@ -1,0 +1,294 @@
+/**
+ * Serves hashes and backups for operators. Both are read in slices at one pinned revision while
+ * writes continue. They reflect what this node has applied and involve no other member, so a node
+ * can still be backed up after quorum loss.
+ *
+ * The caller pulls a backup chunk by chunk, so only the requested chunks are in memory. Between
+ * chunks the backup pins its revision, which costs memory, so it is aborted if no chunk is
+ * requested within BACKUP_IDLE_MS or if it retains too much history (pinned-history.ts). While
+ * entries are being applied, a backup is throttled to a tenth of this thread's time, so that
+ * writers barely notice it.
+ */
+import { assert } from "../../core/assert.ts";
+import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
+import { VERSION } from "../../version.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import { readRejectionError } from "./range-reads.ts";
+
+/** Maximum number of concurrent backups per node. Further ones are rejected. */
+export const BACKUPS_MAX = 4;
+/** A backup is aborted if its next chunk is not requested within this time. */
+export const BACKUP_IDLE_MS = 300_000;
+/** Maximum number of queued and running hashes. Further ones are rejected. */
+const HASHES_MAX = 64;
+/**
+ * One chunk per iteration, a few tenths of a millisecond of work. Each chunk crosses two threads,
+ * at a fixed cost equivalent to a few tens of kilobytes.
+ */
+const BACKUP_CHUNK_BYTES = 128 << 10;
+const HASH_SLICE_RECORDS = 1_000;
+/** Under write load, pause for this many milliseconds per millisecond spent on a chunk. */
+const BACKUP_PAUSE_FACTOR = 9;
+const BACKUP_PAUSE_MS_MAX = 5;
+/** The node counts as under write load if it applied an entry this recently. */
+const BACKUP_BUSY_WINDOW_MS = 100;
+
+type HashCall = ToNode & { readonly kind: "hash" };
+type BackupCall = ToNode & { readonly kind: "backup" };
+
+interface PendingHash {
+  readonly call: HashCall;
+  readonly deadline: number;
+  reader: KvHasher | undefined;
+}
+
+interface Backup {
+  readonly reader: SnapshotSerializer;
+  isFinished: boolean;
+  usedAt: number;
+}
+
+interface ChunkRequest {
+  readonly call: BackupCall;
+  readonly deadline: number;
+}
+
+function backupTooSlowError(max: number): EngineError {
+  const message = `backup aborted: it retained more than ${max} bytes of compacted history`;
+  return new EngineError("OVERLOADED", message, { limit: "heldBytes", max, retryAfterMs: 0 });
+}
+
+export interface MaintenanceCallsOptions {
+  readonly machine: KvMachine;
+  now(): number;
+  post(message: FromNode): void;
+  /** Returns the cluster's feature level according to this member's log. */
+  featureLevel(): number;
+}
+
+export class MaintenanceCalls {
+  readonly #featureLevel: () => number;
+  readonly #post: (message: FromNode) => void;
+  readonly #now: () => number;
+  #machine: KvMachine;
+  /** Only the first is in progress. */
+  readonly #hashes: PendingHash[] = [];
+  readonly #backups = new Map<CallId, Backup>();
+  /**
+   * Backups aborted for retaining too much history, with the limit that they exceeded. Each remains
+   * until its caller cancels it.
+   */
+  readonly #aborted = new Map<CallId, number>();
+  /** Bounded by the limit on callers' pending calls. */
+  #chunkRequests: ChunkRequest[] = [];
+  /** Under write load, no chunk is read before this time. */
+  #pausedUntil = 0;
+  #busyUntil = 0;
+  #appliedIndex = 0;
+
+  constructor(options: MaintenanceCallsOptions) {
+    this.#machine = options.machine;
+    this.#now = () => options.now();
+    this.#post = (message) => options.post(message);
+    this.#featureLevel = () => options.featureLevel();
+  }
+
+  onHash(call: HashCall, now: number): void {
+    if (this.#hashes.length >= HASHES_MAX) return this.#reject(call.call, "hashes", HASHES_MAX);
+    this.#hashes.push({ call, deadline: now + call.timeoutMs, reader: undefined });
+  }
+
+  onBackup(call: BackupCall, now: number): void {
+    this.#chunkRequests.push({ call, deadline: now + call.timeoutMs });
+  }
+
+  /** Number of backups in progress. */
+  get backups(): number {
+    return this.#backups.size;
+  }
+
+  /** Aborts the oldest backup (pinned-history.ts). Returns false if there is none. */
+  abortOldest(max: number): boolean {
+    for (const [id, { isFinished }] of this.#backups) {
+      if (isFinished) continue;
+      const requests = this.#chunkRequests.filter(({ call }) => call.backup === id);
+      this.cancel(id);
+      this.#aborted.set(id, max);
+      for (const { call } of requests) this.#fail(call.call, backupTooSlowError(max));
+      return true;
+    }
+    return false;
+  }
+
+  /** Cancels a hash, a chunk request, or the backup that this call started along with all its chunks. */
+  cancel(id: CallId): void {
+    const position = this.#hashes.findIndex(({ call }) => call.call === id);
+    if (position >= 0) this.#hashes.splice(position, 1)[0]!.reader?.cancel();
+    if (this.#chunkRequests.length > 0)
+      this.#chunkRequests = this.#chunkRequests.filter(({ call }) => call.call !== id && call.backup !== id);
+    this.#aborted.delete(id);
+    const backup = this.#backups.get(id);
+    if (backup === undefined) return;
+    this.#backups.delete(id);
+    if (!backup.isFinished) backup.reader.cancel();
+  }
+
+  /**
+   * Does one iteration's work. Returns whether more can be done immediately. A backup cannot start
+   * in the middle of an entry, so iterations must continue until the entry is applied.
+   */
+  step(now: number): boolean {
+    const isHashing = this.#stepHash();
+    return this.#stepBackup(now) || isHashing;
+  }
+
+  #stepHash(): boolean {
+    const pending = this.#hashes[0];
+    if (pending === undefined) return false;
+    const { call } = pending;
+    if (pending.reader === undefined) {
+      const started = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
+      if ("rejected" in started) {
+        this.#hashes.shift();
+        this.#fail(call.call, readRejectionError(started, call.revision));
+        return this.#hashes.length > 0;
+      }
+      pending.reader = started;
+    }
+    const { reader } = pending;
+    if (!reader.step(HASH_SLICE_RECORDS)) return true;
+    this.#hashes.shift();
+    const { hash, revision } = reader;
+    this.#post({ kind: "hash", call: call.call, hash, revision, compactRevision: this.#machine.readableFrom });
+    return this.#hashes.length > 0;
+  }
+
+  #stepBackup(now: number): boolean {
+    if (this.#chunkRequests.length === 0) return false;
+    const { appliedIndex } = this.#machine;
+    if (appliedIndex !== this.#appliedIndex) this.#busyUntil = now + BACKUP_BUSY_WINDOW_MS;
+    this.#appliedIndex = appliedIndex;
+    if (this.#isPaused(now)) return false;
+    const { applying } = this.#machine;
+    const position = this.#chunkRequests.findIndex(({ call }) => call.backup !== 0 || !applying);
+    if (position < 0) return false;
+    const [{ call }] = this.#chunkRequests.splice(position, 1) as [ChunkRequest];
+    if (call.backup === 0) this.#startBackup(call, now);
+    else this.#readChunk(call, now);
+    return this.#chunkRequests.length > 0 && !this.#isPaused(now);
+  }
+
+  #isPaused(now: number): boolean {
+    return now < this.#pausedUntil && now < this.#busyUntil;
+  }
+
+  /** The latest time for the next step(). */
+  get deadline(): number {
+    return this.#chunkRequests.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
+  }
+
+  #startBackup(call: BackupCall, now: number): void {
+    assert(!this.#machine.applying, "a backup starts between entries");
+    if (this.#backups.size >= BACKUPS_MAX) return this.#reject(call.call, "backups", BACKUPS_MAX);
+    const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
+    this.#backups.set(call.call, { reader: readSnapshot(this.#machine), isFinished: false, usedAt: now });
+    const description = { revision, compactRevision, index, clockMs, featureLevel: this.#featureLevel(), writtenBy: VERSION };
+    this.#post({ kind: "backup", call: call.call, description, bytes: new Uint8Array(0), last: false });
+  }
+
+  #readChunk(call: BackupCall, now: number): void {
+    const backup = this.#backups.get(call.backup);
+    const retainedBytesMax = this.#aborted.get(call.backup);
+    if (retainedBytesMax !== undefined) return this.#fail(call.call, backupTooSlowError(retainedBytesMax));
+    if (backup === undefined) {
+      const timeoutMs = BACKUP_IDLE_MS;
+      this.#fail(
+        call.call,
+        new EngineError("TIMEOUT", `backup aborted: no chunk was requested for ${timeoutMs} ms`, {
+          timeoutMs,
+          waitedFor: "queue",
+        }),
+      );
+      return;
+    }
+    backup.usedAt = now;
+    // A slice can be empty if it scanned many records and included none.
+    const startedAt = this.#now();
+    const bytes = backup.isFinished ? undefined : backup.reader.read(BACKUP_SLICE_BYTES_MAX, BACKUP_CHUNK_BYTES);
+    const endedAt = this.#now();
+    this.#pausedUntil = endedAt + Math.min(BACKUP_PAUSE_MS_MAX, (endedAt - startedAt) * BACKUP_PAUSE_FACTOR);
+    if (bytes === undefined) backup.isFinished = true;
+    this.#post({
+      kind: "backup",
+      call: call.call,
+      description: undefined,
+      bytes: bytes ?? new Uint8Array(0),
+      last: bytes === undefined,
+    });
+  }
+
+  /**
+   * Called when a snapshot has replaced the state. Hashes restart, while backups continue on the
+   * old state and keep it in memory.
+   */
+  replace(machine: KvMachine): void {
+    for (const pending of this.#hashes) {
+      pending.reader?.cancel();
+      pending.reader = undefined;
+    }
+    this.#machine = machine;
+  }
+
+  /** The latest time for the next expire(). */
+  get expireAt(): number {
+    let earliest = Number.POSITIVE_INFINITY;
+    for (const { deadline } of this.#hashes) earliest = Math.min(earliest, deadline);
+    for (const { deadline } of this.#chunkRequests) earliest = Math.min(earliest, deadline);
+    for (const { usedAt } of this.#backups.values()) earliest = Math.min(earliest, usedAt + BACKUP_IDLE_MS);
+    return earliest;
+  }
+
+  /** Fails calls that have timed out and aborts idle backups. Returns the next deadline. */
+  expire(now: number): number {
+    if (now < this.expireAt) return this.expireAt;
+    for (const { call, deadline } of [...this.#hashes, ...this.#chunkRequests]) {
+      if (deadline > now) continue;
+      this.cancel(call.call);
+      const { timeoutMs } = call;
+      this.#fail(
+        call.call,
+        new EngineError("TIMEOUT", `the node did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+      );
+    }
+    for (const [id, { usedAt }] of [...this.#backups]) if (usedAt + BACKUP_IDLE_MS <= now) this.cancel(id);
+    return this.expireAt;
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const { call } of [...this.#hashes, ...this.#chunkRequests]) {
+      this.cancel(call.call);
+      this.#fail(call.call, createError(false));
+    }
+    for (const id of [...this.#backups.keys()]) this.cancel(id);
+  }
+
+  #reject(call: CallId, limit: string, max: number): void {
+    this.#fail(
+      call,
+      new EngineError("OVERLOADED", `too many concurrent ${limit} on this node (limit ${max})`, {
+        limit,
+        max,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
+      }),
+    );
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    this.#post({ kind: "failed", call, error: toWire(error) });
+  }
+}

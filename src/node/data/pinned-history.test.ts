@@ -1,0 +1,92 @@
+/**
+ * Tests the limit on compacted history that backups and scans may pin. Beyond it, a backup or scan
+ * is aborted and its reader gets an error.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { CommandBatch } from "../../core/kv/commands/command.ts";
+import { KvMachine } from "../../core/kv/machine/machine.ts";
+import { createTable } from "../../core/kv/table/packed-table.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import { PinnedHistoryLimiter } from "./pinned-history.ts";
+import { MaintenanceCalls } from "./maintenance-calls.ts";
+
+const KEY = new TextEncoder().encode("k");
+const VALUE_BYTES = 10_000;
+const CHECK_INTERVAL_MS = 1_000;
+
+function apply(machine: KvMachine, fill: (batch: CommandBatch) => void, count: number): void {
+  const batch = new CommandBatch();
+  fill(batch);
+  machine.begin(
+    {
+      index: machine.appliedIndex + 1,
+      term: 1,
+      clockMs: 0,
+      featureLevel: 1,
+      commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
+      count,
+    },
+    false,
+  );
+  while (!machine.step(100));
+}
+
+/** Overwrites one key, then compacts all but its last version. */
+function overwrite(machine: KvMachine, times: number): void {
+  for (let i = 0; i < times; i++) apply(machine, (batch) => batch.put(KEY, new Uint8Array(VALUE_BYTES)), 1);
+  apply(machine, (batch) => batch.compact(machine.revision), 1);
+  while (!machine.maintain(1_000));
+}
+
+test("a backup that pins too much history is aborted with an error, and the history is freed", () => {
+  const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
+  const posted: FromNode[] = [];
+  const calls = new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 });
+  const pinned = new PinnedHistoryLimiter([calls], 50 * VALUE_BYTES);
+  overwrite(machine, 2);
+  for (const call of [1, 2]) {
+    calls.onBackup({ kind: "backup", call, backup: 0, timeoutMs: 10 }, 0);
+    while (calls.step(0));
+  }
+  overwrite(machine, 40);
+  pinned.poll(machine, CHECK_INTERVAL_MS);
+  assert.equal(calls.backups, 2, "the backups are within the limit");
+  overwrite(machine, 20);
+  assert.ok(machine.retainedBytes > 50 * VALUE_BYTES);
+  calls.onBackup({ kind: "backup", call: 3, backup: 1, timeoutMs: 10 }, 0);
+  pinned.poll(machine, 2 * CHECK_INTERVAL_MS - 1);
+  assert.equal(calls.backups, 2, "the amount is checked only once a second");
+  pinned.poll(machine, 2 * CHECK_INTERVAL_MS);
+  assert.equal(calls.backups, 1);
+  pinned.poll(machine, 3 * CHECK_INTERVAL_MS);
+  assert.equal(calls.backups, 0, "the other backup pins just as much");
+  while (!machine.maintain(1_000));
+  assert.ok(machine.retainedBytes < 3 * VALUE_BYTES);
+  calls.onBackup({ kind: "backup", call: 4, backup: 2, timeoutMs: 10 }, 0);
+  while (calls.step(0));
+  const failures = posted.filter((message) => message.kind === "failed");
+  assert.deepEqual(
+    failures.map(({ call, error }) => [call, error.code, (error.details as { readonly limit: string }).limit]),
+    [
+      [3, "OVERLOADED", "heldBytes"],
+      [4, "OVERLOADED", "heldBytes"],
+    ],
+  );
+});
+
+test("no further reader is aborted while the pinned history is shrinking", () => {
+  let aborted = 0;
+  const readers = { abortOldest: (): boolean => (aborted += 1) > 0 };
+  const pinned = new PinnedHistoryLimiter([readers], 10);
+  const poll = (retainedBytes: number, now: number): void => pinned.poll({ retainedBytes, usedBytes: 0 }, now);
+  poll(100, 0);
+  poll(90, CHECK_INTERVAL_MS);
+  poll(80, 2 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 1);
+  poll(85, 3 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 2);
+  pinned.poll({ retainedBytes: 1_000, usedBytes: 1_000 }, 4 * CHECK_INTERVAL_MS);
+  assert.equal(aborted, 2, "readers may pin as many bytes as the data uses");
+});

@@ -1,0 +1,308 @@
+/**
+ * Serves point reads, ranges and read-only transactions for local callers, after reads.ts has
+ * established that they may be served. Point reads complete immediately. The others run round-robin
+ * in slices, so that neither one large range nor many concurrent ones prolong an iteration. A
+ * thread that is not consuming its responses gets no more until it does.
+ */
+import { PINS_MAX } from "../../core/kv/table/pins.ts";
+import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
+import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
+import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
+import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
+import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
+import { ScanPins } from "./scan-pins.ts";
+import { UnreadResponses } from "./unread-responses.ts";
+
+/** Recheck interval for reads held back by backpressure. */
+const READ_BACKPRESSURE_RECHECK_MS = 1_000;
+/** Records read from one range before moving on to the next. */
+const RANGE_SLICE_RECORDS = 500;
+/** Budget for all ranges in one iteration. Both the record limit and the time limit apply. */
+const RANGE_ITERATION_RECORDS_MAX = 10_000;
+const RANGE_ITERATION_MS_MAX = 4;
+
+type RangeCall = ToNode & { readonly kind: "range" };
+type TxnCall = ToNode & { readonly kind: "readTxn" };
+type PointReadCall = ToNode & { readonly kind: "read" };
+
+/** Minimum response budget for point reads, however little the thread has left. */
+const POINT_READ_BYTES_MIN = 65_536;
+
+/** One read of omitted values ends behind this many bytes. */
+const OMITTED_VALUES_READ_BYTES_MAX: number = 1 << 20;
+/** Further results get no pin. The older pins hold their history too, for as long as they last. */
+const VALUE_PINS_MAX = 4_096;
+
+interface QueuedRead {
+  readonly call: RangeCall | TxnCall | PointReadCall;
+  readonly deadline: number;
+  /** Undefined until the first slice, so that a queued range holds no memory. */
+  reader: RangeReader | ReadOnlyTxn | undefined;
+}
+
+export class RangeReads {
+  /** Also counts write responses. */
+  readonly unread: UnreadResponses;
+  readonly #post: (message: FromNode) => void;
+  #machine: KvMachine;
+  /** Bounded by the limit on callers' pending calls. */
+  #queue: QueuedRead[] = [];
+  readonly #scanPins = new ScanPins();
+  /** The history that holds the omitted values of results, by the call of the write. */
+  readonly #valuePins = new ScanPins();
+  readonly #responseBytesMax: number;
+  readonly #iterationRecords: number;
+  readonly #sliceRecords: number;
+  #expireAt = Number.POSITIVE_INFINITY;
+
+  /**
+   * `responseBytesMax` limits each thread's unconsumed responses. `iterationRecordsMax` lowers the number
+   * of records read per iteration.
+   */
+  constructor(
+    machine: KvMachine,
+    post: (message: FromNode) => void,
+    options: { readonly responseBytesMax?: number; readonly iterationRecordsMax?: number | undefined } = {},
+  ) {
+    const { responseBytesMax = RESULT_BYTES_MAX, iterationRecordsMax = RANGE_ITERATION_RECORDS_MAX } = options;
+    this.#machine = machine;
+    this.#post = post;
+    this.#responseBytesMax = responseBytesMax;
+    this.unread = new UnreadResponses(responseBytesMax);
+    this.#iterationRecords = Math.min(RANGE_ITERATION_RECORDS_MAX, iterationRecordsMax);
+    this.#sliceRecords = Math.min(RANGE_SLICE_RECORDS, iterationRecordsMax);
+  }
+
+  get pinned(): number {
+    return this.#scanPins.count + this.#valuePins.count;
+  }
+
+  /** Holds a pin for the values that a write's results have omitted, until the call is cancelled. */
+  pinValues(call: CallId, pin: Pin, now: number): void {
+    if (this.#valuePins.count >= VALUE_PINS_MAX) pin.release();
+    else
+      this.#expireAt = Math.min(
+        this.#expireAt,
+        this.#valuePins.acquire(call, () => pin, now),
+      );
+  }
+
+  /** The next time that expire() has work, as of the last check. */
+  get expireAt(): number {
+    return this.#expireAt;
+  }
+
+  /** Accepts a call that may now read the state. It is served at the current revision or a later one. */
+  add(call: RangeCall | TxnCall | PointReadCall, now: number): void {
+    if (call.kind === "read" && this.unread.freeBytes(call.call) > 0) return this.#servePointReads(call);
+    if (call.kind === "range") this.#scanPins.touch(call.pinned, now);
+    const deadline = now + call.timeoutMs;
+    this.#expireAt = Math.min(this.#expireAt, deadline);
+    this.#queue.push({ call, deadline, reader: undefined });
+  }
+
+  /** Reads for about one iteration's budget. Returns whether more can be done immediately. */
+  step(now: () => number): boolean {
+    if (this.#queue.length === 0) return false;
+    const until = now() + RANGE_ITERATION_MS_MAX;
+    let records = this.#iterationRecords;
+    const unfinished: QueuedRead[] = [];
+    /** Reads whose threads have not yet consumed earlier responses. */
+    const blocked: QueuedRead[] = [];
+    let position = 0;
+    while (position < this.#queue.length && records > 0) {
+      const queued = this.#queue[position++]!;
+      if (this.unread.freeBytes(queued.call.call) <= 0) {
+        blocked.push(queued);
+        continue;
+      }
+      if (queued.call.kind === "read") {
+        this.#servePointReads(queued.call);
+        continue;
+      }
+      queued.reader ??= this.#createReader(queued.call);
+      if (queued.reader !== undefined) {
+        if (queued.reader.step(this.#sliceRecords)) this.#finish(queued.call, queued.reader, until - RANGE_ITERATION_MS_MAX);
+        else unfinished.push(queued);
+      }
+      records -= this.#sliceRecords;
+      if (now() >= until) break;
+    }
+    // Reads that were not reached go first next time.
+    this.#queue = blocked.concat(this.#queue.slice(position), unfinished);
+    return this.#queue.length > blocked.length;
+  }
+
+  #servePointReads(call: PointReadCall): void {
+    const { reads, count, revision, modRevisions } = call;
+    if (modRevisions !== undefined) {
+      const results = this.#machine.readVersions(reads, modRevisions, OMITTED_VALUES_READ_BYTES_MAX);
+      this.unread.onSent(call.call, results.length);
+      return this.#post({ kind: "read", call: call.call, results });
+    }
+    const bytesMax = revision === 0 ? Math.max(this.unread.freeBytes(call.call), POINT_READ_BYTES_MIN) : this.#responseBytesMax;
+    const results =
+      revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
+    if (!(results instanceof Uint8Array)) return this.#fail(call.call, readRejectionError(results, revision));
+    this.unread.onSent(call.call, results.length);
+    // Keys read at a specific revision are returned all together or not at all.
+    const omitted = revision === 0 && results.length >= bytesMax ? omittedReads(reads, count, results) : undefined;
+    this.#post({ kind: "read", call: call.call, results, ...(omitted === undefined ? {} : { omitted }) });
+  }
+
+  /** Returns undefined if the call is invalid, in which case it has already been failed. */
+  #createReader(call: RangeCall | TxnCall): RangeReader | ReadOnlyTxn | undefined {
+    if (call.kind === "range") {
+      const pinned = this.#scanPins.has(call.pinned);
+      const { request, bytesMax, isCounted, skip } = call;
+      return this.#machine.range(
+        request,
+        bytesMax === 0 ? { responseBytesMax: this.#responseBytesMax, pinned } : { bytesMax, isCounted, skip, pinned },
+      );
+    }
+    const reader = this.#machine.readTxn(call.txn, call.bytesMax === 0 ? undefined : call.bytesMax);
+    if (typeof reader !== "string") return reader;
+    this.#fail(
+      call.call,
+      new EngineError("UNSUPPORTED", `the node rejected the transaction: ${reader}`, { feature: reader, server: "member" }),
+    );
+    return undefined;
+  }
+
+  #finish(call: RangeCall | TxnCall, reader: RangeReader | ReadOnlyTxn, now: number): void {
+    const result = reader.result();
+    if ("rejected" in result) {
+      this.#fail(
+        call.call,
+        readRejectionError(
+          result,
+          call.kind === "range" ? call.request.revision : undefined,
+          call.bytesMax || this.#responseBytesMax,
+        ),
+      );
+      return;
+    }
+    this.unread.onSent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
+    if (call.kind === "readTxn" || result instanceof Uint8Array) {
+      this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
+      return;
+    }
+    const { kvs, returned, count, more, revision } = result;
+    if (call.pin && isPageTruncated(call.request, result)) {
+      try {
+        this.#expireAt = Math.min(
+          this.#expireAt,
+          this.#scanPins.acquire(call.call, () => this.#machine.pin(revision), now, call.quota),
+        );
+      } catch (error) {
+        this.#fail(call.call, error as EngineError);
+        return;
+      }
+    }
+    this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision });
+  }
+
+  /** Aborts the oldest scan (pinned-history.ts), which ends with COMPACTED. */
+  abortOldest(): boolean {
+    return this.#scanPins.releaseOldest() || this.#valuePins.releaseOldest();
+  }
+
+  /** Cancels the read and releases any pin that it took. */
+  cancel(call: CallId): void {
+    const position = this.#queue.findIndex((queued) => queued.call.call === call);
+    if (position >= 0) this.#queue.splice(position, 1)[0]!.reader?.cancel();
+    this.#scanPins.release(call);
+    this.#valuePins.release(call);
+  }
+
+  /**
+   * Called when a snapshot has replaced the state. All reads restart, and pins on the old state are
+   * dropped.
+   */
+  replace(machine: KvMachine): void {
+    for (const queued of this.#queue) {
+      queued.reader?.cancel();
+      queued.reader = undefined;
+    }
+    this.#scanPins.releaseAll();
+    this.#valuePins.releaseAll();
+    this.#machine = machine;
+  }
+
+  /** Fails calls that have timed out and releases idle pins. Returns the next deadline. */
+  expire(now: number): number {
+    if (now < this.#expireAt) return this.#expireAt;
+    let next = Number.POSITIVE_INFINITY;
+    this.#queue = this.#queue.filter((queued) => {
+      // A range does not time out while waiting for its caller's thread to consume earlier
+      // responses.
+      const isBlocked = this.unread.freeBytes(queued.call.call) <= 0;
+      if (queued.deadline > now || isBlocked) {
+        next = Math.min(next, isBlocked ? now + READ_BACKPRESSURE_RECHECK_MS : queued.deadline);
+        return true;
+      }
+      queued.reader?.cancel();
+      const { timeoutMs } = queued.call;
+      this.#fail(
+        queued.call.call,
+        new EngineError("TIMEOUT", `read timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+      );
+      return false;
+    });
+    this.#expireAt = Math.min(next, this.#scanPins.expire(now), this.#valuePins.expire(now));
+    return this.#expireAt;
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    const queue = this.#queue;
+    this.#queue = [];
+    for (const { call, reader } of queue) {
+      reader?.cancel();
+      this.#fail(call.call, createError(false));
+    }
+    this.#scanPins.releaseAll();
+    this.#valuePins.releaseAll();
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    this.#post({ kind: "failed", call, error: toWire(error) });
+  }
+}
+
+/**
+ * Returns the error for a rejected read. `requestedRevision` is its revision, or undefined for the current one
+ * or for several.
+ */
+export function readRejectionError(
+  { rejected, revision }: ReadRejection,
+  requestedRevision: number | undefined,
+  bytesMax: number = RESULT_BYTES_MAX,
+): EngineError {
+  const subject = requestedRevision === undefined ? "the revision" : `revision ${requestedRevision}`;
+  switch (rejected) {
+    case "compacted":
+      return new EngineError("COMPACTED", `${subject} has been compacted: history starts at revision ${revision}`, {
+        compactRevision: revision,
+      });
+    case "future":
+      return new EngineError("FUTURE_REVISION", `${subject} is in the future: this node is at revision ${revision}`, {
+        currentRevision: revision,
+      });
+    case "tooLarge":
+      return new EngineError("OVERLOADED", "the result exceeds the maximum response size: set a limit, or use scan()", {
+        limit: "rangeBytes",
+        max: bytesMax,
+        retryAfterMs: 0,
+      });
+    case "pins":
+      return new EngineError("OVERLOADED", "too many long-running reads on this node", {
+        limit: "pins",
+        max: PINS_MAX,
+        retryAfterMs: RETRY_AFTER_QUEUE_MS,
+      });
+  }
+}

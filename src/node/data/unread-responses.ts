@@ -1,0 +1,50 @@
+/**
+ * Counts the bytes of answers that each thread was sent and has not looked at. A request for a
+ * large value is short. Without this bound, the answers could fill the memory if a thread is slower
+ * than the node. Reads wait for room. Committed writes cannot wait, because all later entries would
+ * wait with them. So their results omit long values, and wide writes wait before they are proposed.
+ */
+import { ByteBudget } from "../../host/byte-budget.ts";
+import { threadOfCall } from "../../protocol/call-ids.ts";
+import type { CallId } from "../../protocol/messages.ts";
+
+export class UnreadResponses {
+  /** Per-thread limit. The last response may overshoot. */
+  readonly #bytesMax: number;
+  readonly #budgets = new Map<number, ByteBudget>();
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax;
+  }
+
+  /**
+   * Returns how many more bytes may be sent to this call's thread, or 0 or less if it must first
+   * consume earlier responses.
+   */
+  freeBytes(call: CallId): number {
+    return this.#budgets.get(threadOfCall(call))?.freeBytes ?? this.#bytesMax;
+  }
+
+  /**
+   * Returns whether this call's thread has no capacity even for large write responses. The
+   * threshold is 1.5 times the limit, because reads alone often reach the limit.
+   */
+  isFarBehind(call: CallId): boolean {
+    return this.freeBytes(call) < -this.#bytesMax / 2;
+  }
+
+  onSent(call: CallId, bytes: number): void {
+    const thread = threadOfCall(call);
+    let budget = this.#budgets.get(thread);
+    if (budget === undefined) this.#budgets.set(thread, (budget = new ByteBudget(this.#bytesMax)));
+    budget.forceReserve(bytes);
+  }
+
+  /** Records that the thread consumed this many bytes. Infinity means that it has exited. */
+  onConsumed(call: CallId, bytes: number): void {
+    const thread = threadOfCall(call);
+    const budget = this.#budgets.get(thread);
+    if (budget !== undefined && bytes < budget.bytes) budget.release(bytes);
+    else this.#budgets.delete(thread);
+  }
+}

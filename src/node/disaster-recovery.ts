@@ -1,0 +1,132 @@
+/**
+ * Disaster recovery: reads the state of a stopped member whose cluster has permanently lost quorum,
+ * from its store and every entry in its log.
+ *
+ * A running member applies only committed entries, but no quorum is left to determine which those
+ * are. Every entry acknowledged to a client is committed, so all entries are applied. The last ones
+ * may include writes that were never acknowledged.
+ */
+import { decodeConfiguration } from "../core/raft/configuration-codec.ts";
+import type { Configuration } from "../core/raft/configuration.ts";
+import { entryPayload } from "../core/raft/entry.ts";
+import type { RecoveredLog } from "../core/raft/ready.ts";
+import { EngineError, invalidArgument } from "../errors.ts";
+import type { Random } from "../host/random.ts";
+import type { Storage } from "../storage/storage.ts";
+import { readCommands } from "./consensus/applier.ts";
+import type { Identity } from "./context/node-context.ts";
+import { decodeIdentity } from "./membership/identity.ts";
+import { readClockMark } from "./membership/member-recovery.ts";
+import type { InitialState } from "./membership/restored-member.ts";
+import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
+import { loadStoredState } from "./persistence/stored-state.ts";
+
+/**
+ * A recovered cluster resumes this far above the survivor's revision and index, because the lost
+ * members may have been ahead of it. Revisions serve as fencing tokens and lease IDs derive from
+ * log indexes, so neither is reused unless the lost members were a billion writes ahead.
+ */
+export const RECOVERY_REVISION_BUMP = 1_000_000_000;
+
+/** Records per slice, about a millisecond of work. */
+const RECOVERY_SLICE_RECORDS = 1_000;
+const RECOVERY_READ_BYTES_MAX: number = 1 << 20;
+
+export interface SurvivingMember extends InitialState {
+  readonly identity: Identity;
+  /** The last configuration in the log. */
+  readonly configuration: Configuration;
+  /** The last entry in the log. */
+  readonly last: { readonly index: number; readonly term: number };
+  /** The state that was stored on disk. Later entries existed only in the log. */
+  readonly stored: { readonly index: number; readonly revision: number };
+  /**
+   * When the leader created the last entry, in milliseconds since the Unix epoch on the leader's
+   * clock. Undefined if the log does not record it.
+   */
+  readonly lastEntryAt: number | undefined;
+  readonly keys: number;
+}
+
+/**
+ * Rejects with INVALID_ARGUMENT if the directory holds no member that has taken part in a cluster,
+ * and with CORRUPT or INCOMPATIBLE if its data is unreadable. `pause` yields to other work on this
+ * thread, and aborts the read by rejecting.
+ */
+export async function readSurvivingMember(
+  storage: Storage,
+  random: Random,
+  pause: () => Promise<void>,
+): Promise<SurvivingMember> {
+  const { identity: bytes, log } = storage.recovered;
+  const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
+  if (identity === undefined || log === undefined)
+    throw invalidArgument("from", "the directory contains no member that has been active in a cluster");
+  if (identity.state === "user") {
+    const what = { what: "state machine", found: "a custom state machine (d-engine/raft)", supported: "key-value data" };
+    throw new EngineError(
+      "INCOMPATIBLE",
+      "only key-value data can be recovered, but the directory contains a custom state machine",
+      what,
+    );
+  }
+  const machine = await loadMachine(storage, random);
+  const { kv, table } = machine;
+  const stored = { index: kv.appliedIndex, revision: kv.revision };
+  await applyAll(storage, { machine, through: log.lastIndex, pause });
+  const { clusterId } = identity;
+  const configuration = lastConfiguration(log);
+  return {
+    identity,
+    configuration,
+    last: { index: log.lastIndex, term: log.terms.at(-1)!.term },
+    stored,
+    lastEntryAt: await timeOfLastEntry(storage, log, kv.clockMs),
+    keys: table.keys,
+    kv,
+    lostCluster: clusterId,
+    digest: `survivor ${clusterId}`,
+    description: {
+      revision: kv.revision,
+      index: log.lastIndex + RECOVERY_REVISION_BUMP,
+      clockMs: kv.clockMs,
+      featureLevel: configuration.featureLevel,
+    },
+  };
+}
+
+async function loadMachine({ store }: Storage, random: Random): Promise<NodeMachine> {
+  if (store === undefined) return createMachine(random);
+  const { machine, stored } = await loadStoredState(store, random, () => {});
+  stored?.pin.release();
+  return machine;
+}
+
+async function applyAll(
+  storage: Storage,
+  options: { readonly machine: NodeMachine; readonly through: number; pause(): Promise<void> },
+): Promise<void> {
+  const { through, pause } = options;
+  const { kv } = options.machine;
+  while (kv.appliedIndex < through) {
+    for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, bytesMax: RECOVERY_READ_BYTES_MAX })) {
+      const { index, term, clockMs } = entry;
+      const { header: _, ...commands } = readCommands(entry);
+      kv.begin({ index, term, clockMs, ...commands }, false);
+      while (!kv.step(RECOVERY_SLICE_RECORDS)) await pause();
+    }
+    while (!kv.maintain(RECOVERY_SLICE_RECORDS)) await pause();
+    await pause();
+  }
+}
+
+function lastConfiguration({ base, configurationEntries }: RecoveredLog): Configuration {
+  const last = configurationEntries.at(-1);
+  return (last === undefined ? undefined : decodeConfiguration(entryPayload(last))) ?? base.configuration;
+}
+
+/** A term's first entry records the wall-clock time, and the lease clock measures the time since. */
+async function timeOfLastEntry(storage: Storage, log: RecoveredLog, clockMs: number): Promise<number | undefined> {
+  const mark = await readClockMark(storage, log);
+  return mark === undefined ? undefined : mark.wallNow + clockMs - mark.clockMs;
+}

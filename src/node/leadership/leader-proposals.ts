@@ -1,0 +1,71 @@
+/**
+ * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
+ * is due to expire, and the compactions that enforce history retention. No caller waits for either.
+ */
+import { assert } from "../../core/assert.ts";
+import { writeBatchHeader } from "../../core/batch.ts";
+import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+
+export class LeaderProposals implements PolledComponent {
+  readonly #context: NodeContext;
+  #expiryEntryIndex = 0;
+  #compactionEntry = { index: 0, term: 0 };
+
+  constructor(context: NodeContext) {
+    this.#context = context;
+  }
+
+  isIdle(raft: Raft): boolean {
+    return raft.role !== "leader";
+  }
+
+  poll(raft: Raft): void {
+    assert(raft.role === "leader", "only a leader expires leases and compacts history");
+    if (!raft.ready || this.#context.phase !== "open") return;
+    this.#proposeExpiry(raft);
+    this.#proposeCompaction(raft);
+  }
+
+  /**
+   * Proposes an empty entry when something is due on the lease clock, unless an in-flight entry
+   * already carries the reading.
+   */
+  #proposeExpiry(raft: Raft): void {
+    const { state } = this.#context;
+    const dueAt = state.nextExpiry();
+    if (
+      dueAt === undefined ||
+      dueAt > raft.leaseClock() ||
+      raft.lastIndex > state.appliedIndex ||
+      this.#expiryEntryIndex === raft.lastIndex + 1
+    )
+      return;
+    if (raft.propose(new Uint8Array(ENTRY_HEADER_BYTES), "empty") !== undefined) this.#expiryEntryIndex = raft.lastIndex;
+  }
+
+  /**
+   * Compacts history according to the age and limits in this node's options. At most one such entry
+   * is in flight.
+   */
+  #proposeCompaction(raft: Raft): void {
+    const { state, identity, bootId } = this.#context;
+    if (this.#compactionEntry.term === raft.term && state.appliedIndex < this.#compactionEntry.index) return;
+    const batch = state.autoCompaction(raft.leaseClock());
+    if (batch === undefined) return;
+    // Sequence 0 means that no call is waiting for this batch.
+    writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
+    const entry = raft.propose(batch.record, "command");
+    if (entry !== undefined) this.#compactionEntry = entry;
+  }
+
+  deadline(raft: Raft, now: number): number {
+    const { state, phase } = this.#context;
+    // Applying the in-flight entries will trigger another check.
+    if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
+    const dueAt = Math.min(state.nextExpiry() ?? Number.POSITIVE_INFINITY, state.autoCompactionAt);
+    return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
+  }
+}

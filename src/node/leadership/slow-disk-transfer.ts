@@ -1,0 +1,74 @@
+/**
+ * Transfers leadership away from a leader whose own disk is slow or full.
+ *
+ * Entries can commit without the leader's disk, so a slow leader would keep going while ever more
+ * entries exist only on its followers. Their number is limited, and at the limit all writes would
+ * stall. A leader with a full disk rejects writes that others have space for.
+ *
+ * The target is the voter with the longest log. If that does not help, the leader retries with
+ * backoff, because the other disks may be no better. It stays leader while a majority of disks are
+ * full, since no other leader could do more.
+ */
+import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import type { RaftOutput } from "../consensus/raft-output.ts";
+import type { FullMembers } from "../membership/full-members.ts";
+
+/** Backoff between attempts in election timeouts, doubling from the first value up to the second. */
+const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
+const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
+
+export class SlowDiskTransfer implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #output: RaftOutput;
+  readonly #fullMembers: FullMembers;
+  #nextAttemptAt = 0;
+  #backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+
+  constructor(context: NodeContext, output: RaftOutput, fullMembers: FullMembers) {
+    this.#context = context;
+    this.#output = output;
+    this.#fullMembers = fullMembers;
+  }
+
+  /** Whether this disk is full while others have space. */
+  get #isFull(): boolean {
+    return this.#context.storage.full && this.#fullMembers.usedBytes === undefined;
+  }
+
+  isIdle(raft: Raft): boolean {
+    return raft.role !== "leader" && this.#backoff === SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+  }
+
+  poll(raft: Raft, now: number): void {
+    const { options, phase } = this.#context;
+    const { electionTimeoutMs } = options;
+    // Must compute exactly the same sum as deadline(), including rounding. Otherwise the timer
+    // would fire repeatedly with nothing to do.
+    const isSlow = now >= this.#output.writingSince + electionTimeoutMs;
+    if (!isSlow && !this.#isFull) {
+      // Reset the backoff once the disk has been healthy for long enough.
+      if (
+        this.#backoff > SLOW_DISK_BACKOFF_TIMEOUTS_MIN &&
+        now >= this.#nextAttemptAt + SLOW_DISK_BACKOFF_TIMEOUTS_MAX * electionTimeoutMs
+      )
+        this.#backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+      return;
+    }
+    if (raft.role !== "leader" || phase !== "open" || now < this.#nextAttemptAt) return;
+    if (raft.transferLeadership(undefined) !== undefined) {
+      this.#nextAttemptAt = now + electionTimeoutMs; // No other member can take over.
+      return;
+    }
+    this.#nextAttemptAt = now + this.#backoff * electionTimeoutMs;
+    this.#backoff = nextBackoff(this.#backoff, SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX);
+  }
+
+  deadline(raft: Raft): number {
+    if (raft.role !== "leader") return Number.POSITIVE_INFINITY;
+    const slowAt = this.#output.writingSince + this.#context.options.electionTimeoutMs;
+    return Math.max(this.#isFull ? 0 : slowAt, this.#nextAttemptAt);
+  }
+}

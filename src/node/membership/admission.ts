@@ -1,0 +1,238 @@
+/**
+ * Decides which peers this member talks to, and under which incarnation (the random ID of a data
+ * directory).
+ *
+ * A rejection never stops a member that has a log. The log lists the member with its current data
+ * directory, so nothing was lost. Besides, anything may respond at the address of a member that is
+ * down, such as an old copy of its disk with an outdated view of the others.
+ */
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import { tallyVotes } from "../../core/raft/quorum.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { Hello, PeerAddress } from "../../transport/transport.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+import type { FeatureLevels } from "./feature-levels.ts";
+import { formatBootstrapList } from "./bootstrap-list.ts";
+import type { BootstrapLogger } from "./bootstrap-logger.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+
+const PROTOCOL_VERSION = 1;
+/**
+ * How long a rejection stays valid. A rejecting member is redialed within 5 s and rejects again if
+ * nothing has changed.
+ */
+const PEER_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
+/** Above this number, the oldest outsider is evicted. */
+const UNKNOWN_PEERS_MAX = 64;
+
+export class Admission implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #bootstrapLogger: BootstrapLogger;
+  readonly #levels: FeatureLevels;
+  /** Each member's latest handshake. */
+  readonly #hellos = new Map<MemberId, Hello>();
+  /** Members that deny this one's membership, and when each last did so. */
+  readonly #deniedAt = new Map<MemberId, number>();
+  /** Addresses of peers that were admitted despite not being in the configuration. */
+  readonly #unknownPeers = new Map<MemberId, string>();
+  /** The leader when the peers were last chosen, if there were outsiders at the time. */
+  #leader: MemberId | undefined;
+  readonly #onDialed: (name: string) => void;
+
+  /** `onDialed` is invoked when a member of a cluster dials this node before it has a cluster. */
+  constructor(
+    context: NodeContext,
+    dependencies: {
+      readonly bootstrapLogger: BootstrapLogger;
+      readonly levels: FeatureLevels;
+      readonly onDialed: (name: string) => void;
+    },
+  ) {
+    this.#context = context;
+    this.#onDialed = dependencies.onDialed;
+    this.#bootstrapLogger = dependencies.bootstrapLogger;
+    this.#levels = dependencies.levels;
+  }
+
+  hello(): Hello {
+    const { identity, bootId, options } = this.#context;
+    const { clusterId, memberId, incarnation, name } = identity;
+    return {
+      peerAddress: options.peer?.advertise ?? "",
+      clusterId,
+      memberId,
+      incarnation,
+      name,
+      bootId,
+      protocolMin: PROTOCOL_VERSION,
+      protocolMax: PROTOCOL_VERSION,
+      featureLevel: FEATURE_LEVEL,
+      electionTimeoutMs: options.electionTimeoutMs,
+    };
+  }
+
+  /**
+   * Returns the reason for rejecting a peer, or undefined to admit it. A peer must be in the
+   * configuration, with the incarnation recorded there.
+   */
+  admit(hello: Hello): string | undefined {
+    const { identity, raft } = this.#context;
+    if (raft === undefined) {
+      this.#onDialed(hello.name);
+      return "joining: this node has not yet learned that it is a member";
+    }
+    if (hello.clusterId !== identity.clusterId) {
+      this.#bootstrapLogger.onOtherCluster(hello.name, `it is a member of cluster ${hello.clusterId}`);
+      return this.#describeClusterMismatch(hello.clusterId);
+    }
+    if (hello.memberId === identity.memberId) return `member: this is ${hello.name} itself, or a copy of its data directory`;
+    const recorded = raft.configuration.members.find(({ id, incarnation }) => id === hello.memberId && incarnation !== "");
+    if (recorded === undefined) return this.#admitUnknownPeer(hello, raft);
+    if (recorded.incarnation !== hello.incarnation) {
+      return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
+    }
+    return this.#levels.checkHello(hello) ?? this.#recordHello(hello);
+  }
+
+  /** Builds the rejection message for a member of another cluster. */
+  #describeClusterMismatch(clusterId: string): string {
+    const { bootstrap, restored, clusterId: ownClusterId } = this.#context.identity;
+    const initialMembers = bootstrap === undefined ? "" : `, bootstrapped with ${formatBootstrapList(bootstrap)}`;
+    const origin =
+      clusterId === restored?.lostCluster
+        ? ", which lost its quorum and was replaced by this one: join with an empty data directory"
+        : ", possibly an earlier cluster with the same members";
+    return `cluster: this member belongs to cluster ${ownClusterId}${initialMembers}. Your data directory belongs to cluster ${clusterId}${origin}`;
+  }
+
+  /**
+   * Handles a peer that is not in the configuration. The local log may be stale and the peer may be
+   * the leader by now, so it is admitted as long as this member has no other leader.
+   */
+  #admitUnknownPeer(hello: Hello, raft: Raft): string | undefined {
+    const { memberId, name, peerAddress } = hello;
+    if (raft.leader !== undefined && raft.leader !== memberId) return `unknown: ${name} is not a member`;
+    const levelRejection = this.#levels.checkHello(hello);
+    if (levelRejection !== undefined) return levelRejection;
+    if (!this.#unknownPeers.has(memberId)) {
+      const [oldest] = this.#unknownPeers.keys();
+      if (this.#unknownPeers.size >= UNKNOWN_PEERS_MAX) this.#unknownPeers.delete(oldest!);
+      this.#unknownPeers.set(memberId, peerAddress);
+      this.#context.defer(() => this.setPeers());
+    }
+    return this.#recordHello(hello);
+  }
+
+  #listUnknownPeers({ leader, configuration }: Raft): readonly PeerAddress[] {
+    const isUnknown = (id: MemberId): boolean =>
+      configuration.members.every((member) => member.id !== id || member.incarnation === "");
+    return [...this.#unknownPeers]
+      .filter(([id]) => (leader === undefined || leader === id) && isUnknown(id))
+      .map(([id, address]) => ({ id, address }));
+  }
+
+  #recordHello(hello: Hello): undefined {
+    this.#deniedAt.delete(hello.memberId);
+    this.#levels.onHello(hello);
+    this.#hellos.set(hello.memberId, hello);
+    this.limitLeaderLease();
+  }
+
+  /** Returns the peer address that a member itself advertised, or undefined if it has not been heard from. */
+  advertisedAddress(id: MemberId): string | undefined {
+    return id === this.#context.identity.memberId ? this.hello().peerAddress : this.#hellos.get(id)?.peerAddress;
+  }
+
+  /**
+   * Limits the leader lease to the shortest time for which any follower stays with its leader,
+   * which each follower configures separately.
+   */
+  limitLeaderLease(): void {
+    const { raft } = this.#context;
+    let shortest = Number.POSITIVE_INFINITY;
+    for (const { id } of raft?.configuration.members ?? [])
+      shortest = Math.min(shortest, this.#hellos.get(id)?.electionTimeoutMs ?? Number.POSITIVE_INFINITY);
+    raft?.limitLease(shortest);
+  }
+
+  /** Called when a peer has rejected this member's handshake. */
+  onRejected(peer: MemberId, reason: string): void {
+    const { phase, raft } = this.#context;
+    if (phase !== "open") return;
+    this.#levels.onRejected(peer, reason);
+    const [kind, ...rest] = reason.split(": ");
+    const name = raft?.configuration.members.find(({ id }) => id === peer)?.name ?? peer;
+    // Startup scripts for etcd wait for this error.
+    if (kind === "cluster") this.#bootstrapLogger.onOtherCluster(name, rest.join(": "), "cluster ID mismatch");
+    if (kind === "incarnation") this.#bootstrapLogger.onLost(name, rest.join(": "));
+    if (kind === "unknown") this.#onDenied(peer);
+  }
+
+  /** Records that a peer no longer recognizes this member. */
+  #onDenied(peer: MemberId): void {
+    const { environment, wake } = this.#context;
+    this.#deniedAt.set(peer, environment.clock.now());
+    wake();
+  }
+
+  /**
+   * Returns whether the cluster has removed this member. A majority of voters must say so, because
+   * anything may respond at the address of a member that is down. The last configuration that a
+   * removed member receives is often the joint one, in which case a majority of the remaining
+   * voters suffices.
+   */
+  isRemoved(raft: Raft): boolean {
+    const { identity, environment } = this.#context;
+    if (identity.removedFrom !== undefined) return true;
+    // A node that has just joined may hear from peers that do not know it yet, and at first its own
+    // log does not list it either.
+    if (this.#deniedAt.size === 0 || raft.lastIndex < (identity.joinedIndex ?? 0)) return false;
+    const since = environment.clock.now() - PEER_REJECTION_VALID_MS;
+    const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
+    const { incoming, learners, learnersNext } = raft.configuration;
+    const isLeaving = ![...incoming, ...learners, ...learnersNext].includes(identity.memberId);
+    return (
+      (isLeaving && 2 * incoming.filter(denies).length > incoming.length) || tallyVotes(raft.configuration, denies) === "won"
+    );
+  }
+
+  isIdle(raft: Raft): boolean {
+    return this.#unknownPeers.size === 0 || raft.leader === this.#leader;
+  }
+
+  /**
+   * Disconnects outsiders as soon as another member is leader. They are rejected when they
+   * reconnect, which is the only way a member learns that it was removed.
+   */
+  poll(raft: Raft): void {
+    this.#leader = raft.leader;
+    this.setPeers();
+  }
+
+  deadline(): number {
+    return Number.POSITIVE_INFINITY;
+  }
+
+  setPeers(): void {
+    const peers = this.#peers();
+    // The feature level may have risen since a peer was admitted. Drop its connections so that it
+    // goes through admission again.
+    const compatible = peers.filter(
+      ({ id }) => !this.#hellos.has(id) || this.#levels.checkHello(this.#hellos.get(id)!) === undefined,
+    );
+    if (compatible.length < peers.length) this.#context.transport?.setPeers(compatible);
+    this.#context.transport?.setPeers(peers);
+  }
+
+  #peers(): readonly PeerAddress[] {
+    const { raft, identity } = this.#context;
+    if (raft === undefined) return [];
+    // A newly added member has no process yet.
+    const members = raft.configuration.members.filter(({ incarnation }) => incarnation !== "");
+    return [...members.map(({ id, peerAddress }) => ({ id, address: peerAddress })), ...this.#listUnknownPeers(raft)].filter(
+      ({ id, address }) => id !== identity.memberId && address !== "",
+    );
+  }
+}

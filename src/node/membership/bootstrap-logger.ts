@@ -1,0 +1,83 @@
+/**
+ * Logs what a member is waiting for until its cluster is bootstrapped. It lists the missing members
+ * every few seconds, and warns once about each member that has or expects a different cluster. It
+ * only reports and decides nothing.
+ */
+import type { Timer } from "../../host/clock.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import { INITIAL_MEMBERS_MAX, formatBootstrapList } from "./bootstrap-list.ts";
+
+const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
+const ALL_MEMBERS_REASON =
+  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that one that loses its disk can never vote as if it were new. To start without a member, remove it from the list and add it later";
+/** Maximum number of warnings about mismatched lists. */
+const BOOTSTRAP_WARNINGS_MAX = 2 * INITIAL_MEMBERS_MAX;
+
+export class BootstrapLogger {
+  readonly #context: NodeContext;
+  readonly #log: (level: "info" | "warn", message: string, fields: Readonly<Record<string, string>>) => void;
+  readonly #warned = new Set<string>();
+  #timer: Timer | undefined;
+
+  constructor(context: NodeContext) {
+    this.#context = context;
+    this.#log = (level, message, fields) => context.post({ kind: "log", level, message, fields });
+  }
+
+  /** Starts reporting. `waitsFor` describes what this member is waiting for. */
+  start(waitsFor: () => string): void {
+    const schedule = (): void => {
+      this.#timer = this.#context.environment.clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
+        this.#logWaiting(waitsFor());
+        schedule();
+      });
+    };
+    schedule();
+  }
+
+  /** Stops reporting, because the cluster is bootstrapped or the node is stopping. */
+  stop(): void {
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+
+  #logWaiting(waitsFor: string): void {
+    const members = formatBootstrapList(this.#context.identity.bootstrap ?? {});
+    this.#log("info", "waiting for all initial members to bootstrap the cluster", {
+      waitsFor,
+      members,
+      reason: ALL_MEMBERS_REASON,
+    });
+    this.#context.wake();
+  }
+
+  /** Reports that this member and the rest of its list, if any, have bootstrapped the cluster. */
+  onBootstrapped(): void {
+    const { name, clusterId: cluster, bootstrap, restored } = this.#context.identity;
+    const content = restored === undefined ? "empty" : "restored from a backup";
+    const members = bootstrap === undefined ? name : formatBootstrapList(bootstrap);
+    this.#log("info", `bootstrapped a new cluster: ${content}`, { name, cluster, members });
+  }
+
+  /** Reports a peer that belongs to, or is waiting for, a different cluster. */
+  onOtherCluster(name: string, reason: string, error?: string): void {
+    const isBootstrapped = this.#context.raft !== undefined;
+    const message = isBootstrapped ? "peer belongs to a different cluster" : "peer has a different bootstrap list or backup";
+    this.#warnOnce(message, name, reason, error);
+  }
+
+  /** Reports a peer whose cluster knows this member with a different data directory. */
+  onLost(name: string, reason: string): void {
+    this.#warnOnce("peer rejected this member: it has recorded a different data directory", name, reason);
+  }
+
+  #warnOnce(message: string, peer: string, reason: string, error?: string): void {
+    const { name, bootstrap } = this.#context.identity;
+    const key = `${peer} ${reason}`;
+    if (this.#warned.has(key) || this.#warned.size >= BOOTSTRAP_WARNINGS_MAX) return;
+    this.#warned.add(key);
+    const members = bootstrap === undefined ? {} : { members: formatBootstrapList(bootstrap) };
+    this.#log("warn", message, { name, ...members, other: peer, peerReason: reason, ...(error === undefined ? {} : { error }) });
+    this.#context.wake();
+  }
+}

@@ -1,0 +1,135 @@
+/**
+ * The identity of a data directory, persisted on first open so that nothing needs to be configured
+ * twice and a directory is never used under another name.
+ */
+import { decodeJson, encodeJson } from "../../host/text.ts";
+import type { Identity, RestoredBackup } from "../context/node-context.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { EngineError } from "../../errors.ts";
+import { randomId, type Random } from "../../host/random.ts";
+import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
+import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
+
+const IDENTITY_VERSION = 1;
+
+export function encodeIdentity(identity: Identity): Uint8Array {
+  return encodeJson({ version: IDENTITY_VERSION, ...identity });
+}
+
+/** Decodes an identity. The file is checksummed, so anything unexpected was written by another version. */
+export function decodeIdentity(bytes: Uint8Array): Identity {
+  const value = decodeJson(bytes) as Identity & { readonly version: number };
+  if (value.version !== IDENTITY_VERSION) {
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `the data directory has format version ${value.version}, but this version of d-engine reads ${IDENTITY_VERSION}`,
+      {
+        what: "identity format",
+        found: String(value.version),
+        supported: String(IDENTITY_VERSION),
+      },
+    );
+  }
+  const { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase, ...rest } = value;
+  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored } = rest;
+  const level = initialBase?.configuration.featureLevel ?? 1;
+  if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
+  const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase };
+  return {
+    ...identity,
+    ...(state === undefined ? {} : { state }),
+    ...(joinedIndex === undefined ? {} : { joinedIndex }),
+    ...(isDiverged === undefined ? {} : { isDiverged }),
+    ...(hasAuth === undefined ? {} : { hasAuth }),
+    ...(removedFrom === undefined ? {} : { removedFrom }),
+    ...(advertised === undefined ? {} : { advertised }),
+    ...(restored === undefined ? {} : { restored }),
+  };
+}
+
+/** Returns a member's initial identity. A multi-member cluster gets its ID later (bootstrap.ts). */
+export function createIdentity(
+  options: {
+    readonly name: string;
+    readonly bootstrap: Readonly<Record<string, string>> | undefined;
+    readonly state?: "user" | undefined;
+    readonly restored?: RestoredBackup | undefined;
+  },
+  random: Random,
+): Identity {
+  const { name, bootstrap, state, restored } = options;
+  const ids = {
+    memberId: randomId(random),
+    incarnation: randomId(random),
+    clusterId: isSingleNodeList(bootstrap) ? randomId(random) : "",
+  };
+  const optional = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
+  return { ...ids, name, bootstrap, phase: "bootstrapping", initialBase: undefined, ...optional };
+}
+
+/**
+ * Returns whether the member joined, or is about to join, a cluster that others bootstrapped, or
+ * its cluster was recovered from a survivor. For such a member, a bootstrap list only supplies
+ * addresses to contact.
+ */
+export function hasJoined({ phase, joinedIndex, restored }: Identity): boolean {
+  return phase === "joining" || joinedIndex !== undefined || restored?.lostCluster !== undefined;
+}
+
+/**
+ * Checks the directory's identity against the caller's options. The name may be repeated or
+ * omitted, but not changed.
+ */
+export function checkIdentity(
+  identity: Identity,
+  options: {
+    readonly name: string | undefined;
+    readonly bootstrap: Readonly<Record<string, string>> | undefined;
+    readonly state?: "user" | undefined;
+    /** Member names according to the log, for an active member. */
+    readonly members?: readonly string[] | undefined;
+  },
+): void {
+  if (options.state !== identity.state) {
+    const kinds = { user: "a custom state machine (d-engine/raft)", data: "key-value data (Engine.open)" };
+    const found = kinds[identity.state ?? "data"];
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `the data directory contains the log of ${found}: open it with that API, or choose another directory`,
+      {
+        what: "state machine",
+        found,
+        supported: kinds[options.state ?? "data"],
+      },
+    );
+  }
+  if (options.name !== undefined && options.name !== identity.name) {
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`,
+      { what: "member name", found: identity.name, supported: options.name },
+    );
+  }
+  const { bootstrap: configured } = options;
+  const { bootstrap: stored, state } = identity;
+  if (
+    configured === undefined ||
+    hasJoined(identity) ||
+    (stored !== undefined && listDigest(configured, state) === listDigest(stored, state))
+  )
+    return;
+  // Lists change as members join, leave and move. But a list of only unknown members describes a
+  // cluster that this directory will never be part of.
+  if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
+  const message =
+    stored === undefined
+      ? "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership"
+      : identity.phase === "bootstrapping"
+        ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
+        : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
+  throw new EngineError("INCOMPATIBLE", message, {
+    what: "bootstrap list",
+    found: stored === undefined ? "none" : formatBootstrapList(stored),
+    supported: formatBootstrapList(configured),
+  });
+}

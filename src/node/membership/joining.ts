@@ -1,0 +1,346 @@
+/**
+ * The protocol by which a new node joins an existing cluster.
+ *
+ *   1. The node creates an identity without a cluster and contacts the members in its options, one
+ *      after another.
+ *   2. The leader adds it to the configuration as a learner. Other members redirect to the leader.
+ *   3. Once that commits, any member confirms it with the cluster's ID and members. The node
+ *      creates a log, and the leader replicates everything to it.
+ *
+ * An operator can add the member before its process starts (MemberAdd), as a learner without a
+ * disk. The process that asks from its address takes over its slot and ID through the same steps.
+ * The configuration then records that process's disk, so no second process can claim the slot.
+ *
+ * The request states the desired outcome, so it is idempotent, even across restarts, and the node
+ * joins only once.
+ *
+ * A node that replaces a lost disk also identifies that disk. Otherwise a delayed request could
+ * remove another member:
+ *
+ *   1. C's disk is lost. C' asks to replace it, then loses its disk too.
+ *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
+ *   3. The request names C, which is no longer a member, so it has no effect.
+ */
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
+import { isJoint } from "../../core/raft/membership.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { endpointsOverlap } from "../../host/address.ts";
+import type { Timer } from "../../host/clock.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import { randomId, type Random } from "../../host/random.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import { describeLevelMismatch } from "./feature-levels.ts";
+import type { LostDisks } from "./lost-disks.ts";
+import { isMemberActive } from "./member-activity.ts";
+import {
+  decodeJoinResponse,
+  decodeJoinRequest,
+  encodeJoinResponse,
+  encodeJoinRequest,
+  type JoinResponse,
+  type JoinRequest,
+} from "../frames/join-frames.ts";
+
+/** The leader drops a request that is not repeated within this time. */
+const JOIN_REQUEST_TTL_MS = 10_000;
+/** Retry delays after no response and after a rejection. */
+const JOIN_RETRY_MS = 500;
+const JOIN_REJECTED_RETRY_MS = REJECTED_PEER_BACKOFF_MS;
+
+const NO_LEADER =
+  "no leader: a majority of voters must be up with their disks intact. If the disks are lost, use `d-engine recover`";
+
+type Applicant = Pick<JoinRequest, "record" | "replaces" | "featureLevel">;
+
+interface PendingJoin extends Pick<JoinRequest, "record" | "replaces" | "lost" | "featureLevel"> {
+  readonly deadline: number;
+}
+
+/** Handles join requests. One per node. */
+export class JoinRequests implements PolledComponent {
+  readonly #context: NodeContext;
+  /** Nodes that the leader is to add to the configuration, each with a deadline. */
+  readonly #requests = new Map<MemberId, PendingJoin>();
+  /** Members that this leader added recently, and their deadlines for connecting. */
+  readonly #expected = new Map<MemberId, number>();
+  readonly #lostDisks: LostDisks;
+
+  constructor(context: NodeContext, lostDisks: LostDisks) {
+    this.#context = context;
+    this.#lostDisks = lostDisks;
+  }
+
+  /** Returns undefined if the request is malformed. */
+  handleRequest(bytes: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
+    const request = decodeJoinRequest(bytes);
+    return request === undefined ? undefined : encodeJoinResponse(this.#decide(request, isTrusted));
+  }
+
+  #decide({ record, state, replaces, lost, featureLevel }: JoinRequest, isTrusted: boolean): JoinResponse {
+    const { raft, identity, phase, environment, wake } = this.#context;
+    if (raft === undefined || phase !== "open") return { kind: "wait" };
+    const { members } = raft.configuration;
+    const existing = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);
+    // An operator expects a node that claims this address. Without certificates, there is no way to
+    // verify that it is the right one.
+    if (!isTrusted && existing === undefined && findUnstartedMember(raft.configuration, record) === undefined)
+      return reject("without certificates or a join key, only nodes on the same machine and members added beforehand can join");
+    if (state !== identity.state) return reject("the cluster replicates a different kind of state");
+    if (existing !== undefined) {
+      if (existing.incarnation !== record.incarnation)
+        return reject(`${existing.name} has already joined with a different data directory`);
+      if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
+      return {
+        kind: "joined",
+        clusterId: identity.clusterId,
+        id: existing.id,
+        index: raft.configurationIndex,
+        initialBase: createJoinBase(raft),
+      };
+    }
+    const rejection = this.#validate(raft, { record, replaces, featureLevel });
+    if (rejection !== undefined) return reject(rejection);
+    if (raft.role !== "leader") {
+      for (const { id, name } of members) if (name === record.name) this.#lostDisks.record(id);
+      const leader = members.find(({ id }) => id === raft.leader);
+      return leader === undefined
+        ? { kind: "wait", reason: this.#lostDisks.advice ?? NO_LEADER }
+        : { kind: "redirect", address: leader.peerAddress };
+    }
+    if (isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
+    if (!listsReplacedDisks(raft.configuration, { record, lost }))
+      return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };
+    if (this.#requests.size < MEMBERS_MAX)
+      this.#requests.set(record.id, {
+        record,
+        replaces,
+        lost,
+        featureLevel,
+        deadline: environment.clock.now() + JOIN_REQUEST_TTL_MS,
+      });
+    wake();
+    return { kind: "wait" };
+  }
+
+  /** A member that has just joined is not responding yet, but its address is taken. */
+  #validate(raft: Raft, applicant: Applicant): string | undefined {
+    const now = this.#context.environment.clock.now();
+    for (const [id, deadline] of this.#expected) if (now > deadline) this.#expected.delete(id);
+    return validateApplicant(raft, applicant, (id) => this.#expected.has(id) || isMemberActive(raft, id));
+  }
+
+  isIdle(): boolean {
+    return this.#requests.size === 0;
+  }
+
+  deadline(): number {
+    return Number.POSITIVE_INFINITY;
+  }
+
+  poll(raft: Raft, now: number): void {
+    for (const [id, request] of this.#requests) {
+      const { record, deadline } = request;
+      const { incoming, learners, members } = raft.configuration;
+      const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
+      const isDone = raft.role !== "leader" || now > deadline || isMember;
+      // Another node may have taken the name or address since the request was validated.
+      const hasConflict =
+        this.#validate(raft, request) !== undefined ||
+        isNamesakeActive(raft, record) ||
+        !listsReplacedDisks(raft.configuration, request);
+      if (isDone || hasConflict) this.#requests.delete(id);
+      else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
+        // A lost learner of the same name is replaced now. A voter stays until the new member can
+        // take over.
+        const lost = members.find((member) => member.name === record.name && learners.includes(member.id));
+        const added = findUnstartedMember(raft.configuration, record);
+        const joined =
+          added === undefined
+            ? { ...record, promotable: lost?.promotable ?? record.promotable }
+            : { ...added, name: record.name, incarnation: record.incarnation, promotable: added.promotable && record.promotable };
+        const isRetained = (other: MemberId): boolean => other !== lost?.id && other !== joined.id;
+        this.#expected.set(joined.id, now + JOIN_REQUEST_TTL_MS);
+        raft.proposeConfiguration({
+          voters: incoming,
+          learners: [...learners.filter(isRetained), joined.id],
+          members: [...members.filter((member) => isRetained(member.id)), joined],
+        });
+      }
+    }
+  }
+}
+
+/**
+ * Returns why the node cannot join the existing members, or undefined if it can. The address of a
+ * dead member may have been reused, and only the leader knows which members are alive.
+ */
+function validateApplicant(
+  raft: Raft,
+  { record, replaces, featureLevel }: Applicant,
+  isAlive: (id: MemberId) => boolean,
+): string | undefined {
+  const { configuration } = raft;
+  const { members, featureLevel: requiredLevel } = configuration;
+  if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
+  const added = findUnstartedMember(configuration, record);
+  const usesSameAddress = (member: MemberRecord): boolean =>
+    endpointsOverlap(member.peerAddress, record.peerAddress) && isAlive(member.id);
+  const conflicting = members.find(
+    (member) => member !== added && (member.name === record.name ? !replaces : usesSameAddress(member)),
+  );
+  if (conflicting !== undefined) {
+    const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
+    return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
+  }
+  return added === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
+}
+
+/** Returns the incarnations of the members that share a node's name. */
+function incarnationsByName({ members }: Configuration, { name }: MemberRecord): readonly string[] {
+  return members.flatMap((member) => (member.name === name ? [member.incarnation] : []));
+}
+
+/** Returns whether the node listed exactly the disks that it would replace. */
+function listsReplacedDisks(configuration: Configuration, { record, lost }: Pick<JoinRequest, "record" | "lost">): boolean {
+  const disks = incarnationsByName(configuration, record);
+  return disks.length === lost.length && disks.every((disk) => lost.includes(disk));
+}
+
+/** Returns the member that was added for this address and has not been claimed by a process. */
+function findUnstartedMember({ members }: Configuration, { peerAddress }: MemberRecord): MemberRecord | undefined {
+  return members.find((member) => member.incarnation === "" && endpointsOverlap(member.peerAddress, peerAddress));
+}
+
+/**
+ * Returns whether a member of this name is still responding. Replacing it would leave two processes
+ * running under one name.
+ */
+function isNamesakeActive(raft: Raft, { name }: MemberRecord): boolean {
+  return raft.configuration.members.some((member) => member.name === name && isMemberActive(raft, member.id));
+}
+
+function reject(reason: string): JoinResponse {
+  return { kind: "rejected", reason };
+}
+
+/**
+ * Returns the base of the new log. It precedes the first entry, so the leader sends everything. Its
+ * configuration tells the node which peers to accept until its log does. It has no voters, because
+ * only the log determines who votes.
+ */
+function createJoinBase({ configuration }: Raft): SnapshotMeta {
+  // Client addresses could make the response too large.
+  const members = configuration.members.map((member) => ({ ...member, clientAddresses: [] }));
+  const learners = members.map(({ id }) => id);
+  const base = { ...configuration, incoming: [], outgoing: [], learners, learnersNext: [], members };
+  return { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0, configuration: base };
+}
+
+/** Returns the identity of a node that has yet to join a cluster. IDs are never reused. */
+export function joiningIdentity(
+  { name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">,
+  random: Random,
+): Identity {
+  const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: "" };
+  const optional = { ...(state === undefined ? {} : { state }), ...(advertised === undefined ? {} : { advertised }) };
+  return { ...ids, name, bootstrap: undefined, phase: "joining", initialBase: undefined, ...optional };
+}
+
+export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
+
+/** Repeats the join request until the cluster admits this node. */
+export class Joiner {
+  readonly #context: NodeContext;
+  readonly #onJoined: (joined: JoinedResponse) => void;
+  #request: JoinRequest;
+  /** The members to contact, in rotation. */
+  readonly #addresses: readonly string[];
+  readonly #startedAt: number;
+  #attempts = 0;
+  /** The leader's address, from a redirect. */
+  #leaderAddress: string | undefined;
+  #lastReason = "";
+  #timer: Timer | undefined;
+  #isClosed = false;
+
+  constructor(context: NodeContext, onJoined: (joined: JoinedResponse) => void) {
+    this.#context = context;
+    this.#onJoined = onJoined;
+    const { identity, options } = context;
+    const { memberId: id, name, incarnation, state } = identity;
+    const peerAddress = options.peer?.advertise ?? "";
+    const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
+    this.#request = { record, state, replaces: options.replacesLostDisk, lost: [], featureLevel: FEATURE_LEVEL };
+    const others = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([other, address]) =>
+      other === name ? [] : [address],
+    );
+    this.#addresses = [...(options.join.length > 0 ? options.join : others), ...(identity.removedFrom ?? [])];
+    this.#startedAt = context.environment.clock.now();
+    this.#sendRequest();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+  }
+
+  #sendRequest(): void {
+    const { transport, defer } = this.#context;
+    const address = this.#leaderAddress ?? this.#addresses[this.#attempts++ % this.#addresses.length]!;
+    this.#leaderAddress = undefined;
+    const onResponse = (response: JoinResponse | undefined, problem: string): void =>
+      defer(() => this.#onResponse(address, response, problem));
+    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
+      (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
+      (error: Error) => onResponse(undefined, error.message),
+    );
+  }
+
+  #onResponse(address: string, response: JoinResponse | undefined, problem: string): void {
+    if (this.#isClosed) return;
+    const { environment, options } = this.#context;
+    const { heartbeatMs } = options;
+    switch (response?.kind) {
+      case "joined":
+        this.close();
+        this.#onJoined(response);
+        return;
+      case "lost":
+        this.#request = { ...this.#request, lost: response.lost };
+        this.#leaderAddress = address;
+        return this.#retryIn(heartbeatMs / 10);
+      case "redirect":
+        this.#leaderAddress = response.address;
+        return this.#retryIn(heartbeatMs / 10);
+      case "wait":
+        // Stay quiet at first, because an election takes a moment.
+        if (response.reason !== undefined && environment.clock.now() > this.#startedAt + JOIN_REJECTED_RETRY_MS)
+          this.#logReason(address, response.reason);
+        return this.#retryIn(heartbeatMs);
+      case "rejected":
+        this.#logReason(address, response.reason);
+        return this.#retryIn(JOIN_REJECTED_RETRY_MS);
+      case undefined:
+        this.#logReason(address, problem);
+        this.#retryIn(JOIN_RETRY_MS);
+    }
+  }
+
+  #retryIn(delayMs: number): void {
+    this.#timer = this.#context.environment.clock.setTimer(delayMs, () => this.#sendRequest());
+  }
+
+  /** Logs why this node has not joined yet, if the reason has changed. */
+  #logReason(address: string, reason: string): void {
+    const { identity, post, wake } = this.#context;
+    if (reason === this.#lastReason) return;
+    this.#lastReason = reason;
+    const fields = { name: identity.name, contacted: address, reason };
+    post({ kind: "log", level: "warn", message: "this node has not joined its cluster yet", fields });
+    wake();
+  }
+}

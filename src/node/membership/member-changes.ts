@@ -1,0 +1,427 @@
+/**
+ * Handles membership changes requested through any member, and promotes learners automatically.
+ * Requests to finish an upgrade take the same path.
+ *
+ * A request states the desired outcome instead of a step, so it is idempotent. The member that
+ * received it keeps resending it to the leader until its own committed configuration matches. The
+ * leader validates it each time and responds only to reject it.
+ *
+ *   1. B is asked to remove C. It forwards the request to leader A, which proposes a configuration
+ *      without C.
+ *   2. A fails. D becomes leader, with or without that configuration in its log.
+ *   3. B resends the request to D. If C is already gone, nothing happens. Otherwise D proposes the
+ *      same change.
+ *
+ * A member that has moved may not hear from any leader until the others learn its new address:
+ *
+ *   1. B and C restart at new addresses while A stays put. A connects to both, because both dialed
+ *      it.
+ *   2. B is elected with A's vote. B and C know only each other's old addresses.
+ *   3. C therefore broadcasts its move, and A relays it to B.
+ */
+import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
+import { isJoint, type ClusterChange, type ConfigurationChange, type MemberChange } from "../../core/raft/membership.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { EngineError, toWire } from "../../errors.ts";
+import { endpointsOverlap } from "../../host/address.ts";
+import type { CallId } from "../../protocol/messages.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
+import type { FeatureLevels } from "./feature-levels.ts";
+import { LivenessCheck } from "./liveness-check.ts";
+import {
+  decodeChangeMember,
+  decodeChangeRejected,
+  decodeRepaired,
+  encodeChangeMember,
+  encodeChangeRejected,
+  encodeRepaired,
+} from "../frames/member-frames.ts";
+import { isMemberActive } from "./member-activity.ts";
+
+/** Maximum number of pending requests from local callers. */
+const MEMBER_CHANGES_MAX = 64;
+/** Maximum lag, in entries, of a learner being promoted. Writes would otherwise wait for it. */
+const PROMOTION_LAG_ENTRIES_MAX = 1_000;
+/** An ID that no caller uses. */
+const INTERNAL_CALL: CallId = 0;
+/** Retry delay after one of this node's own changes is rejected. */
+const INTERNAL_CHANGE_RETRY_MS = 5_000;
+/** Learners are promoted automatically up to this many voters. More would increase write latency. */
+const AUTO_PROMOTE_VOTERS_MAX = 5;
+
+interface PendingChange {
+  readonly change: ClusterChange;
+  /**
+   * Called once, with the error if the change was not made. For this node's own changes, several
+   * rejections may be reported first.
+   */
+  readonly settle: (error: EngineError | undefined) => void;
+  readonly timeoutMs: number;
+  readonly deadline: number;
+  /** When to resend the request to the leader. */
+  resendAt: number;
+  wasSent: boolean;
+  /** The reason for the last rejection, if any. */
+  rejection?: string;
+}
+
+/** One per node. */
+export class MemberChanges implements PolledComponent, PendingCalls {
+  readonly #context: NodeContext;
+  readonly #levels: FeatureLevels;
+  readonly #livenessCheck: LivenessCheck;
+  readonly #pending = new Map<CallId, PendingChange>();
+  readonly #repair: (raft: Raft) => boolean;
+  readonly #advertisedAddress: (id: MemberId) => string | undefined;
+
+  /**
+   * `repair` starts repairing this member's data and returns true if it is correct. `advertisedAddress`
+   * returns the address that a member itself advertised.
+   */
+  constructor(
+    context: NodeContext,
+    dependencies: {
+      readonly levels: FeatureLevels;
+      readonly repair: (raft: Raft) => boolean;
+      readonly advertisedAddress: (id: MemberId) => string | undefined;
+    },
+  ) {
+    this.#context = context;
+    this.#livenessCheck = new LivenessCheck(context);
+    this.#levels = dependencies.levels;
+    this.#repair = dependencies.repair;
+    this.#advertisedAddress = dependencies.advertisedAddress;
+  }
+
+  add(request: { readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }, now: number): void {
+    const { call, change, timeoutMs } = request;
+    if (this.#pending.size >= MEMBER_CHANGES_MAX) {
+      const details = {
+        limit: "membership changes",
+        max: MEMBER_CHANGES_MAX,
+        retryAfterMs: this.#context.options.electionTimeoutMs,
+      };
+      const error = new EngineError("OVERLOADED", `too many pending membership changes (limit ${MEMBER_CHANGES_MAX})`, details);
+      this.#context.post({ kind: "failed", call, error: toWire(error) });
+      return;
+    }
+    const settle = (error: EngineError | undefined): void =>
+      this.#context.post(error === undefined ? { kind: "memberChanged", call } : { kind: "failed", call, error: toWire(error) });
+    this.#pending.set(call, { change, settle, timeoutMs, deadline: now + timeoutMs, resendAt: 0, wasSent: false });
+  }
+
+  /** Requests a change on this node's own behalf. There is at most one at a time, and it has no timeout. */
+  addInternal(change: MemberChange, settle: PendingChange["settle"]): void {
+    const deadline = Number.POSITIVE_INFINITY;
+    this.#pending.set(INTERNAL_CALL, { change, settle, timeoutMs: deadline, deadline, resendAt: 0, wasSent: false });
+  }
+
+  cancel(call: CallId): void {
+    this.#pending.delete(call);
+  }
+
+  isIdle(raft: Raft): boolean {
+    return this.#pending.size === 0 && (raft.role !== "leader" || raft.configuration.learners.length === 0);
+  }
+
+  poll(raft: Raft, now: number): void {
+    if (raft.role === "leader") promoteLearners(raft, this.#livenessCheck);
+    for (const [call, pending] of this.#pending) {
+      if (isConfigurationSettled(raft) && isFulfilled(raft.configuration, pending.change)) {
+        this.#complete(call);
+      } else if (now >= pending.resendAt && canSubmit(raft, pending.change)) this.#submit(call, pending, raft, now);
+    }
+  }
+
+  #submit(call: CallId, pending: PendingChange, raft: Raft, now: number): void {
+    const { options, bootId, send } = this.#context;
+    const { leader, configuration } = raft;
+    pending.resendAt = now + options.heartbeatMs;
+    if (pending.change.what === "repair") return this.#requestRepair(call, pending.change, raft);
+    if (leader !== raft.id) {
+      pending.wasSent = true;
+      const frame = encodeChangeMember({ bootId, request: call, change: pending.change });
+      const recipients = configuration.members.filter(({ id }) => (leader === undefined ? id !== raft.id : id === leader));
+      for (const { id } of recipients) send(id, "urgent", frame);
+      return;
+    }
+    const rejection = this.#propose(raft, pending.change);
+    if (rejection === undefined) pending.wasSent = true;
+    else this.#reject(call, rejection);
+  }
+
+  /** Only the member itself knows whether its data is correct. */
+  #requestRepair(call: CallId, change: MemberChange, raft: Raft): void {
+    const { id } = change;
+    if (raft.configuration.members.every((member) => member.id !== id)) return this.#reject(call, `member ${id} not found`);
+    this.#pending.get(call)!.wasSent = true;
+    if (id !== raft.id) {
+      const { send, bootId } = this.#context;
+      send(id, "urgent", encodeChangeMember({ bootId, request: call, change }));
+    } else if (this.#repair(raft)) this.#complete(call);
+  }
+
+  #complete(call: CallId): void {
+    const pending = this.#pending.get(call);
+    this.#pending.delete(call);
+    pending?.settle(undefined);
+  }
+
+  onRepaired(frame: Uint8Array): void {
+    const repaired = decodeRepaired(frame);
+    if (repaired?.bootId === this.#context.bootId) this.#complete(repaired.request);
+  }
+
+  /** Handles a change that another member forwarded for one of its callers. */
+  onChangeMember(from: MemberId, frame: Uint8Array, raft: Raft): void {
+    const decoded = decodeChangeMember(frame);
+    if (decoded === undefined) return;
+    const { bootId, request, change } = decoded;
+    if (change.what === "repair") {
+      if (change.id === raft.id && this.#repair(raft)) this.#context.send(from, "urgent", encodeRepaired({ bootId, request }));
+      return;
+    }
+    if (raft.role !== "leader") {
+      const hasMoved = change.what === "update" && change.id === from;
+      if (hasMoved && raft.leader !== undefined) this.#context.send(raft.leader, "urgent", encodeChangeMember(decoded));
+      return;
+    }
+    const reason = this.#propose(raft, change);
+    if (reason === undefined) return;
+    this.#context.send(from, "urgent", encodeChangeRejected({ bootId, request, reason }));
+  }
+
+  #propose(raft: Raft, change: ClusterChange): string | undefined {
+    if (!raft.ready || !isConfigurationSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
+    if (change.what === "update") return this.#proposeAddress(raft, change);
+    return change.what === "finishUpgrade"
+      ? this.#levels.propose(raft, change.featureLevel)
+      : proposeChange(raft, change, this.#livenessCheck);
+  }
+
+  /**
+   * Members may have swapped addresses, so an address counts as free if its recorded owner reports
+   * being elsewhere.
+   */
+  #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
+    const { members } = raft.configuration;
+    if (members.every((member) => member.id !== id)) return `member ${id} not found`;
+    const isAtRecordedAddress = (member: MemberRecord): boolean =>
+      endpointsOverlap(this.#advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
+    const conflict = findAddressConflict(members.filter(isAtRecordedAddress), peerAddress, id);
+    if (conflict !== undefined) return conflict;
+    // The quorum is unchanged, so no roll call is needed. If the leader cannot propose yet, the
+    // request is resent.
+    raft.proposeAddresses(id, { peerAddress });
+    return undefined;
+  }
+
+  onRejected(frame: Uint8Array): void {
+    const rejected = decodeChangeRejected(frame);
+    if (rejected?.bootId === this.#context.bootId && this.#pending.has(rejected.request))
+      this.#reject(rejected.request, rejected.reason);
+  }
+
+  deadline(raft: Raft): number {
+    let earliest = Number.POSITIVE_INFINITY;
+    // A new leader triggers an iteration automatically.
+    for (const { resendAt, change } of this.#pending.values())
+      if (canSubmit(raft, change)) earliest = Math.min(earliest, resendAt);
+    return earliest;
+  }
+
+  expire(now: number): number {
+    let next = Number.POSITIVE_INFINITY;
+    for (const [call, { deadline, timeoutMs, wasSent }] of this.#pending) {
+      if (now < deadline) {
+        next = Math.min(next, deadline);
+        continue;
+      }
+      const message = `the membership change was not committed within ${timeoutMs} ms${wasSent ? "; it may still commit" : ""}`;
+      const details = { timeoutMs, waitedFor: wasSent ? "quorum" : "leader" } as const;
+      this.#fail(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasSent }));
+    }
+    return next;
+  }
+
+  failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
+    for (const [call, { wasSent }] of this.#pending) this.#fail(call, createError(wasSent));
+  }
+
+  #reject(call: CallId, reason: string): void {
+    const summary =
+      this.#pending.get(call)?.change.what === "finishUpgrade" ? "cannot finish the upgrade" : "membership change rejected";
+    const error = new EngineError("REJECTED", `${summary}: ${reason}`, { reason });
+    const internal = call === INTERNAL_CALL ? this.#pending.get(call) : undefined;
+    if (internal === undefined) return this.#fail(call, error);
+    // The cause may be temporary. For example, another member may vacate the address that this one
+    // now has.
+    internal.resendAt = this.#context.environment.clock.now() + INTERNAL_CHANGE_RETRY_MS;
+    if (internal.rejection !== reason) internal.settle(error);
+    internal.rejection = reason;
+  }
+
+  #fail(call: CallId, error: EngineError): void {
+    const pending = this.#pending.get(call);
+    this.#pending.delete(call);
+    pending?.settle(error);
+  }
+}
+
+/** Without a leader, a member can only announce its own move. */
+function canSubmit(raft: Raft, change: ClusterChange): boolean {
+  return raft.leader !== undefined || (change.what === "update" && change.id === raft.id);
+}
+
+/** Returns whether the current configuration is committed and no change is in progress. */
+export function isConfigurationSettled(raft: Raft): boolean {
+  return raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration);
+}
+
+function isFulfilled({ incoming, learners, members, featureLevel }: Configuration, change: ClusterChange): boolean {
+  if (change.what === "finishUpgrade") return featureLevel >= change.featureLevel;
+  const { what, id } = change;
+  const has = (memberId: MemberId): boolean => members.some((member) => member.id === memberId);
+  // Only the member itself can confirm a repair.
+  if (what === "repair") return false;
+  if (what === "remove") return !has(id);
+  if (what === "replace") return !has(id) && has(change.by);
+  if (what === "update") return members.some((member) => member.id === id && member.peerAddress === change.peerAddress);
+  if (what === "add") return has(id) || members.some((member) => isAddedAs(member, change));
+  return (what === "promote" ? incoming : learners).includes(id);
+}
+
+/**
+ * Proposes the change on a leader with no other change in progress. Returns the reason if it is
+ * rejected, or undefined if it is accepted or must wait.
+ */
+function proposeChange(
+  raft: Raft,
+  change: Exclude<MemberChange, { readonly what: "update" }>,
+  livenessCheck: LivenessCheck,
+): string | undefined {
+  const { configuration } = raft;
+  const { what, id } = change;
+  // Repairs are sent to the member itself.
+  if (what === "repair") return undefined;
+  if (what === "add") return proposeAddition(raft, change);
+  if (configuration.members.every((member) => member.id !== id)) return `member ${id} not found`;
+  if (what === "replace" && !configuration.learners.includes(change.by)) return `learner ${change.by} not found`;
+  const next = applyChange(configuration, change);
+  if (next.voters.length === 0) return `${id} is the only voter`;
+  const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
+  if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `learner ${promoted} has not caught up`;
+  const reachable = next.voters.filter((voter) => isMemberActive(raft, voter)).length;
+  if (2 * reachable <= next.voters.length) return `only ${reachable} of the ${next.voters.length} resulting voters are reachable`;
+  if (!livenessCheck.isQuorumAlive(raft, next.voters)) return undefined;
+  // A departing leader transfers leadership first, so that the others need not wait for an
+  // election. The request is then resent, and the new leader proposes the change.
+  const tryTransfer = (): boolean =>
+    raft.proposalRejection() === "transferring" || raft.transferLeadership(undefined) === undefined;
+  if (!next.voters.includes(raft.id) && tryTransfer()) return undefined;
+  raft.proposeConfiguration(next);
+  return undefined;
+}
+
+type Addition = MemberChange & { readonly what: "add" };
+
+/** Returns whether an identical request already added this member and no process has claimed it yet. */
+export function isAddedAs(member: MemberRecord, { peerAddress, promotable }: Omit<Addition, "what" | "id">): boolean {
+  return member.incarnation === "" && member.peerAddress === peerAddress && member.promotable === promotable;
+}
+
+function proposeAddition(raft: Raft, { id, peerAddress, promotable }: Addition): string | undefined {
+  const { incoming, learners, members } = raft.configuration;
+  const rejection = findAddressConflict(members, peerAddress);
+  if (rejection !== undefined) return rejection;
+  if (members.length >= MEMBERS_MAX) return `too many members (limit ${MEMBERS_MAX})`;
+  const added: MemberRecord = { id, name: "", peerAddress, clientAddresses: [], incarnation: "", promotable, isAdded: true };
+  raft.proposeConfiguration({ voters: incoming, learners: [...learners, id], members: [...members, added] });
+  return undefined;
+}
+
+/** Returns a rejection naming another member that uses one of the address's endpoints, if any. */
+function findAddressConflict(members: readonly MemberRecord[], peerAddress: string, exceptId?: MemberId): string | undefined {
+  const conflicting = members.find((member) => member.id !== exceptId && endpointsOverlap(member.peerAddress, peerAddress));
+  return conflicting === undefined
+    ? undefined
+    : `member ${conflicting.name || conflicting.id} already exists at ${conflicting.peerAddress}`;
+}
+
+function applyChange(
+  { incoming, learners, members }: Configuration,
+  change: Exclude<MemberChange, { readonly what: "add" | "update" | "repair" }>,
+): ConfigurationChange {
+  const { what, id } = change;
+  const isOther = (other: MemberId): boolean => other !== id;
+  if (what === "replace") {
+    const { by } = change;
+    const voters = incoming.map((voter) => (voter === id ? by : voter));
+    return {
+      voters,
+      learners: learners.filter((learner) => isOther(learner) && !voters.includes(learner)),
+      members: members
+        .filter((member) => isOther(member.id))
+        .map((member) => (member.id === by ? { ...member, promotable: member.promotable && !voters.includes(by) } : member)),
+    };
+  }
+  return {
+    voters: what === "promote" ? [...incoming, id] : incoming.filter(isOther),
+    learners: what === "demote" ? [...learners, id] : learners.filter(isOther),
+    // A demoted member is not promoted again automatically.
+    members: members.flatMap((member) =>
+      isOther(member.id) ? [member] : what === "remove" ? [] : [{ ...member, promotable: false }],
+    ),
+  };
+}
+
+/** Returns whether a new member is replacing a lost one. Until that completes, both have the same name. */
+export function isReplacing({ members }: Configuration): boolean {
+  return members.some(({ name }, position) => name !== "" && members.findIndex((other) => other.name === name) < position);
+}
+
+export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
+  const progress = raft.progressOf(id);
+  return (
+    progress?.active === true &&
+    progress.state === "replicate" &&
+    progress.matchIndex + PROMOTION_LAG_ENTRIES_MAX >= raft.lastIndex
+  );
+}
+
+/**
+ * Promotes promotable learners that have caught up, provided that the resulting number of voters is
+ * odd. An even number needs more acknowledgments and tolerates no more failures than one voter
+ * fewer, so it arises only at an operator's request. A learner with the same name as a voter
+ * replaces that voter, whose disk was lost.
+ */
+function promoteLearners(raft: Raft, livenessCheck: LivenessCheck): void {
+  const { learners, incoming, members } = raft.configuration;
+  if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
+  const ready: MemberId[] = [];
+  for (const { id: by, name, promotable, isAdded } of members) {
+    if (!hasCaughtUp(raft, by) || !learners.includes(by)) continue;
+    const lost = members.find((member) => member.name === name && member.id !== by);
+    if (lost === undefined) {
+      if (promotable && isAdded === true) {
+        proposeChange(raft, { what: "promote", id: by }, livenessCheck);
+        return;
+      }
+      if (promotable) ready.push(by);
+    } else if (!isMemberActive(raft, lost.id)) {
+      raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: lost.id, by }));
+      return;
+    }
+  }
+  let voters = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + ready.length);
+  if (voters % 2 === 0) voters--;
+  const promoted = ready.slice(0, Math.max(0, voters - incoming.length));
+  if (promoted.length === 0) return;
+  raft.proposeConfiguration({
+    voters: [...incoming, ...promoted],
+    learners: learners.filter((id) => !promoted.includes(id)),
+    members: members.map((member) => (promoted.includes(member.id) ? { ...member, promotable: false } : member)),
+  });
+}

@@ -1,0 +1,251 @@
+/**
+ * Everything that a node does as a member of a cluster: its identity, bootstrapping or joining,
+ * admitting peers, membership changes, feature levels and divergence checks. The node sees only
+ * this class, which connects the other files in this directory.
+ */
+import { assert } from "../../core/assert.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { RecoveredLog } from "../../core/raft/ready.ts";
+import type { Transport, TransportEvents } from "../../transport/transport.ts";
+import type { FeatureLevelState, FromNode } from "../../protocol/messages.ts";
+import type { Call } from "../../protocol/call-table.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
+import { removedError, divergedError } from "../shutdown.ts";
+import { FRAME_ANNOUNCE } from "../frames/cluster-frames.ts";
+import { FRAME_CHANGE_MEMBER, FRAME_CHANGE_REJECTED, FRAME_DATA_HASH, FRAME_REPAIRED } from "../frames/member-frames.ts";
+import { Admission } from "./admission.ts";
+import { MemberAddresses } from "./client-addresses.ts";
+import type { Corruption } from "./corrupt-member.ts";
+import { CorruptionCheck } from "./corruption-check.ts";
+import { ClusterFormation } from "./cluster-formation.ts";
+import { FeatureLevels } from "./feature-levels.ts";
+import { BootstrapLogger } from "./bootstrap-logger.ts";
+import { encodeIdentity } from "./identity.ts";
+import { JoinRequests } from "./joining.ts";
+import { LaggingLearners } from "./lagging-learners.ts";
+import { PeerProblems } from "./peer-health.ts";
+import { LostDisks } from "./lost-disks.ts";
+import { MemberChanges } from "./member-changes.ts";
+import { announcePeerAddress } from "./peer-address-announcement.ts";
+import { Autopilot } from "./autopilot.ts";
+
+export interface MembershipOptions {
+  readonly identity: Identity;
+  /** Why the data directory could not be recovered, if this node is replacing its member. */
+  readonly corruption: Corruption | undefined;
+  /** Called once, when a node that opened without a log has bootstrapped or joined its cluster. */
+  onActive(log: RecoveredLog): void;
+  /** Called when this member's data has diverged from the majority's. */
+  onDiverged(): void;
+  /** Returns whether a snapshot is arriving from the leader. */
+  isReceivingSnapshot(): boolean;
+}
+
+/** One per node. */
+export class Membership {
+  /** The components that run before proposals, in iteration order. */
+  readonly parts: readonly NodeComponent[];
+  /** Announces this member's client addresses. Runs after applying. */
+  readonly addresses: MemberAddresses;
+  readonly frameHandlers: FrameHandlers;
+  readonly #context: NodeContext;
+  readonly #options: MembershipOptions;
+  #identity: Identity;
+  readonly #links: PeerProblems;
+  readonly #levels: FeatureLevels;
+  readonly #enrolment: ClusterFormation;
+  readonly #admission: Admission;
+  readonly #corruptionCheck: CorruptionCheck;
+  readonly #changes: MemberChanges;
+  readonly #joinRequests: JoinRequests;
+  readonly #lagging: LaggingLearners;
+
+  constructor(context: NodeContext, options: MembershipOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#identity = options.identity;
+    const logger = new BootstrapLogger(context);
+    const lostDisks = new LostDisks(context);
+    this.#links = new PeerProblems(context);
+    this.#levels = new FeatureLevels(context);
+    this.#enrolment = new ClusterFormation(context, {
+      logger,
+      lostDisks,
+      corruption: options.corruption,
+      peerProblems: this.#links,
+      onSaved: (saved) => {
+        this.#identity = saved;
+      },
+      onActive: (active, log) => {
+        this.#identity = active;
+        options.onActive(log);
+        this.onConfiguration();
+      },
+    });
+    this.#admission = new Admission(context, {
+      bootstrapLogger: logger,
+      levels: this.#levels,
+      onDialed: (name) => this.#enrolment.onDialed(name),
+    });
+    this.#corruptionCheck = new CorruptionCheck(context, {
+      onChecked: (isConsistent) => this.#onDataChecked(isConsistent),
+      isReceiving: () => options.isReceivingSnapshot(),
+    });
+    this.#changes = new MemberChanges(context, {
+      levels: this.#levels,
+      repair: (raft) => this.#corruptionCheck.repair(raft),
+      advertisedAddress: (id) => this.#admission.advertisedAddress(id),
+    });
+    this.#joinRequests = new JoinRequests(context, lostDisks);
+    this.#lagging = new LaggingLearners(context);
+    this.addresses = new MemberAddresses(context);
+    this.parts = [
+      this.#enrolment,
+      this.#links,
+      this.#changes,
+      this.#joinRequests,
+      new Autopilot(context),
+      this.#lagging,
+      this.#levels,
+      this.#corruptionCheck,
+      this.#admission,
+    ];
+    this.frameHandlers = {
+      [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
+      [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
+      [FRAME_CHANGE_REJECTED]: (_from, bytes) => this.#changes.onRejected(bytes),
+      [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
+      [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
+    };
+  }
+
+  get identity(): Identity {
+    return this.#identity;
+  }
+
+  /** Why peer connections are down, and to which members. */
+  get links(): Pick<PeerProblems, "messages" | "unreachable"> {
+    return this.#links;
+  }
+
+  /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
+  get divergedMembers(): readonly MemberId[] {
+    return this.#corruptionCheck.divergedMembers;
+  }
+
+  laggingLearners(): readonly string[] {
+    return this.#lagging.names();
+  }
+
+  featureLevels(): FeatureLevelState {
+    return this.#levels.state();
+  }
+
+  /** Returns whether a peer's data at this feature level must be dropped. */
+  isTooNew(peer: MemberId, level: number): boolean {
+    return this.#levels.isTooNew(peer, level);
+  }
+
+  /** Appends the peer connection problems to the error of a call that waited for other members. */
+  explain(message: FromNode): FromNode {
+    return this.#links.explain(message);
+  }
+
+  /** Opens the peer listener. `events` receives the input of the node's loop. */
+  openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown">): Promise<Transport> {
+    return this.#context.environment.createTransport(() => this.#admission.hello(), {
+      ...events,
+      admit: (hello) => this.#admission.admit(hello),
+      onUp: (peer, hello) => {
+        this.#links.onConnected(peer);
+        events.onUp(peer, hello);
+      },
+      onProblem: (peer, problem) => this.#links.onProblem(peer, problem),
+      onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
+      onRejectedConnection: (caller) => this.#links.onRejectedConnection(caller),
+      onRequest: (question, isTrusted) =>
+        this.#enrolment.handleRequest(question) ?? this.#joinRequests.handleRequest(question, isTrusted),
+    });
+  }
+
+  /** Logs that the node has just bootstrapped a single-node cluster. */
+  reportAlone(): void {
+    this.#enrolment.logSingleNodeBootstrap();
+  }
+
+  /** Dials the peers. A node without a log starts to bootstrap or join instead. */
+  start({ hasLog }: { readonly hasLog: boolean }): void {
+    this.#admission.setPeers();
+    if (!hasLog) this.#enrolment.start();
+  }
+
+  onRaftStarted(raft: Raft): void {
+    assert(this.#identity.phase === "active", "only an active member runs Raft");
+    this.#admission.limitLeaderLease();
+    if (this.#identity.isDiverged === true) this.#context.state.setTrusted?.(false, divergedError);
+    announcePeerAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
+  }
+
+  /** Called when an entry or snapshot has changed the configuration. */
+  onConfiguration(): void {
+    this.#admission.setPeers();
+    this.#links.refresh();
+  }
+
+  /** Called when a snapshot has replaced the state, which also repairs diverged data. */
+  onStateReplaced(): void {
+    const { raft } = this.#context;
+    if (raft !== undefined) this.#corruptionCheck.onStateReplaced(raft);
+    this.#onDataChecked(true);
+  }
+
+  /** Requests a change for a local caller. An upgrade without a level means the newest that a member supports. */
+  change(call: Call<"changeMember">, now: number): void {
+    const { change } = call;
+    const isUpgrade = change.what === "finishUpgrade" && change.featureLevel === 0;
+    this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.#levels.state().newest } } : call, now);
+  }
+
+  /** Returns whether the other members no longer recognize this one. */
+  wasRemoved(raft: Raft): boolean {
+    return this.#admission.isRemoved(raft);
+  }
+
+  /** Persists that this member was removed, and whom it can contact to rejoin. Stops the node. */
+  onRemoved({ configuration }: Raft): void {
+    const others = configuration.members.filter(({ id }) => id !== this.#identity.memberId);
+    const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
+    this.#save({ ...this.#identity, removedFrom });
+    this.#context.fail(removedError());
+  }
+
+  /** Persists whether auth is enabled. */
+  noteAuth(isEnabled: boolean): void {
+    const { hasAuth = false, ...rest } = this.#identity;
+    if (isEnabled !== hasAuth) this.#save(isEnabled ? { ...rest, hasAuth: true } : rest);
+  }
+
+  /** Persists whether the data has diverged, because a restart does not fix it. */
+  #onDataChecked(isConsistent: boolean): void {
+    const { isDiverged, ...identity } = this.#identity;
+    if (isConsistent === (isDiverged !== true)) return;
+    this.#save(isConsistent ? identity : { ...identity, isDiverged: true });
+    const { state, post } = this.#context;
+    state.setTrusted?.(isConsistent, divergedError);
+    if (!isConsistent) return this.#options.onDiverged();
+    post({
+      kind: "log",
+      level: "info",
+      message: "this member's data is consistent with the majority's again",
+      fields: { name: identity.name },
+    });
+  }
+
+  #save(identity: Identity): void {
+    assert(identity.incarnation === this.#identity.incarnation, "a data directory keeps its incarnation");
+    this.#identity = identity;
+    this.#context.storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
+  }
+}

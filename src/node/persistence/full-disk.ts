@@ -1,0 +1,154 @@
+/**
+ * Keeps a node operating while its disk is full.
+ *
+ * The node probes for space every FULL_DISK_PROBE_INTERVAL_MS, one slice at a time. From its leader it accepts only
+ * what the log's reserve is meant for, and drops other messages as if they were lost, so that the
+ * leader resends them.
+ *
+ * If there is no space, the node reclaims some of its own. It first compacts history, up to and
+ * including the current revision, if history is a large part of the files. The store and the log
+ * then drop whatever is no longer in the state. A disk filled by this node's own data therefore
+ * recovers once callers delete something.
+ *
+ * Everything is accepted while more than half of the reserve remains, because all members' disks
+ * may have filled up at once, and the entries already in their logs must be written before the
+ * deletions that follow them. The other half is for votes, configurations, deletions, compactions
+ * and leases.
+ */
+import { assert } from "../../core/assert.ts";
+import type { Message } from "../../core/raft/message.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
+import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import type { InternalWrite } from "../../protocol/internal-write.ts";
+import type { Snapshots } from "./snapshots.ts";
+
+const FULL_DISK_PROBE_INTERVAL_MS = 1_000;
+/** Maximum time for which probing is suspended while files are being reclaimed. */
+const FULL_DISK_RECLAIM_MS_MAX = 10_000;
+/** Maximum backoff between attempts to reclaim files. */
+const FULL_DISK_RECLAIM_BACKOFF_MS_MAX = 64_000;
+/** History is compacted if it exceeds this fraction of the files' size. */
+const FULL_DISK_HISTORY_FRACTION = 1 / 64;
+const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
+
+export interface FullDiskOptions {
+  readonly context: NodeContext;
+  readonly snapshots: Pick<Snapshots, "isReclaiming" | "reclaimDisk">;
+  /** Writes like any caller, through the current leader. */
+  write(write: InternalWrite): void;
+}
+
+export class FullDisk implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #options: FullDiskOptions;
+  #retryAt = Number.POSITIVE_INFINITY;
+  #isRetrying = false;
+  /** Size of the reserve when the disk was found to be full. */
+  #reserveBytes = 0;
+  #isCompacting = false;
+  #reclaimAt = 0;
+  #reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
+  #reclaimingUntil = 0;
+
+  constructor(options: FullDiskOptions) {
+    const { context } = options;
+    this.#options = options;
+    this.#context = context;
+    context.storage.onFullChange(() => {
+      this.#onChange();
+      context.wake();
+    });
+    this.#onChange();
+  }
+
+  isIdle(): boolean {
+    return this.deadline() === Number.POSITIVE_INFINITY;
+  }
+
+  deadline(): number {
+    return this.#isRetrying ? Number.POSITIVE_INFINITY : this.#retryAt;
+  }
+
+  poll(_raft: Raft, now: number): void {
+    const { storage, defer, environment } = this.#context;
+    if (now < this.#retryAt) return;
+    assert(!this.#isRetrying, "one attempt to reserve space is in flight at a time");
+    if (this.#options.snapshots.isReclaiming && now < this.#reclaimingUntil) {
+      this.#retryAt = now + FULL_DISK_PROBE_INTERVAL_MS;
+      return;
+    }
+    this.#isRetrying = true;
+    storage.restoreReserve().then(
+      (hasMore) =>
+        defer(() => {
+          this.#isRetrying = false;
+          if (!storage.full) return;
+          const finishedAt = environment.clock.now();
+          this.#retryAt = finishedAt + (hasMore ? 0 : FULL_DISK_PROBE_INTERVAL_MS);
+          if (!hasMore) this.#reclaim(finishedAt);
+        }),
+      () => {}, // Storage reports its own failures.
+    );
+  }
+
+  #reclaim(now: number): void {
+    const { state, storage } = this.#context;
+    if (!state.isReady || this.#isCompacting) return;
+    if (state.historyBytes > storage.diskBytes * FULL_DISK_HISTORY_FRACTION) {
+      this.#compact();
+      return;
+    }
+    if (now < this.#reclaimAt) return;
+    this.#reclaimAt = now + this.#reclaimBackoffMs;
+    this.#reclaimBackoffMs = nextBackoff(this.#reclaimBackoffMs, FULL_DISK_PROBE_INTERVAL_MS, FULL_DISK_RECLAIM_BACKOFF_MS_MAX);
+    this.#reclaimingUntil = now + FULL_DISK_RECLAIM_MS_MAX;
+    this.#options.snapshots.reclaimDisk();
+  }
+
+  #compact(): void {
+    assert(!this.#isCompacting, "one compaction is in flight at a time");
+    const batch = this.#context.state.compaction(Number.POSITIVE_INFINITY);
+    if (batch === undefined) return;
+    const { record, commands } = batch;
+    const onSettled = (): void => {
+      this.#isCompacting = false;
+      this.#reclaimAt = 0;
+    };
+    this.#isCompacting = true;
+    this.#options.write({ record, commands, timeoutMs: FULL_DISK_COMPACTION_TIMEOUT_MS, done: onSettled, failed: onSettled });
+  }
+
+  /** Returns whether a message may be passed to Raft. */
+  accepts(message: Message): boolean {
+    const { storage } = this.#context;
+    if (!storage.full || message.kind !== "AppendEntries") return true;
+    return storage.reserveBytes > this.#reserveBytes / 2 || !message.entries.some((entry) => this.#growsState(entry));
+  }
+
+  #growsState(entry: Entry): boolean {
+    if (entry.kind !== "command") return false;
+    const { record } = entry;
+    const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES, ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES));
+    return (
+      header !== undefined &&
+      record.byteLength > BATCH_PREFIX_BYTES &&
+      this.#context.state.growth(record, header.commands) !== "none"
+    );
+  }
+
+  #onChange(): void {
+    const { storage, environment } = this.#context;
+    if (storage.full) {
+      this.#reserveBytes = storage.reserveBytes;
+      this.#retryAt = environment.clock.now() + FULL_DISK_PROBE_INTERVAL_MS;
+    } else {
+      this.#retryAt = Number.POSITIVE_INFINITY;
+      this.#reclaimAt = 0;
+      this.#reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
+    }
+  }
+}

@@ -1,0 +1,242 @@
+/**
+ * Decides whether there is space for more data, under both the quota on logical bytes and keys,
+ * including history (docs/formats.md), and this node's disk. A leader checks everything that it
+ * proposes against its own limits, counting in-flight entries. Other nodes check their own callers'
+ * writes. A write that does not fit is rejected with a typed error and has no effect. Writes that
+ * do not grow the data always pass.
+ *
+ * Rejection starts with the first write that does not fit, and ends once that write would fit and
+ * usage is below RESUME of the limit. This hysteresis prevents flapping. Before rejecting anything,
+ * a leader compacts history early unless it is kept "forever". The hard limits that no member may
+ * exceed are part of the state and are enforced at apply time.
+ */
+import { assert } from "../../core/assert.ts";
+import { EngineError, noSpaceError } from "../../errors.ts";
+import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
+import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
+import { writeBatchHeader } from "../../core/batch.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+
+/** Fraction of a limit below which growth is allowed again. */
+const QUOTA_RESUME_FRACTION = 0.95;
+/**
+ * Early compaction starts above QUOTA_COMPACT_ABOVE_FRACTION of the quota and aims for QUOTA_COMPACT_TARGET_FRACTION. It is skipped
+ * if it would free less than QUOTA_COMPACT_FRACTION_MIN.
+ */
+const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
+const QUOTA_COMPACT_TARGET_FRACTION = 0.8;
+const QUOTA_COMPACT_FRACTION_MIN = 1 / 64;
+
+/** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
+interface ProposedGrowth {
+  readonly index: number;
+  readonly bytes: number;
+  readonly keys: number;
+}
+
+/**
+ * Disk space across the members. `usedBytes` is set while no quorum has space, regardless of the
+ * local disk.
+ */
+export interface MemberDisks {
+  readonly usedBytes: number | undefined;
+  /** Peers that are out of space. */
+  readonly fullPeers: readonly string[];
+  /** Reported to the other members while true. */
+  isOverQuota: boolean;
+}
+
+export class Quota implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #disks: MemberDisks;
+  /**
+   * The quota that last rejected a write, while it is still exceeded. `neededFree` is the bytes or keys
+   * that must be free to clear it.
+   */
+  #exceeded: { readonly of: "quota" | "keys"; readonly neededFree: number } | undefined;
+  /**
+   * Unapplied entries that this leader proposed in its term. Bounded by the leader's limit on
+   * uncommitted bytes.
+   */
+  #proposed: ProposedGrowth[] = [];
+  #proposedBytes = 0;
+  #proposedKeys = 0;
+  #term = 0;
+  /** The last batch checked, whose cost is needed again when it is proposed. */
+  #lastChecked: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
+  /** Log index of the last early compaction. */
+  #compactionIndex = 0;
+
+  constructor(context: NodeContext, disks: MemberDisks) {
+    this.#context = context;
+    this.#disks = disks;
+  }
+
+  /** Why growth is currently rejected, or undefined. */
+  get rejection(): SpaceRejection | undefined {
+    const { storage } = this.#context;
+    const used = storage.full ? storage.diskBytes : this.#disks.usedBytes;
+    if (used !== undefined) return { of: "disk", used, max: used };
+    return this.#exceeded === undefined ? undefined : this.#describeExcess(this.#exceeded.of);
+  }
+
+  /** Peers that are out of space. */
+  get fullMembers(): readonly string[] {
+    return this.#disks.fullPeers;
+  }
+
+  /** Creates the error for a write that does not fit. */
+  error(): EngineError {
+    const { of, used, max } = this.rejection ?? this.#describeExcess("quota");
+    return noSpaceError(of, used, max);
+  }
+
+  /**
+   * Returns which of a batch's commands do not fit. Very cheap while space is plentiful. May first
+   * compact history to make space for the batch.
+   */
+  checkSpace(record: Uint8Array, commands: number): "none" | "some" | "all" {
+    const { state, options, storage, raft } = this.#context;
+    const isDiskFull = storage.full || this.#disks.usedBytes !== undefined;
+    this.#lastChecked = { record, cost: state.growthCost(record, commands) };
+    const { bytes: cost, keys: added } = this.#lastChecked.cost;
+    const keys = state.keys + this.#proposedKeys + added;
+    if (keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) {
+      if (this.#bytes + cost <= options.dataBytesMax) return "none";
+      // A leader frees history for the write. Other members leave that to the leader.
+      if (raft?.role === "leader") this.#compact(raft, cost);
+      else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.dataBytesMax) return "none";
+    }
+    const exceedsBytes = this.#bytes + cost > options.dataBytesMax;
+    if (!exceedsBytes && keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) return "none";
+    const growth = state.growth(record, commands);
+    if (growth !== "none" && (exceedsBytes || keys > options.keysMax))
+      this.#exceeded ??= exceedsBytes
+        ? { of: "quota", neededFree: resumeThreshold(cost, options.dataBytesMax) }
+        : { of: "keys", neededFree: resumeThreshold(added, options.keysMax) };
+    return growth;
+  }
+
+  /**
+   * Returns the batch with rejections in place of the commands that do not fit, or undefined if the
+   * state has no such rejections.
+   */
+  withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
+    return this.#context.state.withoutGrowth(record, commands, this.rejection ?? this.#describeExcess("quota"));
+  }
+
+  /** Records a batch that this leader has proposed. */
+  onProposed(index: number, record: Uint8Array, commands: number): void {
+    const checked = this.#lastChecked;
+    this.#lastChecked = undefined;
+    const { bytes, keys } = checked?.record === record ? checked.cost : this.#context.state.growthCost(record, commands);
+    this.#add({ index, bytes, keys });
+  }
+
+  isIdle(raft: Raft): boolean {
+    return raft.role !== "leader" && this.#exceeded === undefined && this.#proposed.length === 0;
+  }
+
+  deadline(): number {
+    return Number.POSITIVE_INFINITY;
+  }
+
+  /** Runs after applying, so that applied entries no longer count as in flight. */
+  poll(raft: Raft): void {
+    const { state, options } = this.#context;
+    if (raft.role !== "leader") this.#clearProposed();
+    else if (raft.term !== this.#term) this.#startTerm(raft);
+    this.#removeApplied(state.appliedIndex);
+    const exceeded = this.#exceeded;
+    if (exceeded !== undefined) {
+      // The leader frees history when a write needs the space, so other members need not wait for
+      // that.
+      const bytes = raft.role === "leader" || this.#keepsHistory ? this.#bytes : state.usedBytes - state.historyBytes;
+      const [used, max] =
+        exceeded.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
+      if (used + exceeded.neededFree < max) this.#exceeded = undefined;
+    }
+    this.#disks.isOverQuota = this.#exceeded !== undefined;
+    const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
+    if (raft.role === "leader" && this.#bytes + neededBytes > options.dataBytesMax * QUOTA_COMPACT_ABOVE_FRACTION)
+      this.#compact(raft, neededBytes);
+  }
+
+  /** Whether history is unlimited, and so only compacted manually. */
+  get #keepsHistory(): boolean {
+    const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
+    const unlimited = Number.MAX_SAFE_INTEGER;
+    return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === unlimited && historyBytesMax === unlimited;
+  }
+
+  /** Logical bytes, including in-flight entries. */
+  get #bytes(): number {
+    return this.#context.state.usedBytes + this.#proposedBytes;
+  }
+
+  /** Proposes a compaction. At most one is in flight. */
+  #compact(raft: Raft, extraBytes: number): void {
+    assert(raft.role === "leader", "only a leader compacts to free space");
+    const { state, options, identity, bootId } = this.#context;
+    const { dataBytesMax } = options;
+    if (!raft.ready) return;
+    if (state.appliedIndex < this.#compactionIndex || state.historyBytes < dataBytesMax * QUOTA_COMPACT_FRACTION_MIN) return;
+    const neededBytes = this.#bytes + extraBytes - dataBytesMax * QUOTA_COMPACT_TARGET_FRACTION;
+    const batch = state.compaction(neededBytes);
+    if (batch === undefined) return;
+    // Sequence 0 means that no call is waiting for this batch.
+    writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
+    const entry = raft.propose(batch.record, "command");
+    if (entry === undefined) return;
+    this.#compactionIndex = entry.index;
+    this.#add({ index: entry.index, bytes: -batch.bytes, keys: 0 });
+  }
+
+  #describeExcess(of: "quota" | "keys"): SpaceRejection {
+    const { state, options } = this.#context;
+    return of === "keys"
+      ? { of, used: state.keys, max: options.keysMax }
+      : { of, used: state.usedBytes, max: options.dataBytesMax };
+  }
+
+  /** Entries left in this log by earlier terms may still be applied. */
+  #startTerm(raft: Raft): void {
+    this.#clearProposed();
+    this.#term = raft.term;
+    this.#add({ index: raft.lastIndex, bytes: raft.unsettledBytes, keys: 0 });
+  }
+
+  #add(proposed: ProposedGrowth): void {
+    this.#proposed.push(proposed);
+    this.#proposedBytes += proposed.bytes;
+    this.#proposedKeys += proposed.keys;
+  }
+
+  #removeApplied(appliedIndex: number): void {
+    let applied = 0;
+    while (applied < this.#proposed.length && this.#proposed[applied]!.index <= appliedIndex) {
+      const { bytes, keys } = this.#proposed[applied++]!;
+      this.#proposedBytes -= bytes;
+      this.#proposedKeys -= keys;
+    }
+    if (applied > 0) this.#proposed.splice(0, applied);
+    assert(this.#proposed.length > 0 || this.#proposedKeys === 0, "only entries in flight count as proposed");
+  }
+
+  #clearProposed(): void {
+    if (this.#proposed.length === 0) return;
+    this.#proposed = [];
+    this.#proposedBytes = 0;
+    this.#proposedKeys = 0;
+  }
+}
+
+/**
+ * Returns how much must be free before growth is allowed again: enough for the rejected write, but
+ * at most half the limit, since a single write may need more than that.
+ */
+function resumeThreshold(rejectedAmount: number, max: number): number {
+  return Math.max(max * (1 - QUOTA_RESUME_FRACTION), Math.min(rejectedAmount, max / 2));
+}

@@ -1,0 +1,275 @@
+/**
+ * Transfers a snapshot to a follower that needs entries no longer in the log (Raft 7).
+ *
+ * The sender streams the snapshot over a dedicated connection. If the stream stalls, it resumes
+ * from the last acknowledged byte, so a dropped connection costs little.
+ *
+ * The receiver builds the new state from the stream and writes it to a new store on disk. The new
+ * state replaces the old one once the log references that store.
+ */
+import { assert } from "../../core/assert.ts";
+import type { StateRestorer } from "../context/replicated-state.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
+import {
+  decodeSnapshotAck,
+  decodeSnapshotChunk,
+  encodeSnapshotAck,
+  encodeSnapshotBegin,
+  encodeSnapshotChunk,
+  type SnapshotAckFrame,
+  type SnapshotBeginFrame,
+} from "../frames/peer-frames.ts";
+import { SnapshotThrottle } from "./snapshot-throttle.ts";
+import type { StateStream } from "./state-stream.ts";
+
+/** Maximum number of unacknowledged bytes in flight. */
+const SNAPSHOT_WINDOW_BYTES = 2 << 20;
+
+export interface SnapshotSenderOptions {
+  readonly to: MemberId;
+  readonly term: number;
+  readonly transfer: number;
+  readonly stream: StateStream;
+  readonly stallMs: number;
+  /** The sender aborts after this long without progress. */
+  readonly abortAfterMs: number;
+  send(lane: "urgent" | "snapshot", frame: readonly Uint8Array[]): boolean;
+  onDone(installed: boolean): void;
+}
+
+export class SnapshotSender {
+  readonly #options: SnapshotSenderOptions;
+  readonly #throttle = new SnapshotThrottle();
+  #sent = 0;
+  #acked = 0;
+  #started = false;
+  /** Whether the empty end-of-stream chunk has been sent. */
+  #endSent = false;
+  #reading = false;
+  #done = false;
+  #progressAt: number;
+  #retryAt: number;
+
+  constructor(options: SnapshotSenderOptions, now: number) {
+    this.#options = options;
+    this.#progressAt = now;
+    this.#retryAt = now;
+  }
+
+  get transfer(): number {
+    return this.#options.transfer;
+  }
+
+  /** Index of the snapshot's last entry. The receiver needs the log from there on. */
+  get lastIncludedIndex(): number {
+    return this.#options.stream.meta.lastIncludedIndex;
+  }
+
+  /**
+   * Called once per iteration. Returns the latest time for the next call. `lastIndex` is the log's
+   * last index, which shows whether clients are writing.
+   */
+  poll(now: number, lastIndex = 0): number {
+    if (this.#done) return Number.POSITIVE_INFINITY;
+    const { stallMs, abortAfterMs, stream } = this.#options;
+    if (now - this.#progressAt > abortAfterMs) {
+      this.stop(false);
+      return Number.POSITIVE_INFINITY;
+    }
+    if (now >= this.#retryAt) {
+      this.#retryAt = now + stallMs;
+      this.#sent = this.#acked;
+      this.#endSent = false;
+      const { term, transfer } = this.#options;
+      this.#started = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
+    }
+    const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sent);
+    assert(this.#sent >= this.#acked, "acknowledged bytes are never sent again");
+    if (this.#started) this.#pump();
+    return Math.min(this.#retryAt, throttledUntil);
+  }
+
+  #pump(): void {
+    const { stream, transfer } = this.#options;
+    if (this.#reading || this.#endSent || this.#sent - this.#acked >= SNAPSHOT_WINDOW_BYTES) return;
+    if (this.#sent >= this.#throttle.allowedBytes) return;
+    this.#reading = true;
+    const offset = this.#sent;
+    stream.read(offset).then(
+      (bytes) => {
+        this.#reading = false;
+        if (this.#done || offset !== this.#sent) return;
+        if (!this.#options.send("snapshot", encodeSnapshotChunk({ transfer, offset, bytes }))) return;
+        this.#sent += bytes.byteLength;
+        this.#endSent = bytes.byteLength === 0;
+        this.#pump();
+      },
+      () => {
+        this.#reading = false;
+        this.stop(false);
+      },
+    );
+  }
+
+  onAck(frame: Uint8Array, now: number): void {
+    const ack = decodeSnapshotAck(frame);
+    if (ack === undefined || ack.transfer !== this.#options.transfer || this.#done) return;
+    if (ack.outcome === "installed" || ack.outcome === "rejected") return this.stop(ack.outcome === "installed");
+    if (ack.outcome === "installing") {
+      this.#progressAt = now;
+      this.#retryAt = now + this.#options.stallMs;
+    }
+    // The receiver restarted and lost its progress. Raft will request another snapshot.
+    if (ack.received === 0 && this.#acked > 0) return this.stop(false);
+    if (ack.received > this.#acked) {
+      this.#acked = ack.received;
+      this.#sent = Math.max(this.#sent, this.#acked);
+      this.#options.stream.onAcked(this.#acked);
+      this.#progressAt = now;
+      this.#retryAt = now + this.#options.stallMs;
+    }
+    this.#pump();
+  }
+
+  stop(installed: boolean): void {
+    if (this.#done) return;
+    this.#done = true;
+    this.#options.stream.release();
+    this.#options.onDone(installed);
+  }
+}
+
+/** Persists an incoming snapshot. */
+export interface SnapshotSink<Restorer extends StateRestorer> {
+  /** Writes the next chunk of the stream. Calls must not overlap. */
+  write(bytes: Uint8Array): Promise<void>;
+  /**
+   * Writes the restored state so that commit() can reference it. Called after the entire stream has
+   * been received. `onProgress` is called after each slice.
+   */
+  prepare?(restorer: Restorer, onProgress: () => void): Promise<void>;
+  /**
+   * Makes the log reference the new state, from which recovery then starts. See StateStore.name()
+   * for `resetLog`.
+   */
+  commit(options: { readonly resetLog: boolean }): Promise<void>;
+  /** Removes what was written. No-op after commit(). */
+  abandon(): Promise<void>;
+}
+
+export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
+  readonly from: MemberId;
+  readonly begin: SnapshotBeginFrame;
+  readonly sink: SnapshotSink<Restorer>;
+  readonly restorer: Restorer;
+  ack(frame: readonly Uint8Array[]): void;
+  /**
+   * Called once the snapshot is received and verified, just before the log references it. Returns
+   * whether the log must also be reset, or undefined if the snapshot is no longer needed.
+   */
+  onComplete(): { readonly resetLog: boolean } | undefined;
+  onInstalled(meta: SnapshotMeta, resetLog: boolean, restorer: Restorer): void;
+  onAborted(reason: string): void;
+}
+
+/**
+ * Receives one snapshot, ignoring out-of-order chunks. Its acknowledgments carry the byte count
+ * from which the sender continues.
+ */
+export class SnapshotReceiver<Restorer extends StateRestorer> {
+  readonly #options: SnapshotReceiverOptions<Restorer>;
+  readonly #queue: Uint8Array[] = [];
+  #queuedBytes = 0;
+  /** Offset of the next expected chunk. The bytes between #received and here are queued. */
+  #expected = 0;
+  #received = 0;
+  /** Whether the empty end-of-stream chunk has arrived. */
+  #hasEnd = false;
+  #busy = false;
+  #done = false;
+  /** True while the log is being switched to the new state, during which nothing may be appended. */
+  installing = false;
+
+  constructor(options: SnapshotReceiverOptions<Restorer>) {
+    this.#options = options;
+    this.#acknowledge("receiving");
+  }
+
+  get from(): MemberId {
+    return this.#options.from;
+  }
+
+  get transfer(): number {
+    return this.#options.begin.transfer;
+  }
+
+  get meta(): SnapshotMeta {
+    return this.#options.begin.meta;
+  }
+
+  /** Tells a sender that has restarted the transfer how much has arrived. */
+  onDuplicateBegin(): void {
+    if (!this.#done) this.#acknowledge("receiving");
+  }
+
+  onChunk(frame: Uint8Array): void {
+    const chunk = decodeSnapshotChunk(frame);
+    if (chunk === undefined || chunk.transfer !== this.transfer || this.#done) return;
+    if (chunk.offset !== this.#expected || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES) return;
+    if (chunk.bytes.byteLength === 0) this.#hasEnd = true;
+    else {
+      this.#expected += chunk.bytes.byteLength;
+      this.#queue.push(chunk.bytes);
+      this.#queuedBytes += chunk.bytes.byteLength;
+      assert(this.#received + this.#queuedBytes === this.#expected, "each accepted byte is either queued or written");
+    }
+    if (!this.#busy) this.#drain().catch((error: unknown) => this.abort(String(error)));
+  }
+
+  async #drain(): Promise<void> {
+    const { begin, restorer, sink } = this.#options;
+    this.#busy = true;
+    for (;;) {
+      const bytes = this.#queue.shift();
+      if (bytes === undefined) break;
+      const problem = restorer.write(bytes);
+      if (problem !== undefined) return this.abort(problem);
+      await sink.write(bytes);
+      if (this.#done) return;
+      this.#queuedBytes -= bytes.byteLength;
+      this.#received += bytes.byteLength;
+      this.#acknowledge("receiving");
+    }
+    if (!this.#hasEnd) {
+      this.#busy = false;
+      return;
+    }
+    const problem = restorer.finish(begin.meta);
+    if (problem !== undefined) return this.abort(problem);
+    await sink.prepare?.(restorer, () => this.#acknowledge("installing"));
+    if (this.#done) return;
+    const installOptions = this.#options.onComplete();
+    if (installOptions === undefined) return this.abort("the snapshot is no longer needed");
+    this.installing = true;
+    await sink.commit(installOptions);
+    if (this.#done) return;
+    this.installing = false;
+    this.#done = true;
+    this.#options.onInstalled(begin.meta, installOptions.resetLog, restorer);
+    this.#acknowledge("installed");
+  }
+
+  abort(reason: string): void {
+    if (this.#done) return;
+    this.#done = true;
+    this.installing = false;
+    this.#acknowledge("rejected");
+    this.#options.sink.abandon().catch(() => {}); // A leftover file is removed the next time storage is opened.
+    this.#options.onAborted(reason);
+  }
+
+  #acknowledge(outcome: SnapshotAckFrame["outcome"]): void {
+    this.#options.ack(encodeSnapshotAck({ transfer: this.transfer, received: this.#received, outcome }));
+  }
+}

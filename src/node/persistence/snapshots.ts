@@ -1,0 +1,399 @@
+/**
+ * Stores, sends and receives copies of this node's state. Also decides which log entries can be
+ * discarded, and which followers to retain them for.
+ *
+ * - The node keeps a copy on its own disk, in a store that the log references, so that the log can
+ *   be compacted.
+ * - A leader sends its state to followers that need entries no longer in the log.
+ * - A follower receives such a snapshot from its leader, and writes no copy of its current state in
+ *   the meantime.
+ */
+import { assert } from "../../core/assert.ts";
+import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
+import { CheckpointLag } from "./checkpoint-lag.ts";
+import { LogRetention } from "./log-retention.ts";
+import { Snapshotter } from "./snapshotter.ts";
+import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
+import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
+import { StateStream } from "./state-stream.ts";
+import { StoreSink } from "./store-sink.ts";
+import { StoreWriter } from "./store-writer.ts";
+import { usesStore, type StoreProgress } from "./stored-state.ts";
+
+/**
+ * Maximum size of the log after a record store, in bytes. A restart reads all of it, although it
+ * applies only the end.
+ */
+const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
+/** Placeholder for a snapshot whose contents are never read. */
+const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
+/**
+ * Log size in bytes that triggers the next snapshot. Only `store: "memory"` and custom state
+ * machines take snapshots. Without a directory, the log is in memory and is compacted sooner.
+ */
+export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
+
+export interface SnapshotsOptions {
+  readonly context: NodeContext;
+  /** What the store held when it was read on open, if it holds records. */
+  readonly stored: StoreProgress | undefined;
+  /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
+  hasFullDisk(id: MemberId): boolean;
+  /** Returns whether a peer's data at this feature level must be dropped. */
+  isTooNew(from: MemberId, level: number): boolean;
+  /** Returns whether the applier is at an entry boundary. */
+  isBetweenEntries(): boolean;
+  /**
+   * Replaces the node's state with a snapshot from the leader, which is complete, durable and known
+   * to Raft.
+   */
+  install(restored: StateRestorer, meta: SnapshotMeta): void;
+}
+
+export class Snapshots implements PolledComponent {
+  /** Undefined for a custom state machine, whose values are not in this node's memory. */
+  readonly lag: CheckpointLag | undefined;
+  readonly #context: NodeContext;
+  readonly #stored: StoreProgress | undefined;
+  readonly #isBetweenEntries: () => boolean;
+  readonly #install: (restored: StateRestorer, meta: SnapshotMeta) => void;
+  readonly #hasFullDisk: (id: MemberId) => boolean;
+  readonly #isTooNew: SnapshotsOptions["isTooNew"];
+  /** Members that need a snapshot but are not being offered one yet. */
+  readonly #waiting = new Set<MemberId>();
+  /** Members that rejected the last snapshot, and when to offer the next. */
+  readonly #backoffs = new Map<MemberId, { readonly backoffMs: number; readonly until: number }>();
+  /** Once started, a node has either a maker or a writer. */
+  #snapshotter: Snapshotter | undefined;
+  #writer: StoreWriter | undefined;
+  readonly #senders = new Map<MemberId, SnapshotSender>();
+  #receiver: SnapshotReceiver<StateRestorer> | undefined;
+  readonly #retention: LogRetention;
+  #nextTransfer = 1;
+  /** The latest time for polling the senders again. */
+  #sendAt = Number.POSITIVE_INFINITY;
+
+  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew }: SnapshotsOptions) {
+    this.#isTooNew = isTooNew;
+    this.#hasFullDisk = hasFullDisk;
+    this.#context = context;
+    const { storage, options, state } = context;
+    this.lag =
+      state.kv === undefined
+        ? undefined
+        : new CheckpointLag({
+            storage,
+            proposedBytesMax: options.storeLagBytesMax,
+            appliedBytesMax: options.storeLagBytesMax + 2 * options.logMemoryBytesMax,
+          });
+    this.#retention = new LogRetention(storage);
+    this.#stored = stored;
+    this.#isBetweenEntries = isBetweenEntries;
+    this.#install = install;
+  }
+
+  /** Called once Raft has started. The log starts after `baseIndex`. */
+  start(raft: Raft, baseIndex: number): void {
+    assert(this.#snapshotter === undefined && this.#writer === undefined, "snapshots are started once");
+    const { state, storage, options, environment, wake } = this.#context;
+    const { kv } = state;
+    if (kv !== undefined && usesStore(options)) {
+      this.#writer = this.#createWriter(kv, this.#stored);
+      return;
+    }
+    this.#snapshotter = new Snapshotter({
+      storage,
+      logBytesMin: options.snapshotLogBytesMin,
+      lag: this.lag,
+      now: () => environment.clock.now(),
+      begin: () => {
+        const { appliedIndex } = state;
+        // The log stays large if its tail cannot be applied. Repeating the same snapshot would not
+        // shrink it, and would block installing one from the leader.
+        const checkpointIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
+        if (appliedIndex <= checkpointIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined)
+          return undefined;
+        const meta = this.#meta();
+        // A node without a directory always starts empty, and followers get key-value data from the
+        // live state, so its snapshot serves only to compact the log.
+        const needsContent = kv === undefined || options.directory !== undefined;
+        const source = meta === undefined ? undefined : needsContent ? state.snapshot() : NO_CONTENT;
+        return meta === undefined || source === undefined ? undefined : { meta, source };
+      },
+      isPersisted: (index) => raft.persistedIndex >= index,
+      discardable: (index) => this.#discardable(index),
+      onDiscarded: () => this.#onDiscarded(),
+      pause: this.#pause,
+      onDone: wake,
+    });
+  }
+
+  #createWriter(kv: KvMachine, stored: StoreProgress | undefined): StoreWriter {
+    const { storage, options, wake, fail } = this.#context;
+    return new StoreWriter({
+      storage,
+      kv,
+      stored,
+      logBytesMin: Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX),
+      lag: this.lag,
+      meta: () => this.#meta(),
+      isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,
+      onCheckpoint: async ({ lastIncludedIndex }) => {
+        await storage.discard(this.#discardable(lastIncludedIndex));
+        this.#onDiscarded();
+      },
+      pause: this.#pause,
+      onDone: wake,
+      onFailed: fail,
+    });
+  }
+
+  readonly #pause = (): Promise<void> => new Promise((resolve) => this.#context.environment.clock.defer(resolve));
+
+  /** Describes the last applied entry. Returns undefined if its term is no longer known. */
+  #meta(): SnapshotMeta | undefined {
+    const { state, raft } = this.#context;
+    const { appliedIndex, clockMs } = state;
+    const lastIncludedTerm = raft?.termAt(appliedIndex);
+    if (raft === undefined || lastIncludedTerm === undefined) return undefined;
+    const configuration = raft.configurationAt(appliedIndex);
+    const clockMark = raft.clockMark();
+    const meta = { lastIncludedIndex: appliedIndex, lastIncludedTerm, configuration, clockMs };
+    return clockMark === undefined ? meta : { ...meta, clockMark };
+  }
+
+  /**
+   * Returns the index through which the log may be discarded, retaining entries that a follower
+   * still needs (log-retention.ts) or will need after the snapshot being sent to it.
+   */
+  #discardable(index: number): number {
+    const { raft, state, options } = this.#context;
+    if (raft === undefined) return 0;
+    const bytes =
+      this.#snapshotter?.logBytesMax ??
+      Math.max(Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
+    const followers =
+      raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
+    const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
+    return Math.min(this.#retention.discardable(index, followers, bytes), ...inFlightIndexes);
+  }
+
+  #onDiscarded(): void {
+    const { storage, defer } = this.#context;
+    // Storage may be ahead of Raft: during a snapshot install, the on-disk log may start after this
+    // node's commit index.
+    defer(() => {
+      const { raft } = this.#context;
+      raft?.onDiscarded(Math.min(storage.firstIndex - 1, raft.commitIndex));
+    });
+  }
+
+  /** Whether a snapshot is arriving from the leader. */
+  get isReceiving(): boolean {
+    return this.#receiver !== undefined;
+  }
+
+  stop(): void {
+    this.#snapshotter?.stop();
+    this.#writer?.stop();
+    this.#stopSending();
+    this.#receiver?.abort("the node is stopping");
+  }
+  isIdle(): boolean {
+    return false;
+  }
+
+  deadline(): number {
+    return this.#sendAt;
+  }
+
+  poll(raft: Raft, now: number): void {
+    if (raft.role !== "leader") this.#stopSending();
+    this.#sendAt = Number.POSITIVE_INFINITY;
+    for (const sender of this.#senders.values()) this.#sendAt = Math.min(this.#sendAt, sender.poll(now, raft.lastIndex));
+    for (const id of this.#waiting) {
+      if (!this.#mustWait(id, now)) {
+        this.#waiting.delete(id);
+        // Makes Raft request a snapshot again.
+        raft.onSnapshotSent(id, undefined);
+      } else this.#sendAt = Math.min(this.#sendAt, Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY));
+    }
+    if (this.#isBetweenEntries()) this.#maintain();
+  }
+
+  /** Runs the state's memory maintenance and persists its changes. */
+  #maintain(): void {
+    assert(
+      (this.#snapshotter === undefined) !== (this.#writer === undefined),
+      "a node has either a snapshot maker or a store writer",
+    );
+    if (!this.#context.state.maintain()) this.#context.wake();
+    this.#abortStaleReceiver();
+    this.#snapshotter?.poll();
+    if (this.#receiver === undefined) this.#writer?.poll();
+  }
+
+  /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */
+  get isReclaiming(): boolean {
+    return this.#writer?.isReclaiming === true;
+  }
+
+  /** Reclaims files on a full disk if a large share of them is no longer needed by the state. */
+  reclaimDisk(): void {
+    const { storage, state } = this.#context;
+    if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.reclaim()) return;
+    // Followers may have caught up since the log was last discarded, so more of it may go now.
+    storage.discard(this.#discardable(state.appliedIndex)).then(
+      () => this.#onDiscarded(),
+      () => {}, // Storage reports its own failures.
+    );
+  }
+
+  #stopSending(): void {
+    // This runs in every follower iteration, and clear() allocates even when empty.
+    if (this.#waiting.size > 0) this.#waiting.clear();
+    if (this.#backoffs.size > 0) this.#backoffs.clear();
+    for (const sender of this.#senders.values()) sender.stop(false);
+  }
+
+  send(to: MemberId, raft: Raft, now: number): void {
+    if (this.#senders.has(to)) return;
+    if (this.#mustWait(to, now)) {
+      this.#waiting.add(to);
+      return;
+    }
+    const { options, send, defer } = this.#context;
+    const isConsistent = this.#context.identity.isDiverged !== true;
+    const meta = isConsistent && this.#isBetweenEntries() ? this.#meta() : undefined;
+    const source = meta === undefined ? undefined : this.#context.state.snapshot();
+    if (meta === undefined || source === undefined) {
+      raft.onSnapshotSent(to, undefined);
+      return;
+    }
+    const { electionTimeoutMs } = options;
+    const sender = new SnapshotSender(
+      {
+        to,
+        term: raft.term,
+        transfer: this.#nextTransfer++,
+        stream: new StateStream({ meta, source, pause: this.#pause }),
+        stallMs: electionTimeoutMs,
+        abortAfterMs: electionTimeoutMs * 10,
+        send: (lane, frame) => send(to, lane, frame),
+        onDone: (installed) => {
+          this.#senders.delete(to);
+          this.#recordOutcome(to, installed);
+          if (installed) this.#retention.onInstalled(to, meta.lastIncludedIndex);
+          defer(() =>
+            this.#context.raft?.onSnapshotSent(to, installed ? { lastIncludedIndex: meta.lastIncludedIndex } : undefined),
+          );
+        },
+      },
+      now,
+    );
+    this.#senders.set(to, sender);
+  }
+
+  #mustWait(id: MemberId, now: number): boolean {
+    return this.#hasFullDisk(id) || (this.#backoffs.get(id)?.until ?? 0) > now;
+  }
+
+  /**
+   * A member without disk space for a snapshot rejects each one after receiving it, so back off
+   * exponentially, up to ten election timeouts.
+   */
+  #recordOutcome(to: MemberId, installed: boolean): void {
+    const previous = this.#backoffs.get(to);
+    this.#backoffs.delete(to);
+    if (installed || this.#context.raft?.role !== "leader") return;
+    const { electionTimeoutMs } = this.#context.options;
+    const backoffMs = nextBackoff(previous?.backoffMs ?? 0, electionTimeoutMs, 10 * electionTimeoutMs);
+    this.#backoffs.set(to, { backoffMs, until: this.#context.environment.clock.now() + backoffMs });
+  }
+
+  onAck(from: MemberId, frame: Uint8Array, now: number): void {
+    this.#senders.get(from)?.onAck(frame, now);
+  }
+  onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
+    const begin = decodeSnapshotBegin(frame);
+    if (begin === undefined || this.#isTooNew(from, begin.meta.configuration.featureLevel)) return;
+    const { identity, state, storage, send, defer } = this.#context;
+    raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
+    const isExpected =
+      raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex &&
+      raft.leader === from &&
+      raft.term === begin.term;
+    const current = this.#receiver;
+    if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onDuplicateBegin();
+    // The leader resends this message, so the node can wait until there is space.
+    if (current?.installing === true || !isExpected || !state.isReady || storage.full) return;
+    current?.abort("superseded by another transfer");
+    const fields = { from, index: begin.meta.lastIncludedIndex };
+    const log = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
+    log("receiving snapshot");
+    const sink = this.#createSink(begin.meta);
+    const receiver: SnapshotReceiver<StateRestorer> = new SnapshotReceiver({
+      from,
+      begin,
+      sink,
+      restorer: state.beginRestore(begin.meta),
+      ack: (frame) => send(from, "urgent", frame),
+      onComplete: () => (this.#snapshotter?.running === true ? undefined : this.#context.raft?.beginSnapshotInstall(begin.meta)),
+      onInstalled: (meta, resetLog, restorer) => {
+        // Both changes must happen in the same iteration. If the commit index advanced first, an
+        // iteration in between would apply entries to the old state, and callers would see them
+        // roll back when the new state, which lacks them, replaces it.
+        defer(() => {
+          if (this.#receiver === receiver) this.#receiver = undefined;
+          assert(this.#context.raft !== undefined, "a stopped node installs no snapshot");
+          this.#context.raft.onSnapshotInstalled(meta, resetLog);
+          this.#install(restorer, meta);
+          if (sink instanceof StoreSink) this.#switchToStore(sink);
+          log("installed snapshot");
+        });
+      },
+      onAborted: () => {
+        log("aborted snapshot transfer");
+        this.#context.raft?.abortSnapshotInstall();
+        if (this.#receiver === receiver) this.#receiver = undefined;
+      },
+    });
+    this.#receiver = receiver;
+  }
+
+  #createSink(meta: SnapshotMeta): StoreSink | SnapshotStreamWriter {
+    const { storage } = this.#context;
+    const writer = this.#writer;
+    if (writer === undefined) return new SnapshotStreamWriter(storage, meta);
+    return new StoreSink({ storage, meta, settled: () => writer.settled(), pause: this.#pause });
+  }
+
+  /** Continues writing to the new store, which the log now references and which holds the node's state. */
+  #switchToStore(sink: StoreSink): void {
+    this.#writer?.stop();
+    this.#writer = this.#createWriter(this.#context.state.kv!, sink.stored);
+  }
+
+  onChunk(from: MemberId, frame: Uint8Array): void {
+    if (this.#receiver?.from === from) this.#receiver.onChunk(frame);
+  }
+
+  /**
+   * Aborts a transfer if the log has passed its snapshot or Raft no longer expects it, because a
+   * transfer blocks this node's own snapshots.
+   */
+  #abortStaleReceiver(): void {
+    const receiver = this.#receiver;
+    if (receiver === undefined || receiver.installing) return;
+    if (this.#context.raft?.pendingSnapshot?.lastIncludedIndex !== receiver.meta.lastIncludedIndex)
+      receiver.abort("no longer needed");
+  }
+}

@@ -1,0 +1,222 @@
+/** Reports the node's status to the caller's thread whenever it changes. */
+import { assert } from "../core/assert.ts";
+import type { Shortage } from "../core/kv/commands/no-space.ts";
+import type { MemberId } from "../core/raft/configuration.ts";
+import type { Raft } from "../core/raft/raft.ts";
+import type { Role } from "../core/raft/ready.ts";
+import { toWire } from "../errors.ts";
+import type { MembersState, NodeState, NodeStatus } from "../protocol/messages.ts";
+import type { NodeContext, LifecyclePhase } from "./context/node-context.ts";
+import type { Membership } from "./membership/membership.ts";
+import type { Quota } from "./persistence/quota.ts";
+
+/** The inputs to the last status. */
+interface StatusInputs {
+  readonly phase: LifecyclePhase | undefined;
+  readonly removed: boolean;
+  readonly started: boolean;
+  readonly role: Role;
+  readonly term: number | undefined;
+  readonly leader: MemberId | undefined;
+  readonly hasCommittedInTerm: boolean;
+  readonly hasCaughtUp: boolean;
+  readonly servesReads: boolean;
+  readonly configurationIndex: number;
+  readonly isCommitted: boolean;
+  readonly shortage: Shortage | undefined;
+  readonly isDiverged: boolean;
+  readonly fullMembers: readonly MemberId[];
+  readonly corruptMembers: readonly MemberId[];
+  readonly peerProblems: readonly string[];
+  readonly isAuthEnabled: boolean;
+}
+
+/** The components that the status is derived from. Each array is replaced on every change. */
+interface StatusSources {
+  readonly quota: Quota;
+  readonly membership: Pick<Membership, "links" | "divergedMembers" | "wasRemoved">;
+  readonly reads: { readonly hasCaughtUp: boolean };
+}
+
+export class StatusReporter {
+  readonly #context: NodeContext;
+  readonly #sources: StatusSources;
+  #previous: StatusInputs = {
+    phase: undefined,
+    removed: false,
+    started: false,
+    role: "follower",
+    term: undefined,
+    leader: undefined,
+    hasCommittedInTerm: false,
+    hasCaughtUp: false,
+    servesReads: false,
+    configurationIndex: 0,
+    isCommitted: false,
+    shortage: undefined,
+    isDiverged: false,
+    fullMembers: [],
+    corruptMembers: [],
+    peerProblems: [],
+    isAuthEnabled: false,
+  };
+  #status: NodeStatus | undefined;
+  #reportedConfigurationIndex = -1;
+  #members: MembersState = { members: [], leader: undefined, index: 0, featureLevel: 1 };
+  #removed = false;
+  #isReplacing = false;
+  #lastLeader: MemberId | undefined;
+  #leaderChanges = 0;
+
+  constructor(context: NodeContext, sources: StatusSources) {
+    this.#context = context;
+    this.#sources = sources;
+  }
+
+  /** Whether the cluster has removed this member, which is permanent. */
+  get isRemoved(): boolean {
+    return this.#removed;
+  }
+
+  /** The status as of the last refresh(), which must have been called. */
+  get status(): NodeStatus {
+    return this.#status!;
+  }
+
+  /** Number of new leaders seen. */
+  get leaderChanges(): number {
+    return this.#leaderChanges;
+  }
+
+  get members(): MembersState {
+    return this.#members;
+  }
+
+  /** Sends the status if it has changed. Called once per iteration. */
+  refresh(): void {
+    const { raft, phase } = this.#context;
+    const configurationIndex = raft?.configurationIndex ?? 0;
+    const hasCommittedInTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
+    const servesReads = this.#previous.servesReads || this.#sources.reads.hasCaughtUp;
+    const hasCaughtUp = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
+    const leader = raft?.leader;
+    const role = raft?.role ?? "follower";
+    const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
+    const { quota, membership } = this.#sources;
+    const { links: peers } = membership;
+    const shortage = quota.rejection?.of;
+    const { fullMembers } = quota;
+    const corruptMembers = membership.divergedMembers;
+    const peerProblems = peers.messages;
+    const isAuthEnabled = this.#context.state.kv?.authStore.isEnabled === true;
+    const isDiverged = this.#context.identity.isDiverged === true;
+    if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
+    const previous = this.#previous;
+    // This runs on every iteration and rarely finds a change, so it allocates nothing until it
+    // does.
+    if (
+      previous.phase === phase &&
+      previous.removed === this.#removed &&
+      previous.started === (raft !== undefined) &&
+      previous.role === role &&
+      previous.term === raft?.term &&
+      previous.leader === leader &&
+      previous.hasCommittedInTerm === hasCommittedInTerm &&
+      previous.hasCaughtUp === hasCaughtUp &&
+      previous.servesReads === servesReads &&
+      previous.configurationIndex === configurationIndex &&
+      previous.isCommitted === isCommitted &&
+      previous.shortage === shortage &&
+      previous.isDiverged === isDiverged &&
+      previous.fullMembers === fullMembers &&
+      previous.corruptMembers === corruptMembers &&
+      previous.peerProblems === peerProblems &&
+      previous.isAuthEnabled === isAuthEnabled
+    ) {
+      return;
+    }
+    this.#previous = {
+      phase,
+      removed: this.#removed,
+      started: raft !== undefined,
+      role,
+      term: raft?.term,
+      leader,
+      hasCommittedInTerm,
+      hasCaughtUp,
+      servesReads,
+      configurationIndex,
+      isCommitted,
+      shortage,
+      isDiverged,
+      fullMembers,
+      corruptMembers,
+      peerProblems,
+      isAuthEnabled,
+    };
+    if (leader !== undefined && leader !== this.#lastLeader) {
+      this.#lastLeader = leader;
+      this.#leaderChanges++;
+    }
+    const { identity, options, transport } = this.#context;
+    if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#reportedConfigurationIndex !== configurationIndex) {
+      this.#reportedConfigurationIndex = configurationIndex;
+      const { incoming, outgoing, members } = raft.configuration;
+      // The earliest configurations in a joined member's log do not include it.
+      const hasJoined = raft.commitIndex >= (identity.joinedIndex ?? 0);
+      this.#removed ||= hasJoined && members.every(({ id }) => id !== identity.memberId);
+      // Until this member can vote, another lost disk could cause quorum loss.
+      this.#isReplacing =
+        members.some(({ id, name }) => name === identity.name && id !== identity.memberId) &&
+        (outgoing.length > 0 || !incoming.includes(identity.memberId));
+      this.#members = toMembersState(raft);
+    }
+    // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
+    if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.#members = toMembersState(raft);
+    this.#members = { ...this.#members, leader };
+    assert(raft === undefined || raft.term >= (previous.term ?? 0), "the reported term never decreases");
+    assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
+    this.#status = {
+      state: this.#state(hasCommittedInTerm),
+      name: identity.name,
+      memberId: identity.memberId,
+      // Until this member is active, another bootstrap may supersede the one that it holds.
+      clusterId: identity.phase === "active" ? identity.clusterId : "",
+      role:
+        role === "preCandidate" ? "candidate" : role === "follower" && raft !== undefined && !raft.isVoter() ? "learner" : role,
+      term: raft?.term ?? 0,
+      leader,
+      ready: hasCommittedInTerm && phase === "open",
+      hasCaughtUp: servesReads,
+      members: this.#members,
+      durable: !options.unsafeNoFsync && options.directory !== undefined,
+      listening: transport?.listening,
+      peerAddress: options.peer?.advertise,
+      fullMembers,
+      corruptMembers,
+      peerProblems,
+      unreachableMembers: peers.unreachable,
+      isAuthEnabled,
+    };
+    this.#context.post({ kind: "status", status: this.#status });
+  }
+
+  #state(hasCommittedInTerm: boolean): NodeState {
+    const { phase, failure, raft } = this.#context;
+    if (phase === "closed") return { kind: "closed" };
+    if (this.#removed) return { kind: "removed" };
+    if (failure !== undefined) return { kind: "failed", error: toWire(failure) };
+    if (raft === undefined || this.#isReplacing) return { kind: "starting", phase: "joining", progress: 0 };
+    if (this.#context.identity.isDiverged === true) return { kind: "corrupt" };
+    if (!hasCommittedInTerm) return { kind: "noQuorum" };
+    const { quota } = this.#sources;
+    if (quota.rejection !== undefined) return { kind: "full", error: toWire(quota.error()) };
+    return this.#previous.hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
+  }
+}
+
+function toMembersState({ configuration, configurationIndex: index, leader }: Raft): MembersState {
+  const { incoming, outgoing, members, featureLevel } = configuration;
+  const roleOf = (id: MemberId): "voter" | "learner" => (incoming.includes(id) || outgoing.includes(id) ? "voter" : "learner");
+  return { members: members.map((member) => ({ ...member, role: roleOf(member.id) })), leader, index, featureLevel };
+}

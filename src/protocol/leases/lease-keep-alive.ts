@@ -1,0 +1,303 @@
+/**
+ * Renews the application's kept-alive leases on the node's thread, so that a busy application does
+ * not lose them. All leases that are nearly due share one renewal command, which goes through the
+ * log like any write and therefore survives failover.
+ *
+ * A lease is considered lost at its holder's own deadline, or when the cluster reports it gone. It
+ * is not renewed while the application's thread has been stalled for longer than its holder allows.
+ *
+ * A lease is visited only when something is due for it or when it can join an outgoing command, so
+ * the cost of an iteration scales with those leases and not with the total.
+ */
+import { assert } from "../../core/assert.ts";
+import { CommandBatch } from "../../core/kv/commands/command.ts";
+import { RENEWED_LEASES_MAX } from "../../core/kv/limit-checks.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import { SUSPENSION_MS } from "../../core/raft/options.ts";
+import type { Clock } from "../../host/clock.ts";
+import { AppHeartbeat } from "./application-heartbeat.ts";
+import type { CallId, FromNode, ToNode } from "../messages.ts";
+import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
+import { LeaseDeadline, readClocks, type ClockReading } from "./lease-deadline.ts";
+import type { InternalWrite } from "../internal-write.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+
+/** Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. */
+const LEASE_RENEW_TTL_FRACTION = 1 / 3;
+/**
+ * Fraction of the TTL after which a lease piggybacks on another's renewal, so that leases of
+ * similar age converge into one batch.
+ */
+const LEASE_PIGGYBACK_TTL_FRACTION = 1 / 6;
+/** Fraction of the TTL to wait before retrying a failed renewal. */
+const LEASE_RETRY_TTL_FRACTION = 1 / 12;
+
+export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
+
+/** Minimum interval between checks of the leases. */
+const KEEP_ALIVE_CHECK_MS_MIN = 20;
+
+/** A lease's entry in one of the keeper's heaps. */
+interface HeapEntry extends DeadlineItem {
+  readonly keepAlive: KeepAlive;
+}
+
+class KeepAlive {
+  readonly call: CallId;
+  readonly lease: string;
+  readonly ttlMs: number;
+  readonly appLagMsMax: number;
+  readonly slot: LeaseDeadline;
+  readonly pulse: AppHeartbeat;
+  readonly caller: Caller | undefined;
+  dueAt = 0;
+  isInFlight = false;
+  /** The next time to check the lease: when it is due for renewal, or at its holder's deadline. */
+  readonly check: HeapEntry;
+  /**
+   * The earliest time at which the lease can join another's renewal. Not in a heap while a renewal
+   * is in flight.
+   */
+  readonly piggyback: HeapEntry;
+
+  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse, caller }: KeepAliveCall) {
+    this.caller = caller;
+    this.call = call;
+    this.lease = lease;
+    this.ttlMs = ttlMs;
+    this.appLagMsMax = appLagMsMax;
+    this.slot = new LeaseDeadline(slot);
+    this.pulse = new AppHeartbeat(pulse);
+    this.check = { keepAlive: this, deadline: 0, heapIndex: -1 };
+    this.piggyback = { keepAlive: this, deadline: 0, heapIndex: -1 };
+  }
+}
+
+export interface KeepAliveManagerOptions {
+  readonly clock: Clock;
+  write(write: InternalWrite): void;
+  post(message: FromNode): void;
+}
+
+/** One per node, for all of its callers' kept-alive leases. */
+export class KeepAliveManager {
+  readonly #options: KeepAliveManagerOptions;
+  readonly #keepAlives = new Map<number, KeepAlive>();
+  readonly #checks = new DeadlineHeap<HeapEntry>();
+  readonly #piggybacks = new DeadlineHeap<HeapEntry>();
+  /** The shortest TTL seen since the keeper was last empty. */
+  #shortestTtlMs = Number.POSITIVE_INFINITY;
+  /** Offset of the wall clock from the monotonic clock when they last agreed. */
+  #wallOffset = 0;
+  #nextAt = Number.POSITIVE_INFINITY;
+  #isStopped = false;
+
+  constructor(options: KeepAliveManagerOptions) {
+    this.#options = options;
+  }
+
+  get count(): number {
+    return this.#keepAlives.size;
+  }
+
+  /** The next time that pump() has work. */
+  get nextAt(): number {
+    return this.#nextAt;
+  }
+
+  add(call: KeepAliveCall): void {
+    if (this.#isStopped) return;
+    const keepAlive = new KeepAlive(call);
+    if (this.#keepAlives.size === 0) this.#hasWallClockMoved();
+    this.#keepAlives.set(keepAlive.call, keepAlive);
+    this.#shortestTtlMs = Math.min(this.#shortestTtlMs, keepAlive.ttlMs);
+    this.#scheduleRenewal(keepAlive, call.sentAt + keepAlive.ttlMs * LEASE_RENEW_TTL_FRACTION);
+  }
+
+  /** Stops renewing the lease. An in-flight renewal may still take effect. */
+  release(call: CallId): void {
+    const keepAlive = this.#keepAlives.get(call);
+    if (keepAlive !== undefined) this.#remove(keepAlive);
+  }
+
+  #remove(keepAlive: KeepAlive): void {
+    this.#keepAlives.delete(keepAlive.call);
+    this.#checks.remove(keepAlive.check);
+    this.#piggybacks.remove(keepAlive.piggyback);
+    if (this.#keepAlives.size === 0) this.#shortestTtlMs = Number.POSITIVE_INFINITY;
+    assert(this.#piggybacks.size <= this.#checks.size, "every lease that awaits renewal is also watched for expiry");
+  }
+
+  /** Reports all leases to their holders as lost, because the node no longer knows their state. */
+  markAllLost(): void {
+    for (const keepAlive of [...this.#keepAlives.values()]) this.#markLost(keepAlive);
+  }
+
+  /** Stops all renewals when the node stops. The holders' deadlines then run out. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const keepAlive of this.#keepAlives.values()) this.#remove(keepAlive);
+    this.#nextAt = Number.POSITIVE_INFINITY;
+  }
+
+  /** Renews the leases that are due. Returns whether there is anything to send. */
+  pump(iterationNow: number): boolean {
+    const hasClockJumped = this.#keepAlives.size > 0 && this.#hasWallClockMoved();
+    if (iterationNow < this.#nextAt && !hasClockJumped) return false;
+    const clocks = readClocks(this.#options.clock);
+    const { now } = clocks;
+    if (hasClockJumped) this.#recheckAll(now);
+    let hasDue = false;
+    for (let check = this.#checks.first; check !== undefined && check.deadline <= now; check = this.#checks.first) {
+      const { keepAlive } = check;
+      const remainingMs = keepAlive.slot.remainingMs(clocks);
+      if (remainingMs === 0) {
+        this.#markLost(keepAlive);
+        continue;
+      }
+      const isDue = !keepAlive.isInFlight && keepAlive.dueAt <= now;
+      if (isDue && isAppResponsive(keepAlive, now)) {
+        hasDue = true;
+        // The lease may have been skipped while its application was stalled.
+        if (keepAlive.piggyback.deadline > now) this.#schedulePiggyback(keepAlive, now);
+      }
+      // The lease of a stalled application stays due, and is rechecked until the application runs
+      // again.
+      const dueMs = isDue ? keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION : keepAlive.dueAt - now;
+      this.#scheduleCheck(keepAlive, now + Math.max(1, keepAlive.isInFlight ? remainingMs : Math.min(remainingMs, dueMs)));
+    }
+    if (hasDue) this.#renew(clocks);
+    const { first } = this.#checks;
+    if (first === undefined) this.#nextAt = Number.POSITIVE_INFINITY;
+    else this.#nextAt = Math.max(first.deadline, now + Math.min(KEEP_ALIVE_CHECK_MS_MIN, this.#shortestTtlMs / 32));
+    return hasDue;
+  }
+
+  /**
+   * Returns whether the wall clock has shifted against the monotonic clock, which indicates a
+   * suspend or a clock adjustment.
+   */
+  #hasWallClockMoved(): boolean {
+    const { clock } = this.#options;
+    const offset = clock.wallNow() - clock.now();
+    if (Math.abs(offset - this.#wallOffset) <= SUSPENSION_MS) return false;
+    this.#wallOffset = offset;
+    return true;
+  }
+
+  /**
+   * Finds the leases that expired during a suspend and renews all others immediately. No local
+   * clock reveals the pause of a virtual machine that was stopped externally: its wall clock is
+   * adjusted afterward, and only the cluster knows whether its leases expired.
+   */
+  #recheckAll(now: number): void {
+    for (const keepAlive of this.#keepAlives.values()) {
+      if (!keepAlive.isInFlight) keepAlive.dueAt = now;
+      this.#scheduleCheck(keepAlive, now);
+    }
+  }
+
+  #scheduleCheck({ check }: KeepAlive, at: number): void {
+    this.#checks.remove(check);
+    check.deadline = at;
+    this.#checks.add(check);
+  }
+
+  /** Marks the lease as having no renewal in flight, with the next due at the given time. */
+  #scheduleRenewal(keepAlive: KeepAlive, dueAt: number): void {
+    keepAlive.isInFlight = false;
+    keepAlive.dueAt = dueAt;
+    this.#scheduleCheck(keepAlive, dueAt);
+    this.#schedulePiggyback(keepAlive, dueAt - keepAlive.ttlMs * (LEASE_RENEW_TTL_FRACTION - LEASE_PIGGYBACK_TTL_FRACTION));
+    this.#nextAt = Math.min(this.#nextAt, dueAt);
+  }
+
+  #schedulePiggyback({ piggyback }: KeepAlive, at: number): void {
+    this.#piggybacks.remove(piggyback);
+    piggyback.deadline = at;
+    this.#piggybacks.add(piggyback);
+  }
+
+  #renew(sentAt: ClockReading): void {
+    const { now } = sentAt;
+    const renewed: KeepAlive[] = [];
+    let timeoutMs = Number.POSITIVE_INFINITY;
+    for (
+      let piggyback = this.#piggybacks.first;
+      piggyback !== undefined && piggyback.deadline <= now;
+      piggyback = this.#piggybacks.first
+    ) {
+      const { keepAlive } = piggyback;
+      assert(!keepAlive.isInFlight, "a lease has at most one renewal in flight");
+      if (!isAppResponsive(keepAlive, now)) {
+        this.#schedulePiggyback(keepAlive, now + Math.max(1, keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION));
+        continue;
+      }
+      this.#piggybacks.remove(piggyback);
+      keepAlive.isInFlight = true;
+      const remainingMs = keepAlive.slot.remainingMs(sentAt);
+      this.#scheduleCheck(keepAlive, now + Math.max(1, remainingMs));
+      timeoutMs = Math.min(timeoutMs, remainingMs);
+      renewed.push(keepAlive);
+      if (renewed.length === RENEWED_LEASES_MAX) break;
+    }
+    // A command has a single caller. Usually all leases belong to the application.
+    const byCaller = new Map<string | undefined, KeepAlive[]>();
+    for (const keepAlive of renewed) {
+      if (byCaller.get(keepAlive.caller?.text)?.push(keepAlive) === undefined) byCaller.set(keepAlive.caller?.text, [keepAlive]);
+    }
+    for (const group of byCaller.values()) this.#send(group, sentAt, timeoutMs);
+  }
+
+  #send(renewed: readonly KeepAlive[], sentAt: ClockReading, timeoutMs: number): void {
+    const batch = new CommandBatch();
+    batch.renewLeases(renewed.map(({ lease }) => lease));
+    const { caller } = renewed[0]!;
+    if (caller !== undefined) batch.setCaller(caller);
+    this.#options.write({
+      record: batch.finish(),
+      commands: 1,
+      // After this the lease can no longer be relied on anyway.
+      timeoutMs: Math.max(1, timeoutMs),
+      done: (results) => this.#onRenewed(renewed, sentAt, results),
+      failed: () => this.#onFailed(renewed),
+    });
+  }
+
+  #onRenewed(renewed: readonly KeepAlive[], sentAt: ClockReading, results: Uint8Array): void {
+    const reader = new ResultReader(results);
+    if (!reader.next()) return this.#onFailed(renewed);
+    // A lease that its holder is no longer permitted to renew is lost, as if it had expired.
+    if (reader.rejection !== undefined && reader.rejection.code !== "writeDenied") return this.#onFailed(renewed);
+    for (const [position, keepAlive] of renewed.entries()) {
+      if (this.#keepAlives.get(keepAlive.call) !== keepAlive) continue;
+      const ttlMs = reader.renewedTtlMs(position);
+      if (ttlMs === 0) {
+        this.#markLost(keepAlive);
+        continue;
+      }
+      keepAlive.slot.extend(sentAt, ttlMs);
+      this.#scheduleRenewal(keepAlive, sentAt.now + ttlMs * LEASE_RENEW_TTL_FRACTION);
+    }
+  }
+
+  /** The node had no leader or was overloaded. Retries the renewal until the holder's deadline. */
+  #onFailed(renewed: readonly KeepAlive[]): void {
+    if (this.#isStopped) return;
+    const { now } = readClocks(this.#options.clock);
+    for (const keepAlive of renewed) {
+      if (this.#keepAlives.get(keepAlive.call) === keepAlive)
+        this.#scheduleRenewal(keepAlive, now + keepAlive.ttlMs * LEASE_RETRY_TTL_FRACTION);
+    }
+  }
+
+  #markLost(keepAlive: KeepAlive): void {
+    keepAlive.slot.markLost();
+    this.#remove(keepAlive);
+    this.#options.post({ kind: "lost", call: keepAlive.call });
+  }
+}
+
+function isAppResponsive(keepAlive: KeepAlive, now: number): boolean {
+  return keepAlive.pulse.lagMs(now) <= keepAlive.appLagMsMax;
+}

@@ -1,0 +1,513 @@
+/**
+ * The plain-data messages between a caller's thread and the node's thread. Frequent calls are
+ * packed into one buffer per event-loop tick, and rare ones are objects. Both directions have
+ * backpressure: calls are limited by `pendingCallsMax`, and watch events by byte credits.
+ */
+// oxlint-disable-next-line no-restricted-imports -- a type alone
+import type { MessagePort } from "node:worker_threads";
+import type { MemberRecord } from "../core/raft/configuration.ts";
+import type { ClusterChange } from "../core/raft/membership.ts";
+import type { AuthChange } from "../core/kv/auth/auth-change.ts";
+import type { UserQuota } from "../core/kv/auth/user-quota.ts";
+import type { Caller } from "../core/kv/auth/caller.ts";
+import type { LeaseIds } from "../core/kv/reads/lease-reads.ts";
+import type { KeyInterval } from "../core/bytes.ts";
+import type { RangeRequest } from "../core/kv/commands/range-request.ts";
+import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/shared-reader.ts";
+import type { WireError } from "../errors.ts";
+import type { BackupDescription } from "../storage/backup/format.ts";
+import type { LatencyCounts } from "../core/latency-histogram.ts";
+import type { TlsConfig } from "../transport/peer-tls.ts";
+import type { PeerTraffic } from "../transport/transport.ts";
+import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
+
+export type Consistency = "linearizable" | "lease" | "eventual";
+
+/** As `stalenessMsMax`, this accepts any local state, even before a restarted node has caught up. */
+export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
+
+/** Identifies one call, or one batch of calls that share a response. Never reused while the node is open. */
+export type CallId = number;
+
+export type ToNode =
+  /**
+   * `record` is a command batch with space reserved for its headers, which the node may now write
+   * to. `inSessions` means that the caller numbered the commands in its own session, so it can
+   * resend the batch to any member and have it applied only once. An urgent batch, such as a lease
+   * renewal, is sent ahead of all others.
+   */
+  | {
+      readonly kind: "write";
+      readonly call: CallId;
+      readonly record: Uint8Array;
+      readonly commands: number;
+      readonly timeoutMs: number;
+      readonly inSessions?: boolean | undefined;
+      readonly isUrgent?: boolean | undefined;
+      /** An administrator's change to users and roles. The batch stays in order but has reserved capacity. */
+      readonly isAuthChange?: boolean | undefined;
+      /** The batch has a wide command (core/kv/commands/wide-commands.ts). */
+      readonly isWide?: boolean | undefined;
+      /** The results go to a remote client, which reads their omitted values at its own pace. */
+      readonly isRelayed?: boolean | undefined;
+    }
+  | {
+      readonly kind: "read";
+      readonly call: CallId;
+      readonly reads: Uint8Array;
+      readonly count: number;
+      /** The revision to read at, or 0 for the current one. */
+      readonly revision: number;
+      /** Reads the values that a write's result has omitted: for each key, the version with this modRevision. */
+      readonly modRevisions?: readonly number[] | undefined;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      /**
+       * Only for "eventual". The response reflects every write acknowledged at least this many
+       * milliseconds before the call.
+       */
+      readonly stalenessMsMax?: number | undefined;
+      readonly timeoutMs: number;
+    }
+  /**
+   * A packed read-only transaction. The response is "written", because its results are packed like
+   * those of a write transaction.
+   */
+  | {
+      readonly kind: "readTxn";
+      readonly call: CallId;
+      readonly txn: Uint8Array;
+      /** Larger responses are rejected. 0 means that only the node's own limit applies. */
+      readonly bytesMax: number;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      readonly stalenessMsMax?: number | undefined;
+      readonly timeoutMs: number;
+    }
+  | {
+      readonly kind: "range";
+      readonly call: CallId;
+      readonly request: RangeRequest;
+      /**
+       * The response is cut off after this many bytes and sets `more`. 0 means that only the node's
+       * own limit applies.
+       */
+      readonly bytesMax: number;
+      /** Both describe one page of a larger range. See RangeOptions. */
+      readonly isCounted?: boolean | undefined;
+      readonly skip?: number | undefined;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      readonly stalenessMsMax?: number | undefined;
+      /**
+       * If the response is truncated, keeps the revision readable until this call is canceled. The
+       * call ID identifies the pin.
+       */
+      readonly pin: boolean;
+      /** The call whose pinned revision to read at, or 0 for none. */
+      readonly pinned: CallId;
+      /** Limits the pins of the user who asks. */
+      readonly quota?: UserQuota | undefined;
+      readonly timeoutMs: number;
+    }
+  /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
+  | {
+      readonly kind: "query";
+      readonly call: CallId;
+      readonly queries: Uint8Array;
+      readonly count: number;
+      readonly consistency: Consistency;
+      readonly stalenessMsMax?: number | undefined;
+      readonly minRevision: number;
+      readonly timeoutMs: number;
+    }
+  | {
+      readonly kind: "watch";
+      readonly call: CallId;
+      readonly interval: KeyInterval;
+      readonly fromRevision: number | undefined;
+      readonly initial: boolean;
+      readonly prevKv: boolean;
+      readonly only: "puts" | "deletes" | undefined;
+      readonly onGap: "throw" | "reset";
+      readonly progressMs: number;
+      readonly creditBytes: number;
+    }
+  /** Grants each of these watches additional send credit, in bytes. */
+  | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
+  | { readonly kind: "watchProgress"; readonly watch: CallId }
+  /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
+  | { readonly kind: "consumed"; readonly reader: CallId; readonly bytes: number }
+  /**
+   * Cancels whatever the caller started under this ID. A call gets no response, and a write not yet
+   * proposed is dropped. A watch, backup, lease keep-alive or range pin ends.
+   */
+  | { readonly kind: "cancel"; readonly call: CallId }
+  | { readonly kind: "members"; readonly call: CallId; readonly timeoutMs: number }
+  /** Sets the client addresses that this member advertises. No response. */
+  | { readonly kind: "announce"; readonly clientAddresses: readonly string[] }
+  /** Sets the certificates for future peer connections. No response. */
+  | { readonly kind: "reloadPeerTls"; readonly tls: TlsConfig }
+  /** Reports this process's certificate status, for inclusion in inspections. No response. */
+  | {
+      readonly kind: "certificates";
+      readonly certificates: readonly CertificateStatus[];
+      readonly peerPortWarning?: string | undefined;
+    }
+  /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
+  | { readonly kind: "moveLeader"; readonly call: CallId; readonly to: string | undefined; readonly timeoutMs: number }
+  /**
+   * Asks the leader to remove, promote or demote a member, or to raise the feature level. The node
+   * replaces level 0 with the newest that any member supports.
+   */
+  | { readonly kind: "changeMember"; readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }
+  /** Lists the IDs of all leases. */
+  | {
+      readonly kind: "leases";
+      readonly call: CallId;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      readonly timeoutMs: number;
+    }
+  | {
+      readonly kind: "lease";
+      readonly call: CallId;
+      /** The lease ID, as 16 lower-case hex digits. */
+      readonly lease: string;
+      readonly keys: boolean;
+      readonly consistency: Consistency;
+      readonly minRevision: number;
+      readonly timeoutMs: number;
+    }
+  /**
+   * Keeps this lease alive until the call is canceled. See leases/lease-deadline.ts for `slot` and
+   * leases/application-heartbeat.ts for `pulse`.
+   */
+  | {
+      readonly kind: "keepAlive";
+      readonly call: CallId;
+      readonly lease: string;
+      readonly ttlMs: number;
+      /** Send time, on the node's clock, of the most recently acknowledged grant or renewal. */
+      readonly sentAt: number;
+      readonly appLagMsMax: number;
+      readonly slot: SharedArrayBuffer;
+      readonly pulse: SharedArrayBuffer;
+      /** The identity under which renewals are authorized. Defaults to the application. */
+      readonly caller?: Caller | undefined;
+    }
+  /** Subscribes to the auth store: a full copy, then every change until the call is canceled. */
+  | { readonly kind: "subscribeAuth"; readonly call: CallId }
+  /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
+  | { readonly kind: "authInfo"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
+  /** Looks up the authors of these revisions, as far as this node has applied them. */
+  | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
+  /** Inspects the node. Per-user and per-prefix limits are included only with `limitsFor`. */
+  | {
+      readonly kind: "inspect";
+      readonly call: CallId;
+      readonly timeoutMs: number;
+      readonly limitsFor?: "all" | { readonly user: string } | undefined;
+    }
+  /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
+  | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
+  /**
+   * Requests the next chunk of a backup. `backup` 0 starts a new one, identified from then on by
+   * this call's ID. Chunks arrive in request order.
+   */
+  | { readonly kind: "backup"; readonly call: CallId; readonly backup: CallId; readonly timeoutMs: number }
+  /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
+  | { readonly kind: "attach"; readonly call: CallId }
+  /** Closes the node if sent by the thread that opened it. From any other thread, detaches that thread. */
+  | { readonly kind: "close"; readonly timeoutMs: number };
+
+/**
+ * A newly opened node replays its log and passes through old states of the auth store, so until it
+ * has caught up they cannot prove that auth is disabled. "all": auth was enabled when this member
+ * last knew. "data": the member is new and knows nothing yet.
+ */
+export type AuthStaleness = "all" | "data" | "none";
+
+/** Updates sent to each thread that subscribes to the auth store. */
+export type AuthUpdate =
+  /** `texts` come from Accounts.copy() and replace the thread's entire copy. */
+  | { readonly kind: "copy"; readonly texts: readonly string[]; readonly staleness: AuthStaleness }
+  /** `ageMs` is the time since the change was proposed. */
+  | { readonly kind: "change"; readonly change: AuthChange; readonly caller: Caller | undefined; readonly ageMs: number }
+  | { readonly kind: "caughtUp" };
+
+export interface MembersState {
+  readonly members: readonly (MemberRecord & { readonly role: "voter" | "learner" })[];
+  readonly leader: string | undefined;
+  readonly index: number;
+  /** The cluster's feature level (core/feature-levels.ts). */
+  readonly featureLevel: number;
+}
+
+/** Watch events, as sent by the node. */
+export type WatchUpdate = FromNode & { readonly kind: "watchUpdate" };
+
+export type NodePhase = "locking" | "replaying" | "loading" | "joining" | "catchingUp";
+
+export type NodeState =
+  | { readonly kind: "starting"; readonly phase: NodePhase; readonly progress: number }
+  | { readonly kind: "ready" }
+  | { readonly kind: "noQuorum" }
+  | { readonly kind: "full"; readonly error: WireError }
+  | { readonly kind: "corrupt" }
+  | { readonly kind: "failed"; readonly error: WireError }
+  | { readonly kind: "removed" }
+  | { readonly kind: "closed" };
+
+/** The node's status, reported whenever any part of it changes. */
+export interface NodeStatus {
+  readonly state: NodeState;
+  readonly name: string;
+  readonly memberId: string;
+  readonly clusterId: string;
+  readonly role: "leader" | "follower" | "candidate" | "learner";
+  readonly term: number;
+  readonly leader: string | undefined;
+  /** Whether this node knows that the current term's leader has committed an entry. */
+  readonly ready: boolean;
+  /** Whether the state is at least as new as any that this member served before it started. */
+  readonly hasCaughtUp?: boolean;
+  readonly members: MembersState;
+  readonly durable: boolean;
+  readonly listening: string | undefined;
+  /** The peer address that this member advertises. */
+  readonly peerAddress: string | undefined;
+  /** Peers that have reported that they reject writes that grow the data. */
+  readonly fullMembers: readonly string[];
+  /** Peers whose data diverges from the majority's. */
+  readonly corruptMembers: readonly string[];
+  /**
+   * One message per unreachable peer, for example "n2 at 10.0.0.2:2380: nobody listens there
+   * (ECONNREFUSED)".
+   */
+  readonly peerProblems: readonly string[];
+  /** The members that `peerProblems` describes. */
+  readonly unreachableMembers?: readonly string[];
+  /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
+  readonly isAuthEnabled?: boolean;
+}
+
+/**
+ * A more detailed view of the node than its status. All values come from the iteration that served
+ * the request.
+ */
+export interface NodeInspection {
+  readonly term: number;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  readonly revision: number;
+  /** The oldest readable revision. */
+  readonly compactRevision: number;
+  readonly keys: number;
+  /** Logical bytes including history, which is what the quota counts. */
+  readonly dataBytes: number;
+  readonly dataBytesMax: number;
+  /** Total size of the log and state files. */
+  readonly diskBytes: number;
+  readonly isFull: boolean;
+  /** Number of new leaders seen since the node was opened. */
+  readonly leaderChanges: number;
+  /** Local callers' batches: the number in flight, and the number abandoned since the node was opened. */
+  readonly proposalsPending: number;
+  readonly proposalsFailed: number;
+  readonly watches: number;
+  /** One entry per peer to which this member maintains a connection. */
+  readonly peers: readonly PeerTraffic[];
+  /** Undefined if there is no disk. */
+  readonly diskTimes: { readonly sync: LatencyCounts; readonly commit: LatencyCounts } | undefined;
+  readonly certificates: readonly CertificateStatus[];
+  /** Set if auth is enabled but the peer port also admits non-members. */
+  readonly peerPortWarning: string | undefined;
+  readonly featureLevels: FeatureLevelState;
+  /** Names of the learners that are not catching up. Known only to the leader. */
+  readonly laggingLearners: readonly string[];
+  /** The limits that the call requested. */
+  readonly limits: readonly LimitInspection[];
+}
+
+/**
+ * One member's usage counters for a limit. Operations are counted since the limit was set or the
+ * member started.
+ */
+export interface LimitUsage {
+  readonly watches: number;
+  readonly operations: number;
+  readonly rejectedOperations: number;
+}
+
+export interface LimitInspection extends UsageLimit {
+  /** Both are undefined if the limit covers neither, or while they are being counted. */
+  readonly keys: number | undefined;
+  readonly bytes: number | undefined;
+  /** Each is present only if its limit is set. */
+  readonly held?: { readonly leases?: number; readonly sessions?: number };
+  /** Filled in by the caller's thread, since the node does not know it. */
+  readonly usage?: LimitUsage;
+}
+
+/** One member's view of the cluster's feature level. */
+export interface FeatureLevelState {
+  /** The cluster's current level. */
+  readonly cluster: number;
+  /** The highest level that any member is known to support. */
+  readonly newest: number;
+  /** Names of the members that do not support the newest level, or have not reported it yet. */
+  readonly heldBackBy: readonly string[];
+}
+
+/** The status of a certificate that this member presents. */
+export interface CertificateStatus {
+  /** Whether the certificate is presented to peers or to a server's clients. */
+  readonly use: "members" | "clients";
+  /** Earliest expiry of the certificate and its CAs, in milliseconds since the Unix epoch. */
+  readonly expiresAtMs: number;
+  /**
+   * Why the certificate needs attention, for example that it expires soon or its replacement files
+   * are invalid.
+   */
+  readonly warning: string | undefined;
+}
+
+export type FromNode =
+  /**
+   * `shared` is the memory that callers' threads read without going through the node. A custom
+   * state machine has none.
+   */
+  | {
+      readonly kind: "opened";
+      readonly status: NodeStatus;
+      readonly shared: SharedTableHandle | undefined;
+      /** The first call ID of an attached thread. */
+      readonly firstCall?: CallId;
+    }
+  | { readonly kind: "openFailed"; readonly error: WireError }
+  | { readonly kind: "status"; readonly status: NodeStatus }
+  | { readonly kind: "shared"; readonly shared: SharedTableHandle }
+  | { readonly kind: "sharedGrowth"; readonly growth: SharedTableGrowth }
+  /** A message for the application's log. */
+  | {
+      readonly kind: "log";
+      readonly level: "info" | "warn" | "error";
+      readonly message: string;
+      readonly fields: Readonly<Record<string, string | number | boolean>>;
+    }
+  | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
+  | { readonly kind: "queryResults"; readonly call: CallId; readonly results: Uint8Array }
+  /** `omitted` holds the packed reads that were not served and must be resubmitted. */
+  | { readonly kind: "read"; readonly call: CallId; readonly results: Uint8Array; readonly omitted?: Uint8Array }
+  | {
+      readonly kind: "range";
+      readonly call: CallId;
+      readonly kvs: Uint8Array;
+      readonly returned: number;
+      readonly count: number;
+      readonly more: boolean;
+      readonly revision: number;
+    }
+  | { readonly kind: "members"; readonly call: CallId; readonly members: MembersState }
+  | { readonly kind: "authUpdate"; readonly call: CallId; readonly update: AuthUpdate }
+  | {
+      readonly kind: "authInfo";
+      readonly call: CallId;
+      readonly isEnabled: boolean;
+      readonly revision: number;
+      /** JSON for each listed user (`{ user, roles }`) or role (`{ role, grants }`). */
+      readonly texts: readonly string[];
+    }
+  /** A name is empty if the author is not a user or is no longer known. */
+  | { readonly kind: "authors"; readonly call: CallId; readonly authors: readonly string[] }
+  /** The "moveLeader" transfer has completed. */
+  | { readonly kind: "leaderMoved"; readonly call: CallId }
+  /** The "changeMember" change has taken effect. */
+  | { readonly kind: "memberChanged"; readonly call: CallId }
+  /** Ordered by expiry, earliest first. */
+  | ({ readonly kind: "leases"; readonly call: CallId } & LeaseIds)
+  | {
+      readonly kind: "lease";
+      readonly call: CallId;
+      /** Keys are included only on request, packed as described in reads/lease-reads.ts. */
+      readonly info:
+        | { readonly ttlMs: number; readonly remainingMs: number; readonly keys: Uint8Array; readonly count: number }
+        | undefined;
+    }
+  | { readonly kind: "inspect"; readonly call: CallId; readonly inspection: NodeInspection }
+  | {
+      readonly kind: "hash";
+      readonly call: CallId;
+      readonly hash: number;
+      readonly revision: number;
+      /** The oldest readable revision. */
+      readonly compactRevision: number;
+    }
+  /** The first chunk carries `description` and no bytes. `last` marks the end. */
+  | {
+      readonly kind: "backup";
+      readonly call: CallId;
+      readonly description: Omit<BackupDescription, "clusterId"> | undefined;
+      readonly bytes: Uint8Array;
+      readonly last: boolean;
+    }
+  /** The lease that this call keeps alive is gone or can no longer be relied on. */
+  | { readonly kind: "lost"; readonly call: CallId }
+  | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
+  | { readonly kind: "watchCreated"; readonly call: CallId; readonly revision: number }
+  | {
+      readonly kind: "watchUpdate";
+      readonly call: CallId;
+      readonly type: "events" | "progress" | "reset" | "ended";
+      readonly revision: number;
+      readonly bytes: Uint8Array;
+      readonly count: number;
+      readonly reason: "initial" | "compacted" | "restored" | undefined;
+      /** Only with "ended": the oldest revision that can still be watched. */
+      readonly compactRevision: number;
+      /**
+       * The watch's next message continues this one (WatchOutput), because a reset or revision is
+       * fragmented.
+       */
+      readonly more: boolean;
+    }
+  | { readonly kind: "closed" };
+
+/** Shared-memory slots, written by the node and read by callers' threads (SharedTableReader.shared). */
+export const SHARED_LEASE_UNTIL = 0;
+export const SHARED_COMMIT_INDEX = 1;
+export const SHARED_APPLIED_INDEX = 2;
+/**
+ * Wall clock minus monotonic clock as of the last iteration. A change indicates that the machine
+ * was suspended.
+ */
+export const SHARED_WALL_OFFSET = 3;
+/** 1 while eventual reads may be served from shared memory. */
+export const SHARED_OPEN = 4;
+/** Version of the node's auth store. Incremented before any later revision becomes readable. */
+export const SHARED_AUTH_VERSION = 5;
+/** 1 while the node leads a single-member cluster. Cleared before anything is sent to another member. */
+export const SHARED_SINGLE_MEMBER = 6;
+
+/** The caller's end of the thread boundary. Messages arrive in order, in batches. */
+export interface NodePort {
+  post(messages: readonly ToNode[]): void;
+  onMessages(receive: (messages: readonly FromNode[]) => void): void;
+  /** Calls back once when the node's thread exits, including after a clean close. */
+  onExit(listener: (reason: string | undefined) => void): void;
+  ref(): void;
+  unref(): void;
+  /** Terminates the thread unconditionally. */
+  terminate(): Promise<void>;
+  /**
+   * Returns a port for another thread of this process (attached-port.ts). Absent if the node has no
+   * thread of its own.
+   */
+  attach?(): MessagePort;
+  /** Returns the latest revision seen. Present only on ports without shared memory. */
+  revision?(): number;
+}
+
+/** The message that a node sends once it is open. */
+export type Opened = FromNode & { readonly kind: "opened" };

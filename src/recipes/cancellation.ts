@@ -1,0 +1,136 @@
+/**
+ * A lightweight cancellation token that records why a wait or hold ended. It stands in for an
+ * AbortController, which takes microseconds to create and abort and is therefore created only when
+ * the signal is requested.
+ */
+import { EngineError } from "../errors.ts";
+import type { Clock } from "../host/clock.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../client/calls/abort-listeners.ts";
+import { rejectWithCallerStack } from "../client/caller-stack.ts";
+import type { Watch, WatchBatch } from "../client/watch.ts";
+import type { Lease } from "../client/lease.ts";
+
+/** Reverts a registration. */
+export type Undo = () => void;
+
+const NOTHING_TO_UNDO: Undo = () => {};
+
+export class Cancellation {
+  /** The reason is created lazily, because an error captures a stack trace. */
+  #createReason: (() => EngineError) | undefined;
+  #reason: EngineError | undefined;
+  #controller: AbortController | undefined;
+  readonly #listeners = new Set<() => void>();
+
+  isCancelled(): boolean {
+    return this.#createReason !== undefined;
+  }
+
+  get reason(): EngineError | undefined {
+    this.#reason ??= this.#createReason?.();
+    return this.#reason;
+  }
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController();
+      if (this.isCancelled()) this.#controller.abort(this.reason);
+    }
+    return this.#controller.signal;
+  }
+
+  /** Only the first call has any effect. */
+  cancel(createReason: () => EngineError): void {
+    if (this.isCancelled()) return;
+    this.#createReason = createReason;
+    this.#controller?.abort(this.reason);
+    for (const listener of this.#listeners) listener();
+    this.#listeners.clear();
+  }
+
+  throwIfCancelled(): void {
+    const { reason } = this;
+    if (reason === undefined) return;
+    // The reason may have been created in a timer, whose stack would not show the caller.
+    Error.captureStackTrace(reason);
+    throw reason;
+  }
+
+  /** Calls the listener when this ends, or immediately if it already has. */
+  onCancel(listener: () => void): Undo {
+    if (this.isCancelled()) listener();
+    else this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  /** Ends when `other` does, with the same reason. */
+  cancelWith(other: Cancellation): Undo {
+    return other.onCancel(() => this.cancel(() => other.reason!));
+  }
+
+  /** Ends when the signal aborts. The default reason is ABORTED. */
+  cancelOnAbort(signal: AbortSignal | undefined, createReason: (reason: unknown) => EngineError = createAbortError): Undo {
+    if (signal === undefined) return NOTHING_TO_UNDO;
+    const onAbort = (): void => this.cancel(() => createReason(signal.reason));
+    if (signal.aborted) onAbort();
+    else addSharedAbortListener(signal, onAbort);
+    return () => removeSharedAbortListener(signal, onAbort);
+  }
+
+  /** Ends after `ms`, which may be Infinity. */
+  cancelAfter(clock: Clock, ms: number, createReason: () => EngineError): Undo {
+    if (ms === Number.POSITIVE_INFINITY) return NOTHING_TO_UNDO;
+    const timer = clock.setTimer(ms, () => this.cancel(createReason));
+    return () => timer.cancel();
+  }
+
+  /** Settles like the promise, or rejects with the reason if this ends first. */
+  async race<T>(promise: Promise<T>): Promise<T> {
+    let undo = NOTHING_TO_UNDO;
+    await new Promise<unknown>((resolve) => {
+      undo = this.onCancel(() => resolve(undefined));
+      promise.then(resolve, resolve);
+    });
+    undo();
+    return await (this.reason === undefined ? promise : rejectWithCallerStack(this.reason));
+  }
+
+  /** Resolves after `ms`, or earlier if this ends. */
+  sleep(clock: Clock, ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = clock.setTimer(ms, () => {
+        undo();
+        resolve();
+      });
+      const undo = this.onCancel(() => {
+        timer.cancel();
+        resolve();
+      });
+    });
+  }
+
+  /** Consumes the watch until `isDone` accepts a batch or this ends, then closes it. */
+  async consumeWatch(watch: Watch, isDone: (batch: WatchBatch) => boolean): Promise<void> {
+    const undo = this.onCancel(() => void watch.close().catch(() => {}));
+    try {
+      for await (const batch of watch) if (isDone(batch)) return;
+    } finally {
+      undo();
+    }
+  }
+
+  /**
+   * Returns the lease, arranging to abandon it when this ends. A closed engine likewise does not
+   * revoke its leases, because a job may still be running under one.
+   */
+  abandonOnCancel(lease: Lease): Lease {
+    const undo = this.onCancel(() => lease.abandon());
+    if (lease.signal.aborted) undo();
+    else lease.signal.addEventListener("abort", undo);
+    return lease;
+  }
+}
+
+function createAbortError(reason: unknown): EngineError {
+  return new EngineError("ABORTED", "operation was aborted", { reason }, { cause: reason });
+}

@@ -1,0 +1,101 @@
+/** One replica's tenure as holder of a job's lock, and the runs that it starts. */
+import type { Clock } from "../../host/clock.ts";
+import type { LockContext } from "../../client/lock.ts";
+import { Cancellation } from "../cancellation.ts";
+import { closedError } from "../recipe-errors.ts";
+import type { Candidate } from "../locks/candidate.ts";
+
+export interface JobTenureOptions {
+  readonly holder: Candidate;
+  readonly clock: Clock;
+  /** Time limit for each run. */
+  readonly holdMsMax: number;
+  /** Reports an error to the user. Never throws. */
+  readonly report: (error: unknown) => void;
+  /** Takes ownership of a run that exceeded its limit. The promise resolves if the function ever settles. */
+  readonly onAbandoned: (run: Promise<unknown>) => void;
+}
+
+export class JobTenure {
+  readonly holder: Candidate;
+  readonly report: JobTenureOptions["report"];
+  /** Ends when the lock is lost or the job closes. A closing job still holds the lock and can write. */
+  readonly cancellation: Cancellation = new Cancellation();
+  /** Runs that have neither settled nor exceeded their limit. They never reject. */
+  readonly runs: Set<Promise<boolean>> = new Set();
+  readonly #clock: Clock;
+  readonly #holdMsMax: number;
+  readonly #onAbandoned: JobTenureOptions["onAbandoned"];
+
+  constructor({ holder, clock, holdMsMax, report, onAbandoned }: JobTenureOptions) {
+    this.#onAbandoned = onAbandoned;
+    this.holder = holder;
+    this.report = report;
+    this.#clock = clock;
+    this.#holdMsMax = holdMsMax;
+    this.cancellation.cancelWith(holder.cancellation);
+    // Report the loss immediately, since a hung function would otherwise hide it.
+    holder.cancellation.onCancel(() => {
+      if (this.runs.size > 0) report(holder.cancellation.reason);
+    });
+  }
+
+  hasEnded(): boolean {
+    return this.holder.isLost() || this.cancellation.isCancelled();
+  }
+
+  /** Starts the function. Resolves with whether it returned normally while the lock was still held. */
+  run(work: (context: LockContext) => unknown): Promise<boolean> {
+    const run = Promise.resolve()
+      .then(() => this.#callWithinLimit(work))
+      .finally(() => this.runs.delete(run));
+    this.runs.add(run);
+    return run;
+  }
+
+  /** A hung function must not keep this replica from acquiring the lock again. */
+  #callWithinLimit(work: (context: LockContext) => unknown): Promise<boolean> {
+    if (this.#holdMsMax === Number.POSITIVE_INFINITY) return this.#call(work);
+    return new Promise((resolve) => {
+      const timer = this.#clock.setTimer(this.#holdMsMax, () => {
+        this.holder.onHoldTimeout();
+        this.#onAbandoned(call);
+        resolve(false);
+      });
+      const call = this.#call(work).finally(() => timer.cancel());
+      void call.then(resolve);
+    });
+  }
+
+  async #call(work: (context: LockContext) => unknown): Promise<boolean> {
+    const { holder } = this;
+    // Each run gets its own signal, so that listeners do not accumulate across runs.
+    const cancellation = new Cancellation();
+    const undoCancellation = cancellation.cancelWith(this.cancellation);
+    const deadline = this.#clock.now() + this.#holdMsMax;
+    try {
+      await work({
+        signal: cancellation.signal,
+        token: holder.token,
+        remainingMs: () => Math.max(0, Math.min(holder.remainingMs(), deadline - this.#clock.now())),
+        throwIfLost: () => holder.throwIfLost(),
+        txn: (txn, options) => holder.txn(txn, options),
+      });
+      return !holder.isLost();
+    } catch (error) {
+      if (!isCausedByAbort(cancellation, error)) this.report(error);
+      return false;
+    } finally {
+      // Background work left by the function must not outlive the lock.
+      cancellation.cancel(() => closedError("job run"));
+      undoCancellation();
+    }
+  }
+}
+
+/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. */
+function isCausedByAbort({ reason }: Cancellation, error: unknown): boolean {
+  if (reason === undefined) return false;
+  const thrown = error as Partial<Error> | null | undefined;
+  return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+}

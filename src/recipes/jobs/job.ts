@@ -1,0 +1,150 @@
+/**
+ * Runs a singleton or a schedule. Each replica queues for the lock named after the job, does its
+ * work, waits until its runs have settled or exceeded holdMsMax, releases the lock and queues
+ * again.
+ */
+import { EngineError } from "../../errors.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import { checkOptions, checkSignal } from "../../client/validation.ts";
+import type { JobOptions, Singleton } from "../../client/job.ts";
+import type { CallOptions } from "../../client/kv.ts";
+import { Cancellation } from "../cancellation.ts";
+import { invokeCallback, closedError, warnAboutError } from "../recipe-errors.ts";
+import { Acquisition } from "../locks/acquisition.ts";
+import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "../locks/lock-request.ts";
+import { toWaitOptions } from "../locks/locks.ts";
+import type { Scope } from "../scope.ts";
+import { JobTenure } from "./job-tenure.ts";
+
+export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "signal"];
+export const JOB_RESTART_DELAY_MS = 1_000;
+/** Maximum backoff after failures. Holding the lock for this long resets the backoff. */
+const JOB_BACKOFF_MS_MAX = 60_000;
+const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+/** What a kind of job does while it holds the lock. */
+export interface JobStrategy {
+  /** Delay after the first failure. */
+  readonly restartDelayMs: number;
+  runTenure(tenure: JobTenure): Promise<"again" | "failed" | "stop">;
+}
+
+export class Job implements Singleton {
+  readonly name: string;
+  readonly #scope: Scope;
+  readonly #request: LockRequest;
+  readonly #strategy: JobStrategy;
+  readonly #onError: JobOptions["onError"];
+  readonly #closing = new Cancellation();
+  readonly #done: Promise<void>;
+  #tenure: JobTenure | undefined;
+  /** The backoff after the last of consecutive failures, or 0. */
+  #backoffMs = 0;
+  /** Number of unsettled runs that exceeded holdMsMax, and the wakeup for close(). */
+  #abandonedRuns = 0;
+  #onAbandonedRunsSettled: (() => void) | undefined;
+
+  /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  constructor(scope: Scope, name: string, options: JobOptions, strategy: JobStrategy) {
+    const { onError, signal } = options;
+    this.#request = toLockRequest(name, options);
+    if (onError !== undefined) checkCallback(onError, "onError");
+    checkSignal(signal);
+    this.name = name;
+    this.#scope = scope;
+    this.#strategy = strategy;
+    this.#onError = onError;
+    scope.register(this);
+    this.#closing.onCancel(this.#closing.cancelOnAbort(signal));
+    this.#done = this.#runLoop();
+  }
+
+  get state(): Singleton["state"] {
+    if (this.#tenure !== undefined && this.#tenure.runs.size > 0)
+      return this.#tenure.cancellation.isCancelled() ? "stopping" : "running";
+    if (this.#abandonedRuns > 0) return "stopping";
+    return this.#closing.isCancelled() ? "closed" : "waiting";
+  }
+
+  async close(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_CLOSE, "options");
+    const { timeoutMs, signal } = toWaitOptions(options, Number.POSITIVE_INFINITY);
+    this.#stop();
+    const waiting = new Cancellation();
+    const undoAbort = waiting.cancelOnAbort(signal);
+    const undoTimer = waiting.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
+      const message = `job ${this.name} did not stop within ${timeoutMs} ms`;
+      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "lock" });
+    });
+    await waiting.race(this.#done).finally(undoAbort).finally(undoTimer);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #stop(): void {
+    this.#closing.cancel(() => closedError(`job ${this.name}`));
+  }
+
+  async #runLoop(): Promise<void> {
+    while (!this.#closing.isCancelled()) {
+      const outcome = await this.#acquireAndRun();
+      if (outcome === "stop") this.#stop();
+      if (outcome !== "failed") {
+        this.#backoffMs = 0;
+        continue;
+      }
+      // We already waited restartDelayMs while holding the lock. Wait out the rest of the backoff
+      // without blocking other replicas.
+      const delayMs = Math.max(1, this.#strategy.restartDelayMs);
+      this.#backoffMs = nextBackoff(this.#backoffMs, delayMs, JOB_BACKOFF_MS_MAX);
+      await this.#closing.sleep(this.#scope.host.clock, Math.max(0, this.#backoffMs - delayMs));
+    }
+    if (this.#abandonedRuns > 0) await new Promise<void>((resolve) => (this.#onAbandonedRunsSettled = resolve));
+    this.#scope.unregister(this);
+  }
+
+  #onAbandoned(run: Promise<unknown>): void {
+    this.#abandonedRuns++;
+    void run.then(() => --this.#abandonedRuns === 0 && this.#onAbandonedRunsSettled?.());
+  }
+
+  async #acquireAndRun(): ReturnType<JobStrategy["runTenure"]> {
+    const { clock } = this.#scope.host;
+    const unlimited = Number.POSITIVE_INFINITY;
+    const acquisition = new Acquisition(this.#scope, { ...this.#request, holdMsMax: unlimited }, { timeoutMs: unlimited });
+    const undo = acquisition.cancellation.cancelWith(this.#closing);
+    try {
+      const holder = (await acquisition.run())!;
+      const startedAt = clock.now();
+      this.#tenure = new JobTenure({
+        holder,
+        clock,
+        holdMsMax: this.#request.holdMsMax,
+        report: (error) => this.#report(error),
+        onAbandoned: (run) => this.#onAbandoned(run),
+      });
+      this.#tenure.cancellation.cancelWith(acquisition.cancellation);
+      const outcome = await this.#strategy.runTenure(this.#tenure);
+      if (clock.now() - startedAt >= JOB_BACKOFF_MS_MAX) this.#backoffMs = 0;
+      return outcome;
+    } catch (error) {
+      if (!this.#closing.isCancelled()) this.#report(error);
+      await this.#closing.sleep(clock, this.#strategy.restartDelayMs);
+      return "failed";
+    } finally {
+      if (this.#tenure !== undefined) await Promise.all(this.#tenure.runs);
+      this.#tenure = undefined;
+      undo();
+      await acquisition.dequeue();
+    }
+  }
+
+  #report(error: unknown): void {
+    const onError = this.#onError;
+    const warn = (thrown: unknown): void => warnAboutError(`job ${this.name} failed`, thrown);
+    if (onError === undefined) warn(error);
+    else invokeCallback(() => onError(error), warn);
+  }
+}

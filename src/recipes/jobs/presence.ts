@@ -1,0 +1,171 @@
+/**
+ * Keeps a key in the store for as long as this process is alive. The first put overwrites any
+ * existing value, so that a restarted process need not wait for its predecessor's lease. Later puts
+ * succeed only if the key is absent or attached to this process's lease, so two processes never
+ * fight over a key.
+ */
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { decodeText } from "../../host/text.ts";
+import { toBytes } from "../../client/calls/arguments.ts";
+import { checkOptions } from "../../client/validation.ts";
+import type { Presence, RegisterOptions } from "../../client/job.ts";
+import type { CallOptions, Key, Revision, Value } from "../../client/kv.ts";
+import type { Lease, LeaseOptions } from "../../client/lease.ts";
+import type { WatchBatch } from "../../client/watch.ts";
+import { Cancellation } from "../cancellation.ts";
+import { closedError, isLeaseMissing, isOutage, OUTAGE_RETRY_DELAY_MS, warnAboutError } from "../recipe-errors.ts";
+import { LOCK_TTL_MS_DEFAULT } from "../locks/lock-request.ts";
+import { toWaitOptions } from "../locks/locks.ts";
+import type { Scope } from "../scope.ts";
+
+const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "appLagMsMax"]);
+
+/** See the Recipes interface. */
+export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
+  checkOptions(options, KNOWN_REGISTER, "options");
+  const { client, host } = scope;
+  const { ttlMs = LOCK_TTL_MS_DEFAULT, appLagMsMax } = options;
+  const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
+  const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
+  const deadline = host.clock.now() + timeoutMs;
+  const lease = await client.lease({ ttlMs, appLagMsMax, timeoutMs, signal });
+  try {
+    const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
+    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
+    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, appLagMsMax }, revision });
+  } catch (error) {
+    await lease.close();
+    throw error;
+  }
+}
+
+interface InitialPut {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease: Lease;
+  readonly leaseOptions: LeaseOptions;
+  readonly revision: Revision;
+}
+
+class PresenceKey implements Presence {
+  readonly #scope: Scope;
+  readonly #key: Uint8Array;
+  readonly #leaseOptions: LeaseOptions;
+  readonly #closing = new Cancellation();
+  #value: Uint8Array;
+  #lease: Lease;
+  #isOurs = true;
+
+  constructor(scope: Scope, initial: InitialPut) {
+    this.#scope = scope;
+    this.#key = initial.key;
+    this.#value = initial.value;
+    this.#lease = initial.lease;
+    this.#leaseOptions = initial.leaseOptions;
+    scope.register(this);
+    this.#maintain(initial.revision).catch((error: unknown) => this.#warn(error));
+  }
+
+  get key(): string {
+    const text = decodeText(this.#key);
+    if (text === undefined) throw invalidArgument("key", "not valid UTF-8");
+    return text;
+  }
+
+  get state(): Presence["state"] {
+    if (this.#closing.isCancelled()) return "closed";
+    return this.#isOurs && this.#lease.remainingMs() > 0 ? "present" : "absent";
+  }
+
+  async update(value: Value, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_UPDATE, "options");
+    this.#closing.throwIfCancelled();
+    const previous = this.#value;
+    const newValue = new Uint8Array(toBytes(value, "value"));
+    this.#value = newValue;
+    try {
+      if (this.#lease.remainingMs() > 0) await this.#put(options);
+    } catch (error) {
+      if (isLeaseMissing(error)) return;
+      // A rejected value must neither be restored with the key nor prevent its restoration.
+      if (EngineError.is(error) && !error.mayHaveApplied && this.#value === newValue) this.#value = previous;
+      throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#closing.cancel(() => closedError("presence key"));
+    await this.#lease.close();
+    this.#scope.unregister(this);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #maintain(firstRevision: Revision): Promise<void> {
+    let checkedRevision: Revision | undefined = firstRevision;
+    let hasWarned = false;
+    while (!this.#closing.isCancelled()) {
+      try {
+        await this.#watchOwner(checkedRevision ?? (await this.#restore()));
+        hasWarned = false;
+      } catch (error) {
+        if (isLeaseMissing(error)) await this.#lease.close();
+        if (!isOutage(error) && !hasWarned && !this.#closing.isCancelled()) {
+          hasWarned = true;
+          this.#warn(error);
+        }
+        await this.#closing.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      }
+      checkedRevision = undefined;
+    }
+    // A grant may have been in flight when close() was called.
+    await this.#lease.close();
+  }
+
+  /** Restores the key if allowed. Resolves with the revision at which it checked. */
+  async #restore(): Promise<Revision> {
+    if (this.#lease.remainingMs() === 0) {
+      this.#isOurs = false;
+      await this.#lease.close();
+      this.#lease = await this.#scope.client.lease(this.#leaseOptions);
+      this.#closing.throwIfCancelled();
+    }
+    const { isOurs, revision } = await this.#put({});
+    this.#isOurs = isOurs;
+    return revision;
+  }
+
+  /** Puts can be reordered, so put again if the value changed in the meantime. */
+  async #put(options: CallOptions): Promise<{ readonly isOurs: boolean; readonly revision: Revision }> {
+    const key = this.#key;
+    for (;;) {
+      const value = this.#value;
+      const lease = this.#lease.id;
+      const success = [{ put: key, value, lease }] as const;
+      const ifFree = { compare: [{ key, exists: false }], success };
+      const result = await this.#scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
+      if (value === this.#value) return { isOurs: result.succeeded || result.results[0].succeeded, revision: result.revision };
+    }
+  }
+
+  /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
+  async #watchOwner(revision: Revision): Promise<void> {
+    const needsRestore = (batch: WatchBatch): boolean => {
+      if (batch.kind !== "events") return batch.kind === "reset";
+      const event = batch.events.at(-1)!;
+      this.#isOurs = event.kind === "put" && event.kv.lease === this.#lease.id;
+      return event.kind === "delete";
+    };
+    const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
+    // close() also aborts the lease's signal.
+    const cancellation = new Cancellation();
+    await cancellation.consumeWatch(watch, needsRestore).finally(cancellation.cancelOnAbort(this.#lease.signal));
+  }
+
+  #warn(error: unknown): void {
+    warnAboutError(`failed to restore registered key ${Buffer.from(this.#key).toString()}`, error);
+  }
+}

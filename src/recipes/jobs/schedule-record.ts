@@ -1,0 +1,127 @@
+/**
+ * The key in which a schedule records its last occurrence (docs/formats.md). Every write is
+ * conditional on the record that the writer last saw and on lock ownership.
+ */
+import { EngineError } from "../../errors.ts";
+import { decodeJson } from "../../host/text.ts";
+import type { KeyValue } from "../../client/kv.ts";
+import { isOutage, OUTAGE_RETRY_DELAY_MS } from "../recipe-errors.ts";
+import type { RecipeHost } from "../scope.ts";
+import type { JobTenure } from "./job-tenure.ts";
+import type { Timetable } from "./timetable.ts";
+
+/** Both are timestamps, and confirmed <= claimed. */
+export interface ScheduleMarks {
+  /** Occurrences up to here may be started only by the replica that claimed them. */
+  readonly claimed: number;
+  /** Every occurrence up to here was started or reported. */
+  readonly confirmed: number;
+}
+
+/** What this replica knows about its schedule before reading the record. */
+export interface ScheduleOrigin {
+  readonly timetable: Timetable;
+  /** When schedule() was called. */
+  readonly since: number;
+  /** The cluster ID at that time, or "" if unknown. */
+  readonly clusterId: string;
+}
+
+interface StoredRecord extends ScheduleMarks {
+  readonly timetable?: Timetable;
+  readonly cluster?: string;
+}
+
+export class ScheduleRecord {
+  /** The stored timetable, if it differs from this replica's. */
+  otherTimetable: Timetable | undefined;
+  /** Whether the stored record was written by a different cluster. */
+  isRestored = false;
+  readonly #tenure: JobTenure;
+  readonly #host: RecipeHost;
+  readonly #origin: ScheduleOrigin;
+  readonly #key: string;
+  #marks: ScheduleMarks;
+  /** 0 until the key is known to exist. */
+  #modRevision = 0;
+
+  constructor(tenure: JobTenure, host: RecipeHost, origin: ScheduleOrigin) {
+    this.#tenure = tenure;
+    this.#host = host;
+    this.#origin = origin;
+    // Below NAME/, so that the permission for the lock covers it. It has no lease, so it is no candidate.
+    this.#key = `${tenure.holder.request.name}/last-run`;
+    // A backup may predate the record.
+    const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
+    const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
+    this.#marks = { claimed: since, confirmed: since };
+  }
+
+  get marks(): ScheduleMarks {
+    return this.#marks;
+  }
+
+  /** Creates the record or reads the existing one. */
+  async open(): Promise<void> {
+    await this.write(this.#marks);
+  }
+
+  /**
+   * Resolves with false if the record has changed since it was last seen, in which case `marks` is
+   * updated. Retries through outages until the tenure ends.
+   */
+  async write(marks: ScheduleMarks): Promise<boolean> {
+    for (;;) {
+      try {
+        return await this.#tryWrite(marks);
+      } catch (error) {
+        if (!isOutage(error) || this.#tenure.hasEnded()) throw error;
+        await this.#tenure.cancellation.sleep(this.#host.clock, OUTAGE_RETRY_DELAY_MS);
+      }
+    }
+  }
+
+  async #tryWrite(marks: ScheduleMarks): Promise<boolean> {
+    const { holder } = this.#tenure;
+    const key = this.#key;
+    const value = JSON.stringify({
+      ...marks,
+      token: holder.token,
+      timetable: this.#origin.timetable,
+      cluster: this.#host.clusterId(),
+    });
+    const result = await holder.txn({
+      compare: [{ key, modRevision: this.#modRevision }],
+      success: [{ put: key, value }],
+      failure: [{ get: key }],
+    });
+    if (result.succeeded) {
+      this.#marks = marks;
+      this.#modRevision = result.revision;
+      this.otherTimetable = undefined;
+      this.isRestored = false;
+      return true;
+    }
+    const [stored] = result.results;
+    this.#modRevision = stored?.modRevision ?? 0;
+    if (stored !== undefined) this.#adopt(parseRecord(stored));
+    // An earlier attempt may have been applied with its response lost. The fencing token proves
+    // that it was ours.
+    return stored?.text() === value;
+  }
+
+  #adopt({ claimed, confirmed, timetable = {}, cluster }: StoredRecord): void {
+    this.otherTimetable = JSON.stringify(timetable) === JSON.stringify(this.#origin.timetable) ? undefined : timetable;
+    this.isRestored = cluster !== this.#host.clusterId();
+    // After a restore, any occurrence since the backup may already have run in the old cluster.
+    this.#marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
+  }
+}
+
+function parseRecord({ key, value }: KeyValue): StoredRecord {
+  const record = (decodeJson(value) ?? {}) as StoredRecord;
+  const { claimed, confirmed } = record;
+  if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;
+  const details = { what: key, found: "an unrelated value", supported: "a schedule record" };
+  throw new EngineError("INCOMPATIBLE", `key ${key} is not a schedule record; delete it or rename the job`, details);
+}

@@ -1,0 +1,182 @@
+/**
+ * Runs a schedule on the replica that holds its lock: claims due occurrences, starts or reports
+ * each, then confirms them. If the replica dies between claim and confirmation, it is unknown
+ * whether the run started, so the next replica reports the occurrence instead of running it.
+ */
+import { EngineError } from "../../errors.ts";
+import { dateOf, type Clock } from "../../host/clock.ts";
+import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../../client/job.ts";
+import { invokeCallback } from "../recipe-errors.ts";
+import type { RecipeHost } from "../scope.ts";
+import type { JobTenure } from "./job-tenure.ts";
+import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
+import { lastOccurrenceIn, parseTimetable, type NextOccurrence, type Timetable } from "./timetable.ts";
+
+/** Wall clock polling interval. Timers notice neither clock adjustments nor a suspend. */
+const SCHEDULE_CLOCK_POLL_MS = 1_000;
+/**
+ * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
+ * block the thread.
+ */
+const SCHEDULE_SKIP_REPORTS_MAX = 3_000;
+/** Report an error if the last occurrence is further than this ahead of the local clock. */
+const SCHEDULE_CLOCK_SKEW_MS_MAX = 60_000;
+
+export interface SchedulePlan extends ScheduleOrigin {
+  readonly nextOccurrence: NextOccurrence;
+  /** Whether to run every occurrence within the grace period, rather than only the latest. */
+  readonly runsAllMissed: boolean;
+  readonly misfireGraceMs: number;
+  readonly runsMax: number;
+  readonly onSkipped: ScheduleOptions["onSkipped"];
+  readonly work: (context: ScheduleContext) => unknown;
+}
+
+export class ScheduleRunner {
+  readonly #tenure: JobTenure;
+  readonly #clock: Clock;
+  readonly #plan: SchedulePlan;
+  readonly #record: ScheduleRecord;
+  /** Wall-clock time at which the latest run started. */
+  #startedAt = 0;
+
+  constructor(tenure: JobTenure, host: RecipeHost, plan: SchedulePlan) {
+    this.#tenure = tenure;
+    this.#clock = host.clock;
+    this.#plan = plan;
+    this.#record = new ScheduleRecord(tenure, host, plan);
+  }
+
+  /** Resolves when this replica's tenure ends. Its runs may still be in progress. */
+  async run(): Promise<void> {
+    try {
+      await this.#record.open();
+      while (!this.#tenure.hasEnded()) {
+        const {
+          marks: { claimed, confirmed },
+          otherTimetable,
+          isRestored,
+        } = this.#record;
+        if (otherTimetable !== undefined) await this.#replaceTimetable(otherTimetable);
+        else if (confirmed < claimed || isRestored) await this.#reportUnconfirmed();
+        else await this.#runNextOccurrence(claimed);
+      }
+    } catch (error) {
+      if (!this.#tenure.hasEnded()) throw error;
+    }
+  }
+
+  /**
+   * This replica's timetable takes effect now. Running one of its past occurrences would repeat
+   * work that the old timetable did at a different time, unless both timetables share that
+   * occurrence.
+   */
+  async #replaceTimetable(old: Timetable): Promise<void> {
+    const { nextOccurrence, since } = this.#plan;
+    const { claimed, confirmed } = this.#record.marks;
+    const nextOld = parseTimetableOrEmpty(old);
+    const now = Math.max(claimed, Math.floor(this.#clock.wallNow()));
+    const latest = nextOccurrence(claimed) <= now ? lastOccurrenceIn(nextOccurrence, claimed, now) : undefined;
+    const start = latest !== undefined && nextOld(latest - 1) === latest ? latest - 1 : now;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed", nextOld);
+    this.#skipAll({ after: claimed, until: start }, "missed", (after) =>
+      Math.min(nextOld(after), nextOccurrence(Math.max(after, since))),
+    );
+    await this.#record.write({ claimed: start, confirmed: start });
+  }
+
+  async #reportUnconfirmed(): Promise<void> {
+    const { claimed, confirmed } = this.#record.marks;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed");
+    await this.#record.write({ claimed, confirmed: claimed });
+  }
+
+  async #runNextOccurrence(claimed: number): Promise<void> {
+    const { nextOccurrence, runsAllMissed, misfireGraceMs } = this.#plan;
+    const first = nextOccurrence(claimed);
+    const now = await this.#sleepUntil(first);
+    // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
+    // overlap.
+    if (runsAllMissed && first <= this.#startedAt && this.#isFull())
+      await this.#tenure.cancellation.race(Promise.race(this.#tenure.runs));
+    if (this.#tenure.hasEnded()) return;
+    // A single claim skips all occurrences that can no longer run.
+    const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
+    const last = lastOccurrenceIn(nextOccurrence, claimed, until);
+    if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
+    this.#skipAll({ after: claimed, until: last - 1 }, "missed");
+    if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
+    else if (this.#isFull()) this.#skip(last, "overlap");
+    else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
+    else await this.#start(last);
+    await this.#record.write({ claimed: last, confirmed: last });
+  }
+
+  /** Leaves an occurrence to the next replica, because the job was closed while the claim was in flight. */
+  async #releaseClaim(before: number): Promise<void> {
+    await this.#record.write({ claimed: before, confirmed: before });
+  }
+
+  #isFull(): boolean {
+    return this.#tenure.runs.size >= this.#plan.runsMax;
+  }
+
+  /** Resolves once the function has been invoked. */
+  #start(occurrence: number): Promise<void> {
+    const { work } = this.#plan;
+    this.#startedAt = this.#clock.wallNow();
+    return new Promise((resolve, reject) => {
+      const run = this.#tenure.run((context) => {
+        resolve();
+        return work({ ...context, scheduledAt: dateOf(occurrence) });
+      });
+      run.catch(reject);
+    });
+  }
+
+  #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "through"> = {}): void {
+    const { onSkipped } = this.#plan;
+    if (onSkipped !== undefined)
+      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
+  }
+
+  #skipAll(
+    { after, until }: { readonly after: number; readonly until: number },
+    reason: SkippedRun["reason"],
+    nextOccurrence = this.#plan.nextOccurrence,
+  ): void {
+    if (this.#plan.onSkipped === undefined) return;
+    let occurrence = nextOccurrence(after);
+    for (
+      let count = 0;
+      occurrence <= until && count < SCHEDULE_SKIP_REPORTS_MAX;
+      count++, occurrence = nextOccurrence(occurrence)
+    )
+      this.#skip(occurrence, reason);
+    if (occurrence <= until) this.#skip(occurrence, reason, { through: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
+  }
+
+  /** Resolves with the wall-clock time, which precedes `occurrence` only if the tenure has ended. */
+  async #sleepUntil(occurrence: number): Promise<number> {
+    for (let hasReported = false; ;) {
+      const now = this.#clock.wallNow();
+      if (now >= occurrence || this.#tenure.hasEnded()) return now;
+      const aheadMs = this.#record.marks.claimed - now;
+      if (aheadMs > SCHEDULE_CLOCK_SKEW_MS_MAX && !hasReported) {
+        hasReported = true;
+        const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
+        this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
+      }
+      await this.#tenure.cancellation.sleep(this.#clock, Math.min(SCHEDULE_CLOCK_POLL_MS, occurrence - now));
+    }
+  }
+}
+
+/** The record may contain a timetable that this version cannot parse. */
+function parseTimetableOrEmpty(timetable: Timetable): NextOccurrence {
+  try {
+    return parseTimetable(timetable);
+  } catch {
+    return () => Number.POSITIVE_INFINITY;
+  }
+}

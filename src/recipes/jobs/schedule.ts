@@ -1,0 +1,74 @@
+/** A job whose function runs on a schedule. See the Recipes and Schedule interfaces. */
+import { dateOf, type Clock } from "../../host/clock.ts";
+import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import type { Schedule, ScheduleOptions } from "../../client/job.ts";
+import { checkCallback } from "../locks/lock-request.ts";
+import type { RecipeHost, Scope } from "../scope.ts";
+import { Job, JOB_OPTIONS, JOB_RESTART_DELAY_MS } from "./job.ts";
+import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
+import { parseTimetable, type NextOccurrence } from "./timetable.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
+  ...JOB_OPTIONS,
+  "cron",
+  "everyMs",
+  "timeZone",
+  "missed",
+  "misfireGraceMs",
+  "overlap",
+  "onSkipped",
+]);
+/** Maximum concurrent runs with `overlap: "allow"`. Further occurrences are skipped. */
+const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
+/** Grace period for `missed: "skip"`, which leaves time for the claim. */
+const SCHEDULE_SKIP_GRACE_MS = 1_000;
+
+export class ScheduledJob extends Job implements Schedule {
+  readonly #clock: Clock;
+  readonly #nextOccurrence: NextOccurrence;
+
+  constructor(scope: Scope, name: string, when: string | ScheduleOptions | undefined, work: SchedulePlan["work"]) {
+    const options: ScheduleOptions = typeof when === "string" || when === undefined ? { cron: when } : when;
+    const { clock } = scope.host;
+    const plan = createPlan(options, work, scope.host);
+    super(scope, name, options, {
+      restartDelayMs: JOB_RESTART_DELAY_MS,
+      runTenure: async (tenure) => {
+        await new ScheduleRunner(tenure, scope.host, plan).run();
+        return "again";
+      },
+    });
+    this.#clock = clock;
+    this.#nextOccurrence = plan.nextOccurrence;
+  }
+
+  get nextAt(): Date | undefined {
+    const occurrence = this.#nextOccurrence(this.#clock.wallNow());
+    return this.state === "closed" || !Number.isFinite(occurrence) ? undefined : dateOf(occurrence);
+  }
+}
+
+function createPlan(options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { missed = "latest", overlap = "skip", onSkipped } = options;
+  checkChoice(missed, "missed", ["latest", "skip", "all"]);
+  const { misfireGraceMs = missed === "skip" ? SCHEDULE_SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
+  checkNumber(misfireGraceMs, "misfireGraceMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
+  checkChoice(overlap, "overlap", ["skip", "allow"]);
+  if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
+  checkCallback(work, "fn");
+  const runsMax = overlap === "allow" ? SCHEDULE_CONCURRENT_RUNS_MAX : 1;
+  const nextOccurrence = parseTimetable(options);
+  const { cron, everyMs, timeZone = "UTC" } = options;
+  return {
+    nextOccurrence,
+    timetable: cron === undefined ? { everyMs } : { cron: cron.trim().replaceAll(/\s+/g, " "), timeZone },
+    since: Math.floor(host.clock.wallNow()),
+    clusterId: host.clusterId(),
+    runsAllMissed: missed === "all",
+    misfireGraceMs,
+    runsMax,
+    onSkipped,
+    work,
+  };
+}

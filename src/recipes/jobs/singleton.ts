@@ -1,0 +1,34 @@
+/** A job whose function runs once per lock acquisition. */
+import { checkChoice, checkNumber, checkOptions } from "../../client/validation.ts";
+import type { Singleton, SingletonOptions } from "../../client/job.ts";
+import type { LockContext } from "../../client/lock.ts";
+import { checkCallback } from "../locks/lock-request.ts";
+import type { Scope } from "../scope.ts";
+import { Job, JOB_OPTIONS, JOB_RESTART_DELAY_MS } from "./job.ts";
+
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
+
+/** See the Recipes interface. */
+export function startSingleton(
+  scope: Scope,
+  name: string,
+  options: SingletonOptions,
+  work: (context: LockContext) => unknown,
+): Singleton {
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { onReturn = "restart", restartDelayMs = JOB_RESTART_DELAY_MS } = options;
+  checkChoice(onReturn, "onReturn", ["restart", "stop"]);
+  checkNumber(restartDelayMs, "restartDelayMs", { min: 0, integer: false });
+  checkCallback(work, "fn");
+  return new Job(scope, name, options, {
+    restartDelayMs,
+    runTenure: async (tenure) => {
+      if (tenure.hasEnded()) return "again";
+      const hasReturned = await tenure.run(work);
+      if (hasReturned && onReturn === "stop") return "stop";
+      // Hold the lock during the delay; otherwise the next replica would start immediately.
+      await tenure.cancellation.sleep(scope.host.clock, restartDelayMs);
+      return hasReturned || tenure.hasEnded() ? "again" : "failed";
+    },
+  });
+}

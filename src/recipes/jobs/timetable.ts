@@ -1,0 +1,145 @@
+/**
+ * Computes a schedule's occurrences, in milliseconds since the Unix epoch.
+ *
+ * The croner library finds the local times that match an expression. This file converts them to
+ * instants, with these rules for daylight saving time (DST):
+ *
+ *   - A skipped local time runs at the transition.
+ *   - A repeated local time runs once, unless the minute field has a wildcard or step, or the hours
+ *     before and after it also match. Such a job is periodic and keeps its cadence.
+ */
+import type { Cron, CronPattern } from "croner";
+import { invalidArgument, messageOf } from "../../errors.ts";
+import { dateOf } from "../../host/clock.ts";
+import { checkNumber, describeValue } from "../../client/validation.ts";
+import type { ScheduleOptions } from "../../client/job.ts";
+import { requireNonEmptyString } from "../locks/lock-request.ts";
+import loadCroner from "./load-croner.cts";
+
+const SCHEDULE_INTERVAL_MS_MIN = 10;
+const HOUR_MS = 3_600_000;
+const DAY_MS = 86_400_000;
+/** No time zone sets its clocks back by more than this. */
+const DST_SHIFT_MS_MAX = 3 * HOUR_MS;
+const SCHEDULE_INTERVAL_MS_MAX = 3_660 * DAY_MS;
+
+/** Returns the first occurrence after an instant, or Infinity if there is none. */
+export type NextOccurrence = (after: number) => number;
+
+/** Returns a zone's UTC offset at an instant, in milliseconds (positive if ahead of UTC). */
+type OffsetAt = (instant: number) => number;
+
+export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
+
+/** Throws INVALID_ARGUMENT. */
+export function parseTimetable({ cron, everyMs, timeZone }: Timetable): NextOccurrence {
+  if (cron !== undefined && everyMs === undefined) return cronOccurrences(cron, timeZone);
+  if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "must have exactly one of cron and everyMs");
+  if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to cron, not to everyMs");
+  checkNumber(everyMs, "everyMs", { min: SCHEDULE_INTERVAL_MS_MIN, max: SCHEDULE_INTERVAL_MS_MAX });
+  return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
+}
+
+/** Returns the last occurrence in (after, until], which must contain one, by binary search. */
+export function lastOccurrenceIn(nextOccurrence: NextOccurrence, after: number, until: number): number {
+  let last = nextOccurrence(after);
+  // Invariant: there is no occurrence in (end, until].
+  for (let end = Math.floor(until); nextOccurrence(last) <= end;) {
+    const middle = Math.floor((last + end) / 2);
+    const occurrence = nextOccurrence(middle);
+    if (occurrence <= end) last = occurrence;
+    else end = middle;
+  }
+  return last;
+}
+
+function cronOccurrences(expression: string, timeZone: string | undefined): NextOccurrence {
+  const { nextLocal, isPeriodicAt } = parseCron(expression);
+  if (timeZone === undefined) return nextLocal;
+  const offsetAt = createOffsetLookup(timeZone);
+  const nextFirstPass = (after: number): number => {
+    for (let local = nextLocal(after + offsetAt(after)); Number.isFinite(local); local = nextLocal(local)) {
+      const instant = firstInstantOf(local, offsetAt);
+      if (instant > after) return instant;
+    }
+    return Number.POSITIVE_INFINITY;
+  };
+  return (after) => {
+    const [earlier, later] = [offsetAt(after - DST_SHIFT_MS_MAX), offsetAt(after + DST_SHIFT_MS_MAX)];
+    if (earlier <= later) return nextFirstPass(after);
+    // The clocks are set back nearby, repeating the local times from `transition + later` to
+    // `repeatEnd`.
+    const transition = findTransition(after - DST_SHIFT_MS_MAX, after + DST_SHIFT_MS_MAX, offsetAt);
+    const repeatEnd = transition + earlier;
+    const local = nextLocal(Math.max(after, transition - 1) + later);
+    const secondPass = local < repeatEnd && isPeriodicAt(local) ? local - later : Number.POSITIVE_INFINITY;
+    if (after < transition) return Math.min(secondPass, nextFirstPass(after));
+    return Math.min(secondPass, nextFirstPass(Math.max(after, repeatEnd - later - 1)));
+  };
+}
+
+/** A local time is represented as the instant at which a UTC clock shows the same time. */
+interface LocalTimes {
+  readonly nextLocal: NextOccurrence;
+  /** Returns whether the job runs at least hourly around this time. */
+  readonly isPeriodicAt: (local: number) => boolean;
+}
+
+function parseCron(expression: string): LocalTimes {
+  requireNonEmptyString(expression, "cron");
+  const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron; readonly CronPattern: typeof CronPattern })();
+  try {
+    // sloppyRanges allows a start with a step, such as 5/15, as in Quartz and Kubernetes.
+    const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
+    const cron = new croner.Cron(expression, { ...syntax, utcOffset: 0 });
+    if (cron.getOnce() !== null) throw new Error("dates are not supported");
+    if (cron.nextRun(dateOf(0)) === null) throw new Error("it never matches");
+    const { hour } = new croner.CronPattern(expression, undefined, syntax);
+    const hasPeriodicMinutes = /[*/]/.test(expression.trim().split(/\s+/).at(-5) ?? "");
+    return {
+      nextLocal: (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY,
+      isPeriodicAt: (local) =>
+        hasPeriodicMinutes || [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
+    };
+  } catch (error) {
+    throw invalidArgument(
+      "cron",
+      `${describeValue(expression)} is not a valid cron expression such as "0 3 * * *": ${messageOf(error)}`,
+    );
+  }
+}
+
+function createOffsetLookup(timeZone: string): OffsetAt {
+  let format: Intl.DateTimeFormat;
+  try {
+    format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
+  } catch {
+    throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/Berlin", got ${describeValue(timeZone)}`);
+  }
+  return (instant) => {
+    const [, sign = "+", hours = 0, minutes = 0] = /GMT(.)(\d\d):(\d\d)/.exec(format.format(instant)) ?? [];
+    return (sign === "+" ? 60_000 : -60_000) * (Number(hours) * 60 + Number(minutes));
+  };
+}
+
+/** Returns the first instant at which the zone's clocks show this local time or a later one. */
+function firstInstantOf(local: number, offsetAt: OffsetAt): number {
+  const before = offsetAt(local - DAY_MS);
+  if (offsetAt(local - before) === before) return local - before;
+  const after = offsetAt(local + DAY_MS);
+  if (offsetAt(local - after) === after) return local - after;
+  // The clocks skip this local time somewhere between these two instants.
+  return findTransition(local - after, local - before, offsetAt);
+}
+
+/** Returns the first instant in (from, to] whose offset differs from that at `from`. */
+function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
+  const before = offsetAt(from);
+  let [low, high] = [Math.floor(from), Math.ceil(to)];
+  while (high - low > 1) {
+    const middle = Math.floor((low + high) / 2);
+    if (offsetAt(middle) === before) low = middle;
+    else high = middle;
+  }
+  return high;
+}

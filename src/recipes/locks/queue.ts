@@ -1,0 +1,134 @@
+/**
+ * Enqueues a candidate for a lock and waits until it is the oldest.
+ *
+ * No new key can be older than an existing one, so a waiter that knows all older candidates just
+ * counts them off in a watch and takes over without another round trip. The same watch covers its
+ * own key, so it cannot take over at a revision at which that key is gone. A waiter far back in the
+ * queue watches one key ahead of it, then rereads the queue.
+ */
+import { EngineError } from "../../errors.ts";
+import type { Primitives } from "../../client/client.ts";
+import type { KeyValue, LeaseId, RangeResult, Revision } from "../../client/kv.ts";
+import type { WatchBatch } from "../../client/watch.ts";
+import { isLeaseMissing } from "../recipe-errors.ts";
+import type { Scope } from "../scope.ts";
+import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
+import {
+  departedSuffix,
+  isCandidate,
+  formatCandidateKey,
+  LOCK_QUEUE_PAGE_KEYS,
+  readHolder,
+  candidateSuffix,
+} from "./lock-keys.ts";
+import type { LockRequest } from "./lock-request.ts";
+
+/** The candidates ahead in the queue, as of a revision. */
+export interface Predecessors {
+  /** Oldest first. Empty only if there are none. */
+  readonly older: readonly KeyValue[];
+  /** Whether the list includes all of them. */
+  readonly isComplete: boolean;
+  readonly revision: Revision;
+}
+
+export interface Enqueued {
+  readonly candidate: Candidate;
+  /** Undefined if the name has too many keys for one read. */
+  readonly predecessors: Predecessors | undefined;
+}
+
+/** Grants a lease, puts its key and reads the queue, all in one round trip. */
+export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, timeoutMs: number): Promise<Enqueued> {
+  const { client } = scope;
+  const { name, value, ttlMs, appLagMsMax } = request;
+  // The range comes first, so every key in it is older.
+  const success = [
+    { range: { prefix: `${name}/` }, limit: LOCK_QUEUE_PAGE_KEYS },
+    { put: formatCandidateKey(name, id), value, lease: id },
+  ] as const;
+  const [granted, put] = await Promise.allSettled([
+    client.lease({ id, ttlMs, appLagMsMax, timeoutMs }),
+    client.txn({ success }, { timeoutMs }),
+  ]);
+  if (granted.status === "rejected") {
+    // If only the response was lost, an orphaned key would block the lock for ttlMs.
+    if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) client.leases.revoke(id).catch(() => {});
+    throw granted.reason;
+  }
+  try {
+    if (put.status === "rejected" && !isLeaseMissing(put.reason)) throw put.reason;
+    // Against etcd, the transaction can overtake the grant.
+    const { revision, results } = put.status === "fulfilled" ? put.value : await client.txn({ success }, { timeoutMs });
+    const candidate = new Candidate(scope, request, granted.value, revision);
+    const page = results[0]!;
+    return { candidate, predecessors: page.more ? undefined : findPredecessors({ ...page, revision }, candidate) };
+  } catch (error) {
+    await granted.value.close();
+    throw error;
+  }
+}
+
+function findPredecessors({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Predecessors {
+  const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(request.name, kv));
+  return { older: older.toSorted((a, b) => a.createRevision - b.createRevision), isComplete: !more, revision };
+}
+
+/** Reads the nearest older candidates. Throws LOST if the candidate's own key is gone. */
+export async function readPredecessors(client: Primitives, candidate: Candidate): Promise<Predecessors> {
+  const { token } = candidate;
+  const { name } = candidate.request;
+  // The client may default to "eventual" reads. Any result that includes our own put is safe.
+  const freshness = { minRevision: token };
+  const page = await client.range(
+    { prefix: `${name}/` },
+    { ...freshness, sortBy: "createRevision", order: "descending", maxCreateRevision: token, limit: LOCK_QUEUE_PAGE_KEYS },
+  );
+  if (page.kvs[0]?.createRevision === token && isCandidate(name, page.kvs[0])) {
+    const predecessors = findPredecessors(page, candidate);
+    if (predecessors.isComplete || predecessors.older.length > 0) return predecessors;
+    const { holder, revision } = await readHolder(client, name, freshness);
+    if (holder?.createRevision === token) return { older: [], isComplete: true, revision };
+    if (holder !== undefined && holder.createRevision < token) return { older: [holder], isComplete: false, revision };
+  }
+  candidate.markLost(KEY_LOST_REASON);
+  throw candidate.cancellation.reason!;
+}
+
+/**
+ * Waits for the queue to advance. Resolves with an empty list if the candidate is now first, or
+ * with undefined if it must reread the queue. Throws LOST.
+ */
+export async function waitForPredecessors(
+  client: Primitives,
+  candidate: Candidate,
+  predecessors: Predecessors,
+): Promise<Predecessors | undefined> {
+  const { name } = candidate.request;
+  const { older, isComplete } = predecessors;
+  const ownSuffix = candidate.key.slice(name.length + 1);
+  const awaited = new Set((isComplete ? older : older.slice(0, 1)).map((kv) => candidateSuffix(name, kv)));
+  let { revision } = predecessors;
+  const haveAllDeparted = (batch: WatchBatch): boolean => {
+    if (batch.kind !== "events") return false;
+    revision = batch.revision;
+    for (const event of batch.events) {
+      const departed = departedSuffix(name, event);
+      if (departed === ownSuffix) candidate.markLost(KEY_LOST_REASON);
+      else if (departed !== undefined) awaited.delete(departed);
+    }
+    return awaited.size === 0 && batch.more !== true;
+  };
+  const target = isComplete ? { prefix: `${name}/` } : older[0]!.keyBytes;
+  try {
+    await candidate.cancellation.consumeWatch(
+      client.watch(target, { fromRevision: revision + 1, progressMs: 0 }),
+      haveAllDeparted,
+    );
+  } catch (error) {
+    if (EngineError.is(error, "COMPACTED")) return undefined;
+    throw error;
+  }
+  candidate.throwIfLost();
+  return isComplete && awaited.size === 0 ? { older: [], isComplete, revision } : undefined;
+}

@@ -1,0 +1,46 @@
+/** Classifies transient errors, and reports other errors when there is no caller to reject. */
+import { inspect } from "node:util";
+import { EngineError } from "../errors.ts";
+import { emitProcessWarning } from "../host/node-process.ts";
+
+/** Delay before retrying a step that failed in an outage. */
+export const OUTAGE_RETRY_DELAY_MS = 250;
+
+/**
+ * Returns whether the error was caused by an outage, including a lease that expired during one.
+ * Unlike `isRetryable`, it also covers writes that may have been applied, so the caller must check
+ * before retrying.
+ */
+export function isOutage(error: unknown): boolean {
+  if (!EngineError.is(error)) return false;
+  if (error.code === "UNAVAILABLE") return error.details.reason !== "failed" && error.details.reason !== "removed";
+  return error.isRetryable || error.mayHaveApplied || isLeaseMissing(error);
+}
+
+export function isLeaseMissing(error: unknown): boolean {
+  return EngineError.is(error, "NOT_FOUND") && error.details.what === "lease";
+}
+
+export function closedError(resource: string): EngineError {
+  return new EngineError("CLOSED", `${resource} is closed`, {});
+}
+
+/** Emits a process warning named "DEngineWarning" with the error as its `cause`. */
+export function warnAboutError(message: string, error: unknown): void {
+  const warning = new Error(`${message}: ${describeThrown(error)}`, { cause: error });
+  warning.name = "DEngineWarning";
+  emitProcessWarning(warning);
+}
+
+function describeThrown(error: unknown): string {
+  try {
+    return inspect(error);
+  } catch {
+    return "the thrown value cannot be inspected";
+  }
+}
+
+/** Invokes a user callback, passing any exception or rejection to `onError`. */
+export function invokeCallback(callback: () => unknown, onError: (error: unknown) => void): void {
+  new Promise((resolve) => resolve(callback())).catch(onError);
+}

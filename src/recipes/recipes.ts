@@ -1,0 +1,64 @@
+/**
+ * Adds the recipes to a client: operations built only on the primitives and a clock. Every kind of
+ * client gets them from here, so they behave identically.
+ */
+import { invalidArgument } from "../errors.ts";
+import type { Client, Primitives, Recipes } from "../client/client.ts";
+import type { SingletonOptions } from "../client/job.ts";
+import type { LockContext, Lock, LockOptions } from "../client/lock.ts";
+import { DocumentCollection } from "./data/document-collection.ts";
+import { RangeCache } from "./data/range-cache.ts";
+import { KeyView } from "./data/key-view.ts";
+import { Namespace } from "./data/namespace.ts";
+import { Updates } from "./data/updates.ts";
+import { registerKey } from "./jobs/presence.ts";
+import { ScheduledJob } from "./jobs/schedule.ts";
+import { startSingleton } from "./jobs/singleton.ts";
+import { NamedElection } from "./locks/election.ts";
+import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
+import { Scope, type RecipeHost } from "./scope.ts";
+import { defineMethods } from "../client/define-methods.ts";
+
+/**
+ * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
+ * its own calls. The client's class declares the methods by merging with an interface of the same
+ * name.
+ */
+export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
+  const scope = new Scope(client, host, parent);
+  defineMethods(client, createRecipes(scope));
+  return scope;
+}
+
+function createRecipes(scope: Scope): Recipes {
+  // The recipes are installed before any of them can be called.
+  const client = scope.client as Client;
+  const updates = new Updates(scope);
+  return {
+    update: (key, change, options) => updates.update(key, change, options),
+    view: async (target, options) => new KeyView(await RangeCache.open(scope, target, options)),
+    collection: (name, options) => new DocumentCollection(client, scope, name, options),
+    namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope)),
+    lock: (name, options) => acquireLock(scope, name, options),
+    tryLock: (name, options) => tryLock(scope, name, options),
+    withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
+      withLock(scope, name, ...withOptions(rest)),
+    election: (name) => new NamedElection(scope, name),
+    singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
+      startSingleton(scope, name, ...withOptions(rest)),
+    schedule: (name, when, work, ...extraArgs: readonly unknown[]) => {
+      if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
+      return new ScheduledJob(scope, name, when, work);
+    },
+    register: (key, value, options) => registerKey(scope, key, value, options),
+  };
+}
+
+/** The trailing arguments of a call whose options are optional. */
+type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
+
+function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {
+  if (rest.length === 1) return [{}, rest[0]];
+  const [options = {}, callback] = rest;
+  return [options as Partial<Options>, callback];
+}

@@ -1,0 +1,106 @@
+/** A scope provides the recipes with their client and clock, and closes the resources that they create. */
+import { EngineError } from "../errors.ts";
+import type { Clock } from "../host/clock.ts";
+import type { Random } from "../host/random.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../host/backoff.ts";
+import type { Primitives } from "../client/client.ts";
+
+/** Maximum number of locks, jobs, views and similar resources per client. */
+export const CLIENT_RESOURCES_MAX = 100_000;
+
+/** A recipe's dependencies other than its client. A namespace shares its parent's. */
+export interface RecipeHost {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The client's default call timeout. */
+  readonly timeoutMs: number;
+  /** Timeout for the client's close(), half of which goes to the recipes. */
+  readonly closeTimeoutMs: number;
+  /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
+  clusterId(): string;
+  /** Keeps the process alive until the promise settles, even after unref(). */
+  keepAliveFor?(pending: Promise<unknown>): void;
+}
+
+/** A resource that closes with the client that created it. */
+export interface ScopedResource {
+  close(): Promise<void>;
+}
+
+/** One per client. */
+export class Scope {
+  readonly client: Primitives;
+  readonly host: RecipeHost;
+  readonly #parent: Scope | undefined;
+  readonly #resources = new Set<ScopedResource>();
+  #isClosed = false;
+  #closing: Promise<void> | undefined;
+
+  /**
+   * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
+   * therefore be created per request and need not be closed.
+   */
+  constructor(client: Primitives, host: RecipeHost, parent?: Scope) {
+    this.#parent = parent;
+    this.client = client;
+    this.host = host;
+  }
+
+  /** True from the moment close() is called. */
+  get isClosed(): boolean {
+    return this.#isClosed || this.#parent?.isClosed === true;
+  }
+
+  get isEmpty(): boolean {
+    return this.#resources.size === 0;
+  }
+
+  /** Closes `resource` when the client closes, unless unregister() is called first. Throws CLOSED or OVERLOADED. */
+  register(resource: ScopedResource): void {
+    if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
+    if (this.#resources.size >= CLIENT_RESOURCES_MAX) {
+      const details = { limit: "resources", max: CLIENT_RESOURCES_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
+      throw new EngineError(
+        "OVERLOADED",
+        `too many open locks, jobs and views on this client (limit ${CLIENT_RESOURCES_MAX})`,
+        details,
+      );
+    }
+    this.#parent?.register(this);
+    this.#resources.add(resource);
+  }
+
+  unregister(resource: ScopedResource): void {
+    // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
+    // release.
+    if (this.#isClosed) return;
+    this.#resources.delete(resource);
+    if (this.isEmpty) this.#parent?.unregister(this);
+  }
+
+  /**
+   * Closes all owned resources concurrently. The client calls this while its own calls still work,
+   * so that locks can be released. Resolves within half of `closeTimeoutMs`.
+   */
+  close(): Promise<void> {
+    if (!this.#isClosed) {
+      this.#isClosed = true;
+      if (!this.isEmpty) this.#closing = this.#closeResources();
+    }
+    return this.#closing ?? Promise.resolve();
+  }
+
+  async #closeResources(): Promise<void> {
+    const closed = Promise.allSettled([...this.#resources].map(async (resource) => resource.close()));
+    await new Promise<void>((resolve) => {
+      const timer = this.host.clock.setTimer(this.host.closeTimeoutMs / 2, resolve);
+      const done = (): void => {
+        timer.cancel();
+        resolve();
+      };
+      closed.then(done, done);
+    });
+    this.#resources.clear();
+    this.#parent?.unregister(this);
+  }
+}

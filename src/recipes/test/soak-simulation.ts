@@ -1,0 +1,159 @@
+/**
+ * Simulates a day with five replicas in virtual time. Up to three overlapping faults are followed
+ * by a quiet period, by the end of which everything must work again. The seed determines the whole
+ * run.
+ */
+import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
+import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
+import type { SimRandom } from "../../testing/simulated/sim-random.ts";
+import type { KeyValue } from "../../client/kv.ts";
+import { SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
+
+export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
+const FAULT_MS_MAX = 25_000;
+const STEP_MS_MAX = 25_000;
+const QUIET_MS = 35_000;
+const SAMPLE_MS = 1_000;
+/** With the default timing, heartbeats would dominate the run time. */
+const TIMING = { heartbeatMs: 500, electionTimeoutMs: 1_500 };
+/** Avoids replaying hours of log at each restart. History still covers the last quiet period. */
+const SHORT_RETENTION = { snapshotLogBytesMin: 64 << 10, historyMs: 300_000, historyRevisionsMin: 100 };
+const PROGRESS_COUNTERS = ["writes under lock", "writes under election", "writes under singleton", "occurrences started"];
+
+export type SoakResult = Pick<SoakChecker, "violations" | "counts">;
+
+interface SoakOptions {
+  readonly seed: number;
+  readonly hours: number;
+  /** Only a violation of this guarantee stops the run, because a mutant often violates others first. */
+  readonly stopOn?: SoakGuarantee;
+}
+
+/** Runs until the time is up or a guarantee is violated. */
+export async function simulate({ seed, hours, stopOn }: SoakOptions): Promise<SoakResult> {
+  return new SoakSimulation(seed).run(hours * 3_600_000, stopOn);
+}
+
+const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${kv.key}=${kv.text()}@${kv.modRevision}`).join(" ");
+
+class SoakSimulation {
+  readonly #cluster: SimCluster;
+  readonly #random: SimRandom;
+  readonly #checker = new SoakChecker();
+  readonly #replicas = new Map<SimNode, SoakReplica>();
+  /** What the views showed at each revision since the last quiet period. */
+  readonly #viewContents = new Map<number, Set<string>>();
+  /** Faults come in shuffled rounds so that even a short run includes every kind. */
+  #faults: (typeof SOAK_FAULTS)[number][] = [];
+  #uncheckedOccurrenceMs = SOAK_SCHEDULE_INTERVAL_MS;
+
+  constructor(seed: number) {
+    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, engine: TIMING, node: SHORT_RETENTION });
+    this.#random = this.#cluster.random.split("day");
+    this.#cluster.onOpened = (node, engine) => {
+      const owner = `${node.name}/${node.boot}`;
+      const dependencies = { engine, owner, process: node.process!, random: this.#random.split(owner), checker: this.#checker };
+      this.#replicas.set(node, new SoakReplica(dependencies));
+    };
+  }
+
+  async run(durationMs: number, stopOn: SoakGuarantee | undefined): Promise<SoakResult> {
+    const { nodes, scheduler } = this.#cluster;
+    for (const node of nodes) this.#cluster.start(node);
+    await this.#runQuietPeriod();
+    while (scheduler.now < durationMs && !this.#checker.violations.some(({ guarantee }) => guarantee === (stopOn ?? guarantee))) {
+      const repairs: (() => void)[] = [];
+      for (const node of this.#random.shuffle(nodes).slice(0, 1 + this.#random.below(3))) {
+        repairs.push(this.#injectFault(node));
+        await this.#advance(this.#random.below(FAULT_MS_MAX));
+        // Half of the faults strike in the few milliseconds in which an occurrence is claimed.
+        if (this.#random.chance(0.5))
+          await this.#advance(
+            SOAK_SCHEDULE_INTERVAL_MS - (scheduler.now % SOAK_SCHEDULE_INTERVAL_MS) + this.#random.between(0, 10),
+          );
+      }
+      for (const repair of repairs) repair();
+      await this.#runQuietPeriod();
+    }
+    for (const node of nodes) this.#cluster.kill(node);
+    return this.#checker;
+  }
+
+  /** Injects the next fault and returns a function that heals it. */
+  #injectFault(node: SimNode): () => void {
+    const cluster = this.#cluster;
+    if (this.#faults.length === 0) this.#faults = this.#random.shuffle(SOAK_FAULTS);
+    const fault = this.#faults.pop()!;
+    this.#checker.count(fault);
+    switch (fault) {
+      case "kill":
+      case "power cut":
+        cluster[fault === "kill" ? "kill" : "crash"](node);
+        return () => cluster.start(node);
+      case "partition": {
+        const names = this.#random.shuffle(cluster.nodes.map(({ name }) => name));
+        cluster.network.partition(names, [names.slice(0, 2), names.slice(2)]);
+        return () => cluster.network.heal();
+      }
+      case "pause":
+      case "suspension":
+        cluster[fault === "pause" ? "pause" : "suspend"](node);
+        return () => {
+          this.#replicas.get(node)!.wokeAt = cluster.scheduler.now;
+          cluster[fault === "pause" ? "resume" : "wake"](node, this.#random);
+        };
+      case "clock step":
+        for (const { machine } of cluster.nodes) machine.wallOffsetMs = this.#random.between(-STEP_MS_MAX, STEP_MS_MAX);
+        return () => {
+          for (const { machine } of cluster.nodes) machine.wallOffsetMs = 0;
+        };
+    }
+  }
+
+  async #advance(ms: number): Promise<void> {
+    for (let remainingMs = ms; remainingMs > 0; remainingMs -= SAMPLE_MS) {
+      for (const { view } of this.#replicas.values())
+        if (view !== undefined)
+          this.#viewContents.set(view.revision, (this.#viewContents.get(view.revision) ?? new Set<string>()).add(textOf(view)));
+      await this.#cluster.scheduler.advance(Math.min(remainingMs, SAMPLE_MS));
+    }
+  }
+
+  async #runQuietPeriod(): Promise<void> {
+    const checker = this.#checker;
+    const before = { ...checker.counts };
+    await this.#advance(QUIET_MS);
+    const when = `at ${Math.round(this.#cluster.scheduler.now)} ms`;
+    for (const counter of PROGRESS_COUNTERS)
+      checker.check(checker.counts[counter] !== before[counter], "progress", `no ${counter} ${when}`);
+    for (
+      ;
+      this.#uncheckedOccurrenceMs < this.#cluster.scheduler.now - SOAK_SCHEDULE_INTERVAL_MS;
+      this.#uncheckedOccurrenceMs += SOAK_SCHEDULE_INTERVAL_MS
+    )
+      checker.checkReported(WALL_EPOCH_MS + this.#uncheckedOccurrenceMs);
+    let isDone = false;
+    const checked = Promise.all([this.#checkPresence(when), this.#checkViews()]).finally(() => (isDone = true));
+    await Promise.all([checked, this.#cluster.scheduler.run(() => isDone)]);
+  }
+
+  async #checkPresence(when: string): Promise<void> {
+    for (const [{ name, engine }, { owner, view }] of this.#replicas) {
+      const kv = await engine!.get(`seen/replicas/${name}`);
+      this.#checker.check(kv?.text() === owner, "presence", `${owner} is absent ${when}`);
+      const { kvs } = await engine!.range(SOAK_VIEW_RANGE);
+      const caughtUp = view!.at(Math.max(...kvs.map(({ modRevision }) => modRevision)));
+      await caughtUp.catch(() => this.#checker.check(false, "view", `the view of ${owner} did not catch up ${when}`));
+    }
+  }
+
+  async #checkViews(): Promise<void> {
+    for (const [revision, texts] of this.#viewContents) {
+      const stored = textOf((await this.#cluster.nodes[0]!.engine!.range(SOAK_VIEW_RANGE, { revision })).kvs);
+      for (const text of texts) this.#checker.check(text === stored, "view", `revision ${revision} is ${stored}, not ${text}`);
+      this.#checker.count("view revisions compared");
+    }
+    this.#viewContents.clear();
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * A member connection that speaks d-engine's own protocol (wire/proto/d_engine_remote.proto),
+ * independent of sockets.
+ */
+import {
+  REMOTE_REQUEST_WAIT_MS_MAX,
+  unpackRemoteResponse,
+  WIRE_CONSISTENCIES,
+  WIRE_FILTERS,
+  type MemberLimits,
+} from "../wire/remote-protocol.ts";
+import type { MessageInit, ProtoMessage } from "../wire/schema/messages.ts";
+import { BATCH_PREFIX_BYTES, readBatchSession } from "../core/batch.ts";
+import { ByteWriter } from "../core/bytes.ts";
+import { writeTxn } from "../core/kv/commands/txn-codec.ts";
+import { truncateBounds } from "../core/kv/limit-checks.ts";
+import { invalidArgument, messageOf, toWire, type EngineError } from "../errors.ts";
+import { TIMER_MS_MAX } from "../host/clock.ts";
+import type { NodeStatus, ToNode } from "../protocol/messages.ts";
+import type { Call } from "../protocol/call-table.ts";
+import {
+  ConnectionEmitter,
+  noEndpointError,
+  type DialOptions,
+  type MemberConnectionListener,
+  type MemberConnection,
+} from "./routing/member-connection.ts";
+
+type Request = MessageInit<"d_engine.remote.Request">;
+
+/** Maximum size of a request excluding its packed payload. */
+export const REQUEST_OVERHEAD_BYTES = 128;
+
+/** The underlying stream. */
+export interface CallStream {
+  /** Changes whenever anything is received, even part of a message. */
+  readonly bytesReceived: number;
+  send(request: Request): void;
+  close(): void;
+}
+
+export interface CallStreamListener {
+  onMessage(response: ProtoMessage<"d_engine.remote.Answer">): void;
+  onEnd(error: EngineError): void;
+}
+
+/** Resolves once the handshake completes. Rejects with the error that ends the stream. */
+export function openNativeConnection(
+  open: (listener: CallStreamListener) => CallStream,
+  options: DialOptions,
+): Promise<MemberConnection> {
+  return new Promise((resolve, reject) => {
+    const connection: NativeConnection = new NativeConnection(open, options, () => resolve(connection));
+    connection.listen({ onResponse: () => {}, onEnd: reject });
+    options.signal.addEventListener("abort", () => connection.onEnd(noEndpointError("connection attempt was aborted")));
+  });
+}
+
+class NativeConnection implements MemberConnection, CallStreamListener {
+  readonly protocol = "d-engine";
+  /** Both are set by the handshake, before the connection is handed out. */
+  limits!: MemberLimits;
+  status!: NodeStatus;
+  revision = 0;
+  leaderlessMs = 0;
+  user = "";
+  readonly #stream: CallStream;
+  readonly #output = new ConnectionEmitter(() => this.#stream.close());
+  readonly #onHandshake: () => void;
+
+  constructor(open: (listener: CallStreamListener) => CallStream, options: DialOptions, onHandshake: () => void) {
+    this.#onHandshake = onHandshake;
+    this.#stream = open(this);
+    this.#stream.send({ hello: options.seenRevision, timeout_ms: toWireTimeoutMs(options) });
+  }
+
+  get bytesReceived(): number {
+    return this.#stream.bytesReceived;
+  }
+
+  listen(listener: MemberConnectionListener): void {
+    this.#output.listen(listener);
+  }
+
+  send(call: ToNode): void {
+    if (this.#output.isEnded) return;
+    const request = toRequest(call);
+    const { write, read, range, read_txn: txn, watch, id } = request;
+    const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
+    const { messageBytesMax } = this.limits;
+    if (bytes + REQUEST_OVERHEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
+    // Fail locally, because the server would terminate the whole stream.
+    const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));
+    queueMicrotask(() => this.#output.emit({ kind: "failed", call: id!, error }));
+  }
+
+  ping(): void {
+    this.#stream.send({ ping: true });
+  }
+
+  close(): void {
+    this.#output.end();
+  }
+
+  onMessage(message: ProtoMessage<"d_engine.remote.Answer">): void {
+    try {
+      const response = unpackRemoteResponse(message);
+      this.revision = Math.max(this.revision, message.revision);
+      if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
+      if (response.kind === "hello") {
+        const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin } = response.limits;
+        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin };
+        checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
+        this.leaderlessMs = response.leaderlessMs;
+        this.user = response.user ?? "";
+        this.#onHandshake();
+      } else if (response.kind !== "pong") this.#output.emit(response);
+    } catch (error) {
+      this.onEnd(noEndpointError(`invalid response from member: ${messageOf(error)}`, error));
+    }
+  }
+
+  onEnd(error: EngineError): void {
+    this.#output.end(error);
+  }
+}
+
+/** Validates the fields up front, because they are used later where an error could not be caught. */
+function checkStatus(status: NodeStatus): NodeStatus {
+  const { state, members } = status;
+  if (
+    typeof state.kind !== "string" ||
+    state.kind === "failed" ||
+    (state.kind === "full" && typeof state.error.message !== "string")
+  )
+    throw new TypeError("member is not in a serving state");
+  checkTypes("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
+  checkTypes("number", [status.term, members.index, members.featureLevel]);
+  checkTypes("boolean", [status.ready]);
+  members.members.forEach(({ id, name, role, clientAddresses }) => {
+    checkTypes("string", [id, name, role]);
+    checkTypes("string", clientAddresses);
+  });
+  return status;
+}
+
+function checkTypes(type: "string" | "number" | "boolean", values: readonly unknown[]): void {
+  if (!values.every((value) => typeof value === type)) throw new TypeError(`expected a field of type ${type}`);
+}
+
+function toWireTimeoutMs({ timeoutMs }: { readonly timeoutMs: number }): number {
+  return Math.min(Math.ceil(timeoutMs), REMOTE_REQUEST_WAIT_MS_MAX);
+}
+
+function toRequest(call: ToNode): Request {
+  // A resumed watch sends credit only for itself.
+  if (call.kind === "watchCredit") return { id: call.watches[0], credit: call.bytes[0] };
+  if (call.kind === "watchProgress") return { id: call.watch, progress: true };
+  const id = "call" in call ? call.call : 0;
+  return {
+    id,
+    timeout_ms: "timeoutMs" in call ? toWireTimeoutMs(call) : 0,
+    freshness: toFreshness(call),
+    ...toRequestBody(call),
+  };
+}
+
+function toFreshness(call: ToNode): Request["freshness"] {
+  if (!("consistency" in call)) return undefined;
+  const staleness = "stalenessMsMax" in call ? call.stalenessMsMax : undefined;
+  return {
+    consistency: WIRE_CONSISTENCIES.indexOf(call.consistency),
+    min_revision: call.minRevision,
+    staleness_ms_max: staleness === undefined ? undefined : Math.floor(staleness),
+  };
+}
+
+function toRequestBody(call: ToNode): Request {
+  switch (call.kind) {
+    case "write":
+      return { write: { commands: call.record.subarray(BATCH_PREFIX_BYTES), session: readBatchSession(call.record) } };
+    case "read":
+      return { read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } };
+    case "readTxn":
+      return { read_txn: call.txn };
+    case "range":
+      return { range: toRangeBody(call) };
+    case "watch":
+      return { watch: toWatchBody(call) };
+    case "lease":
+      return { lease: { id: call.lease, keys: call.keys } };
+    case "authInfo":
+      return { accounts: call.list };
+    case "hash":
+      return { hash: call.revision };
+    case "backup":
+      return { backup: call.backup };
+    case "moveLeader":
+      return { move_leader: call.to ?? "" };
+    case "changeMember":
+      return { change: { ...call.change, peer_address: "peerAddress" in call.change ? call.change.peerAddress : "" } };
+    default:
+      // The calls without arguments: members, leases, inspect and cancel.
+      return { [call.kind]: true };
+  }
+}
+
+function toRangeBody({ request, bytesMax, pin, pinned }: Call<"range">): Request["range"] {
+  const writer = new ByteWriter();
+  const range = { kind: "range", request: { ...request, interval: truncateBounds(request.interval) } } as const;
+  writeTxn(writer, { compare: [], success: [range], failure: [] });
+  return { txn: writer.take(), bytes_max: bytesMax, pin, pinned };
+}
+
+function toWatchBody(watch: Call<"watch">): Request["watch"] {
+  return {
+    ...watch.interval,
+    from_revision: watch.fromRevision,
+    initial: watch.initial,
+    prev_kv: watch.prevKv,
+    only: WIRE_FILTERS.indexOf(watch.only),
+    reset_on_gap: watch.onGap === "reset",
+    progress_ms: Math.min(Math.ceil(watch.progressMs), TIMER_MS_MAX),
+    credit_bytes: watch.creditBytes,
+  };
+}

@@ -1,0 +1,176 @@
+/** Defines and validates the `auth` option of serve(), which configures client authentication. */
+import { accessSync, constants } from "node:fs";
+import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
+import { readPem } from "../../host/node-pem.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
+import { invalidArgument } from "../../errors.ts";
+import { isLoopback } from "../../host/address.ts";
+import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
+
+/** An external OpenID Connect token issuer. */
+export interface OidcOptions {
+  /**
+   * The issuer, exactly as its tokens name it. Without `jwksUrl` and `jwksFile` it is the base URL
+   * for discovery, and needs https unless it is on this machine.
+   */
+  readonly issuer: string;
+  /** Other values of `iss` to accept with the same keys, such as that of Entra's v1 tokens. */
+  readonly issuerAliases?: readonly string[] | undefined;
+  /** A token must name one of these in `aud`, or in `client_id` if it has no `aud`. Usually a client id at the issuer. */
+  readonly audience: string | readonly string[];
+  /** Fetches the key set (JWKS) from this URL, without discovery. */
+  readonly jwksUrl?: string | undefined;
+  /** Reads the key set (JWKS) from this file, again at each refresh. */
+  readonly jwksFile?: string | undefined;
+  /** A file with a bearer token for the discovery document and the key set. It is read again at each refresh. */
+  readonly bearerTokenFile?: string | undefined;
+  /** Permits fetching keys over plain http. Anybody on that network can then forge tokens. Default false. */
+  readonly allowHttp?: boolean | undefined;
+  /** The claim that holds the user name. Default "sub". Dots select nested properties, as in "a.b". */
+  readonly userClaim?: string | undefined;
+  /**
+   * The claim that lists the roles. If set, callers need no local user and are named "oidc:NAME".
+   * If omitted, the user claim names a local user, whose roles apply.
+   */
+  readonly rolesClaim?: string | undefined;
+  /** Honors the root role for this issuer's tokens. Default false. */
+  readonly allowRoot?: boolean | undefined;
+  /** CAs for verifying the issuer's certificate, as a path or PEM. Default: those that Node.js trusts. */
+  readonly ca?: string | Uint8Array | undefined;
+}
+
+/** The client certificate fields that can supply the user name. */
+export const CERTIFICATE_USERS = ["cn", "dns", "uri", "email", "none"] as const;
+
+/** Client authentication settings. They should be the same on all members. */
+export interface AuthOptions {
+  /**
+   * Token TTL in milliseconds, from 1,000 to one year. Default 300,000. Measured from the last use
+   * of a simple token, and from the issue time of a signed one.
+   */
+  readonly tokenTtlMs?: number | undefined;
+  /** Issues signed tokens (JWT). Default: etcd's simple tokens. */
+  readonly signedTokens?: SignedTokenOptions | undefined;
+  /** Also accepts tokens from this issuer. */
+  readonly oidc?: OidcOptions | undefined;
+  /** bcrypt cost for passwords that clients set, from 4 to 31. Default 10. */
+  readonly bcryptCost?: number | undefined;
+  /**
+   * Source of the user name for a call with a verified certificate and no token: the common name,
+   * the first subject alternative name of the given type, or none. Default "cn".
+   */
+  readonly certificateUser?: (typeof CERTIFICATE_USERS)[number] | undefined;
+  /** Terminates a stream with UNAVAILABLE when its token expires. Default false, as in etcd. */
+  readonly endStreamsWithToken?: boolean | undefined;
+}
+
+/** Validated options with defaults applied. Can be sent to another thread. */
+export interface ResolvedAuthOptions {
+  readonly tokenTtlMs: number;
+  readonly signedTokens: KeySource | undefined;
+  readonly oidc: ResolvedOidcOptions | undefined;
+  readonly bcryptCost: number;
+  readonly certificateUser: (typeof CERTIFICATE_USERS)[number];
+  readonly endStreamsWithToken: boolean;
+}
+
+/** The values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY. */
+export interface ProxyVariables {
+  readonly http?: string | undefined;
+  readonly https?: string | undefined;
+  readonly bypass?: string | undefined;
+}
+
+export interface ResolvedOidcOptions extends OidcOptions {
+  readonly issuerAliases: readonly string[];
+  readonly audience: readonly string[];
+  readonly proxy: ProxyVariables;
+  readonly userClaim: string;
+  readonly ca: string | undefined;
+}
+
+const AUTH_OPTION_NAMES = new Set(["tokenTtlMs", "signedTokens", "oidc", "bcryptCost", "certificateUser", "endStreamsWithToken"]);
+const OIDC_OPTION_NAMES = new Set([
+  ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
+  ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
+]);
+/** Same default as etcd. */
+const TOKEN_TTL_MS_DEFAULT = 300_000;
+/** Minimum and maximum token TTL, in milliseconds. */
+export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
+
+/** Validates the options and loads the keys. Throws INVALID_ARGUMENT. */
+export function resolveAuthOptions(options: AuthOptions = {}): ResolvedAuthOptions {
+  checkOptions(options, AUTH_OPTION_NAMES, "auth");
+  const { tokenTtlMs = TOKEN_TTL_MS_DEFAULT, bcryptCost = BCRYPT_COSTS.default, certificateUser = "cn" } = options;
+  const { signedTokens, oidc, endStreamsWithToken = false } = options;
+  checkNumber(tokenTtlMs, "auth.tokenTtlMs", TOKEN_TTL_MS_RANGE);
+  checkNumber(bcryptCost, "auth.bcryptCost", BCRYPT_COSTS);
+  checkChoice(certificateUser, "auth.certificateUser", CERTIFICATE_USERS);
+  checkFlag(endStreamsWithToken, "auth.endStreamsWithToken");
+  return {
+    tokenTtlMs,
+    signedTokens: signedTokens === undefined ? undefined : resolveKeySource(signedTokens),
+    oidc: oidc === undefined ? undefined : resolveOidc(oidc),
+    bcryptCost,
+    certificateUser,
+    endStreamsWithToken,
+  };
+}
+
+function resolveOidc(options: OidcOptions): ResolvedOidcOptions {
+  checkOptions(options, OIDC_OPTION_NAMES, "auth.oidc");
+  const { issuer, userClaim = "sub", rolesClaim, allowRoot, allowHttp, ca, jwksUrl, jwksFile, bearerTokenFile } = options;
+  const audience = toStringList(options.audience, "audience");
+  const issuerAliases = toStringList(options.issuerAliases ?? [], "issuerAliases");
+  if (audience.length === 0) throw invalidArgument("auth.oidc.audience", "at least one audience is required");
+  checkNonEmptyString(issuer, "issuer");
+  for (const [name, text] of Object.entries({ userClaim, rolesClaim, jwksUrl, jwksFile, bearerTokenFile }))
+    if (text !== undefined) checkNonEmptyString(text, name);
+  checkFlag(allowRoot, "auth.oidc.allowRoot");
+  checkFlag(allowHttp, "auth.oidc.allowHttp");
+  if (jwksFile !== undefined && (jwksUrl ?? bearerTokenFile) !== undefined)
+    throw invalidArgument("auth.oidc.jwksFile", "cannot be combined with auth.oidc.jwksUrl or auth.oidc.bearerTokenFile");
+  if (jwksFile === undefined && !isSafeUrl(jwksUrl ?? issuer, allowHttp))
+    throw invalidArgument(
+      jwksUrl === undefined ? "auth.oidc.issuer" : "auth.oidc.jwksUrl",
+      "must be an https URL, or an http URL of a loopback address; on a trusted network, set auth.oidc.allowHttp to permit http",
+    );
+  for (const [name, file] of Object.entries({ jwksFile, bearerTokenFile })) if (file !== undefined) checkReadable(file, name);
+  return {
+    ...{ issuer, issuerAliases, audience, userClaim, rolesClaim, allowRoot, allowHttp, jwksUrl, jwksFile, bearerTokenFile },
+    ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca"),
+    proxy: { http: readEnvVariable("http_proxy"), https: readEnvVariable("https_proxy"), bypass: readEnvVariable("no_proxy") },
+  };
+}
+
+function checkNonEmptyString(text: unknown, name: string): void {
+  if (typeof text !== "string" || text === "") throw invalidArgument(`auth.oidc.${name}`, "must be a non-empty string");
+}
+
+function toStringList(value: string | readonly string[], name: string): readonly string[] {
+  const values = [value].flat();
+  for (const text of values) checkNonEmptyString(text, name);
+  return values;
+}
+
+function checkReadable(file: string, name: string): void {
+  try {
+    accessSync(file, constants.R_OK);
+  } catch (error) {
+    // The message would repeat the value, which may be a token given in place of its path.
+    throw invalidArgument(`auth.oidc.${name}`, `must be the path of a readable file (${(error as NodeJS.ErrnoException).code})`);
+  }
+}
+
+/** The variables are read here because server threads have no environment. */
+function readEnvVariable(name: string): string | undefined {
+  // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
+  return [process.env[name], process.env[name.toUpperCase()]].find((value) => value !== undefined && value !== "");
+}
+
+/** Returns whether keys may be fetched from this URL: nobody on the network can change them, or the operator accepts that. */
+export function isSafeUrl(text: string, allowHttp = false): boolean {
+  const url = URL.parse(text);
+  return url?.protocol === "https:" || (url?.protocol === "http:" && (allowHttp || isLoopback(url.hostname)));
+}

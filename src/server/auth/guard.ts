@@ -1,0 +1,328 @@
+/**
+ * Authentication and authorization middleware for every method, over gRPC, the JSON gateway and
+ * WebSockets alike. It identifies the caller and authorizes the request according to the method's
+ * rule. Checks run in etcd's order: request validation, token, permissions, and only then the data.
+ */
+import type { AuditLog } from "../../engine/audit/audit-log.ts";
+import { auditDenial } from "../../engine/audit/audited-calls.ts";
+import type { AuthCache } from "../../engine/auth/auth-cache.ts";
+import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/auth/caller.ts";
+import { REQUIRES_NOTHING, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
+import { EngineError } from "../../errors.ts";
+import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/clock.ts";
+import {
+  GrpcStatus,
+  DeferredResponse,
+  LongMessage,
+  RpcError,
+  type CallContext,
+  type DeferredResponseListener,
+  type MethodKind,
+} from "../../rpc/index.ts";
+import type { Backend } from "../grpc/backend.ts";
+import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import type { Login, Authenticator } from "./authenticator.ts";
+import { AbortableCall } from "./abortable-call.ts";
+import type { Rule } from "./rule.ts";
+import { limitError } from "../../client/calls/limit-errors.ts";
+
+/** The handler of any method (ServiceHandlers). */
+// oxlint-disable-next-line typescript/no-explicit-any -- requests and calls of one method agree; a table of all cannot say so
+export type CallerHandler = (request: any, call: any, caller: Caller) => unknown;
+
+const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("permissionDenied").message]);
+
+/** Guards a single method. */
+export class Guard {
+  readonly #backend: Backend;
+  readonly #audit: AuditLog | undefined;
+  /** The method's name in the audit log. */
+  readonly #operation: string;
+  readonly #authCache: AuthCache;
+  readonly #clock: Clock;
+  readonly #txnOpsMax: number;
+  readonly #authenticator: Authenticator;
+  readonly #kind: MethodKind;
+  readonly #rule: Rule<unknown>;
+  readonly #handler: CallerHandler;
+
+  constructor(
+    { backend, authenticator }: { readonly backend: Backend; readonly authenticator: Authenticator },
+    method: {
+      readonly operation: string;
+      readonly kind: MethodKind;
+      readonly rule: Rule<never>;
+      readonly handler: CallerHandler;
+    },
+  ) {
+    this.#backend = backend;
+    this.#audit = backend.internals.authCache.audit;
+    this.#operation = method.operation;
+    this.#authCache = backend.internals.authCache;
+    this.#clock = backend.clock;
+    this.#txnOpsMax = backend.txnOpsMax;
+    this.#authenticator = authenticator;
+    this.#kind = method.kind;
+    this.#rule = method.rule as Rule<unknown>;
+    // A bidirectional handler takes only the call, with no separate request.
+    this.#handler = method.kind === "bidi" ? (_request, call, caller) => method.handler(call, caller, caller) : method.handler;
+  }
+
+  /** Wraps the handler. Most calls are admitted synchronously. */
+  serve(request: unknown, context: CallContext): unknown {
+    const call = this.#kind === "bidi" ? (request as CallContext) : context;
+    const { mode } = this.#rule;
+    if (mode === "open") return this.#serveOpen(request, call);
+    const login = this.#authenticator.identify(call);
+    if (login instanceof Promise || mode === "linearizable") return this.#serveAsync(request, call, login);
+    if (this.#authCache.isUnrestricted(login.caller)) return this.#run(request, call, login, undefined);
+    const required = this.#requiredPermissions(request);
+    const isAllowed = this.#authCache.allows(login.caller, required) && !this.#mayMissCertificate(call);
+    return isAllowed ? this.#run(request, call, login, required) : this.#serveAsync(request, call, login);
+  }
+
+  #serveOpen(request: unknown, call: CallContext): unknown {
+    const release = this.#backend.waitingRequests.reserve(request, call);
+    let result: unknown;
+    try {
+      result = this.#handler(request, call, ANONYMOUS);
+      return result instanceof Promise ? result.finally(release) : result;
+    } finally {
+      if (!(result instanceof Promise)) release();
+    }
+  }
+
+  #requiredPermissions(request: unknown): readonly RequiredPermission[] {
+    return this.#rule.requiredPermissions(request, this.#txnOpsMax);
+  }
+
+  /** A lagging member may think that auth is disabled, and treat a client with a certificate as anonymous. */
+  #mayMissCertificate(call: CallContext): boolean {
+    return this.#authCache.isAuthStateUnknown && this.#rule.mode !== "read" && call.peer.certificate !== undefined;
+  }
+
+  async #serveAsync(request: unknown, call: CallContext, identity: Login | Promise<Login>): Promise<unknown> {
+    // Request validation comes first, and may throw before the token check is awaited.
+    if (identity instanceof Promise) identity.catch(() => {});
+    const required = this.#requiredPermissions(request);
+    const isAuthenticated = !(identity instanceof Promise) && identity.caller.user !== "";
+    const release = this.#backend.waitingRequests.reserve(request, call, isAuthenticated);
+    let login: Login;
+    try {
+      login = await this.#admit(call, identity, required);
+    } catch (error) {
+      if (this.#audit !== undefined) this.#auditDenial(this.#withAddress(await resolveCaller(identity), call), required, error);
+      throw this.#toWireError(error);
+    } finally {
+      release();
+    }
+    if (call.isCancelled) throw etcdError("cancelled");
+    const abortable = this.#isAbortable ? new AbortableCall(call, this.#kind !== "unary") : undefined;
+    const result = this.#run(request, call, login, required, abortable);
+    if (result instanceof DeferredResponse) return result.promise();
+    // Resolving now would end a stream that its handler intends to end itself.
+    if (!(result instanceof Promise) && this.#kind !== "unary") await abortable?.ended;
+    return result;
+  }
+
+  async #admit(call: CallContext, identity: Login | Promise<Login>, required: readonly RequiredPermission[]): Promise<Login> {
+    const authCache = this.#authCache;
+    await authCache.open();
+    let login = await this.#loginOrBadToken(identity);
+    const mustCatchUp = this.#rule.mode === "linearizable" || this.#mayMissCertificate(call);
+    // As in etcd, a bad token is reported by each watch on the stream.
+    if (login.caller === BAD_TOKEN) return login;
+    if (login.caller !== ANONYMOUS) await authCache.admit(login.caller, required, mustCatchUp);
+    else {
+      if (mustCatchUp || !authCache.allows(ANONYMOUS, required)) await authCache.catchUp(ANONYMOUS);
+      // The member may have only just learned that auth is enabled, which gives the caller an
+      // identity.
+      login = await this.#loginOrBadToken(this.#authenticator.identify(call));
+      if (login.caller !== BAD_TOKEN) await authCache.admit(login.caller, required);
+    }
+    return login;
+  }
+
+  async #loginOrBadToken(identity: Login | Promise<Login>): Promise<Login> {
+    try {
+      const login = await identity;
+      const isBad = this.#rule.mode === "inBand" && this.#authCache.check(login.caller, REQUIRES_NOTHING) !== undefined;
+      return isBad ? { ...login, caller: BAD_TOKEN } : login;
+    } catch (error) {
+      if (this.#rule.mode !== "inBand" || !EngineError.is(error, "UNAUTHENTICATED")) throw error;
+      return { caller: BAD_TOKEN, expiresAtMs: Infinity };
+    }
+  }
+
+  get #isAbortable(): boolean {
+    return this.#rule.mode === "continuous" || this.#rule.mode === "inBand";
+  }
+
+  /** Runs the handler of an admitted call. `needs` is undefined while auth is disabled. */
+  #run(
+    request: unknown,
+    call: CallContext,
+    admitted: Login,
+    required: readonly RequiredPermission[] | undefined,
+    abortable?: AbortableCall,
+  ): unknown {
+    const { mode, isRecipe } = this.#rule;
+    if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
+    const login =
+      this.#audit === undefined
+        ? admitted
+        : { expiresAtMs: admitted.expiresAtMs, caller: this.#withAddress(admitted.caller, call) };
+    if (this.#authCache.rateLimiter.isActive) this.#enforceRateLimit(request, login.caller, required);
+    if (mode === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
+    const result = this.#isAbortable
+      ? this.#runAbortable(
+          request,
+          abortable ?? new AbortableCall(call, this.#kind !== "unary"),
+          login,
+          required ?? this.#requiredPermissions(request),
+        )
+      : mode === "read"
+        ? this.#runRead(request, call, login.caller, required)
+        : this.#handler(request, call, login.caller);
+    if (isRecipe !== true || !(result instanceof Promise)) return result;
+    return result.catch((error: unknown) => Promise.reject(this.#toWireError(error) as Error));
+  }
+
+  /** Throws if the request counts as an operation and exceeds the rate limit of its user or a prefix. */
+  #enforceRateLimit(request: unknown, caller: Caller, required: readonly RequiredPermission[] | undefined): void {
+    if (this.#rule.isOperation?.(request, this.#txnOpsMax) !== true) return;
+    const excess = this.#authCache.rateLimiter.charge(caller, required ?? this.#requiredPermissions(request));
+    if (excess !== undefined) throw this.#toWireError(limitError(excess));
+  }
+
+  #runRead(request: unknown, call: CallContext, caller: Caller, required: readonly RequiredPermission[] | undefined): unknown {
+    const { version } = this.#authCache.authStore;
+    const result = this.#handler(request, call, caller);
+    if (result instanceof DeferredResponse) return new ReauthorizedResponse(this, { request, caller, required, version }, result);
+    if (!(result instanceof Promise)) return result;
+    return result.then((response: unknown) => {
+      const denial = this.reauthorizeRead({ request, caller, required, version });
+      if (denial === undefined) return response;
+      // Releases the revision pinned for the remaining chunks.
+      if (response instanceof LongMessage) void response.chunks[Symbol.asyncIterator]().return?.();
+      throw denial as Error;
+    });
+  }
+
+  /** Reauthorizes a completed read if the auth store has changed since it was admitted. */
+  reauthorizeRead({ request, caller, required, version }: AdmittedRead): unknown {
+    if (this.#authCache.authStore.version === version) return undefined;
+    const permissions = required ?? this.#requiredPermissions(request);
+    const denial = this.#authCache.check(caller, permissions);
+    this.#auditDenial(caller, permissions, denial);
+    return toWireError(denial);
+  }
+
+  #runAbortable(
+    request: unknown,
+    call: AbortableCall,
+    { caller, expiresAtMs }: Login,
+    required: readonly RequiredPermission[],
+  ): unknown {
+    const abort = (error: unknown): void => {
+      this.#auditDenial(caller, required, error);
+      call.abort(this.#toWireError(error) as RpcError);
+    };
+    const releaseWatch = this.#rule.isWatch === true ? this.#countWatch(caller, required) : undefined;
+    let timer: Timer | undefined;
+    const onDenied = (error: EngineError): void => {
+      const { graceMs } = this.#rule;
+      if (graceMs === undefined || error.code !== "UNAUTHENTICATED") return abort(error);
+      timer?.cancel();
+      timer = this.#clock.setTimer(Math.max(0, Math.min(graceMs, expiresAtMs - this.#clock.wallNow())), () => abort(error));
+    };
+    const release = this.#rule.mode === "continuous" ? this.#authCache.track(caller, required, onDenied) : undefined;
+    if (expiresAtMs !== Infinity) {
+      timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, expiresAtMs - this.#clock.wallNow()), () =>
+        abort(etcdError("tokenExpired")),
+      );
+      timer.unref?.();
+    }
+    void call.ended.then(() => {
+      release?.();
+      releaseWatch?.();
+      timer?.cancel();
+    });
+    try {
+      const result = this.#handler(request, call, caller);
+      if (!(result instanceof Promise)) return result;
+      return result
+        .then((response: unknown) =>
+          call.reason === undefined || this.#kind !== "unary" ? response : Promise.reject(call.reason),
+        )
+        .finally(() => call.finish());
+    } catch (error) {
+      call.finish();
+      throw error;
+    }
+  }
+
+  /** Throws if the user or a prefix has reached its watch limit. */
+  #countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
+    try {
+      return this.#authCache.rateLimiter.countWatch(caller, required);
+    } catch (error) {
+      throw this.#toWireError(error);
+    }
+  }
+
+  /** Returns the caller with its address, for the audit log. */
+  #withAddress(caller: Caller, { peer }: CallContext): Caller {
+    return { ...caller, address: peer.address };
+  }
+
+  /** Audits only the guard's own denials. A handler's denials are audited where they occur. */
+  #auditDenial(caller: Caller, required: readonly RequiredPermission[], error: unknown): void {
+    auditDenial(this.#audit, { caller, operation: this.#operation, required }, error);
+  }
+
+  #toWireError(error: unknown): unknown {
+    const wire = toWireError(error);
+    const isUnknown = this.#rule.isRecipe === true && RpcError.is(wire) && RECIPE_DENIALS.has(wire.message);
+    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wire.message) : wire;
+  }
+}
+
+/** Resolves to the anonymous caller if the token is bad. */
+function resolveCaller(identity: Login | Promise<Login>): Promise<Caller> {
+  return Promise.resolve(identity).then(
+    ({ caller }) => caller,
+    () => ANONYMOUS,
+  );
+}
+
+/** A read, with the auth store version under which it was admitted. */
+export interface AdmittedRead {
+  readonly request: unknown;
+  readonly caller: Caller;
+  readonly required: readonly RequiredPermission[] | undefined;
+  readonly version: number;
+}
+
+/** Forwards a read's response unless the permission was revoked in the meantime. */
+class ReauthorizedResponse extends DeferredResponse<unknown> implements DeferredResponseListener {
+  readonly #guard: Guard;
+  readonly #read: AdmittedRead;
+
+  constructor(guard: Guard, read: AdmittedRead, response: DeferredResponse<unknown>) {
+    super();
+    this.#guard = guard;
+    this.#read = read;
+    response.listen(this);
+  }
+
+  onResponse(response: unknown): void {
+    const denial = this.#guard.reauthorizeRead(this.#read);
+    if (denial === undefined) this.succeed(response);
+    else this.fail(denial);
+  }
+
+  onError(error: unknown): void {
+    this.fail(error);
+  }
+}

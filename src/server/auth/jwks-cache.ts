@@ -1,0 +1,125 @@
+/**
+ * Keeps the key set of an issuer up to date in the background. It comes from OpenID Connect
+ * Discovery 1.0 (section 4), from a URL or from a file. A request waits for the issuer only if no
+ * known key fits its token. jose could fetch keys too, but limits no size and refreshes in the foreground.
+ */
+import { createReadStream } from "node:fs";
+import { text } from "node:stream/consumers";
+import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
+import { messageOf } from "../../errors.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { TOKEN_LENGTH_MAX } from "../../wire/auth-errors.ts";
+import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
+import type { ResolvedOidcOptions } from "./auth-options.ts";
+import { loadJose } from "./signature-queue.ts";
+import type { AuthWarningLogger } from "./tokens.ts";
+
+/** The interval between refreshes. */
+export const JWKS_REFRESH_MS = 300_000;
+/** The interval after a failed refresh. */
+const JWKS_RETRY_MS = 30_000;
+/** While the issuer is unreachable, its last keys are used for this long. */
+const JWKS_STALE_MS_MAX = 86_400_000;
+/** Minimum pause between fetches, whatever tokens unauthenticated clients send. */
+const JWKS_FETCH_INTERVAL_MS_MIN = 5_000;
+/** Timeout of a refresh, including discovery. */
+const JWKS_FETCH_TIMEOUT_MS = 30_000;
+/** How long a request waits for a refresh. The refresh continues without it. */
+const JWKS_WAIT_MS_MAX = 5_000;
+const JWKS_KEYS_MAX = 100;
+
+interface Refresh {
+  /** Resolves with true when the refresh has ended, or with false after JWKS_WAIT_MS_MAX. */
+  readonly isDoneInTime: Promise<boolean>;
+  readonly controller: AbortController;
+}
+
+export class JwksCache {
+  readonly #options: ResolvedOidcOptions;
+  readonly #clock: Clock;
+  readonly #warn: AuthWarningLogger;
+  #keys: JWTVerifyGetKey | undefined;
+  #refreshedAt = -Infinity;
+  #attemptedAt = -Infinity;
+  #refresh: Refresh | undefined;
+  #timer: Timer | undefined;
+  #isClosed = false;
+
+  /** Starts the first refresh, so that the log shows a wrong configuration at startup. */
+  constructor(options: ResolvedOidcOptions, clock: Clock, warn: AuthWarningLogger) {
+    this.#options = options;
+    this.#clock = clock;
+    this.#warn = warn;
+    this.#startRefresh();
+  }
+
+  /** The known keys, or undefined if there are none or they are too old. */
+  get current(): JWTVerifyGetKey | undefined {
+    return this.#clock.now() - this.#refreshedAt < JWKS_STALE_MS_MAX ? this.#keys : undefined;
+  }
+
+  /** Refreshes the keys, unless that has just been tried. Resolves with undefined if there are none, or if it takes too long. */
+  async getLatest(): Promise<JWTVerifyGetKey | undefined> {
+    if (this.#clock.now() - this.#attemptedAt >= JWKS_FETCH_INTERVAL_MS_MIN) this.#startRefresh();
+    return (await this.#refresh?.isDoneInTime) === false ? undefined : this.current;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+    this.#refresh?.controller.abort();
+  }
+
+  #startRefresh(): void {
+    if (this.#refresh !== undefined || this.#isClosed) return;
+    const controller = new AbortController();
+    this.#schedule(JWKS_FETCH_TIMEOUT_MS, () => controller.abort(new Error(`no response within ${JWKS_FETCH_TIMEOUT_MS} ms`)));
+    const isDoneInTime = new Promise<boolean>((resolve) => {
+      const waitTimer = this.#clock.setTimer(JWKS_WAIT_MS_MAX, () => resolve(false));
+      void this.#runRefresh(controller.signal).then(() => (waitTimer.cancel(), resolve(true)));
+    });
+    this.#refresh = { isDoneInTime, controller };
+  }
+
+  /** Never rejects. */
+  async #runRefresh(signal: AbortSignal): Promise<void> {
+    let nextDelayMs = JWKS_REFRESH_MS;
+    try {
+      const { keys } = await this.#readKeySet(signal);
+      if (!Array.isArray(keys) || keys.length > JWKS_KEYS_MAX)
+        throw new Error(`key set must be an array of at most ${JWKS_KEYS_MAX} keys`);
+      this.#keys = (await loadJose()).createLocalJWKSet({ keys } as JSONWebKeySet);
+      this.#refreshedAt = this.#clock.now();
+    } catch (error) {
+      nextDelayMs = JWKS_RETRY_MS;
+      if (!this.#isClosed) this.#warn("failed to refresh OpenID Connect key set", messageOf(error));
+    }
+    this.#attemptedAt = this.#clock.now();
+    this.#refresh = undefined;
+    this.#schedule(nextDelayMs, () => this.#startRefresh());
+  }
+
+  #schedule(delayMs: number, run: () => void): void {
+    this.#timer?.cancel();
+    this.#timer = this.#isClosed ? undefined : this.#clock.setTimer(delayMs, run);
+    this.#timer?.unref?.();
+  }
+
+  /** Files are read each time, because Kubernetes rotates them. */
+  async #readKeySet(signal: AbortSignal): Promise<JsonDocument> {
+    const { issuer, jwksUrl, jwksFile, bearerTokenFile } = this.#options;
+    if (jwksFile !== undefined) return readDocument(createReadStream(jwksFile, { signal }));
+    const tokenStream =
+      bearerTokenFile === undefined ? undefined : createReadStream(bearerTokenFile, { signal, end: TOKEN_LENGTH_MAX });
+    const options = { ...this.#options, signal, bearerToken: tokenStream && (await text(tokenStream)).trim() };
+    if (jwksUrl !== undefined) return fetchDocument(new URL(jwksUrl), options);
+    const discoveryUrl = new URL(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
+    const { issuer: discoveredIssuer, jwks_uri: keysUrl } = await fetchDocument(discoveryUrl, options);
+    if (discoveredIssuer !== issuer)
+      throw new Error(
+        `issuer mismatch: discovery document has ${String(JSON.stringify(discoveredIssuer)).slice(0, 256)}, expected "${issuer}"`,
+      );
+    if (typeof keysUrl !== "string") throw new Error("discovery document has no jwks_uri");
+    return fetchDocument(resolveSecureUrl(keysUrl, discoveryUrl, options), options);
+  }
+}

@@ -1,0 +1,140 @@
+/**
+ * Verifies passwords with as little bcrypt work as possible, revealing nothing to an
+ * unauthenticated client beyond yes or no.
+ *
+ * A correct password is cached as an HMAC, so that the next authentication skips bcrypt. An
+ * attacker could use this as a timing oracle: send a guess, take a millisecond of silence for "no",
+ * and cancel the call. Every attempt is therefore charged to the rate limit before any lookup, and
+ * only a correct one is refunded.
+ *
+ * An unknown user costs a bcrypt run too, so that response times do not reveal which users exist.
+ * Guessed names would then fill their address's queue and starve its valid logins. So once a queue
+ * has a backlog, unknown users are not hashed, and every failure is delayed instead.
+ */
+import { createHmac, randomBytes } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import { limitReachedError } from "../../client/auth/fair-queue.ts";
+import { validatePassword, type PasswordPool } from "../../client/auth/passwords.ts";
+import type { Clock } from "../../host/clock.ts";
+import { networkSource } from "../../host/fair-share.ts";
+import { BoundedMap } from "./bounded-map.ts";
+import { SingleFlight } from "./single-flight.ts";
+
+/** Rate limit per address and user: a burst of this many attempts, then one per interval. */
+const PASSWORD_ATTEMPT_BURST = 5;
+const PASSWORD_ATTEMPT_INTERVAL_MS = 1_000;
+/** An attempt that would have to wait longer is rejected. */
+const PASSWORD_ATTEMPT_WAIT_MS_MAX = 5_000;
+/** A queue with this many pending checks has a backlog. */
+const BACKLOG_CHECKS = 8;
+/** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
+const BACKLOG_FAILURE_MS = 1_000;
+/** Enough for about 30,000 passwords, and as many user-address pairs. */
+const PASSWORD_CACHE_BYTES_MAX = 8 << 20;
+
+export interface PasswordAttempt {
+  readonly user: string;
+  readonly password: string;
+  /** Undefined if the user does not exist or has no password. */
+  readonly hash: string | undefined;
+  readonly address: string;
+  /** The connection has another failed or pending login. Such attempts queue apart from the address's first attempts. */
+  readonly isRepeated?: boolean;
+}
+
+interface CheckQueue {
+  pending: number;
+  /** Resolves when all checks that were added so far have finished. */
+  drained: Promise<unknown>;
+}
+
+export class PasswordVerifier {
+  readonly #threads: PasswordPool;
+  readonly #clock: Clock;
+  /** Checked in place of a missing hash, so that the response takes equally long. */
+  readonly #dummyHash: string;
+  readonly #key = randomBytes(32);
+  /** HMAC of each user's correct password. It covers the bcrypt hash, so a password change invalidates it. */
+  readonly #verifiedTags = new BoundedMap<string>(PASSWORD_CACHE_BYTES_MAX);
+  /** For each user-address pair, the time by which its attempts are paid off, at one per interval. */
+  readonly #paidOffAt = new BoundedMap<number>(PASSWORD_CACHE_BYTES_MAX);
+  /** Identical concurrent attempts count once per address, and share one bcrypt run across all addresses. */
+  readonly #pendingAttempts = new SingleFlight<boolean>();
+  readonly #pendingHashes = new SingleFlight<boolean>();
+  /** Only sources with pending checks. */
+  readonly #queues = new Map<string, CheckQueue>();
+
+  constructor(threads: PasswordPool, clock: Clock, cost: number) {
+    this.#threads = threads;
+    this.#clock = clock;
+    this.#dummyHash = `$2a$${String(cost).padStart(2, "0")}$${".".repeat(53)}`;
+  }
+
+  /** Rejects with OVERLOADED if the address exceeds its rate limit or too many checks are queued. */
+  async verify({ user, password, hash, address, isRepeated = false }: PasswordAttempt, signal: AbortSignal): Promise<boolean> {
+    if (validatePassword(password) !== undefined) return false;
+    const effectiveHash = hash ?? this.#dummyHash;
+    const tag = createHmac("sha256", this.#key)
+      .update(JSON.stringify([user, password, effectiveHash]))
+      .digest("base64");
+    const pair = `${address} ${user}`;
+    return this.#pendingAttempts.join(`${address} ${tag}`, signal, async (addressSignal) => {
+      const waitMs = this.#charge(pair);
+      if (waitMs > 0) await sleep(waitMs, undefined, { signal: addressSignal });
+      // An attacker cannot compute a tag, so this comparison need not be constant-time.
+      if (this.#verifiedTags.get(user) !== tag) {
+        const source = `${networkSource(address)} ${isRepeated}`;
+        const check = (sharedSignal: AbortSignal) =>
+          this.#threads.verify(password, effectiveHash, { source, signal: sharedSignal });
+        if (
+          !(await this.#enqueue(
+            source,
+            hash !== undefined,
+            () => this.#pendingHashes.join(tag, addressSignal, check),
+            addressSignal,
+          ))
+        )
+          return false;
+      }
+      this.#verifiedTags.set(user, tag);
+      this.#refund(pair);
+      return true;
+    });
+  }
+
+  /** Resolves with whether the user has a password and `check` confirms it. */
+  async #enqueue(source: string, hasPassword: boolean, check: () => Promise<boolean>, signal: AbortSignal): Promise<boolean> {
+    const queue = this.#queues.get(source) ?? { pending: 0, drained: Promise.resolve() };
+    const hasBacklog = queue.pending >= BACKLOG_CHECKS;
+    const drainedAt = queue.drained.then(() => this.#clock.now());
+    if (hasPassword || !hasBacklog) {
+      this.#queues.set(source, queue);
+      queue.pending++;
+      const checking = check().finally(() => --queue.pending === 0 && this.#queues.delete(source));
+      queue.drained = Promise.allSettled([drainedAt, checking]).then(() => {});
+      if ((await checking) && hasPassword) return true;
+    }
+    if (hasBacklog) await sleep(Math.max(0, (await drainedAt) + BACKLOG_FAILURE_MS - this.#clock.now()), undefined, { signal });
+    return false;
+  }
+
+  /** Charges an attempt and returns how long it must wait. */
+  #charge(pair: string): number {
+    const now = this.#clock.now();
+    const paidOffAt = Math.max(now, this.#paidOffAt.get(pair) ?? now) + PASSWORD_ATTEMPT_INTERVAL_MS;
+    const waitMs = paidOffAt - now - PASSWORD_ATTEMPT_BURST * PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (waitMs > PASSWORD_ATTEMPT_WAIT_MS_MAX)
+      throw limitReachedError(
+        "wrongPasswords",
+        PASSWORD_ATTEMPT_BURST + PASSWORD_ATTEMPT_WAIT_MS_MAX / PASSWORD_ATTEMPT_INTERVAL_MS,
+      );
+    this.#paidOffAt.set(pair, paidOffAt);
+    return waitMs;
+  }
+
+  #refund(pair: string): void {
+    const paidOffAt = (this.#paidOffAt.get(pair) ?? 0) - PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (paidOffAt > this.#clock.now()) this.#paidOffAt.set(pair, paidOffAt);
+    else this.#paidOffAt.delete(pair);
+  }
+}

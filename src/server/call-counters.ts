@@ -1,0 +1,95 @@
+/**
+ * Counters for started and completed calls, unary call latency and message bytes, in memory shared
+ * by all server threads. Each thread writes to its own region, and any thread can read the totals,
+ * which may be slightly stale.
+ */
+
+import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine/engine-internals.ts";
+
+/** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
+const STATUS_CODE_COUNT = 17;
+/** The places that do not belong to a method: bytes received, bytes sent, and evictions. */
+const COMMON_SLOTS = 3;
+const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
+/**
+ * Slots per method: started calls, completed calls by status code, the latency histogram, and the
+ * latency sum.
+ */
+const METHOD_SLOTS = 1 + STATUS_CODE_COUNT + BUCKET_COUNT + 1;
+
+/** Allocates counters for this many methods and server threads. */
+export function createCallCounters(methods: number, serverThreads: number): SharedArrayBuffer {
+  return new SharedArrayBuffer(8 * (COMMON_SLOTS + methods * METHOD_SLOTS) * serverThreads);
+}
+
+/** One server thread's view of the counters. */
+export class CallCounters {
+  readonly #all: Float64Array;
+  readonly #own: Float64Array;
+  readonly #stride: number;
+
+  constructor(buffer: SharedArrayBuffer, thread: { readonly threadIndex: number; readonly serverThreads: number }) {
+    this.#all = new Float64Array(buffer);
+    this.#stride = this.#all.length / thread.serverThreads;
+    this.#own = this.#all.subarray(thread.threadIndex * this.#stride, (thread.threadIndex + 1) * this.#stride);
+  }
+
+  recordStarted(method: number): void {
+    this.#own[COMMON_SLOTS + method * METHOD_SLOTS]!++;
+  }
+
+  recordHandled(method: number, code: number): void {
+    this.#own[COMMON_SLOTS + method * METHOD_SLOTS + 1 + code]!++;
+  }
+
+  /** Records the latency of a completed call. */
+  recordLatency(method: number, ms: number): void {
+    const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
+    this.#own[slot + latencyBucket(ms)]!++;
+    this.#own[slot + BUCKET_COUNT]! += ms;
+  }
+
+  recordReceived(bytes: number): void {
+    this.#own[0]! += bytes;
+  }
+
+  recordSent(bytes: number): void {
+    this.#own[1]! += bytes;
+  }
+
+  recordEviction(): void {
+    this.#own[2]!++;
+  }
+
+  get evictions(): number {
+    return this.#sum(2);
+  }
+
+  get receivedBytes(): number {
+    return this.#sum(0);
+  }
+
+  get sentBytes(): number {
+    return this.#sum(1);
+  }
+
+  getStarted(method: number): number {
+    return this.#sum(COMMON_SLOTS + method * METHOD_SLOTS);
+  }
+
+  getHandled(method: number, code: number): number {
+    return this.#sum(COMMON_SLOTS + method * METHOD_SLOTS + 1 + code);
+  }
+
+  getLatency(method: number): LatencyCounts {
+    const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
+    const buckets = Array.from({ length: BUCKET_COUNT }, (_, bucket) => this.#sum(slot + bucket));
+    return { buckets, count: buckets.reduce((sum, calls) => sum + calls, 0), sumMs: this.#sum(slot + BUCKET_COUNT) };
+  }
+
+  #sum(slot: number): number {
+    let sum = 0;
+    for (let i = slot; i < this.#all.length; i += this.#stride) sum += this.#all[i]!;
+    return sum;
+  }
+}

@@ -1,0 +1,143 @@
+/**
+ * Reads a range page by page at a single revision. Only one page is in memory at a time, so the
+ * range may exceed the memory budget of a response. The pages can be iterated more than once, which
+ * lets a caller compute a response's size before sending its first byte.
+ */
+import { isPageTruncated, type RangeRequest } from "../../core/kv/commands/range-request.ts";
+import { keyAfter, prefixEnd } from "../../core/bytes.ts";
+import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
+import type { PackedRange } from "./kv-responses.ts";
+
+/** The request for one page. */
+export interface PageRequest {
+  readonly request: RangeRequest;
+  readonly bytesMax: number;
+  /** Whether the page must include the range's `count`. */
+  readonly isCounted: boolean;
+  /** Number of kvs in the earlier pages. Used only if the range is not sorted by key. */
+  readonly skip: number;
+}
+
+/** Fetches pages from the node at one revision. */
+export interface PageSource {
+  page(pageRequest: PageRequest): Promise<PackedRange>;
+  /** Tries to reserve memory for a first page of this size, until release(). Returns whether it succeeded. */
+  tryRetain(bytes: number): boolean;
+  /** Releases the pinned revision and the first page's memory. */
+  release(): void;
+}
+
+/** Page size for sorted ranges. It is large because the node sorts the whole range for every page. */
+const SORTED_RANGE_PAGE_BYTES: number = 8 << 20;
+/**
+ * Size of the first page read for a client. It is small because the client may never consume it.
+ * Each subsequent page doubles in size, up to SERVER_RANGE_PAGE_BYTES.
+ */
+export const RANGE_PAGE_INITIAL_BYTES: number = 64 << 10;
+/** Maximum size of subsequent pages. */
+export const SERVER_RANGE_PAGE_BYTES: number = 256 << 10;
+
+const NO_KVS = new Uint8Array(0);
+
+/** The pages of one range. They can be iterated more than once, and must be closed afterwards. */
+export class RangePages {
+  /** The first page, with the `count` of the whole range. It includes kvs only if it is the only page. */
+  readonly first: PackedRange;
+  /** The first page, cached if the budget allows. Otherwise it is read again. */
+  readonly #cachedFirst: PackedRange | undefined;
+  readonly #request: RangeRequest;
+  readonly #source: PageSource;
+
+  private constructor(request: RangeRequest, first: PackedRange, source: PageSource) {
+    this.#request = request;
+    this.#source = source;
+    this.#cachedFirst = !isPageTruncated(request, first) || source.tryRetain(first.kvs.length) ? first : undefined;
+    this.first = isPageTruncated(request, first) ? { ...first, kvs: NO_KVS } : first;
+  }
+
+  /** Reads the first page, of roughly `firstBytesMax` bytes. */
+  static async open(
+    request: RangeRequest,
+    source: PageSource,
+    firstBytesMax: number = SERVER_RANGE_PAGE_BYTES,
+  ): Promise<RangePages> {
+    const bytesMax = request.sortBy === "key" ? firstBytesMax : Math.max(firstBytesMax, SORTED_RANGE_PAGE_BYTES);
+    return new RangePages(request, await source.page({ request, bytesMax, isCounted: true, skip: 0 }), source);
+  }
+
+  /** Whether the first page covers the whole range, in which case close() is not needed. */
+  get isSinglePage(): boolean {
+    return !isPageTruncated(this.#request, this.first);
+  }
+
+  /** Opens another range at the same revision. It is closed together with this one. */
+  openAtSameRevision(request: RangeRequest): Promise<RangePages> {
+    return RangePages.open({ ...request, revision: this.first.revision }, this.#source);
+  }
+
+  close(): void {
+    this.#source.release();
+  }
+
+  /**
+   * Iterates over the results of `mapPage` for each page, from the first. `isLast` is true for the
+   * last page. This is not a generator, which would keep the page alive while the caller waits for
+   * its client.
+   */
+  read<T>(mapPage: (page: PackedRange, isLast: boolean) => T): AsyncIterable<T> {
+    return { [Symbol.asyncIterator]: () => ({ next: this.#reader(mapPage) }) };
+  }
+
+  #reader<T>(mapPage: (page: PackedRange, isLast: boolean) => T): () => Promise<IteratorResult<T, undefined>> {
+    const { limit, sortBy } = this.#request;
+    const isByKey = sortBy === "key";
+    let request = { ...this.#request, revision: this.first.revision };
+    let pageBytes = RANGE_PAGE_INITIAL_BYTES;
+    let isFirst = true;
+    let isDone = false;
+    let returned = 0;
+    return async () => {
+      if (isDone) return { done: true, value: undefined };
+      const paging = isByKey ? { bytesMax: pageBytes, skip: 0 } : { bytesMax: SORTED_RANGE_PAGE_BYTES, skip: returned };
+      pageBytes = Math.min(SERVER_RANGE_PAGE_BYTES, 2 * pageBytes);
+      const page =
+        (isFirst ? this.#cachedFirst : undefined) ?? (await this.#source.page({ request, isCounted: false, ...paging }));
+      isFirst = false;
+      isDone = !isPageTruncated(request, page, paging.skip);
+      returned += page.returned;
+      if (!isDone && isByKey)
+        request = { ...request, interval: remainingInterval(request, page), limit: limit === 0 ? 0 : limit - returned };
+      return { done: false, value: mapPage(page, isDone) };
+    };
+  }
+}
+
+/** Returns a request for all keys with this prefix, in key order. A `limit` of 0 means no limit. */
+export function prefixRange(prefix: Uint8Array, { limit, revision }: Pick<RangeRequest, "limit" | "revision">): RangeRequest {
+  const interval = { start: prefix, end: prefixEnd(prefix) };
+  return { interval, limit, revision, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
+}
+
+/** Returns the part of the interval that follows a page. */
+function remainingInterval({ interval, order }: RangeRequest, page: PackedRange): RangeRequest["interval"] {
+  const last = lastKeyOf(page);
+  return order === "ascending" ? { start: keyAfter(last), end: interval.end } : { start: interval.start, end: last };
+}
+
+/** Returns the last key of a page, which must not be empty. */
+export function lastKeyOf({ kvs, returned }: PackedRange): Uint8Array {
+  let offset = 0;
+  for (let i = 1; i < returned; i++) offset = decodeKv(kvs, offset).next;
+  return decodeKv(kvs, offset).key.slice();
+}
+
+/** Unpacks the kvs of a range. Their keys and values alias the packed bytes. */
+export function unpackRange(range: PackedRange): UnpackedKv[] {
+  const kvs: UnpackedKv[] = [];
+  for (let i = 0, offset = 0; i < range.returned; i++) {
+    const kv = decodeKv(range.kvs, offset);
+    kvs.push(kv);
+    offset = kv.next;
+  }
+  return kvs;
+}

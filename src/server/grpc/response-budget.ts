@@ -1,0 +1,63 @@
+/**
+ * The memory budget for read responses. Small responses never wait. A response that exceeds its
+ * initial allowance and cannot be streamed is read again, serialized with other large responses.
+ *
+ * The first page of each range draws on the same budget; a larger first page lets more responses be
+ * read only once. The rest of a range is read page by page, under backpressure from the client. A
+ * lone range can therefore get a large first page, while many concurrent ranges get small ones.
+ * Under memory pressure, first pages are dropped and read again.
+ */
+import { EngineError } from "../../errors.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
+import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
+
+/** A first page may use up to 1/SHARE of the free budget. */
+const FIRST_PAGE_BUDGET_DIVISOR = 8;
+/** Minimum allowance for a first page. Responses this small cannot exhaust memory. */
+const FIRST_PAGE_BYTES_MIN = 65_536;
+
+/** Initial allowance for a response that cannot be streamed. */
+const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
+
+/** The response budget of one server thread. */
+export class ResponseBudget {
+  readonly budget: ByteBudget;
+  readonly #largeReads = new ConcurrencyLimiter(1);
+
+  constructor(bytesMax: number) {
+    this.budget = new ByteBudget(bytesMax);
+  }
+
+  /**
+   * Reserves up to `requestedBytes` for a first page and returns the amount, which must be released
+   * from `budget`.
+   */
+  reserve(requestedBytes: number): number {
+    const bytes = Math.min(
+      requestedBytes,
+      Math.max(FIRST_PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / FIRST_PAGE_BUDGET_DIVISOR)),
+    );
+    this.budget.forceReserve(bytes);
+    return bytes;
+  }
+
+  /**
+   * Reads a response that cannot be streamed. `read` must reject if the response exceeds the given
+   * limit, in which case it is retried with `bytesMax` once no other large response is being read.
+   */
+  async readBuffered<T>(bytesMax: number, read: (bytesMax: number) => Promise<T>): Promise<T> {
+    const bytes = this.reserve(Math.min(bytesMax, BUFFERED_RESPONSE_INITIAL_BYTES));
+    try {
+      return await read(bytes);
+    } catch (error) {
+      if (!isResponseTooLarge(error)) throw error;
+    } finally {
+      this.budget.release(bytes);
+    }
+    return this.#largeReads.run(() => read(bytesMax));
+  }
+}
+
+function isResponseTooLarge(error: unknown): boolean {
+  return EngineError.is(error, "OVERLOADED") && error.details.limit === "rangeBytes";
+}

@@ -1,0 +1,129 @@
+/**
+ * Instruments methods with call counters. A server may handle 100,000 calls per second, so each
+ * count is a plain addition, and the clock is read once for all calls that start or finish in the
+ * same event-loop tick.
+ */
+import { nextTick } from "node:process";
+import type { ServedMethod } from "./api-index.ts";
+import { DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
+import type { CallCounters } from "./call-counters.ts";
+
+/** gRPC status code names, as the Go implementation spells them in metrics. */
+export const CODE_NAMES: readonly string[] = [
+  "OK",
+  "Canceled",
+  "Unknown",
+  "InvalidArgument",
+  "DeadlineExceeded",
+  "NotFound",
+  "AlreadyExists",
+  "PermissionDenied",
+  "ResourceExhausted",
+  "FailedPrecondition",
+  "Aborted",
+  "OutOfRange",
+  "Unimplemented",
+  "Internal",
+  "Unavailable",
+  "DataLoss",
+  "Unauthenticated",
+];
+const UNKNOWN = 2;
+
+/** A millisecond clock that is read at most once per event-loop tick. */
+class CachedClock {
+  #now = 0;
+  #isFresh = false;
+  readonly #invalidate = (): void => {
+    this.#isFresh = false;
+  };
+
+  now(): number {
+    if (!this.#isFresh) {
+      this.#now = performance.now();
+      this.#isFresh = true;
+      nextTick(this.#invalidate);
+    }
+    return this.#now;
+  }
+}
+
+const clock = new CachedClock();
+
+/** A call that completes asynchronously. */
+class CallObserver implements DeferredResponseListener {
+  readonly #counters: CallCounters;
+  readonly #method: number;
+  /** Undefined for streams, whose duration is up to the client. */
+  readonly #startedAt: number | undefined;
+
+  constructor(counters: CallCounters, method: number, startedAt: number | undefined) {
+    this.#counters = counters;
+    this.#method = method;
+    this.#startedAt = startedAt;
+  }
+
+  onResponse(): void {
+    this.#finish(0);
+  }
+
+  onError(error: unknown): void {
+    this.#finish(RpcError.is(error) && error.code < CODE_NAMES.length ? error.code : UNKNOWN);
+  }
+
+  #finish(code: number): void {
+    this.#counters.recordHandled(this.#method, code);
+    if (this.#startedAt !== undefined) this.#counters.recordLatency(this.#method, clock.now() - this.#startedAt);
+  }
+}
+
+/** Wraps a method so that its calls are counted under this index. */
+export function instrumentMethod(served: ServedMethod, methodIndex: number, counters: CallCounters): ServedMethod {
+  const { handler, method, kind } = served;
+  const isUnary = kind === "unary";
+  return {
+    ...served,
+    method: {
+      ...method,
+      decodeRequest: (bytes: Uint8Array): unknown => {
+        counters.recordReceived(bytes.byteLength);
+        return method.decodeRequest(bytes);
+      },
+      encodeResponse: (response: unknown): Uint8Array => {
+        const bytes = method.encodeResponse(response);
+        counters.recordSent(bytes.byteLength);
+        return bytes;
+      },
+      onEncoded: (bytes) => counters.recordSent(bytes),
+    },
+    handler: (input, call) => {
+      counters.recordStarted(methodIndex);
+      const observer = new CallObserver(counters, methodIndex, isUnary ? clock.now() : undefined);
+      let result: unknown;
+      try {
+        result = handler(input, call);
+      } catch (error) {
+        observer.onError(error);
+        throw error;
+      }
+      if (result instanceof DeferredResponse) {
+        result.observe(observer);
+        return result;
+      }
+      if (result instanceof Promise) {
+        return result.then(
+          (response: unknown) => {
+            observer.onResponse();
+            return response;
+          },
+          (error: unknown) => {
+            observer.onError(error);
+            throw error;
+          },
+        );
+      }
+      if (isUnary) observer.onResponse();
+      return result;
+    },
+  };
+}

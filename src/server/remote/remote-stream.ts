@@ -1,0 +1,417 @@
+/**
+ * Serves one stream of the connect() protocol, relaying the client's requests to the node as calls
+ * from this thread, and the responses back. When the stream ends, everything that the client left
+ * open is canceled. It is independent of sockets, so simulated members use it too.
+ */
+import type { EngineInternals } from "../../engine/engine-internals.ts";
+import { REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
+import { EngineError, invalidArgument, toWire } from "../../errors.ts";
+import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/messages.ts";
+import { getResponseBytes, isLongLivedCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
+import { assert } from "../../core/assert.ts";
+import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import type { MessageInit } from "../../wire/schema/messages.ts";
+import { parseRemoteCall, parseRemoteWatch, type RemoteRequest } from "./request-validation.ts";
+import {
+  packRemoteResponse,
+  REMOTE_STREAM_CALLS_MAX,
+  REMOTE_REQUEST_WAIT_MS_MAX,
+  STREAM_CALL_ID,
+  type MemberLimits,
+  type RemoteResponse,
+} from "../../wire/remote-protocol.ts";
+import { RelayedWatch, type WatchTransport } from "./relayed-watch.ts";
+import { estimateResultBytes, type WriteWindow } from "./write-window.ts";
+import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
+import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import { UserCalls } from "../../engine/auth/user-calls.ts";
+import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
+
+/** Maximum calls per stream: those in flight, plus as many scans and backups that are between pages. */
+const RELAYED_CALLS_MAX = 2 * REMOTE_STREAM_CALLS_MAX;
+/** Per-call memory overhead, excluding the payload. */
+const RELAYED_CALL_OVERHEAD_BYTES = 1_024;
+/** A larger read response is not queued on a congested stream. It is dropped and read again later. */
+const QUEUED_RESPONSE_BYTES_MAX: number = 16 << 10;
+/** A stream is not read while more than this many bytes of its writes wait. Pings and renewals pass until then. */
+const REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES: number = 256 << 10;
+/** States in which a member no longer serves, so that its clients fail over. */
+const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
+
+export interface RemoteStreamOptions {
+  readonly engine: EngineInternals;
+  /** The identity under which all requests on the stream are authorized. */
+  readonly caller: Caller;
+  /** Memory budget shared by the calls of all streams. */
+  readonly budget: ByteBudget;
+  readonly writes: WriteWindow;
+  readonly messageBytesMax: number;
+  /** Returns false to signal backpressure. onWritable() must then be called once the buffer has drained. */
+  send(response: MessageInit<"d_engine.remote.Answer">): boolean;
+  /** Ends the stream. Any error other than an EngineError is an internal server error. */
+  end(error: unknown): void;
+}
+
+/** A client call relayed to the node. */
+interface RelayedCall {
+  readonly call: UnaryNodeCall;
+  readonly bytes: number;
+  /** The call's ID on the node. */
+  id: CallId;
+  isDeferred: boolean;
+  /** What a write has reserved in the window. */
+  resultBytes: number;
+}
+
+interface QueuedWrite {
+  readonly bytes: number;
+  readonly resultBytes: number;
+  readonly arrivedAt: number;
+}
+
+export class RemoteStream implements WatchTransport {
+  readonly #options: RemoteStreamOptions;
+  readonly #engine: EngineInternals;
+  readonly #userCalls: UserCalls;
+  readonly #releaseHold: () => void;
+  readonly #limits: MemberLimits;
+  /** Both maps are keyed by the client's IDs. */
+  readonly #calls = new Map<CallId, RelayedCall>();
+  readonly #watches = new Map<CallId, RelayedWatch>();
+  /** Waiting for the stream to become writable. Only the first deferred read may be in flight on the node. */
+  readonly #blockedWatches = new Set<RelayedWatch>();
+  readonly #deferredReads = new Set<RelayedCall>();
+  /** The writes that have not been passed to the node yet, in order. */
+  readonly #queuedWrites = new Map<RelayedCall, QueuedWrite>();
+  /** Their bytes, which also count against the budget that all streams share. */
+  readonly #queued: ByteBudget;
+  /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
+  readonly #wideWrites = new Set<RelayedCall>();
+  readonly #wideWindow = new WideWindow(1);
+  /** The node's ids of the writes whose omitted values it keeps, by the client's ids. */
+  readonly #pinnedWrites = new Map<CallId, CallId>();
+  #onReadable: (() => void) | undefined;
+  readonly #closed = new AbortController();
+  #isCongested = false;
+  #isHandshakeStarted = false;
+  /** The status last sent to the client. Undefined before the handshake. */
+  #sentStatus: NodeStatus | undefined;
+
+  constructor(options: RemoteStreamOptions) {
+    this.#options = options;
+    this.#engine = options.engine;
+    this.#queued = new ByteBudget(REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES, options.writes.queued);
+    this.#userCalls = new UserCalls(options.engine.context, options.engine.authCache, options.caller);
+    // Notify an idle client of an invalid token immediately, so that it reauthenticates before its
+    // next call.
+    this.#releaseHold = this.#userCalls.track(REQUIRES_USER, (error) => {
+      if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
+    });
+    const { requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin } = options.engine.context.settings;
+    this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin };
+  }
+
+  /** Never throws. An invalid request gets an error response. */
+  receive(request: RemoteRequest): void {
+    if (this.#closed.signal.aborted) return;
+    try {
+      this.#serve(request);
+    } catch (error) {
+      this.#fail(request.id, error);
+    }
+  }
+
+  /** Returns a promise while so many writes wait that no further request should be read. */
+  whenReadable(): Promise<void> | undefined {
+    return this.#queued.freeBytes >= 0 ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
+  }
+
+  #serve(request: RemoteRequest): void {
+    const { id, hello, watch, credit } = request;
+    if (hello !== undefined) this.#handshake(hello, request.timeout_ms).catch(this.#terminate);
+    else if (request.ping !== undefined) this.send({ kind: "pong" });
+    else if (request.cancel !== undefined) this.#cancel(id);
+    else if (credit !== undefined) this.#watches.get(id)?.credit(credit);
+    else if (request.progress !== undefined) this.#watches.get(id)?.member.requestProgress();
+    else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "request ID is already in use");
+    else if (watch === undefined) this.#relay(request);
+    else {
+      const relayed = new RelayedWatch(
+        this.#engine.watches,
+        parseRemoteWatch(watch, this.#engine.watches.count),
+        id,
+        this,
+        this.#userCalls,
+      );
+      this.#watches.set(id, relayed);
+      relayed.credit(watch.credit_bytes);
+      relayed.member.open();
+    }
+  }
+
+  /**
+   * A member that is behind the client first catches up with the leader. If the revision in the
+   * handshake is still below `seenRevision`, the cluster has lost data.
+   */
+  async #handshake(seenRevision: number, timeoutMs: number): Promise<void> {
+    const { context, reads, status } = this.#engine;
+    if (this.#isHandshakeStarted) throw invalidArgument("request", "duplicate handshake on this stream");
+    this.#isHandshakeStarted = true;
+    if (reads.revision() < seenRevision || status.node.clusterId === "")
+      await status.readMembers({ timeoutMs: Math.min(timeoutMs, REMOTE_REQUEST_WAIT_MS_MAX), signal: this.#closed.signal });
+    if (context.isClosed || TERMINAL_STATES.has(status.state.value.kind)) throw notServing();
+    this.#sentStatus = status.node;
+    const { user } = this.#options.caller;
+    this.send({
+      kind: "hello",
+      status: publicStatus(status.node),
+      limits: this.#limits,
+      leaderlessMs: status.leaderlessMs,
+      user,
+    });
+    await Promise.all(
+      [status.state, status.leader, status.members].map((value) => this.#follow(value.subscribe(this.#closed.signal))),
+    );
+  }
+
+  async #follow(changes: AsyncIterable<unknown>): Promise<void> {
+    for await (const _ of changes) {
+      if (TERMINAL_STATES.has(this.#engine.status.state.value.kind)) throw notServing();
+      this.#sendStatusIfChanged();
+    }
+  }
+
+  #sendStatusIfChanged(): void {
+    const { node } = this.#engine.status;
+    if (this.#sentStatus === undefined || this.#sentStatus === node || TERMINAL_STATES.has(node.state.kind)) return;
+    this.#sentStatus = node;
+    this.send({ kind: "status", status: publicStatus(node) });
+  }
+
+  #relay(request: RemoteRequest): void {
+    const call = parseRemoteCall(request, this.#limits);
+    // The node enforces its own limit on write bytes.
+    const requestBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn)?.length ?? 0;
+    // Calls with reserved capacity bypass the budget, which other clients' reads may have
+    // exhausted.
+    const bytes = reserveForCall(call) === RESERVED_CALLS.none ? RELAYED_CALL_OVERHEAD_BYTES + requestBytes : 0;
+    if (this.#calls.size >= RELAYED_CALLS_MAX || !this.#options.budget.reserveFairly(bytes)) {
+      const details = { limit: "remoteCalls", max: RELAYED_CALLS_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
+      throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
+    }
+    const relayed = { call, bytes, id: 0, isDeferred: false, resultBytes: 0 };
+    this.#calls.set(call.call, relayed);
+    if (call.kind === "write" && call.isUrgent !== true) this.#queueWrite(relayed, call.record);
+    else this.#submit(relayed).catch(this.#terminate);
+  }
+
+  #queueWrite(relayed: RelayedCall, record: Uint8Array): void {
+    const { writes } = this.#options;
+    this.#queuedWrites.set(relayed, {
+      bytes: record.length,
+      resultBytes: estimateResultBytes(record),
+      arrivedAt: this.#engine.context.clock.now(),
+    });
+    this.#queued.forceReserve(record.length);
+    this.#flushWrites();
+    if (!this.#queuedWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
+    this.#cancel(relayed.call.call);
+    const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: RETRY_AFTER_QUEUE_MS };
+    throw new EngineError("OVERLOADED", `queued writes exceed ${details.max} bytes: the write was not applied`, details);
+  }
+
+  /** Passes writes to the node for as long as there is memory for their results. */
+  readonly #flushWrites = (): void => {
+    try {
+      const { writes } = this.#options;
+      for (const [relayed, { resultBytes, arrivedAt }] of this.#queuedWrites) {
+        const { call } = relayed;
+        const isWide = call.kind === "write" && call.isWide === true;
+        if (resultBytes > 0 && (this.#isCongested || (isWide && this.#wideWrites.size >= this.#wideWindow.size))) break;
+        if (!writes.reserve(resultBytes, this.#flushWrites)) return;
+        assert(relayed.resultBytes === 0, "a write reserves memory for its results once");
+        relayed.resultBytes = resultBytes;
+        if (isWide) this.#wideWrites.add(relayed);
+        this.#dequeueWrite(relayed);
+        const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
+        this.#submit(relayed, timeoutMs).catch(this.#terminate);
+      }
+      writes.removeWaiter(this.#flushWrites);
+    } catch (error) {
+      this.#terminate(error);
+    }
+  };
+
+  #dequeueWrite(relayed: RelayedCall): void {
+    const queued = this.#queuedWrites.get(relayed);
+    if (!this.#queuedWrites.delete(relayed)) return;
+    this.#queued.release(queued!.bytes);
+    if (this.#queued.freeBytes >= 0) this.#onReadable?.();
+  }
+
+  async #submit(relayed: RelayedCall, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
+    const { call } = relayed;
+    const isWrite = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
+    try {
+      const nodeCall = this.#toNodeCall(call);
+      const pending = this.#userCalls.request(timeoutMs, (id) => ({ ...nodeCall, call: id, timeoutMs }), isWrite);
+      relayed.id = pending.call;
+      const response = await pending.reply;
+      if (this.#calls.get(call.call) === relayed) this.#onResponse(relayed, response);
+    } catch (error) {
+      if (this.#calls.get(call.call) !== relayed) return;
+      this.#cancel(call.call);
+      this.#fail(call.call, error);
+    }
+  }
+
+  /** Translates the client's IDs to the node's, so that a client can refer only to its own calls. */
+  #toNodeCall(call: UnaryNodeCall): UnaryNodeCall {
+    // Copy the keys, which are transferred to the node thread but may be needed again.
+    if (call.kind === "read") return { ...call, reads: call.reads.slice() };
+    if (call.kind === "range") return { ...call, pinned: this.#calls.get(call.pinned)?.id ?? 0 };
+    if (call.kind !== "backup" || call.backup === 0) return call;
+    const first = this.#calls.get(call.backup);
+    if (first?.call.kind === "backup" && first.call.backup === 0) return { ...call, backup: first.id };
+    throw new EngineError("UNAVAILABLE", "backup was aborted because its connection closed", { reason: "noEndpoint" });
+  }
+
+  #onResponse(relayed: RelayedCall, response: FromNode): void {
+    const { call } = relayed;
+    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn";
+    if (
+      isRead &&
+      this.#isCongested &&
+      !this.#deferredReads.has(relayed) &&
+      getResponseBytes(response)!.length > QUEUED_RESPONSE_BYTES_MAX
+    ) {
+      this.#cancelAtNode(relayed);
+      relayed.isDeferred = true;
+      this.#deferredReads.add(relayed);
+      return;
+    }
+    if (response.kind === "written" && this.#wideWrites.has(relayed)) this.#wideWindow.onResult(response.results.length);
+    if (!isLongLivedCall(call)) this.#removeCall(relayed);
+    if (relayed.resultBytes > 0 && response.kind === "written" && splitResults(response.results).some(omitsValues))
+      this.#pinValues(relayed);
+    const sanitized = response.kind === "members" ? { ...response, members: publicMembers(response.members) } : response;
+    this.send({ ...sanitized, call: call.call } as FromNode);
+    if (this.#deferredReads.delete(relayed)) this.#retryDeferredRead();
+  }
+
+  /** The node keeps the omitted values until the client has read them and cancels the write's id. */
+  #pinValues({ call, id }: RelayedCall): void {
+    const canPin = this.#pinnedWrites.size < REMOTE_STREAM_CALLS_MAX && !this.#pinnedWrites.has(call.call);
+    if (canPin) this.#pinnedWrites.set(call.call, id);
+    else this.#userCalls.send({ kind: "cancel", call: id });
+  }
+
+  #retryDeferredRead(): void {
+    const [first] = this.#deferredReads;
+    if (first?.isDeferred !== true || this.#isCongested) return;
+    first.isDeferred = false;
+    this.#submit(first).catch(this.#terminate);
+  }
+
+  #fail(call: CallId, error: unknown): void {
+    const isTerminal =
+      EngineError.is(error, "CLOSED") || (EngineError.is(error, "UNAVAILABLE") && TERMINAL_STATES.has(error.details.reason));
+    if (isTerminal || !EngineError.is(error)) this.#terminate(error);
+    else this.send({ kind: "failed", call, error: toWire(error) });
+  }
+
+  #cancel(id: CallId): void {
+    const watch = this.#watches.get(id);
+    if (watch !== undefined) {
+      this.#watches.delete(id);
+      this.#blockedWatches.delete(watch);
+      watch.member.close();
+    }
+    const pinned = this.#pinnedWrites.get(id);
+    if (this.#pinnedWrites.delete(id)) this.#userCalls.send({ kind: "cancel", call: pinned! });
+    const relayed = this.#calls.get(id);
+    if (relayed === undefined) return;
+    this.#removeCall(relayed);
+    this.#cancelAtNode(relayed);
+    if (this.#deferredReads.delete(relayed)) this.#retryDeferredRead();
+  }
+
+  #cancelAtNode({ call, id }: RelayedCall): void {
+    this.#userCalls.cancel(id);
+    if (isLongLivedCall(call)) this.#userCalls.send({ kind: "cancel", call: id });
+  }
+
+  #removeCall(relayed: RelayedCall): void {
+    assert(this.#calls.delete(relayed.call.call), "a call releases its resources once");
+    this.#options.budget.release(relayed.bytes);
+    if (relayed.call.kind !== "write") return;
+    this.#dequeueWrite(relayed);
+    this.#options.writes.release(relayed.resultBytes);
+    this.#wideWrites.delete(relayed);
+    // The result is sent first, and may fill the stream.
+    if (this.#queuedWrites.size > 0) queueMicrotask(this.#flushWrites);
+  }
+
+  /** Sends any status change first, because the response may depend on it. */
+  send(response: RemoteResponse): void {
+    if (this.#closed.signal.aborted) return;
+    this.#sendStatusIfChanged();
+    if (!this.#options.send(packRemoteResponse(response, this.#engine.reads.revision()))) this.#isCongested = true;
+  }
+
+  isWritableFor(watch: RelayedWatch): boolean {
+    if (this.#isCongested) this.#blockedWatches.add(watch);
+    return !this.#isCongested;
+  }
+
+  onWatchEnd(id: CallId, error: EngineError | undefined): void {
+    this.#cancel(id);
+    if (error !== undefined) this.#fail(id, error);
+  }
+
+  onWritable(): void {
+    this.#isCongested = false;
+    this.#retryDeferredRead();
+    this.#flushWrites();
+    for (const watch of this.#blockedWatches) {
+      if (this.#isCongested) break;
+      this.#blockedWatches.delete(watch);
+      watch.member.wake();
+    }
+  }
+
+  readonly #terminate = (error: unknown): void => {
+    if (this.#closed.signal.aborted) return;
+    try {
+      this.close();
+    } catch (failure) {
+      // The callers are promise callbacks, which must not throw.
+      return this.#options.end(failure);
+    }
+    this.#options.end(error);
+  };
+
+  /** Must be called when the stream has ended. */
+  close(): void {
+    this.#closed.abort();
+    this.#releaseHold();
+    this.#deferredReads.clear();
+    for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
+    this.#options.writes.removeWaiter(this.#flushWrites);
+  }
+}
+
+function notServing(): EngineError {
+  return new EngineError("CLOSED", "this member is no longer serving clients", {});
+}
+
+function publicStatus(status: NodeStatus): NodeStatus {
+  return { ...status, members: publicMembers(status.members) };
+}
+
+/** Strips the incarnations, which members use to identify each other. */
+function publicMembers(state: MembersState): MembersState {
+  return { ...state, members: state.members.map((member) => ({ ...member, incarnation: "" })) };
+}

@@ -1,0 +1,223 @@
+/**
+ * Validates an untrusted request and converts it to a node call. The node trusts its callers, so
+ * every field is checked and every command parsed here. All functions throw INVALID_ARGUMENT, or
+ * the error for a rejected command.
+ */
+import { rejectionError } from "../../client/calls/rejection-errors.ts";
+import type { Freshness } from "../../client/calls/call-sender.ts";
+import type { WatchOrder } from "../../client/watches/feed.ts";
+import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
+import * as command from "../../core/kv/commands/command.ts";
+import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
+import { readTxn } from "../../core/kv/commands/txn-codec.ts";
+import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
+import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
+import { PointReadDecoder, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
+import { canonicalLease } from "../../core/kv/table/lease-id.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { isMemberId } from "../../core/raft/configuration-codec.ts";
+import type { ClusterChange } from "../../core/raft/membership.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { areDialable } from "../../host/address.ts";
+import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
+import type { ProtoMessage } from "../../wire/schema/messages.ts";
+import {
+  CLIENT_SESSION,
+  REMOTE_REQUEST_WAIT_MS_MAX,
+  WIRE_CONSISTENCIES,
+  WIRE_FILTERS,
+  type MemberLimits,
+} from "../../wire/remote-protocol.ts";
+import { isTokenChange, readAuthChange } from "../../core/kv/auth/auth-change.ts";
+
+export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
+
+/** Commands that clients may send. The rest are reserved for leaders. */
+const CLIENT_OPS: ReadonlySet<number> = new Set([
+  command.OP_PUT,
+  command.OP_DELETE_KEY,
+  command.OP_DELETE_RANGE,
+  command.OP_COMPARE_AND_SWAP,
+  command.OP_INCREMENT,
+  command.OP_TXN,
+  command.OP_COMPACT,
+  command.OP_LEASE_GRANT,
+  command.OP_LEASE_RENEW,
+  command.OP_LEASE_REVOKE,
+  command.OP_SESSION_OPEN,
+  command.OP_SESSION_CLOSE,
+  command.OP_AUTH,
+]);
+/** A client needs a session before it can change users and roles. */
+const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
+/**
+ * Minimum progress interval per thousand watches, so that progress notifications cannot saturate a
+ * thread.
+ */
+const REMOTE_WATCH_PROGRESS_MS_MIN = 100;
+const REMOTE_PAGE_BYTES_MAX: number = 1 << 20;
+
+/** Returns the validated call, which still uses the client's IDs but owns its bytes. */
+export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {
+  const { write, read, read_txn: txn, range, lease, hash, backup, move_leader: to, change } = request;
+  const common = { call: request.id, timeoutMs: Math.min(request.timeout_ms, REMOTE_REQUEST_WAIT_MS_MAX) };
+  if (write !== undefined) return { kind: "write", ...common, ...parseWrite(write, limits) };
+  const readCommon = { ...common, ...parseFreshness(request) };
+  if (read !== undefined) return { kind: "read", ...readCommon, ...parseReadKeys(read) };
+  if (range !== undefined) return { kind: "range", ...readCommon, ...parseRange(range, limits) };
+  if (txn !== undefined) {
+    ensure(isReadOnly(parseTxn(txn, limits)), "a transaction with writes must be sent as a write");
+    return { kind: "readTxn", ...readCommon, txn: new Uint8Array(txn), bytesMax: limits.responseBytesMax };
+  }
+  if (lease !== undefined) {
+    ensure(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
+    return { kind: "lease", ...readCommon, lease: lease.id, keys: lease.keys };
+  }
+  if (request.leases !== undefined) return { kind: "leases", ...readCommon };
+  if (request.members !== undefined) return { kind: "members", ...common };
+  if (request.accounts !== undefined) {
+    const list = request.accounts;
+    ensure(list === "none" || list === "users" || list === "roles", "unknown auth store list");
+    return { kind: "authInfo", ...common, list };
+  }
+  if (request.inspect !== undefined) return { kind: "inspect", ...common, limitsFor: "all" };
+  if (hash !== undefined) return { kind: "hash", ...common, revision: hash };
+  if (backup !== undefined) return { kind: "backup", ...common, backup };
+  if (to !== undefined) return { kind: "moveLeader", ...common, to: to === "" ? undefined : parseMemberId(to) };
+  if (change !== undefined) return { kind: "changeMember", ...common, change: parseMemberChange(change) };
+  throw new EngineError("UNSUPPORTED", "this member does not support the call", { feature: "call", server: "member" });
+}
+
+/** `watchCount` is the number of watches that this thread already has. */
+export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, watchCount: number): WatchOrder {
+  const { start, end } = truncateBounds(watch);
+  ensure(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "unknown watch filter");
+  ensure(!watch.initial || watch.from_revision === 0, "watch cannot have both initial and from_revision");
+  return {
+    interval: { start: new Uint8Array(start), end: end === undefined ? undefined : new Uint8Array(end) },
+    fromRevision: watch.from_revision === 0 ? undefined : watch.from_revision,
+    initial: watch.initial,
+    prevKv: watch.prev_kv,
+    only: WIRE_FILTERS[watch.only],
+    onGap: watch.reset_on_gap ? "reset" : "throw",
+    // The minimum rises in steps, because only watches with the same interval can share a feed.
+    progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(watchCount / 1_000) * REMOTE_WATCH_PROGRESS_MS_MIN),
+  };
+}
+
+function parseWrite(
+  { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
+  limits: MemberLimits,
+): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isAuthChange" | "isWide" | "isRelayed"> {
+  const reader = new command.CommandReader();
+  // Whether the cluster has reached a command's feature level is for the members to check.
+  reader.open(bytes, FEATURE_LEVEL);
+  let commands = 0;
+  let isUrgent = true;
+  let isAuthChange = true;
+  let isWide = false;
+  for (let offset = 0; offset < bytes.length; offset += reader.length) {
+    ensure(commands < CLIENT_SESSION.window, `write exceeds ${CLIENT_SESSION.window} commands`);
+    isWide = checkNextCommand(reader, commands++, limits) || isWide;
+    isUrgent &&= reader.op === command.OP_LEASE_RENEW;
+    isAuthChange &&= AUTH_OPS.has(reader.op);
+  }
+  ensure(commands > 0, "write contains no commands");
+  const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
+  record.set(bytes, BATCH_PREFIX_BYTES);
+  if (session !== undefined) {
+    checkSessionOwner(session.low);
+    ensure(session.acked < session.sequence, "write sequence must be greater than the acknowledged sequence");
+    writeBatchSession(record, session);
+  }
+  return { record, commands, inSessions: session !== undefined, isUrgent, isAuthChange, isWide, isRelayed: true };
+}
+
+/** Returns whether the command is wide. */
+function checkNextCommand(reader: command.CommandReader, position: number, limits: MemberLimits): boolean {
+  const fault = reader.next();
+  ensure(fault !== "end", "truncated command");
+  if (fault !== undefined) throw commandRejection(fault);
+  if (reader.length > limits.requestBytesMax) throw commandRejection("requestBytes", limits.requestBytesMax);
+  ensure(CLIENT_OPS.has(reader.op), "only members may send this command");
+  // Only a member may say that somebody has logged in or out.
+  const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
+  ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
+  if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));
+  if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
+  if (reader.op === command.OP_SESSION_OPEN) {
+    checkSessionOwner(position);
+    ensure(
+      reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs,
+      "session window or lifetime exceeds the limit",
+    );
+  }
+  return command.isWideWrite(reader);
+}
+
+function checkSessionOwner(lowWord: number): void {
+  ensure((lowWord & 0xffff) === CLIENT_SESSION_POSITION, "not a client session");
+}
+
+function parseTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
+  const txn = readTxn(bytes);
+  if (typeof txn === "string") throw commandRejection(txn);
+  const fault = checkTxn(txn, txnOpsMax);
+  if (fault !== undefined) throw commandRejection(fault, fault === "txnOps" ? txnOpsMax : undefined);
+  return txn;
+}
+
+function parseReadKeys({
+  keys,
+  revision,
+  mod_revisions: modRevisions,
+}: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision" | "modRevisions"> {
+  const reader = new PointReadDecoder(keys);
+  let count = 0;
+  while (count <= POINT_READS_MAX && reader.next() !== undefined) count++;
+  ensure(count > 0 && count <= POINT_READS_MAX, `read must contain 1 to ${POINT_READS_MAX} keys`);
+  ensure(modRevisions.length === 0 || modRevisions.length === count, "mod_revisions must contain one revision per key");
+  return { reads: new Uint8Array(keys), count, revision, modRevisions: modRevisions.length === 0 ? undefined : modRevisions };
+}
+
+function parseRange(
+  { txn, bytes_max: bytesMax, pin, pinned }: ProtoMessage<"d_engine.remote.Range">,
+  limits: MemberLimits,
+): Pick<Call<"range">, "request" | "bytesMax" | "pin" | "pinned"> {
+  const [op] = parseTxn(new Uint8Array(txn), limits).success;
+  ensure(op?.kind === "range", "transaction contains no range");
+  ensure(bytesMax === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
+  return { request: op.request, bytesMax: Math.min(bytesMax, REMOTE_PAGE_BYTES_MAX), pin, pinned };
+}
+
+function parseFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
+  const consistency = WIRE_CONSISTENCIES[freshness?.consistency ?? 0];
+  ensure(consistency !== undefined, "unknown consistency level");
+  return { consistency, minRevision: freshness?.min_revision ?? 0, stalenessMsMax: freshness?.staleness_ms_max };
+}
+
+function parseMemberChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterChange {
+  const { what, peer_address: peerAddress, promotable } = change;
+  if (what === "finishUpgrade") return { what, featureLevel: 0 };
+  const id = parseMemberId(change.id);
+  if (what === "remove" || what === "promote" || what === "demote" || what === "repair") return { what, id };
+  if (what === "replace") return { what, id, by: parseMemberId(change.by) };
+  ensure(what === "add" || what === "update", "unknown membership change");
+  ensure(areDialable(peerAddress), 'peer address must be "host:port"');
+  return what === "add" ? { what, id, peerAddress, promotable } : { what, id, peerAddress };
+}
+
+function parseMemberId(id: string): string {
+  ensure(isMemberId(id), "member ID must be 16 hex digits");
+  return id;
+}
+
+function commandRejection(code: RejectionCode, max: number = limitForCode(code)): EngineError {
+  return rejectionError({ code, max, lease: undefined });
+}
+
+function ensure(condition: boolean, reason: string): asserts condition {
+  if (!condition) throw invalidArgument("request", reason);
+}

@@ -1,0 +1,65 @@
+/**
+ * Backpressure for the writes of connect(). A write reserves memory for its results before it is passed
+ * to the node, and waits in its stream while there is none. So no result has to be dropped afterwards.
+ */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";
+import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limit-checks.ts";
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
+
+/** All streams of a server thread share one window, and get it in order of arrival. */
+export class WriteWindow {
+  /** The bytes of the writes that wait. The streams count them. */
+  readonly queued: ByteBudget;
+  readonly #results: ByteBudget;
+  /** Each stream that waits has one function here. */
+  readonly #waiters = new Set<() => void>();
+
+  constructor(resultBytesMax: number, queuedBytesMax: number) {
+    this.#results = new ByteBudget(resultBytesMax);
+    this.queued = new ByteBudget(queuedBytesMax);
+  }
+
+  /** Reserves the bytes, or returns false and calls `retry` later. A write that has the window to itself always fits. */
+  reserve(bytes: number, retry: () => void): boolean {
+    if (bytes === 0) return true;
+    const [first = retry] = this.#waiters;
+    if (first !== retry || (this.#results.bytes > 0 && bytes > this.#results.freeBytes)) {
+      this.#waiters.add(retry);
+      return false;
+    }
+    this.#waiters.delete(retry);
+    this.#results.forceReserve(bytes);
+    return true;
+  }
+
+  /** Waiting streams are woken in a microtask, so that none is reentered. */
+  release(bytes: number): void {
+    this.#results.release(bytes);
+    if (this.#waiters.size > 0) queueMicrotask(() => this.#wake());
+  }
+
+  /** Removes a stream that no longer waits for the window. */
+  removeWaiter(retry: () => void): void {
+    if (this.#waiters.delete(retry)) this.release(0);
+  }
+
+  #wake(): void {
+    for (const retry of this.#waiters) {
+      const before = this.#results.bytes;
+      retry();
+      if (this.#results.bytes === before && this.#waiters.has(retry)) return;
+    }
+  }
+}
+
+/** Returns the memory that the results of a batch may need. Those of plain writes are shorter than their commands. */
+export function estimateResultBytes(record: Uint8Array): number {
+  const reader = new CommandReader();
+  reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
+  let bytes = 0;
+  while (reader.next() !== "end")
+    if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0) bytes += RESULT_BYTES_GUARANTEED;
+  return bytes;
+}

@@ -1,0 +1,319 @@
+/**
+ * d-engine's native client protocol: one command per call, three read policies, watches on a key or
+ * path, and the member list. Errors are numeric codes (d_engine_error.proto), and members are
+ * identified by the low 32 bits of their IDs.
+ */
+import type { Consistency } from "../../client/kv.ts";
+import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
+import type { Members } from "../../client/cluster.ts";
+import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
+import { EngineError, type AnyEngineError } from "../../errors.ts";
+import { type LongMessage, type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
+import { SERVER_REQUEST_TIMEOUT_MS, type BackendWatch, type PackedEvents } from "../grpc/backend.ts";
+import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
+import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
+import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
+import type { ServiceContext } from "../grpc/service-context.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { READ_KEYS_MAX } from "../../wire/codec/request-limits.ts";
+import { requireMember } from "./cluster.ts";
+import { createPagedMessage } from "./large-range.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+
+type ClientResponse = MessageInit<"d_engine.client.ClientResponse">;
+type WriteRequest = ProtoMessage<"d_engine.client.ClientWriteRequest">;
+type ReadRequest = ProtoMessage<"d_engine.client.ClientReadRequest">;
+
+const ERRORS = PROTO_ENUMS["d_engine.error.ErrorCode"];
+const EVENTS = PROTO_ENUMS["d_engine.client.WatchEventType"];
+const NODE_STATUS = PROTO_ENUMS["d_engine.common.NodeStatus"];
+/** Read policies, indexed by wire value. */
+const POLICIES: readonly Consistency[] = ["lease", "linearizable", "eventual"];
+const FOLLOWER = 1;
+const LEADER = 3;
+const LEARNER = 4;
+const NATIVE_WATCH_PROGRESS_MS = 30_000;
+/** Suggested retry delay after a timeout or when there is no leader. */
+const NATIVE_RETRY_AFTER_MS = 100;
+const SLASH = 0x2f;
+
+/** Returns the handlers of the client service. */
+export function raftClientService(context: ServiceContext): ServiceHandlers<"d_engine.client.RaftClientService"> {
+  return {
+    HandleClientWrite: (request, _call, caller) => withErrorResponse(context, () => write(context, request, caller)),
+    HandleClientRead: (request) => withErrorResponse(context, () => read(context, request)),
+    HandleClientScan: (request, _call, caller) => scan(context, request, caller),
+    Watch: (request, call, caller) => watch(context, request, call, caller),
+    WatchMembership: (_request, call) => watchMembership(context, call),
+  };
+}
+
+/** Returns the handlers of the cluster service. */
+export function clusterManagementService(
+  context: ServiceContext,
+): ServiceHandlers<"d_engine.server.cluster.ClusterManagementService"> {
+  return {
+    GetClusterMetadata: () => {
+      const { members, role } = context.backend.node;
+      const leader = context.backend.node.leader;
+      const leaderMember = role === "candidate" ? undefined : members.members.find(({ id }) => id === leader);
+      // Clients connect to the leader as soon as it is reported, so report it only once its address
+      // is known. Until then, clients retry.
+      const isReachable = leaderMember !== undefined && clientAddress(context, leaderMember) !== undefined;
+      return {
+        version: members.index,
+        nodes: members.members.map((member) => ({
+          id: shortId(member.id),
+          address: clientAddress(context, member),
+          role: member.id === leader ? LEADER : member.role === "learner" ? LEARNER : FOLLOWER,
+          status:
+            member.role === "voter"
+              ? NODE_STATUS.NODE_STATUS_ACTIVE
+              : member.promotable
+                ? NODE_STATUS.NODE_STATUS_PROMOTABLE
+                : NODE_STATUS.NODE_STATUS_READ_ONLY,
+        })),
+        current_leader_id: isReachable ? shortId(leaderMember.id) : undefined,
+      };
+    },
+    ChangeMember: async ({ change, id, by }, _call, caller) => {
+      const { cluster } = context.backend.clientFor(caller);
+      const options = { timeoutMs: SERVER_REQUEST_TIMEOUT_MS };
+      await requireMember(context, id);
+      try {
+        if (change === "replace") await cluster.replace(id, by, options);
+        else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
+        else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
+        return {};
+      } catch (error) {
+        throw toWireError(error);
+      }
+    },
+    FinishUpgrade: async (_request, _call, caller) => {
+      try {
+        return {
+          feature_level: await context.backend.clientFor(caller).cluster.finishUpgrade({ timeoutMs: SERVER_REQUEST_TIMEOUT_MS }),
+        };
+      } catch (error) {
+        throw toWireError(error);
+      }
+    },
+  };
+}
+
+function shortId(id: string): number {
+  return Number.parseInt(id.slice(-8), 16);
+}
+
+/**
+ * Returns a member's client address, or undefined until the member has published it, for example
+ * during cluster startup.
+ */
+function clientAddress(context: ServiceContext, member: Members["members"][number]): string | undefined {
+  const ownUrl = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
+  return (ownUrl ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
+}
+async function write(context: ServiceContext, { command }: WriteRequest, caller: Caller): Promise<ClientResponse> {
+  const client = context.backend.clientFor(caller);
+  if (command?.insert !== undefined) {
+    const { key, value, ttl_secs: ttl } = command.insert;
+    await client.put(key, value, ttl === 0 ? {} : { ttlMs: ttl * 1_000 });
+    return { write_result: { succeeded: true } };
+  }
+  if (command?.delete !== undefined) {
+    await client.delete(command.delete.key);
+    return { write_result: { succeeded: true } };
+  }
+  if (command?.compare_and_swap !== undefined) {
+    const { key, expected_value: expected, new_value: value } = command.compare_and_swap;
+    return { write_result: { succeeded: await client.compareAndSwap(key, expected, value) } };
+  }
+  return { error: ERRORS.INVALID_REQUEST, metadata: { debug_message: "request has no command" } };
+}
+
+async function read(context: ServiceContext, request: ReadRequest): Promise<ClientResponse> {
+  const { keys, consistency_policy: policy } = request;
+  const consistency = policy === undefined ? undefined : POLICIES[policy];
+  if (keys.length === 0 || keys.length > READ_KEYS_MAX || (policy !== undefined && consistency === undefined))
+    return {
+      error: ERRORS.INVALID_REQUEST,
+      metadata: { debug_message: `request must have 1 to ${READ_KEYS_MAX} keys and a valid consistency policy` },
+    };
+  const kvs = await context.backend.client.getMany(keys, { consistency });
+  const results: MessageInit<"d_engine.client.ClientResult">[] = [];
+  for (const [i, kv] of kvs.entries()) if (kv !== undefined) results.push({ key: keys[i]!, value: kv.value });
+  return { read_data: { results } };
+}
+
+async function scan(
+  context: ServiceContext,
+  { prefix }: ProtoMessage<"d_engine.client.ScanRequest">,
+  caller: Caller,
+): Promise<MessageInit<"d_engine.client.ScanResponse"> | LongMessage> {
+  // In this protocol, an empty prefix matches no key.
+  if (prefix.length === 0) return { revision: context.backend.revision() };
+  try {
+    const pages = await context.backend.range(
+      prefixRange(prefix.slice(), { limit: 0, revision: undefined }),
+      "linearizable",
+      undefined,
+      caller,
+    );
+    const { revision } = pages.first;
+    if (pages.isSinglePage) return { entries: unpackRange(pages.first), revision };
+    const head = encodeProto("d_engine.client.ScanResponse", { revision });
+    return await createPagedMessage(context, pages, {
+      head: () => head,
+      fields: (page) => encodeProto("d_engine.client.ScanResponse", { entries: unpackRange(page) }),
+    });
+  } catch (error) {
+    throw toWireError(error);
+  }
+}
+
+async function withErrorResponse(context: ServiceContext, action: () => Promise<ClientResponse>): Promise<ClientResponse> {
+  try {
+    return await action();
+  } catch (error) {
+    if (!EngineError.is(error)) throw error;
+    // This protocol has no codes for these errors.
+    if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw toWireError(error);
+    return errorResponse(context, error);
+  }
+}
+
+function retryAfterMs(error: AnyEngineError): number | undefined {
+  if (error.code === "OVERLOADED") return error.details.retryAfterMs;
+  return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? NATIVE_RETRY_AFTER_MS : undefined;
+}
+
+function errorResponse(context: ServiceContext, error: AnyEngineError): ClientResponse {
+  const { code, message } = error;
+  const leader = context.backend.node.members.members.find(({ id }) => id === context.backend.node.leader);
+  return {
+    error: toErrorCode(code),
+    metadata: {
+      retry_after_ms: retryAfterMs(error),
+      leader_id: leader === undefined ? undefined : String(shortId(leader.id)),
+      leader_address: leader === undefined ? undefined : clientAddress(context, leader),
+      debug_message: message,
+    },
+  };
+}
+
+function toErrorCode(code: EngineError["code"]): number {
+  switch (code) {
+    case "INVALID_ARGUMENT":
+    case "UNSUPPORTED":
+      return ERRORS.INVALID_REQUEST;
+    case "UNAVAILABLE":
+    case "CLOSED":
+      return ERRORS.CLUSTER_UNAVAILABLE;
+    case "TIMEOUT":
+      return ERRORS.CONNECTION_TIMEOUT;
+    case "OVERLOADED":
+      return ERRORS.RATE_LIMITED;
+    case "NO_SPACE":
+      return ERRORS.DISK_FULL;
+    case "DISK_FAILED":
+      return ERRORS.STORAGE_IO_ERROR;
+    case "CORRUPT":
+      return ERRORS.DATA_CORRUPTION;
+    case "REJECTED":
+      return ERRORS.PROPOSE_FAILED;
+    default:
+      return ERRORS.UNCATEGORIZED;
+  }
+}
+function watch(
+  context: ServiceContext,
+  request: ProtoMessage<"d_engine.client.WatchRequest">,
+  call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>,
+  caller: Caller,
+): void {
+  const interval = watchedInterval(Uint8Array.from(request.key), request.prefix);
+  let backendWatch: BackendWatch | undefined = undefined;
+  const unregisterStop = context.onStop(() => {
+    backendWatch?.close();
+    call.fail(etcdError("stopped"));
+  });
+  call.onCancel(() => {
+    backendWatch?.close();
+    unregisterStop();
+  });
+  backendWatch = context.backend.watch(
+    { interval, fromRevision: undefined, prevKv: request.prev_kv, only: undefined, progressMs: NATIVE_WATCH_PROGRESS_MS },
+    {
+      onRegistered: () => call.sendHeaders(),
+      onEvents: (events) => {
+        if (sendEvents(call, events)) backendWatch?.acknowledge();
+        else
+          call.writable().then(
+            () => backendWatch?.acknowledge(),
+            () => {},
+          );
+      },
+      onProgress: (revision) => call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_PROGRESS, revision }),
+      onCompacted: (revision) => {
+        call.send({ event_type: EVENTS.WATCH_EVENT_TYPE_CANCELED, error: ERRORS.WATCH_BUFFER_OVERFLOW, revision });
+        unregisterStop();
+        call.end();
+      },
+      onEnd: (error) => {
+        unregisterStop();
+        call.fail(toWireError(error));
+      },
+    },
+    caller,
+  );
+}
+
+/**
+ * Returns the interval for a watched key or path. A path starts and ends with a slash, and a lone
+ * slash means all keys.
+ */
+function watchedInterval(key: Uint8Array, isPrefix: boolean): KeyInterval {
+  if (!isPrefix && key.length > 0) return singleKeyInterval(key);
+  if (key.length === 0 || key[0] !== SLASH || key.at(-1) !== SLASH)
+    throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "request must have a key, or a prefix that starts and ends with a slash");
+  if (key.length === 1) return { start: new Uint8Array(0), end: undefined };
+  return { start: key, end: prefixEnd(key) };
+}
+
+function sendEvents(call: ResponseStream<ServiceResponse<"d_engine.client.WatchResponse">>, events: PackedEvents): boolean {
+  let isWritable = true;
+  let offset = 0;
+  for (let i = 0; i < events.count; i++) {
+    const { kind, kv, prevKv, next } = decodeWatchEvent(events.bytes, offset);
+    offset = next;
+    isWritable = call.send({
+      key: kv.key,
+      value: kind === "put" ? kv.value : undefined,
+      event_type: kind === "put" ? EVENTS.WATCH_EVENT_TYPE_PUT : EVENTS.WATCH_EVENT_TYPE_DELETE,
+      revision: events.revision,
+      prev_value: prevKv?.value,
+    });
+  }
+  return isWritable;
+}
+
+async function watchMembership(
+  context: ServiceContext,
+  call: ResponseStream<ServiceResponse<"d_engine.client.MembershipSnapshot">>,
+): Promise<void> {
+  const stop = new AbortController();
+  const unregisterStop = context.onStop(() => stop.abort());
+  call.onCancel(() => {
+    unregisterStop();
+    stop.abort();
+  });
+  for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
+    const idsWithRole = (role: "voter" | "learner"): number[] =>
+      members.filter((member) => member.role === role).map(({ id }) => shortId(id));
+    const isWritable = call.send({ members: idsWithRole("voter"), learners: idsWithRole("learner"), committed_index: index });
+    if (!isWritable) await call.writable();
+  }
+  if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
+}

@@ -1,0 +1,190 @@
+/** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
+import { SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import { randomId, type Random } from "../../host/random.ts";
+import { EngineError } from "../../errors.ts";
+import { type DuplexStream, RpcError } from "../../rpc/index.ts";
+import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
+import { encodeLeases } from "../grpc/kv-responses.ts";
+import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
+import type { ServiceContext } from "../grpc/service-context.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import { REQUIRES_ADMIN } from "../../core/kv/auth/authorizer.ts";
+import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
+
+/**
+ * Minimum TTL in seconds, to which shorter TTLs are raised: 1.5 election timeouts with etcd's
+ * defaults, rounded up.
+ */
+const LEASE_TTL_SECONDS_MIN = 2;
+/** Maximum TTL in seconds. Longer TTLs are rejected. */
+const LEASE_TTL_SECONDS_MAX = 9_000_000_000;
+/** Maximum number of in-flight renewals per stream. */
+const KEEP_ALIVE_IN_FLIGHT_MAX = 256;
+/** Maximum attempts to generate an unused ID. */
+const LEASE_ID_ATTEMPTS_MAX = 8;
+/**
+ * Only administrators may list more leases than this. For other users, authorizing each lease costs
+ * a read of its keys.
+ */
+const NON_ADMIN_LEASE_LIST_MAX = 256;
+
+export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
+  return {
+    LeaseGrant: async (request, call, caller) => {
+      context.admit(call);
+      return grantLease(context, request, caller);
+    },
+    LeaseRevoke: (request, call, caller) => {
+      context.admit(call);
+      return context.write(
+        caller,
+        (batch) => batch.revokeLease(request.ID),
+        (reader) => ({ header: context.header(reader.revision) }),
+      );
+    },
+    LeaseKeepAlive: (call, caller) => {
+      context.admit(call);
+      return keepAlive(context, call, caller);
+    },
+    LeaseTimeToLive: (request, call, caller) => {
+      context.admit(call);
+      return timeToLive(context, request, caller);
+    },
+    LeaseLeases: (_request, call, caller) => {
+      context.admit(call);
+      return listLeases(context, caller);
+    },
+  };
+}
+
+/** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */
+export async function grantLease(
+  context: ServiceContext,
+  request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
+  caller: Caller,
+): Promise<MessageInit<"etcdserverpb.LeaseGrantResponse">> {
+  if (request.TTL > LEASE_TTL_SECONDS_MAX) throw etcdError("leaseTtlTooLarge");
+  const ttl = Math.max(LEASE_TTL_SECONDS_MIN, request.TTL);
+  for (let attempt = 1; ; attempt++) {
+    const id = request.ID === NO_ID ? randomLeaseId(context.backend.random) : request.ID;
+    try {
+      return await context.write(
+        caller,
+        (batch) => batch.grantLease(id, ttl * 1_000),
+        (reader) => ({ header: context.header(reader.revision), ID: id, TTL: ttl }),
+      );
+    } catch (error) {
+      const isIdInUse = RpcError.is(error) && error.message === etcdError("leaseExists").message;
+      if (request.ID !== NO_ID || !isIdInUse || attempt === LEASE_ID_ATTEMPTS_MAX) throw error;
+    }
+  }
+}
+
+/** Returns a random positive 63-bit ID. */
+function randomLeaseId(random: Random): string {
+  for (;;) {
+    const id = randomId(random);
+    if (id < "8") return id;
+  }
+}
+
+type KeepAliveCall = DuplexStream<
+  ProtoMessage<"etcdserverpb.LeaseKeepAliveRequest">,
+  ServiceResponse<"etcdserverpb.LeaseKeepAliveResponse">
+>;
+
+/**
+ * Responds to the stream's requests in order. Stops reading while many responses are pending, so
+ * that a client that sends without reading cannot take more than its share of the server.
+ */
+async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {
+  const unregisterStop = context.onStop(() => call.fail(etcdError("stopped")));
+  let lastResponse: Promise<void> = Promise.resolve();
+  let inFlight = 0;
+  const respond = async (previous: Promise<void>, renewal: ReturnType<typeof renew>): Promise<void> => {
+    // The renewal may fail before its response is due, and an unhandled rejection would crash the
+    // process.
+    renewal.catch(() => {});
+    await previous;
+    if (!call.send(await renewal)) await call.writable();
+    inFlight--;
+  };
+  try {
+    call.sendHeaders();
+    for await (const request of call) {
+      inFlight++;
+      lastResponse = respond(lastResponse, renew(context, request.ID, caller));
+      // Fail the stream immediately rather than on the client's next request.
+      lastResponse.catch((error: unknown) => call.fail(error));
+      if (inFlight >= KEEP_ALIVE_IN_FLIGHT_MAX) await lastResponse;
+    }
+    await lastResponse;
+  } finally {
+    unregisterStop();
+  }
+}
+
+function renew(context: ServiceContext, id: string, caller: Caller): Promise<MessageInit<"etcdserverpb.LeaseKeepAliveResponse">> {
+  if (id === NO_ID) return Promise.resolve({ header: context.header(), ID: id });
+  return context.write(
+    caller,
+    (batch) => batch.renewLeases([id]),
+    (reader) => ({ header: context.header(reader.revision), ID: id, TTL: toTtlSeconds(reader.renewedTtlMs(0)) }),
+    true,
+  );
+}
+
+/** Converts to whole seconds. An existing lease reports at least 1, because 0 means not found. */
+function toTtlSeconds(ms: number): number {
+  return ms === 0 ? 0 : Math.max(1, Math.floor(ms / 1_000));
+}
+
+async function timeToLive(
+  context: ServiceContext,
+  request: ProtoMessage<"etcdserverpb.LeaseTimeToLiveRequest">,
+  caller: Caller,
+): Promise<MessageInit<"etcdserverpb.LeaseTimeToLiveResponse">> {
+  try {
+    const lease =
+      request.ID === NO_ID
+        ? undefined
+        : await context.backend
+            .clientFor(caller)
+            .leases.get(request.ID, { keys: request.keys, timeoutMs: SERVER_REQUEST_TIMEOUT_MS });
+    const header = context.header();
+    if (lease === undefined) return { header, ID: request.ID, TTL: -1 };
+    return {
+      header,
+      ID: request.ID,
+      TTL: Math.floor(lease.remainingMs / 1_000),
+      grantedTTL: toTtlSeconds(lease.ttlMs),
+      keys: request.keys ? lease.keys : [],
+    };
+  } catch (error) {
+    if (EngineError.is(error, "NOT_FOUND")) return { header: context.header(), ID: request.ID, TTL: -1 };
+    throw toWireError(error);
+  }
+}
+
+/** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
+async function listLeases(context: ServiceContext, caller: Caller): Promise<ServiceResponse<"etcdserverpb.LeaseLeasesResponse">> {
+  const { backend } = context;
+  try {
+    const ids = await backend.leases();
+    const denial = backend.internals.authCache.check(caller, REQUIRES_ADMIN);
+    if (denial !== undefined) {
+      if (ids.count > NON_ADMIN_LEASE_LIST_MAX) throw denial;
+      const client = backend.clientFor(caller);
+      // Read the leases sequentially, so that only one lease's keys are in memory at a time.
+      for (let i = 0; i < ids.count; i++)
+        await client.leases.get(leaseFromWords(ids.idHigh[i]!, ids.idLow[i]!)!, {
+          keys: true,
+          timeoutMs: SERVER_REQUEST_TIMEOUT_MS,
+        });
+    }
+    return encodeLeases(context.headerEncoder, backend.revision(), ids);
+  } catch (error) {
+    throw toWireError(error);
+  }
+}

@@ -1,0 +1,61 @@
+/** The service behind connect(). Each stream is served by remote/remote-stream.ts. */
+import { ByteBudget } from "../../host/byte-budget.ts";
+import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
+import { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
+import type { ServiceHandlers } from "../grpc/handlers.ts";
+import { RemoteStream } from "../remote/remote-stream.ts";
+import { WriteWindow } from "../remote/write-window.ts";
+import type { ServiceContext } from "../grpc/service-context.ts";
+import { readKeyHistory } from "./key-history.ts";
+
+/** Maximum number of concurrent history page reads. Each may scan the entire history. */
+const HISTORY_READ_CONCURRENCY_MAX = 4;
+
+/** Returns the handlers. `messageBytesMax` is the server's maximum request size. */
+export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
+  const budget = new ByteBudget(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
+  const { responseBytesMax } = context.backend.internals.context.settings;
+  const writes = new WriteWindow(2 * responseBytesMax, Math.max(2 * responseBytesMax, 4 * messageBytesMax));
+  const historyLimiter = new ConcurrencyLimiter(HISTORY_READ_CONCURRENCY_MAX);
+  return {
+    History: (request, call) =>
+      historyLimiter
+        .run(() => (call.isCancelled ? Promise.reject(etcdError("cancelled")) : readKeyHistory(context.backend, request)))
+        .catch((error: unknown) => Promise.reject(toWireError(error) as Error)),
+    Calls: async (call, caller) => {
+      let writable: Promise<void> | undefined;
+      const onWritable = (): void => {
+        writable = undefined;
+        stream.onWritable();
+      };
+      const fail = (error: unknown): void => call.fail(toWireError(error));
+      const stream = new RemoteStream({
+        engine: context.backend.internals,
+        caller,
+        budget,
+        writes,
+        messageBytesMax,
+        end: fail,
+        send: (response) => {
+          if (!call.send(response)) writable ??= call.writable().then(onWritable).catch(fail);
+          return writable === undefined;
+        },
+      });
+      // The loop below may be waiting for the window, and not for a request.
+      call.onCancel(() => stream.close());
+      const unregisterStop = context.onStop(() => fail(etcdError("stopped")));
+      try {
+        for await (const request of call) {
+          stream.receive(request);
+          // Backpressure: stop reading requests from a client that is not reading its responses.
+          if (writable !== undefined) await writable;
+          const readable = stream.whenReadable();
+          if (readable !== undefined) await readable;
+        }
+      } finally {
+        unregisterStop();
+        stream.close();
+      }
+    },
+  };
+}

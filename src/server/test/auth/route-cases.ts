@@ -1,0 +1,79 @@
+/** At least one request for each HTTP route (http/routes.ts), with its required permissions. */
+import { request as httpRequest, type IncomingMessage } from "node:http";
+import { until } from "../../../host/test/until.ts";
+import type { HttpCall } from "../../http/http-call.ts";
+import { getServerRoutes } from "../../serve.ts";
+import { passwordOf } from "./auth-fixture.ts";
+import { KEY, reseed, type Attempt, type Expectation, type SeededServer, type Reply } from "./permission-matrix.ts";
+import { DENIED, OK } from "./outcomes.ts";
+
+const reveals = { reveals: true };
+const LOGIN = JSON.stringify({ name: "plain", password: passwordOf("plain") });
+
+/** Each request is a method and a path. */
+const CASES: readonly (readonly [required: Expectation["required"], request: string, extra?: Omit<Expectation, "required">])[] = [
+  ["read", `GET /kv/${KEY}`, reveals],
+  ["read", `GET /kv/${KEY}?json&consistency=eventual`, reveals],
+  ["read", `HEAD /kv/${KEY}`],
+  ["read", "GET /kv/s%2fk", reveals],
+  ["read", "GET /kv/s/?prefix", reveals],
+  ["root", "GET /kv/s?prefix", reveals],
+  ["root", "GET /kv/?prefix", reveals],
+  ["read", "GET /kv/s/?prefix&watch&revision=2", reveals],
+  ["root", "GET /kv/?prefix&watch&revision=2", reveals],
+  ["write", `PUT /kv/${KEY}`, reseed],
+  ["write", `DELETE /kv/${KEY}`, reseed],
+  ["write", "DELETE /kv/s/?prefix", reseed],
+  ["root", "DELETE /kv/?prefix", reseed],
+  ["nothing", "POST /login"],
+  ["nothing", "POST /logout"],
+  ["nothing", "GET /metrics"],
+  ["nothing", "GET /health"],
+  ["nothing", "GET /livez?verbose"],
+  ["nothing", "GET /readyz?verbose"],
+  ["nothing", "GET /version"],
+];
+
+/** At least one request for each route, as routesWithoutCase() verifies. */
+export const ROUTE_REQUESTS: readonly { readonly method: string; readonly path: string; readonly isOpen: boolean }[] = CASES.map(
+  ([required, request]) => ({ method: request.split(" ")[0]!, path: request.split(" ")[1]!, isOpen: required === "nothing" }),
+);
+
+async function send(server: SeededServer, request: string, token: string | undefined): Promise<Reply> {
+  const [method, path] = request.split(" ") as [string, string];
+  const headers = token === undefined ? {} : { authorization: token };
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    httpRequest(`http://${server.address}${path}`, { method, headers, agent: false }, resolve)
+      .on("error", reject)
+      .end(path === "/login" ? LOGIN : undefined);
+  });
+  let received = response.rawHeaders.join("\n");
+  response.on("data", (chunk: Buffer) => (received += chunk.toString())).on("error", () => {});
+  await until(() => response.readableEnded || received.includes("event: put"));
+  const outcome = response.statusCode === 200 ? OK : String(response.statusCode);
+  return { outcome, shows: (secret) => received.includes(secret), close: () => void response.destroy() };
+}
+
+export function routeAttempts(server: SeededServer): readonly Attempt[] {
+  return CASES.map(([required, request, extra]) => ({
+    name: request,
+    required,
+    send: (token) => send(server, request, token),
+    rejection: (outcome) => (outcome === DENIED ? "403" : "401"),
+    ...extra,
+  }));
+}
+
+/** Returns the routes that no case reaches. The server uses the first matching route. */
+export function routesWithoutCase({ server }: SeededServer): readonly string[] {
+  const { table } = getServerRoutes(server);
+  const reached = CASES.map(([, request]) => {
+    const [requestMethod, url] = request.split(" ");
+    const { pathname, searchParams: query } = new URL(url!, "http://host");
+    const call = { query, header: () => undefined } as unknown as HttpCall;
+    return table.find(({ method, path, when }) => method === requestMethod && path.test(pathname) && when?.(call) !== false);
+  });
+  return table
+    .filter((route) => !reached.includes(route))
+    .map(({ operation, method, path }) => `${operation}: ${method} ${path}`);
+}

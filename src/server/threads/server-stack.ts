@@ -1,0 +1,240 @@
+/**
+ * The services, plain HTTP routes and listeners of one server thread, running in the thread that
+ * creates them. A server always has one instance in the engine's own thread, and may have more in
+ * worker threads (server-worker-pool.ts), which share its ports and counters.
+ */
+import type { Server as HttpServer } from "node:http";
+import type { Api } from "../grpc-api.ts";
+import { createApi, createBackend, type ServedMethod } from "../api-index.ts";
+import { Authenticator } from "../auth/authenticator.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { internalsOf } from "../../engine/engine-internals.ts";
+import { RpcServer } from "../../rpc/index.ts";
+import { RequestAdmission } from "../admission.ts";
+import { CallCounters, createCallCounters } from "../call-counters.ts";
+import { createBufferCollector } from "../../host/buffer-collector.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import type { InternalErrorListener } from "../http/gateway-call.ts";
+import { HttpDispatcher, JSON_EXPANSION_FACTOR } from "../http/http-dispatcher.ts";
+import { createHttp1Server } from "../http/http1-server.ts";
+import { Routes } from "../http/routes.ts";
+import { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
+import { Listeners } from "../listeners.ts";
+import { DescriptorReserve, openFilesMax } from "../descriptor-reserve.ts";
+import { Metrics } from "../metrics.ts";
+import type { ListenAddress } from "../listen-addresses.ts";
+import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
+
+/** A client may cancel all of its in-flight calls at once. */
+const SERVER_RESETS_BURST_MIN = 1_000;
+
+/** The most memory for unauthenticated requests. It holds about 3,500 logins. */
+const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
+/** One unauthenticated connection is allowed for so many bytes of the memory for requests. */
+const UNAUTHENTICATED_CONNECTION_BYTES = 16_384;
+
+/** Identifies one of a server's threads. */
+export interface ServerThreadInfo {
+  /** Zero-based index. */
+  readonly threadIndex: number;
+  readonly serverThreads: number;
+  /** Shared memory for the metrics. Allocated by this thread if undefined. */
+  readonly counters: SharedArrayBuffer | undefined;
+}
+
+/** Writes to the engine's logger. */
+export type ServerThreadLog = (
+  level: "warn" | "error",
+  message: string,
+  fields: Readonly<Record<string, string | number>>,
+) => void;
+
+/** Logged errors are truncated to this length. */
+const LOGGED_ERROR_LENGTH_MAX = 2_000;
+
+/** One server thread's stack. It does not listen until open() is called. */
+export class ServerStack {
+  /** Shared memory for the metrics, to pass to the other server threads. */
+  readonly counters: SharedArrayBuffer;
+  readonly metrics: Metrics;
+  readonly routes: Routes;
+  readonly #api: Api;
+  readonly #http: HttpDispatcher;
+  readonly #rpc: RpcServer;
+  readonly #http1: HttpServer | undefined;
+  readonly #listeners: Listeners;
+  readonly #tls: ListenerTls | undefined;
+
+  /**
+   * Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the package. `log`
+   * defaults to the engine's logger, which discards everything for an attached engine.
+   */
+  constructor(
+    engine: Engine,
+    options: ResolvedServeOptions,
+    thread: ServerThreadInfo,
+    clientUrls: () => readonly string[],
+    log: ServerThreadLog = (...line) => internalsOf(engine)!.status.log(...line),
+  ) {
+    const errorThrottle = new LogRateLimiter();
+    const onInternalError = (cause: unknown, method: string): void => {
+      const error = String((cause as Error | undefined)?.stack ?? cause).slice(0, LOGGED_ERROR_LENGTH_MAX);
+      const times = errorThrottle.record(`${method} ${String(cause)}`, performance.now());
+      if (times > 0) log("error", "internal error while handling client call", { method, error, times });
+    };
+    const backend = createBackend(engine, thread.serverThreads);
+    // Each large response leaves several copies behind as garbage, especially as JSON.
+    const collectGarbage = createBufferCollector();
+    backend.internals.context.calls.onAcknowledged = collectGarbage;
+    const authenticator = new Authenticator(backend.internals.authCache, options.auth, {
+      serverThreads: thread.serverThreads,
+      log,
+      clusterId: () => backend.clusterId,
+    });
+    this.#api = createApi(backend, authenticator, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
+    this.counters = thread.counters ?? createCallCounters(this.#api.methods.length, thread.serverThreads);
+    const metrics = new Metrics(backend, new CallCounters(this.counters, thread));
+    this.metrics = metrics;
+    const methods = this.#api.methods.map((method) => metrics.instrument(method));
+    const memory = splitClientMemory(options, thread.serverThreads);
+    const connectionsMax = Math.ceil(options.connectionsMax / thread.serverThreads);
+    const unauthenticated = new UnauthenticatedConnections({
+      countMax: Math.ceil(Math.min(connectionsMax / 2, memory.requestsBytesMax / UNAUTHENTICATED_CONNECTION_BYTES)),
+      onEvicted: () => metrics.onEvicted(),
+      isAuthEnabled: () => backend.internals.authCache.authStore.isEnabled,
+      drain: (socket) => this.#rpc.drain(socket),
+    });
+    backend.onUserCall = (peer) => unauthenticated.markAuthenticated(peer);
+    this.routes = new Routes({ backend, authenticator, methods, metrics, metricsAccess: options.http?.metrics ?? "open" });
+    const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
+    const unauthenticatedBytesMax = Math.min(UNAUTHENTICATED_MEMORY_BYTES_MAX, Math.ceil(memory.requestsBytesMax / 2));
+    const admission = new RequestAdmission({
+      backend,
+      authenticator,
+      bytesMax: unauthenticatedBytesMax,
+      isProtected: ({ isGrpc, path }) => (isGrpc ? protectedMethods.has(path) : this.#http.isProtected(path)),
+      onEvicted: () => metrics.onEvicted(),
+    });
+    this.#http = new HttpDispatcher({
+      admission,
+      unauthenticatedBytesMax,
+      routes: this.routes,
+      unauthenticated,
+      methods,
+      options,
+      clientUrls,
+      bodiesBytesMax: memory.requestsBytesMax,
+      responsesBytesMax: memory.responsesBytesMax,
+      collectGarbage,
+      onInternalError,
+    });
+    this.#http1 = options.http === undefined ? undefined : this.#createHttp1();
+    this.#rpc = createRpcServer({
+      methods,
+      options,
+      memory,
+      http: this.#http,
+      http1: this.#http1,
+      admission,
+      onInternalError,
+    });
+    const reserve = new DescriptorReserve(() => {
+      const message = "refusing connections: remaining file descriptors are reserved for the node";
+      log("warn", message, { openFilesMax: openFilesMax() ?? 0 });
+    });
+    this.#listeners = new Listeners(this.#rpc, {
+      connectionsMax,
+      hasHttp: this.#http1 !== undefined,
+      reserve,
+      unauthenticated,
+      addresses: options.listen,
+      log,
+    });
+    this.#tls = options.tls;
+  }
+
+  #createHttp1(): HttpServer {
+    const server = createHttp1Server((request, response) => this.#http.onHttp1(request, response));
+    server.on("upgrade", (request, socket, head) => this.#http.onUpgrade(server, request, socket, head));
+    return server;
+  }
+
+  /**
+   * Listens on an address. Resolves with the address and its bound port, or rejects with the system
+   * error.
+   */
+  open(address: ListenAddress, reusePort: boolean): Promise<ListenAddress> {
+    return this.#listeners.open(address, this.#tls, reusePort);
+  }
+
+  /** Uses these certificates for new connections. If they are invalid, throws and keeps the old ones. */
+  setCertificates(tls: ListenerTls): void {
+    this.#listeners.setCertificates(tls);
+  }
+
+  /** Stops accepting, waits up to `graceMs` for in-flight calls, then closes. */
+  async close(graceMs: number): Promise<void> {
+    this.#listeners.close();
+    const startedAt = performance.now();
+    if (this.#http.hasCallsInFlight) {
+      // Drain HTTP/1.1 calls first. The RPC server knows only their connections, and closes those
+      // as soon as its own calls finish.
+      this.#api.stop();
+      await this.#http.drain(graceMs);
+    }
+    const closed = this.#rpc.close({ graceMs: Math.max(0, graceMs - (performance.now() - startedAt)) });
+    this.#api.stop();
+    await closed;
+    this.#api.authenticator.close();
+    this.#http1?.close();
+    this.#http1?.closeAllConnections();
+  }
+}
+
+/** One server thread's memory budget for clients. A single connection may use half of it. */
+interface ClientMemory {
+  readonly requestsBytesMax: number;
+  readonly responsesBytesMax: number;
+}
+
+/** Splits the budget evenly among server threads. Each share fits at least four maximum-size requests. */
+function splitClientMemory(
+  { requestsBytesMax, responsesBytesMax, requestBytesMax }: ResolvedServeOptions,
+  serverThreads: number,
+): ClientMemory {
+  return {
+    requestsBytesMax: Math.max(4 * requestBytesMax, Math.ceil(requestsBytesMax / serverThreads)),
+    responsesBytesMax: Math.ceil(responsesBytesMax / serverThreads),
+  };
+}
+
+function createRpcServer(parts: {
+  readonly methods: readonly ServedMethod[];
+  readonly options: ResolvedServeOptions;
+  readonly memory: ClientMemory;
+  readonly http: HttpDispatcher;
+  readonly http1: HttpServer | undefined;
+  readonly admission: RequestAdmission;
+  readonly onInternalError: InternalErrorListener;
+}): RpcServer {
+  const { methods, options, memory, http, http1, admission, onInternalError } = parts;
+  const server = new RpcServer({
+    ...(http1 === undefined ? {} : { http1, onHttpRequest: (exchange) => http.onHttp2(exchange) }),
+    limits: {
+      concurrentStreamsMax: options.concurrentStreamsMax,
+      keepaliveTimeMs: options.keepaliveMs,
+      keepaliveTimeoutMs: options.keepaliveTimeoutMs,
+      resetsBurst: Math.max(SERVER_RESETS_BURST_MIN, options.concurrentStreamsMax),
+      sendQueueBytesMax: Math.ceil(memory.responsesBytesMax / 2),
+    },
+    messageBytesMax: options.requestBytesMax,
+    bodyBytesMax: JSON_EXPANSION_FACTOR * options.requestBytesMax,
+    connectionMemoryBytesMax: Math.ceil(memory.requestsBytesMax / 2),
+    memoryBytesMax: memory.requestsBytesMax,
+    sendMemoryBytesMax: memory.responsesBytesMax,
+    admission,
+    onHandlerFailure: onInternalError,
+  });
+  for (const { method, handler } of methods) server.add(method, handler);
+  return server;
+}

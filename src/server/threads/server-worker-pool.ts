@@ -1,0 +1,185 @@
+/**
+ * The server threads that run as workers. The first server thread starts them, rotates their
+ * certificates, restarts any that exit unexpectedly, and closes them. All listen on the same ports,
+ * and the kernel distributes the connections.
+ */
+import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { Worker } from "node:worker_threads";
+import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { EngineError, fromWire, type WireError } from "../../errors.ts";
+import type { ListenAddress } from "../listen-addresses.ts";
+import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
+import { serverThreadFile } from "../../thread-files.ts";
+import type { ServerThreadLog } from "./server-stack.ts";
+import { VERSION } from "../../version.ts";
+
+/** Startup data for a thread. */
+export interface ServerWorkerData {
+  /** The version of the package that starts the thread. */
+  readonly version: string;
+  readonly handle: EngineHandle;
+  readonly options: ResolvedServeOptions;
+  readonly addresses: readonly ListenAddress[];
+  readonly clientUrls: readonly string[];
+  readonly threadIndex: number;
+  readonly serverThreads: number;
+  readonly counters: SharedArrayBuffer;
+}
+
+/** A message to a thread. */
+export type ServerWorkerCommand =
+  | { readonly kind: "renew"; readonly tls: ListenerTls }
+  | { readonly kind: "close"; readonly graceMs: number };
+
+/**
+ * A message from a thread. Each thread reports once whether it is listening. Log lines are
+ * forwarded too, because the logger is a function and cannot be passed to a thread.
+ */
+export type ServerWorkerReport =
+  | { readonly kind: "listening" }
+  | { readonly kind: "failed"; readonly error: WireError }
+  | { readonly kind: "log"; readonly line: Parameters<ServerThreadLog> };
+
+/** Delay before restarting a thread that exited unexpectedly. */
+const SERVER_THREAD_RESTART_MS = 1_000;
+/** A thread that is still running this long after the grace period is terminated. */
+const SERVER_THREAD_TERMINATE_MS = 2_000;
+
+export interface ServerWorkerPoolOptions {
+  readonly engine: Engine;
+  readonly options: ResolvedServeOptions;
+  /**
+   * The listen addresses, with their bound ports. Only the first server thread serves Unix domain
+   * sockets.
+   */
+  readonly addresses: readonly ListenAddress[];
+  readonly clientUrls: readonly string[];
+  /** Number of server threads, including the first, which is not managed here. */
+  readonly serverThreads: number;
+  readonly counters: SharedArrayBuffer;
+  readonly log: ServerThreadLog;
+  /** The thread's entry point. Default: this package's server-worker.mjs. */
+  readonly entry?: URL;
+}
+
+/** The additional threads of one server. */
+export class ServerWorkerPool {
+  readonly #options: ServerWorkerPoolOptions;
+  readonly #workers = new Map<number, Worker>();
+  readonly #restarts = new Set<NodeJS.Timeout>();
+  #tls: ListenerTls | undefined;
+  #isClosing = false;
+
+  constructor(options: ServerWorkerPoolOptions) {
+    this.#options = options;
+    this.#tls = options.options.tls;
+  }
+
+  /**
+   * Resolves when all threads are listening. If one fails, closes them all and rejects with the
+   * first error.
+   */
+  async open(): Promise<void> {
+    const starting: Promise<void>[] = [];
+    for (let threadIndex = 1; threadIndex < this.#options.serverThreads; threadIndex++) starting.push(this.#start(threadIndex));
+    const failed = (await Promise.allSettled(starting)).find((result) => result.status === "rejected");
+    if (failed === undefined) return;
+    await this.close(0);
+    throw failed.reason;
+  }
+
+  #start(threadIndex: number): Promise<void> {
+    const { engine, options, addresses, clientUrls, serverThreads, counters } = this.#options;
+    const handle = createEngineHandle(engine);
+    const data: ServerWorkerData = {
+      version: VERSION,
+      handle,
+      options: { ...options, tls: this.#tls },
+      addresses: addresses.filter(({ kind }) => kind === "tcp"),
+      clientUrls,
+      threadIndex,
+      serverThreads,
+      counters,
+    };
+    const worker = new Worker(this.#options.entry ?? serverThreadFile(), {
+      workerData: data,
+      transferList: getHandleTransferList(handle),
+      execArgv: [],
+      env: {},
+      name: `d-engine server thread ${threadIndex}`,
+    });
+    this.#workers.set(threadIndex, worker);
+    return new Promise((resolve, reject) => {
+      let isListening = false;
+      let reason = "unknown reason";
+      worker.on("message", (report: ServerWorkerReport) => {
+        if (report.kind === "log") return this.#options.log(...report.line);
+        isListening = report.kind === "listening";
+        if (report.kind === "failed") reject(fromWire(report.error));
+        else resolve();
+      });
+      worker.once("error", (error) => {
+        reason = String(error);
+      });
+      worker.once("exit", () => {
+        this.#workers.delete(threadIndex);
+        reject(
+          new EngineError("INTERNAL", `server thread exited during startup: ${reason}`, {
+            invariant: "a server thread does not exit during startup",
+          }),
+        );
+        if (isListening && !this.#isClosing) this.#restart(threadIndex, reason);
+      });
+    });
+  }
+
+  #restart(threadIndex: number, reason: string): void {
+    this.#options.log("error", "server thread exited; restarting", { reason });
+    const timer = setTimeout(() => {
+      this.#restarts.delete(timer);
+      try {
+        this.#start(threadIndex).catch((error: unknown) => {
+          if (!this.#isClosing) this.#restart(threadIndex, String(error));
+        });
+      } catch {
+        // The engine is closed. The application that closed it will close this server too.
+      }
+    }, SERVER_THREAD_RESTART_MS);
+    timer.unref();
+    this.#restarts.add(timer);
+  }
+
+  /** Uses these certificates for new connections. The caller has validated them. */
+  setCertificates(tls: ListenerTls): void {
+    this.#tls = tls;
+    this.#broadcast({ kind: "renew", tls });
+  }
+
+  /** Gracefully closes all threads. Never rejects. */
+  async close(graceMs: number): Promise<void> {
+    this.#isClosing = true;
+    for (const timer of this.#restarts) clearTimeout(timer);
+    const exits = [...this.#workers.values()].map((worker) =>
+      waitForExit(worker, Math.min(graceMs + SERVER_THREAD_TERMINATE_MS, TIMER_MS_MAX)),
+    );
+    this.#broadcast({ kind: "close", graceMs });
+    await Promise.all(exits);
+  }
+
+  #broadcast(command: ServerWorkerCommand): void {
+    // oxlint-disable-next-line unicorn/require-post-message-target-origin -- to a thread, not to a window
+    for (const worker of this.#workers.values()) worker.postMessage(command);
+  }
+}
+
+async function waitForExit(worker: Worker, timeoutMs: number): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  const exited = new Promise((resolve) => worker.once("exit", resolve));
+  const timeout = new Promise((resolve) => {
+    timer = setTimeout(resolve, timeoutMs);
+  });
+  await Promise.race([exited, timeout]);
+  clearTimeout(timer);
+  await worker.terminate();
+}

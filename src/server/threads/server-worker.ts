@@ -1,0 +1,61 @@
+/**
+ * Entry point of a server worker thread. It attaches an engine to the process's node and serves
+ * that engine.
+ */
+import { parentPort, workerData } from "node:worker_threads";
+import { attachEngine } from "../../engine/attached-engine.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { asEngineError, toWire } from "../../errors.ts";
+import { checkThreadVersion } from "../../thread-files.ts";
+import { ServerStack, type ServerThreadLog } from "./server-stack.ts";
+import type { ServerWorkerCommand, ServerWorkerReport, ServerWorkerData } from "./server-worker-pool.ts";
+import type { ListenerTls } from "../serve-options.ts";
+
+const port = parentPort;
+if (port !== null) {
+  const report = (message: ServerWorkerReport): void => port.postMessage(message);
+  run(workerData as ServerWorkerData, (...line) => report({ kind: "log", line })).then(
+    ({ engine, stack }) => {
+      port.on("message", (command: ServerWorkerCommand) => {
+        if (command.kind === "renew") return setCertificates(stack, command.tls);
+        const closePort = (): void => port.close();
+        stack
+          .close(command.graceMs)
+          .then(() => engine.close())
+          .then(closePort, closePort);
+      });
+      report({ kind: "listening" });
+    },
+    (error: unknown) => {
+      report({ kind: "failed", error: toWire(asEngineError(error)) });
+      port.close();
+    },
+  );
+}
+
+async function run(
+  data: ServerWorkerData,
+  log: ServerThreadLog,
+): Promise<{ readonly engine: Engine; readonly stack: ServerStack }> {
+  checkThreadVersion(data.version);
+  const { options, addresses, clientUrls } = data;
+  const engine = await attachEngine(data.handle);
+  const stack = new ServerStack(engine, options, data, () => clientUrls, log);
+  try {
+    await Promise.all(addresses.map((address) => stack.open(address, true)));
+  } catch (error) {
+    await stack.close(0);
+    await engine.close();
+    throw error;
+  }
+  return { engine, stack };
+}
+
+function setCertificates(stack: ServerStack, tls: ListenerTls): void {
+  try {
+    stack.setCertificates(tls);
+  } catch {
+    // The first server thread has tried the same certificates. If they failed there, no other
+    // thread uses them either.
+  }
+}

@@ -1,0 +1,512 @@
+/**
+ * Recovers the log at startup: distinguishes a torn write from corruption, repairs the tail, and
+ * copies the last segment to a new one.
+ *
+ * A group is written only after the previous one has been synced, so only the last group can be
+ * torn. An invalid group is discarded only if all of the following hold:
+ *
+ *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have
+ *     returned.
+ *   * No valid group with a higher number follows it.
+ *   * The log does not end before the group that the last clean shutdown recorded.
+ *
+ * Otherwise it may hold acknowledged entries or a vote, and recovery throws CORRUPT. See Alagappan
+ * et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), section 3.3.
+ *
+ * The groups of the last segment are copied to a new segment and synced before the node uses them,
+ * to prevent the following:
+ *
+ *   1. A writes group 7, and its fdatasync fails. Linux marks the pages clean, and A stops.
+ *   2. A restarts, reads group 7 from the page cache, and acknowledges its entries.
+ *   3. Power is lost. Group 7 never reached the disk, so the acknowledged entries are lost.
+ *
+ * If the segment is large, or a full disk has no space for the whole copy, only the last group is
+ * copied. The earlier groups are durable, because the last one was written only after their syncs.
+ */
+import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
+import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
+import type { FileHandle } from "../../host/file-system.ts";
+import { GroupIndex } from "./group-index.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
+  encodeGroup,
+  roundDownToSector,
+  type GroupPosition,
+} from "./log-format.ts";
+import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
+import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
+import { WAL_SLICE_BYTES, SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
+import {
+  ReadWindow,
+  SegmentReader,
+  truncateSegment,
+  describeBytes,
+  describeGroup,
+  markReplacedSegments,
+  parseSegmentNumber,
+  segmentPath,
+  type Segment,
+} from "./segment.ts";
+import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
+import { corruptFileError, isNoSpace, newerFeatureLevelError, type DiscardedTail } from "../storage-errors.ts";
+
+/**
+ * A last segment up to this size is copied whole, so that frequent restarts do not leave many small
+ * files. For a larger one, only the last group is copied.
+ */
+const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
+
+export interface LogRecovery {
+  /** The opened log, or undefined if the directory has none yet. */
+  readonly log: SegmentLog | undefined;
+  /** Size of the spare segment, which may be incomplete. */
+  readonly spareBytes: number;
+  /**
+   * First index of the longest log suffix that fits in `tailBytesMax`. The last entry is always
+   * included, if there is one after the base.
+   */
+  readonly tailFrom: number;
+  /** All configuration entries above the base. */
+  readonly configurationEntries: readonly Entry[];
+}
+
+interface ChainSegment {
+  readonly number: number;
+  readonly head: SegmentHead;
+  readonly groupNumber: number;
+  readonly headBytes: number;
+  readonly nonce: number;
+  readonly fileBytes: number;
+}
+
+/**
+ * Reads the log, and opens it for writing. Throws CORRUPT with file and offset, INCOMPATIBLE for a
+ * newer format, or a FileError.
+ */
+export function recoverLog(
+  options: SegmentLogOptions,
+  request: {
+    readonly tailBytesMax: number;
+    onProgress?(done: number, total: number): void;
+    onDiscarded?(tail: DiscardedTail): void;
+  },
+): LogRecovery {
+  const { fileSystem, directory } = options;
+  const numbers: number[] = [];
+  for (const name of fileSystem.list(directory)) {
+    const number = parseSegmentNumber(name);
+    if (number !== undefined) numbers.push(number);
+  }
+  if (numbers.length === 0) {
+    if (loadShutdownRecord(fileSystem, directory) > 0)
+      throw corruptFileError({
+        path: directory,
+        offset: 0,
+        expected: "the log of the last clean shutdown",
+        found: "no segments",
+      });
+    return { log: undefined, spareBytes: reusableSpareBytes(options), tailFrom: 0, configurationEntries: [] };
+  }
+
+  const { chain, superseded } = findChain(options, numbers);
+  const last = chain[chain.length - 1]!;
+
+  const state = new LogState(chain[0]!.head);
+  const index = new GroupIndex();
+  const segments: Segment[] = [];
+  const entries = new EntryCollector(request.tailBytesMax);
+  const window = new ReadWindow();
+  // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
+  const checkLevel = (): void => {
+    const level = state.featureLevel;
+    if (level > FEATURE_LEVEL)
+      throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.head.writtenBy });
+  };
+  const total = chain.reduce((sum, link) => sum + link.fileBytes, 0);
+  let done = 0;
+  let groupNumber = chain[0]!.groupNumber - 1;
+  let lastGroup: CopiedGroups | undefined;
+  let tornBytes = 0;
+  for (const [position, link] of chain.entries()) {
+    const isLast = link === last;
+    const endsBefore = chain[position + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
+    checkHead(options, { link, state, groupNumber, previous: segments[segments.length - 1] });
+    state.base = link.head.base;
+    const segment: Segment = {
+      number: link.number,
+      path: segmentPath(directory, link.number),
+      nonce: link.nonce,
+      head: link.head,
+      headBytes: link.headBytes,
+      usedBytes: link.headBytes,
+      fileBytes: link.fileBytes,
+      mayBeFirst: true,
+      file: undefined,
+    };
+    segments.push(segment);
+    groupNumber = link.groupNumber;
+    const reader = new SegmentReader(fileSystem, segment.path, link.number, window);
+    try {
+      reader.readLogHead();
+      // A group that hit ENOSPC was rewritten after the next head. That head reuses the group's
+      // number, so its remains in this segment are ignored.
+      while (groupNumber + 1 < endsBefore) {
+        const offset = segment.usedBytes;
+        const group = reader.readGroup(offset);
+        if (group === undefined || group.header.kind !== "data" || group.header.number !== groupNumber + 1) break;
+        const { bytes } = group;
+        const { firstIndex } = state;
+        const head = isLast ? state.nextHead(link.number) : undefined;
+        const first = state.fold(bytes, GROUP_HEADER_BYTES, entries);
+        if (state.firstIndex !== firstIndex) index.clear();
+        const problem = typeof first === "string" ? first : entries.malformed ? "a malformed entry" : undefined;
+        if (problem !== undefined) {
+          checkLevel();
+          throw corruptFileError({ path: segment.path, offset, expected: describeGroup(groupNumber + 1), found: problem });
+        }
+        if (typeof first === "number" && first !== Infinity) {
+          markReplacedSegments(segments, first);
+          index.push(first, { segment: link.number, offset });
+        }
+        if (head !== undefined)
+          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(first) };
+        groupNumber++;
+        segment.usedBytes = group.end;
+        request.onProgress?.(done + segment.usedBytes, total);
+      }
+      if (isLast) tornBytes = checkTail(options, { reader, offset: segment.usedBytes, groupNumber });
+    } finally {
+      reader.close();
+    }
+    done += link.fileBytes;
+    request.onProgress?.(done, total);
+  }
+  if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
+    const path = segmentPath(directory, chain[0]!.head.previous);
+    throw corruptFileError({ path, offset: 0, expected: "a log segment", found: "no file" });
+  }
+
+  checkLevel();
+
+  // Nothing has been modified up to this point. Superseded segments, left behind if the node
+  // stopped before removing them, go first because they may be using all the space. The sync
+  // ensures that the segment replacing them is durable.
+  if (superseded.length > 0) fileSystem.syncDirectory(directory);
+  for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
+  const old = segments[segments.length - 1]!;
+  if (tornBytes > 0) request.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
+  let spareBytes = reusableSpareBytes(options);
+  const { segment, copied, ...remaining } = rewriteTail(options, {
+    old,
+    groupNumber: last.groupNumber,
+    lastGroup,
+    spareBytes,
+    window,
+  });
+  spareBytes = remaining.spareBytes;
+  index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
+  if (copied.offset > old.headBytes) {
+    // The new head takes the last group's number, so the copy of that group gets the next one.
+    groupNumber++;
+    old.usedBytes = copied.offset;
+    truncateSegment(fileSystem, old);
+    // Otherwise the head alone would satisfy the record, and the copy could be truncated unnoticed.
+    try {
+      saveShutdownRecord(fileSystem, directory, groupNumber);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  } else {
+    segments.pop();
+    // Without a spare, recycle the old segment as one, so that a log on a full disk keeps its
+    // space.
+    if (spareBytes === 0 && old.fileBytes <= options.segmentBytes) {
+      fileSystem.rename(old.path, `${directory}/${SPARE_NAME}`);
+      spareBytes = roundDownToSector(old.fileBytes);
+    } else fileSystem.remove(old.path);
+  }
+  segments.push(segment);
+  fileSystem.syncDirectory(directory);
+
+  const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: remaining.full });
+  // On a full disk, reserve the freed space before another process can take it.
+  while (log.restoreReserve());
+  return {
+    log,
+    spareBytes,
+    tailFrom: Math.max(entries.tailFrom, state.firstIndex),
+    configurationEntries: entries.configurations.filter((entry) => entry.index > state.base.meta.lastIncludedIndex),
+  };
+}
+
+/**
+ * Returns the size of the torn write after the last valid group, or 0. Throws CORRUPT if synced
+ * data is damaged or missing.
+ */
+function checkTail(
+  { fileSystem, directory }: SegmentLogOptions,
+  { reader, offset, groupNumber }: { readonly reader: SegmentReader; readonly offset: number; readonly groupNumber: number },
+): number {
+  const tornBytes = reader.tornBytes(offset, groupNumber);
+  const recorded = loadShutdownRecord(fileSystem, directory);
+  if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
+  const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${describeGroup(recorded)})` : "";
+  const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
+  throw corruptFileError({ path: reader.path, offset, expected: `${describeGroup(groupNumber + 1)}${reason}`, found });
+}
+
+/**
+ * Returns the size of the existing spare, or 0. The log fills an incomplete one later. Old groups
+ * in it are harmless, because a group is valid only at its own position.
+ */
+function reusableSpareBytes(options: SegmentLogOptions): number {
+  const { fileSystem, directory, segmentBytes } = options;
+  const path = `${directory}/${SPARE_NAME}`;
+  // One spare is enough when a log is opened.
+  fileSystem.remove(`${directory}/${SPARE_NEXT_NAME}`);
+  if (!fileSystem.exists(path)) return 0;
+  const file = fileSystem.open(path, "read");
+  const bytes = file.size();
+  file.close();
+  if (bytes > 0 && bytes <= segmentBytes) return roundDownToSector(bytes);
+  fileSystem.remove(path);
+  return 0;
+}
+
+/**
+ * Returns the log's segments, oldest first, by following each segment's reference to its
+ * predecessor from the newest one.
+ */
+function findChain(options: SegmentLogOptions, numbers: readonly number[]): { chain: ChainSegment[]; superseded: number[] } {
+  const chain: ChainSegment[] = [];
+  let number = numbers[numbers.length - 1]!;
+  for (;;) {
+    const reader = new SegmentReader(options.fileSystem, segmentPath(options.directory, number), number);
+    try {
+      const result = reader.readLogHead();
+      chain.unshift({
+        number,
+        head: result.readLogHead,
+        groupNumber: result.number,
+        headBytes: result.bytes,
+        nonce: reader.nonce,
+        fileBytes: reader.fileBytes,
+      });
+    } finally {
+      reader.close();
+    }
+    const { previous } = chain[0]!.head;
+    if (previous === 0) break;
+    if (previous >= number || (!numbers.includes(previous) && numbers.some((other) => other < previous))) {
+      const path = segmentPath(options.directory, previous);
+      throw corruptFileError({ path, offset: 0, expected: `segment ${previous}`, found: "no file" });
+    }
+    if (!numbers.includes(previous)) break;
+    number = previous;
+  }
+  const chained = new Set(chain.map((link) => link.number));
+  return { chain, superseded: numbers.filter((other) => !chained.has(other)) };
+}
+
+/**
+ * Throws CORRUPT if a segment does not continue where its predecessor ended, which means that
+ * groups are missing.
+ */
+function checkHead(
+  options: SegmentLogOptions,
+  context: {
+    readonly link: ChainSegment;
+    readonly state: LogState;
+    readonly groupNumber: number;
+    readonly previous: Segment | undefined;
+  },
+): void {
+  const { link, state, previous } = context;
+  const follows = link.head.lastIndex === state.lastIndex && link.head.lastTerm === state.lastTerm;
+  if (link.groupNumber === context.groupNumber + 1 && follows) return;
+  if (previous === undefined || link.groupNumber <= context.groupNumber) {
+    const path = segmentPath(options.directory, link.number);
+    throw corruptFileError({
+      path,
+      offset: 0,
+      expected: describeGroup(context.groupNumber + 1),
+      found: describeGroup(link.groupNumber),
+    });
+  }
+  const reader = new SegmentReader(options.fileSystem, previous.path, previous.number);
+  const found = describeBytes(reader.view(previous.usedBytes, GROUP_HEADER_BYTES));
+  reader.close();
+  throw corruptFileError({
+    path: previous.path,
+    offset: previous.usedBytes,
+    expected: describeGroup(context.groupNumber + 1),
+    found,
+  });
+}
+
+/** What to copy to a new segment: the last segment's groups from `offset` onward. */
+interface CopiedGroups {
+  readonly offset: number;
+  /** The head of the new segment, and its group number. */
+  readonly head: SegmentHead;
+  readonly groupNumber: number;
+  readonly mayBeFirst: boolean;
+}
+
+/**
+ * Copies the last segment to a new one, or only its last group if it is large. If the disk has no
+ * space for another segment, the copy goes to the spare, and is reduced to the last group if the
+ * whole segment does not fit. If the spare is missing or too small even for that, all of the log's
+ * reserved space is freed first.
+ */
+function rewriteTail(
+  options: SegmentLogOptions,
+  scan: {
+    readonly old: Segment;
+    readonly groupNumber: number;
+    readonly lastGroup: CopiedGroups | undefined;
+    readonly spareBytes: number;
+    readonly window: ReadWindow;
+  },
+): { readonly segment: Segment; readonly copied: CopiedGroups; readonly spareBytes: number; readonly full: boolean } {
+  const { fileSystem, directory } = options;
+  const { old, groupNumber, lastGroup, spareBytes, window } = scan;
+  const spare = `${directory}/${SPARE_NAME}`;
+  const { headBytes: offset, mayBeFirst } = old;
+  const all: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
+  const minimal = lastGroup === undefined || lastGroup.offset === offset ? all : lastGroup;
+  const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
+    const fill = (file: FileHandle, destination: GroupPosition): number =>
+      copyGroups(options, { old, copied, file, destination, window });
+    const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, from, fill });
+    segment.mayBeFirst = copied.mayBeFirst;
+    return { segment, copied };
+  };
+  const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : all;
+  try {
+    if (preferred !== all) syncSegment(options, old);
+    return { ...create(preferred), spareBytes, full: false };
+  } catch (error) {
+    if (!isNoSpace(error)) throw error;
+  }
+  try {
+    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? preferred : minimal, spare), spareBytes: 0, full: true };
+  } catch (error) {
+    if (!isNoSpace(error)) throw error;
+  }
+  fileSystem.remove(spare);
+  truncateSegment(fileSystem, old);
+  return { ...create(minimal), spareBytes: 0, full: true };
+}
+
+/** Syncs a retained segment, which the previous run may have written with `unsafeNoFsync`. */
+function syncSegment({ fileSystem }: SegmentLogOptions, segment: Segment): void {
+  const file = fileSystem.open(segment.path, "write");
+  try {
+    file.dataSync();
+  } finally {
+    file.close();
+  }
+}
+
+/** Copies the last groups of `old`, resealing them for their new position. Returns their end offset. */
+function copyGroups(
+  options: SegmentLogOptions,
+  copy: {
+    readonly old: Segment;
+    readonly copied: CopiedGroups;
+    readonly file: FileHandle;
+    readonly destination: GroupPosition;
+    readonly window: ReadWindow;
+  },
+): number {
+  const { old, copied, file, destination, window } = copy;
+  let number = copied.groupNumber;
+  const reader = new SegmentReader(options.fileSystem, old.path, old.number, window);
+  let position = destination.offset;
+  let staged = new Uint8Array(WAL_SLICE_BYTES);
+  let stagedBytes = 0;
+  const buffer = new GroupBuffer();
+  const flush = (): void => {
+    if (stagedBytes > 0) file.write(staged.subarray(0, stagedBytes), position);
+    position += stagedBytes;
+    stagedBytes = 0;
+  };
+  try {
+    reader.readLogHead();
+    for (let offset = copied.offset; offset < old.usedBytes;) {
+      const group = reader.readGroup(offset);
+      // This group was valid a moment ago.
+      if (group === undefined)
+        throw corruptFileError({ path: old.path, offset, expected: "the previously read group", found: "another" });
+      const length = group.end - offset;
+      if (stagedBytes + length > staged.byteLength) flush();
+      if (length > staged.byteLength) staged = new Uint8Array(length);
+      const groupPosition = { segment: destination.segment, nonce: destination.nonce, offset: position + stagedBytes };
+      const stored = encodeGroup(
+        { position: groupPosition, kind: "data", number: ++number, version: LOG_FORMAT_VERSION },
+        [group.bytes],
+        buffer,
+      );
+      staged.set(stored, stagedBytes);
+      staged.fill(0, stagedBytes + stored.byteLength, stagedBytes + length);
+      stagedBytes += length;
+      offset += length;
+    }
+    flush();
+  } finally {
+    reader.close();
+  }
+  return position;
+}
+
+/**
+ * Finds the log suffix that fits in `bytesMax`, and collects every configuration entry that was not
+ * replaced.
+ */
+class EntryCollector implements RecordObserver {
+  readonly configurations: Entry[] = [];
+  malformed = false;
+  readonly #bytesMax: number;
+  /** Sizes of the trailing entries. Only those from `#start` onward are valid. */
+  #sizes: number[] = [];
+  #start = 0;
+  #bytes = 0;
+  #lastIndex = 0;
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax;
+  }
+
+  /** First index of the suffix, or the index after the log if the suffix is empty. */
+  get tailFrom(): number {
+    return this.#lastIndex + 1 - (this.#sizes.length - this.#start);
+  }
+
+  onEntry(record: { readonly index: number; readonly bytes: Uint8Array; readonly offset: number; readonly end: number }): void {
+    const entry = decodeEntry(record.bytes, record.offset);
+    if (entry === undefined || entry.record.byteLength !== record.end - record.offset) {
+      this.malformed = true;
+      return;
+    }
+    while (this.#sizes.length > this.#start && this.#lastIndex >= entry.index) {
+      this.#bytes -= this.#sizes.pop()!;
+      this.#lastIndex--;
+    }
+    while (this.configurations.length > 0 && this.configurations[this.configurations.length - 1]!.index >= entry.index)
+      this.configurations.pop();
+    // Copy the record, because its buffer is reused for the next part of the file.
+    if (entry.kind === "configuration") this.configurations.push({ ...entry, record: entry.record.slice() });
+    this.#lastIndex = entry.index;
+    this.#sizes.push(entry.record.byteLength);
+    this.#bytes += entry.record.byteLength;
+    // Raft needs the last entry, however large it is.
+    while (this.#bytes > this.#bytesMax && this.#sizes.length - this.#start > 1) this.#bytes -= this.#sizes[this.#start++]!;
+    if (this.#start > 4096 && this.#start * 2 > this.#sizes.length) {
+      this.#sizes = this.#sizes.slice(this.#start);
+      this.#start = 0;
+    }
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Snapshots stored as a byte stream of the whole state (Raft, section 7), in the pages of a record
+ * store. They are used for custom state machines, restored backups, and key-value data that is not
+ * kept as records. Each snapshot is written to a new store, which replaces the previous one once
+ * the log references it.
+ *
+ * A store that holds records also has pages, for the part of the state that is not in the records.
+ */
+import type { SnapshotMeta } from "../core/raft/message.ts";
+import { numberKey, readNumberKey } from "./records/record-index.ts";
+import { PartWriter, readRecords } from "./records/store-format.ts";
+import { corruptFileError } from "./storage-errors.ts";
+import type { StateStore, Storage } from "./storage.ts";
+
+/** Size of the slices in which streams are read and written. */
+export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
+/** The key tag of pages, followed by the page number. */
+export const PAGE_TAG = 112;
+
+/** Writes one snapshot. Calls must not overlap, except that abandon() may be called at any time. */
+export class SnapshotStreamWriter {
+  readonly #storage: Pick<Storage, "createStore">;
+  readonly #meta: SnapshotMeta;
+  readonly #parts = new PartWriter();
+  #store: Promise<StateStore> | undefined;
+  #pages = 0;
+  #bytes = 0;
+
+  constructor(storage: Pick<Storage, "createStore">, meta: SnapshotMeta) {
+    this.#storage = storage;
+    this.#meta = meta;
+  }
+
+  /** Bytes written so far. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Appends the next chunk of the stream, up to one slice in size. */
+  async write(bytes: Uint8Array): Promise<void> {
+    if (bytes.byteLength === 0) return;
+    this.#parts.put(numberKey(PAGE_TAG, this.#pages++, 0), bytes);
+    this.#bytes += bytes.byteLength;
+    // Each part is its own batch. This is safe because the store holds no state until it has a
+    // header.
+    if (this.#parts.isFull) await (await this.#getStore()).write(this.#parts.take(), { last: true });
+  }
+
+  /**
+   * Writes a source's whole stream, awaiting `pause` after each slice to let other work run. Aborts
+   * if `pause` rejects.
+   */
+  async writeAll(
+    source: { read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
+    pause: () => Promise<void>,
+  ): Promise<void> {
+    for (
+      let slice = await source.read(SNAPSHOT_SLICE_BYTES);
+      slice !== undefined;
+      slice = await source.read(SNAPSHOT_SLICE_BYTES)
+    ) {
+      await this.write(slice);
+      // The slice may be empty or merely buffered, in which case only this pause yields to other
+      // work.
+      await pause();
+    }
+  }
+
+  /**
+   * Finishes the snapshot and makes it the starting point of recovery. See StateStore.activate() for
+   * `resetLog`.
+   */
+  async commit(options: { readonly resetLog: boolean }): Promise<void> {
+    const store = await this.#getStore();
+    await store.write(this.#parts.take(), { last: true, header: { meta: this.#meta, pageBytes: this.#bytes, isSnapshot: true } });
+    await store.activate(options);
+  }
+
+  /** Removes what was written. A no-op after commit(). Never rejects. */
+  async abandon(): Promise<void> {
+    const store = await this.#store?.catch(() => undefined);
+    await store?.abandon();
+  }
+
+  #getStore(): Promise<StateStore> {
+    this.#store ??= this.#storage.createStore();
+    return this.#store;
+  }
+}
+
+/**
+ * Reads a store's pages in order. Each page is a view that is valid until the next one is
+ * requested. Throws CORRUPT if a page is missing.
+ */
+export async function* readPages(store: Pick<StateStore, "file" | "header" | "read">): AsyncGenerator<Uint8Array, void> {
+  const { file, header } = store;
+  const next = store.read({ start: numberKey(PAGE_TAG, 0, 0), end: numberKey(PAGE_TAG + 1, 0, 0) });
+  let pages = 0;
+  let bytes = 0;
+  for (let part = await next(); part !== undefined; part = await next(part)) {
+    const pageViews: Uint8Array[] = [];
+    const records = part;
+    readRecords(records, {
+      put: (keyOffset, keyBytes, _offset, end) => {
+        const pageNumber = readNumberKey(records.subarray(keyOffset, keyOffset + keyBytes))!.high;
+        if (pageNumber !== pages++)
+          throw corruptFileError({ path: file, offset: 0, expected: `page ${pages - 1}`, found: `page ${pageNumber}` });
+        bytes += end - keyOffset - keyBytes;
+        pageViews.push(records.subarray(keyOffset + keyBytes, end));
+      },
+      delete: () => {},
+    });
+    yield* pageViews;
+  }
+  if (bytes !== header!.pageBytes)
+    throw corruptFileError({ path: file, offset: 0, expected: `${header!.pageBytes} bytes of pages`, found: `${bytes}` });
+}

@@ -1,0 +1,80 @@
+/** Maps file errors and corruption to the errors that callers see. */
+import { EngineError } from "../errors.ts";
+import { FEATURE_LEVEL } from "../core/feature-levels.ts";
+import { FileError } from "../host/file-system.ts";
+import { VERSION } from "../version.ts";
+
+/**
+ * Returns NO_SPACE if the device is full or the owner's quota is exhausted, and DISK_FAILED
+ * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.
+ */
+export function diskError(error: FileError, usedBytes: number): EngineError {
+  if (error.errno === "ENOSPC" || error.errno === "EDQUOT") {
+    return new EngineError(
+      "NO_SPACE",
+      `no space left on device: ${error.operation} ${error.path}`,
+      { of: "disk", used: usedBytes, max: usedBytes },
+      { mayHaveApplied: true, cause: error },
+    );
+  }
+  const { operation, path, errno } = error;
+  const hint = errno === "ENOENT" ? " (the file is missing; was the data directory deleted while the node was running?)" : "";
+  return new EngineError(
+    "DISK_FAILED",
+    `disk failure: ${operation} ${path}: ${errno}${hint}`,
+    { operation, path, errno },
+    { mayHaveApplied: true, cause: error },
+  );
+}
+
+export function isNoSpace(error: unknown): error is FileError {
+  return FileError.is(error) && (error.errno === "ENOSPC" || error.errno === "EDQUOT");
+}
+
+/** A torn write that recovery dropped from the end of a file. It was never acknowledged. */
+export interface DiscardedTail {
+  readonly of: "log" | "store";
+  readonly path: string;
+  readonly offset: number;
+  readonly bytes: number;
+}
+
+export function corruptFileError(details: {
+  path: string;
+  offset: number;
+  expected: string;
+  found: string;
+}): EngineError<"CORRUPT"> {
+  return new EngineError(
+    "CORRUPT",
+    `${details.path} is corrupt at byte ${details.offset}: expected ${details.expected}, found ${details.found}`,
+    details,
+  );
+}
+
+/**
+ * Returns the error for data at an unsupported feature level. `writtenBy` is the version that wrote
+ * it, if known.
+ */
+export function newerFeatureLevelError(
+  data: string,
+  { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
+): EngineError<"INCOMPATIBLE"> {
+  const message = `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${writtenBy}; use that version or later`;
+  return new EngineError("INCOMPATIBLE", message, {
+    what: "feature level",
+    found: String(found),
+    supported: String(FEATURE_LEVEL),
+  });
+}
+
+export function newerFormatError(
+  path: string,
+  format: { readonly found: number; readonly supported: number },
+): EngineError<"INCOMPATIBLE"> {
+  return new EngineError("INCOMPATIBLE", `${path} has format version ${format.found}, which this release cannot read`, {
+    what: `format of ${path}`,
+    found: String(format.found),
+    supported: String(format.supported),
+  });
+}

@@ -1,0 +1,409 @@
+/**
+ * An outbound peer connection, which this member dials and keeps open. The consensus connection is
+ * dialed at startup, and the snapshot connection on demand.
+ *
+ * Only the dialing side sends messages, so each direction between two members fails and recovers
+ * independently, and simultaneous dials are harmless.
+ *
+ *   idle -> dialling -> up -> waiting -> dialling -> ...
+ *
+ * "dialling" ends in "up" once both handshakes are accepted, and otherwise in "waiting". "waiting"
+ * ends after a backoff, or when the peer shows that it is alive (nudge). For snapshots, it ends in
+ * "idle".
+ */
+import { isIP } from "node:net";
+import type { MemberId } from "../core/raft/configuration.ts";
+import type { Clock, Timer } from "../host/clock.ts";
+import type { Random } from "../host/random.ts";
+import type { MemberEndpoint } from "../host/address.ts";
+import { nextBackoff, withJitter } from "../host/backoff.ts";
+import { PeerConnection } from "./peer-connection.ts";
+import type { FrameLane } from "./frame.ts";
+import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control-frames.ts";
+import type { TransportLimits } from "./limits.ts";
+import type { PeerResolver } from "./peer-resolver.ts";
+import { explainClosed } from "./socket-errors.ts";
+import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
+import type { TrafficMeter } from "./traffic-meter.ts";
+import type { Hello, Lane } from "./transport.ts";
+
+/** Context shared by all of a transport's connections. */
+export interface PeerContext {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: TransportLimits;
+  readonly resolver: PeerResolver;
+  hello(): Hello;
+  admit(hello: Hello): string | undefined;
+  /** Returns undefined if the member is not a peer. */
+  meter(member: MemberId): TrafficMeter | undefined;
+  /** Returns the current certificates, or undefined if peer connections are not encrypted. */
+  tls(): DialTls | undefined;
+  /** Addresses at which any of the members may be found. */
+  readonly hints: readonly MemberEndpoint[];
+  /** Returns the member's last inbound dial, if there was one. */
+  lastInboundDial(member: MemberId): InboundDial | undefined;
+}
+
+/** What a peer revealed about itself when it dialed this member. */
+export interface InboundDial {
+  /** Its source address. A Unix domain socket has none. */
+  readonly ip: string | undefined;
+  /** Its advertised peer addresses. */
+  readonly endpoints: readonly MemberEndpoint[];
+}
+
+/** Timeout for the first dial back to a peer that connected from an unexpected address. */
+const DIAL_BACK_TIMEOUT_MS = 1_000;
+
+/** Events that an outbound connection reports to its transport. */
+export interface OutboundConnectionEvents {
+  onUp(hello: Hello): void;
+  /** Called once after onUp. */
+  onDown(reason: string): void;
+  onRejected(reason: string): void;
+  /** The connection could not be established, or it broke. */
+  onProblem(problem: string): void;
+}
+
+/** The outbound connection to one peer, for one purpose. */
+export class OutboundConnection {
+  readonly #context: PeerContext;
+  readonly #peer: MemberId;
+  /** The peer's addresses, which are tried in sequence. */
+  readonly #endpoints: readonly MemberEndpoint[];
+  readonly #purpose: ConnectionPurpose;
+  readonly #events: OutboundConnectionEvents;
+  #state: "idle" | "dialing" | "up" | "waiting" | "closed" = "idle";
+  #connection: PeerConnection | undefined;
+  #timer: Timer | undefined;
+  /** Number of failures since the last connection that survived at least one beat. */
+  #backoffMs = 0;
+  /** Index of the next dial among all targets. */
+  #attempts = 0;
+  /** The target of the last dial. */
+  #target: DialTarget | undefined;
+  /**
+   * Whether the last dial went to an address known only from the peer's inbound dial. Another
+   * process may respond there, so a rejection says nothing about the peer and the next address is
+   * tried immediately.
+   */
+  #isGuess = false;
+  /** The boot ID of the remote process, while the connection is up. */
+  #bootId = 0;
+  /**
+   * The peer dialed us during this dial. It may have rejected ours just before, when it did not
+   * know this member yet.
+   */
+  #wasDialed = false;
+  /** Why either side rejected the other during the last dial. */
+  #rejection: string | undefined;
+  /** Why none of the peer's own addresses can be dialed. */
+  #resolveProblem: string | undefined;
+  #idleIntervals = 0;
+  /** When the last ping was sent, if it is still unacknowledged. */
+  #pingSentAt: number | undefined;
+  #lastFailure: string | undefined;
+  /** With optional TLS: whether the next dial uses plaintext. */
+  #usesPlaintext = false;
+  /** With optional TLS: the target accepted the TCP connection, so the other mode is worth trying there. */
+  #mayFallBack = false;
+
+  constructor(
+    context: PeerContext,
+    peer: { readonly id: MemberId; readonly endpoints: readonly MemberEndpoint[] },
+    purpose: ConnectionPurpose,
+    events: OutboundConnectionEvents,
+  ) {
+    this.#context = context;
+    this.#peer = peer.id;
+    this.#endpoints = peer.endpoints;
+    this.#purpose = purpose;
+    this.#events = events;
+  }
+
+  get isUp(): boolean {
+    return this.#state === "up";
+  }
+
+  /** Why the last dial failed or the last connection closed. Undefined while a connection is up. */
+  get lastFailure(): string | undefined {
+    return this.#lastFailure;
+  }
+
+  /** Sends a frame. Returns false if it was dropped, in which case `onWritten` is not called. */
+  send(lane: Lane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
+    if (this.#purpose === "snapshot") {
+      if (this.#state === "idle") this.start();
+      // Frames sent while dialing are queued until the connection is up, and dropped if the dial
+      // fails.
+      if (this.#state === "dialing" && this.#rejection !== undefined) return false;
+    } else if (this.#state !== "up") return false;
+    this.#idleIntervals = 0;
+    return this.#connection?.queue.offer(lane, parts, onWritten) ?? false;
+  }
+
+  flush(): void {
+    this.#connection?.queue.flush();
+  }
+
+  pendingBytes(lane: Lane): number {
+    return this.#connection?.queue.pendingBytes(lane) ?? 0;
+  }
+
+  /** Starts dialing. Idempotent. */
+  start(): void {
+    if (this.#state !== "idle") return;
+    this.#dial();
+  }
+
+  /**
+   * Cuts the backoff short, because the peer has just dialed this member and is evidently alive. It
+   * may have moved, so its source address is tried first.
+   *
+   * A new `bootId` means that the peer has restarted and the old connection is dead, so that is
+   * closed immediately. Otherwise it would take many seconds to notice, because a machine that
+   * loses power does not close its connections.
+   */
+  onInboundDial(bootId: number): void {
+    if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the peer restarted");
+    this.#wasDialed = true;
+    this.#dialNow();
+  }
+
+  /** Ends a backoff, and aborts a dial to an address that the peer has left. */
+  #dialNow(): void {
+    if (this.#purpose === "snapshot") return;
+    const { own, called, guessed } = this.#targets();
+    const likely = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
+    const isElsewhere = !likely.some((target) => isSameTarget(target, this.#target));
+    if (this.#state === "dialing" && isElsewhere) {
+      this.#mayFallBack = false;
+      this.#connection?.close("the peer moved to another address");
+    }
+    if (this.#state !== "waiting") return;
+    if (called.length > 0) this.#attempts = 0;
+    this.#timer?.cancel();
+    this.#dial();
+  }
+
+  /** Called when a host's addresses are resolved or change. */
+  onResolved(host: string): void {
+    if (this.#endpoints.some((endpoint) => "host" in endpoint && endpoint.host === host)) this.#dialNow();
+  }
+
+  checkLiveness(): void {
+    const connection = this.#connection;
+    if (this.#state !== "up" || connection === undefined) return;
+    this.#backoffMs = 0;
+    const { limits } = this.#context;
+    if (this.#purpose === "snapshot") {
+      this.#idleIntervals = connection.queue.pendingBytes("snapshot") === 0 ? this.#idleIntervals + 1 : 0;
+      if (this.#idleIntervals > limits.idleIntervalsMax) {
+        connection.close("idle");
+        return;
+      }
+    }
+    this.#pingSentAt ??= this.#context.clock.now();
+    connection.beat(true, this.#purpose === "snapshot" ? limits.snapshotSilentIntervalsMax : limits.silentIntervalsMax);
+  }
+
+  /** Closes the connection permanently. */
+  close(reason: string): void {
+    const connection = this.#connection;
+    const wasUp = this.#state === "up";
+    this.#state = "closed";
+    this.#timer?.cancel();
+    this.#connection = undefined;
+    connection?.close(reason);
+    if (wasUp) this.#events.onDown(reason);
+  }
+
+  /**
+   * Returns the dial targets for the peer's addresses. `called` lists where its last inbound dial
+   * shows it to be instead, for example when a container has restarted with a new address and DNS
+   * still has the old one. `guessed` is for a peer that still advertises its old IP address, or
+   * that has moved together with all the others.
+   */
+  #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
+    const { resolver, hints } = this.#context;
+    const resolve = (candidates: readonly MemberEndpoint[]): readonly DialTarget[] =>
+      candidates.flatMap((endpoint): readonly DialTarget[] =>
+        "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
+      );
+    const own = resolve(this.#endpoints);
+    const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
+    const isKnown = sourceIp === undefined || own.some((target) => "ip" in target && target.ip === sourceIp);
+    const called = endpoints.flatMap((endpoint): readonly DialTarget[] => {
+      if ("path" in endpoint) return [endpoint];
+      if (isIP(endpoint.host) !== 0) return [{ ip: endpoint.host, ...endpoint }];
+      return isKnown ? [] : [{ ip: sourceIp, ...endpoint }];
+    });
+    const guessed = endpoints.flatMap((endpoint): readonly DialTarget[] =>
+      isKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
+    );
+    const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
+    return { own, called: called.filter(isNew), guessed: [...guessed, ...resolve(hints).filter(isNew)] };
+  }
+
+  #dial(): void {
+    const { limits, resolver } = this.#context;
+    const { own, called, guessed } = this.#targets();
+    const targets = [...called, ...own, ...guessed];
+    const position = this.#attempts % Math.max(1, targets.length);
+    const isDialBack = this.#attempts === 0 && called.length > 0;
+    this.#isGuess = isDialBack || position >= called.length + own.length;
+    const target = targets[position];
+    this.#attempts += 1;
+    this.#target = target;
+    this.#wasDialed = false;
+    this.#rejection = undefined;
+    const hosts = own.length > 0 ? [] : this.#endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+    const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
+    this.#resolveProblem = own.length > 0 ? undefined : resolveProblem;
+    if (target === undefined) return this.#backOff(resolveProblem);
+    this.#connect(
+      target,
+      isDialBack ? Math.min(DIAL_BACK_TIMEOUT_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs,
+      false,
+    );
+  }
+
+  #connect(target: DialTarget, timeoutMs: number, isFallback: boolean): void {
+    const { clock, limits } = this.#context;
+    const tls = this.#context.tls();
+    this.#state = "dialing";
+    this.#mayFallBack = false;
+    const socket = dial(target, this.#usesPlaintext ? undefined : tls, () =>
+      connection.sendHello(this.#context.hello(), this.#purpose, this.#peer),
+    );
+    if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
+    const connection: PeerConnection = new PeerConnection(socket, limits, {
+      onFrame: (lane, body) => this.#onFrame(connection, lane, body),
+      onClosed: (reason) => this.#onClosed(connection, reason),
+    });
+    this.#connection = connection;
+    this.#timer = clock.setTimer(timeoutMs, () => connection.close(`handshake timed out after ${timeoutMs} ms`));
+  }
+
+  #onFrame(connection: PeerConnection, lane: FrameLane, body: Uint8Array): void {
+    const control = lane === "control" ? decodeControl(body) : undefined;
+    switch (control?.kind) {
+      case "rejection":
+        this.#rejection = `rejected by the peer: ${control.reason}`;
+        connection.close(this.#rejection);
+        if (!this.#isGuess) this.#events.onRejected(control.reason);
+        return;
+      case "hello":
+        if (this.#state === "dialing" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
+        else connection.close("unexpected hello");
+        return;
+      case "pong":
+        if (this.#state === "up") this.#onPong();
+        else connection.close("the first frame was not a hello");
+        return;
+      case "ping":
+      case "unknown":
+        if (this.#state !== "up") connection.close("the first frame was not a hello");
+        return;
+      case "request":
+      case "response":
+      case undefined:
+        connection.close("unexpected frame");
+    }
+  }
+
+  #onPong(): void {
+    const { clock, meter } = this.#context;
+    if (this.#pingSentAt !== undefined && this.#purpose === "consensus")
+      meter(this.#peer)?.roundTrips.add(clock.now() - this.#pingSentAt);
+    this.#pingSentAt = undefined;
+  }
+
+  #onHello(connection: PeerConnection, hello: Hello): void {
+    const rejection = this.#checkHello(hello);
+    // The handshake callback may have changed the peers.
+    if (this.#connection !== connection || this.#state !== "dialing") return;
+    if (rejection !== undefined) {
+      this.#rejection = `rejected by this member: ${rejection}`;
+      if (!this.#isGuess) this.#lastFailure = this.#rejection;
+      // The handshake timer bounds the wait for the peer.
+      connection.reject(rejection);
+      return;
+    }
+    this.#timer?.cancel();
+    this.#isGuess = false;
+    this.#state = "up";
+    this.#bootId = hello.bootId;
+    this.#lastFailure = undefined;
+    this.#idleIntervals = 0;
+    this.#pingSentAt = undefined;
+    connection.setMeter(this.#context.meter(this.#peer));
+    connection.open();
+    this.#events.onUp(hello);
+  }
+
+  #checkHello(hello: Hello): string | undefined {
+    const local = this.#context.hello();
+    if (hello.memberId !== this.#peer) {
+      return `found member ${hello.memberId} (${hello.name}) at the address of member ${this.#peer}`;
+    }
+    return checkProtocol(local, hello) ?? this.#context.admit(hello);
+  }
+
+  #onClosed(connection: PeerConnection, reason: string): void {
+    if (this.#connection !== connection) return;
+    this.#connection = undefined;
+    this.#timer?.cancel();
+    const wasUp = this.#state === "up";
+    if (reason === "idle") this.#state = "idle";
+    else if (this.#rejection !== undefined) this.#backOff(this.#rejection);
+    else if (!wasUp && this.#mayFallBack) {
+      this.#usesPlaintext = !this.#usesPlaintext;
+      this.#connect(this.#target!, this.#context.limits.handshakeTimeoutMs, true);
+    } else {
+      const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
+      // The peer may be restarting with TLS required, and would log a plaintext attempt.
+      this.#usesPlaintext = false;
+      this.#backOff(explainClosed(reason, wasTlsHandshake));
+    }
+    if (wasUp) this.#events.onDown(reason);
+  }
+
+  #backOff(reason: string): void {
+    const { clock, limits, random, resolver } = this.#context;
+    for (const endpoint of this.#endpoints) if ("host" in endpoint) resolver.refresh(endpoint.host);
+    this.#state = "waiting";
+    // If the address was only a guess, another process may have responded, which says nothing about
+    // the peer.
+    const problem = this.#isGuess ? this.#resolveProblem : reason;
+    if (problem !== undefined) {
+      this.#lastFailure = problem;
+      this.#events.onProblem(problem);
+    }
+    this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
+    const backoffMs =
+      this.#isGuess || (this.#rejection !== undefined && this.#wasDialed)
+        ? limits.backoffMinMs
+        : this.#rejection !== undefined
+          ? limits.backoffRejectedMs
+          : this.#backoffMs;
+    this.#timer = clock.setTimer(withJitter(backoffMs, random), () => {
+      if (this.#purpose === "snapshot") this.#state = "idle";
+      else this.#dial();
+    });
+  }
+}
+
+function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {
+  if (other === undefined || "path" in target || "path" in other)
+    return other !== undefined && "path" in target && "path" in other && target.path === other.path;
+  return target.ip === other.ip && target.port === other.port;
+}
+
+/** Returns why two members cannot communicate, or undefined if they can. */
+export function checkProtocol(local: Hello, remote: Hello): string | undefined {
+  if (commonProtocol(local, remote) !== undefined) return undefined;
+  const range = ({ protocolMin, protocolMax }: Hello): string => `${protocolMin} to ${protocolMax}`;
+  return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}`;
+}

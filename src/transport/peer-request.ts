@@ -1,0 +1,72 @@
+/**
+ * Sends a member a single request on a dedicated connection. A joining node uses this because it
+ * has no peer connections yet. The member responds immediately and closes the connection.
+ */
+import { EngineError } from "../errors.ts";
+import type { MemberEndpoint } from "../host/address.ts";
+import { PeerConnection } from "./peer-connection.ts";
+import { decodeControl, encodeControlRequest } from "./control-frames.ts";
+import type { PeerContext } from "./outbound-connection.ts";
+import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { explainClosed } from "./socket-errors.ts";
+
+/**
+ * Maximum response size. It may list 64 members, each with a name and an address of 1,024
+ * characters, at up to three bytes per character.
+ */
+const PEER_RESPONSE_BYTES_MAX = 1 << 20;
+
+/** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
+export function sendPeerRequest(
+  context: PeerContext,
+  endpoints: readonly MemberEndpoint[],
+  request: Uint8Array,
+): Promise<Uint8Array> {
+  const { random, resolver } = context;
+  const targets = endpoints.flatMap((endpoint): readonly DialTarget[] =>
+    "path" in endpoint ? [endpoint] : resolver.addresses(endpoint.host).map((ip) => ({ ip, ...endpoint })),
+  );
+  // Pick one address at random, because the requester retries.
+  const target = targets[random.uint32() % Math.max(1, targets.length)];
+  const hosts = endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
+  if (target === undefined) {
+    return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
+  }
+  const tls = context.tls();
+  const response = sendOnce(context, { target, hosts, tls }, request);
+  return isTlsOptional(tls) ? response.catch(() => sendOnce(context, { target, hosts, tls: undefined }, request)) : response;
+}
+
+function sendOnce(
+  { clock, limits, resolver }: PeerContext,
+  { target, hosts, tls }: { readonly target: DialTarget; readonly hosts: readonly string[]; readonly tls: DialTls | undefined },
+  request: Uint8Array,
+): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => {
+    const socket = dial(target, tls, () => connection.sendControl(encodeControlRequest(request)));
+    const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
+      connection.close(`no response within ${limits.handshakeTimeoutMs} ms`),
+    );
+    const connection: PeerConnection = new PeerConnection(
+      socket,
+      { ...limits, handshakeFrameBytesMax: PEER_RESPONSE_BYTES_MAX },
+      {
+        onFrame: (lane, body) => {
+          const control = lane === "control" ? decodeControl(body) : undefined;
+          if (control?.kind === "response") resolve(control.bytes);
+          connection.close("the peer sent no response");
+        },
+        onClosed: (reason) => {
+          timer.cancel();
+          // Has no effect if a response has arrived.
+          for (const host of hosts) resolver.refresh(host);
+          reject(unavailable(explainClosed(reason, tls !== undefined)));
+        },
+      },
+    );
+  });
+}
+
+function unavailable(reason: string): EngineError {
+  return new EngineError("UNAVAILABLE", reason, { reason: "noEndpoint" });
+}

@@ -1,0 +1,254 @@
+/**
+ * A table-driven protobuf encoder and decoder for all messages (schema/messages.ts). Unknown fields
+ * are skipped. Unknown enum values are kept as numbers so that the consumer can reject them.
+ * Decoded bytes fields alias the input. The most frequent messages have hand-written codecs
+ * (fast-decoders.ts, kv-responses.ts, watch-responses.ts), which a test checks against this one.
+ */
+import { MalformedMessage } from "./malformed-message.ts";
+import { ProtoReader, WIRE_BYTES, WIRE_VARINT } from "./proto-reader.ts";
+import { ProtoWriter } from "./proto-writer.ts";
+import { TooManyFields } from "./request-limits.ts";
+import {
+  fieldsOf,
+  fieldTypeOf,
+  NO_ID,
+  type ProtoMessage,
+  type MessageInit,
+  type MessageName,
+  type ScalarKind,
+} from "../schema/messages.ts";
+
+/** Maximum message nesting depth. */
+export const MESSAGE_NESTING_MAX = 100;
+
+/** The limit on fields for the message that is being decoded, and how many have been read. */
+let fieldLimit = 0;
+let fieldCount = 0;
+
+type MessageObject = Record<string, unknown>;
+
+interface Field {
+  readonly name: string;
+  readonly number: number;
+  readonly kind: ScalarKind;
+  readonly isId: boolean;
+  readonly repeated: boolean;
+  /** Explicit presence: undefined when absent, and encoded even if it has the default value. */
+  readonly explicit: boolean;
+  readonly oneof: string | undefined;
+  /** The other fields of the same oneof. */
+  readonly oneofSiblings: readonly string[];
+  readonly wireType: number;
+  readonly defaultValue: unknown;
+  readonly typeName: string;
+}
+
+interface MessageLayout {
+  readonly name: string;
+  readonly fields: readonly Field[];
+  /** Sparse array of the fields, indexed by field number. */
+  readonly byNumber: readonly (Field | undefined)[];
+}
+
+const EMPTY = new Uint8Array(0);
+const layouts = new Map<string, MessageLayout>();
+
+function getLayout(name: string): MessageLayout {
+  let layout = layouts.get(name);
+  if (layout === undefined) {
+    const rows = fieldsOf(name);
+    const fields = rows.map(([field, row]): Field => {
+      const { label, kind, name: typeName, isId } = fieldTypeOf(row);
+      const oneof = row[2];
+      return {
+        name: field,
+        number: row[0],
+        kind,
+        isId,
+        repeated: label === "repeated",
+        explicit: label === "optional" || oneof !== undefined || kind === "message",
+        oneof,
+        oneofSiblings:
+          oneof === undefined
+            ? []
+            : rows.filter(([other, { 2: otherOneof }]) => otherOneof === oneof && other !== field).map(([other]) => other),
+        wireType: kind === "bytes" || kind === "string" || kind === "message" ? WIRE_BYTES : WIRE_VARINT,
+        defaultValue: defaultValueFor(kind, isId),
+        typeName,
+      };
+    });
+    fields.sort((a, b) => a.number - b.number);
+    const byNumber: (Field | undefined)[] = [];
+    for (const field of fields) byNumber[field.number] = field;
+    layout = { name, fields, byNumber };
+    layouts.set(name, layout);
+  }
+  return layout;
+}
+
+function defaultValueFor(kind: ScalarKind, isId: boolean): unknown {
+  if (isId) return NO_ID;
+  switch (kind) {
+    case "bytes":
+      return EMPTY;
+    case "string":
+      return "";
+    case "bool":
+      return false;
+    case "message":
+      return undefined;
+    default:
+      return 0;
+  }
+}
+
+/** Decodes a message of at most `fieldsMax` fields (request-limits.ts). Throws only MalformedMessage. */
+export function decodeProto<Name extends MessageName>(
+  name: Name,
+  bytes: Uint8Array,
+  fieldsMax: number = Infinity,
+): ProtoMessage<Name> {
+  fieldLimit = fieldsMax;
+  fieldCount = 0;
+  return decode(getLayout(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
+}
+
+/** Encodes a message. Values are not validated, because they never come from untrusted input. */
+export function encodeProto<Name extends MessageName>(name: Name, message: MessageInit<Name>): Uint8Array {
+  const writer = new ProtoWriter();
+  encode(getLayout(name), message as MessageObject, writer);
+  return writer.finish();
+}
+
+function decode(layout: MessageLayout, reader: ProtoReader, target: MessageObject | undefined, depth: number): MessageObject {
+  if (depth > MESSAGE_NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
+  const message = target ?? createEmptyMessage(layout);
+  while (reader.offset < reader.end) {
+    countField();
+    const tag = reader.tag();
+    const field = layout.byNumber[tag >>> 3];
+    if (field === undefined) {
+      reader.skip(tag);
+      continue;
+    }
+    const wireType = tag & 7;
+    if (wireType !== field.wireType) {
+      if (field.repeated && wireType === WIRE_BYTES) {
+        decodePacked(field, reader, message);
+        continue;
+      }
+      throw new MalformedMessage(`wrong wire type ${wireType} for field ${field.name}`);
+    }
+    if (field.oneof !== undefined) for (const sibling of field.oneofSiblings) message[sibling] = undefined;
+    if (field.kind === "message") {
+      const length = reader.length();
+      const inner = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
+      reader.offset += length;
+      // Multiple occurrences of a singular message field are merged.
+      const existing = field.repeated ? undefined : (message[field.name] as MessageObject | undefined);
+      const value = decode(getLayout(field.typeName), inner, existing, depth + 1);
+      if (field.repeated) addElement(message, field, value);
+      else message[field.name] = value;
+    } else {
+      const value = decodeScalar(field, reader);
+      if (field.repeated) addElement(message, field, value);
+      else message[field.name] = value;
+    }
+  }
+  return message;
+}
+
+function decodePacked(field: Field, reader: ProtoReader, message: MessageObject): void {
+  const length = reader.length();
+  const packed = new ProtoReader(reader.bytes, reader.offset, reader.offset + length);
+  reader.offset += length;
+  while (packed.offset < packed.end) {
+    countField();
+    addElement(message, field, decodeScalar(field, packed));
+  }
+}
+
+function countField(): void {
+  if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
+}
+
+function addElement(message: MessageObject, { name }: Field, value: unknown): void {
+  (message[name] as unknown[]).push(value);
+}
+
+function decodeScalar(field: Field, reader: ProtoReader): unknown {
+  if (field.isId) return reader.id();
+  switch (field.kind) {
+    case "bytes":
+      return reader.view();
+    case "string":
+      return reader.text();
+    case "bool":
+      return reader.bool();
+    case "uint32":
+      return reader.uint32();
+    case "int64":
+      return reader.int64();
+    case "uint64":
+      return reader.uint64();
+    default:
+      return reader.int32();
+  }
+}
+
+/** Returns a message with every field set to its default, so that all messages of a type share one shape. */
+function createEmptyMessage(layout: MessageLayout): MessageObject {
+  const message: MessageObject = {};
+  for (const { name, repeated, explicit, defaultValue } of layout.fields)
+    message[name] = repeated ? [] : explicit ? undefined : defaultValue;
+  return message;
+}
+
+function encode(layout: MessageLayout, message: MessageObject, writer: ProtoWriter): void {
+  const { fields } = layout;
+  for (let i = fields.length - 1; i >= 0; i--) {
+    const field = fields[i]!;
+    const value = message[field.name];
+    if (value === undefined) continue;
+    if (field.repeated) encodeRepeated(field, value as readonly unknown[], writer);
+    else if (field.explicit || !isDefault(field, value)) encodeField(field, value, writer);
+  }
+}
+
+function isDefault(field: Field, value: unknown): boolean {
+  return value === field.defaultValue || (field.kind === "bytes" && (value as Uint8Array).length === 0);
+}
+
+function encodeRepeated(field: Field, values: readonly unknown[], writer: ProtoWriter): void {
+  if (values.length === 0) return;
+  if (field.wireType === WIRE_BYTES) {
+    for (let i = values.length - 1; i >= 0; i--) encodeField(field, values[i], writer);
+    return;
+  }
+  const startLength = writer.length;
+  for (let i = values.length - 1; i >= 0; i--) encodeScalar(field, values[i], writer);
+  writer.varint(writer.length - startLength);
+  writer.varint(field.number * 8 + WIRE_BYTES);
+}
+
+function encodeField(field: Field, value: unknown, writer: ProtoWriter): void {
+  const startLength = writer.length;
+  if (field.kind === "message") encode(getLayout(field.typeName), value as MessageObject, writer);
+  else encodeScalar(field, value, writer);
+  if (field.wireType === WIRE_BYTES) writer.varint(writer.length - startLength);
+  writer.varint(field.number * 8 + field.wireType);
+}
+
+function encodeScalar(field: Field, value: unknown, writer: ProtoWriter): void {
+  if (field.isId) return writer.id(value as string);
+  switch (field.kind) {
+    case "bytes":
+      return writer.bytes(value as Uint8Array);
+    case "string":
+      return writer.text(value as string);
+    case "bool":
+      return writer.varint(value === true ? 1 : 0);
+    default:
+      return writer.int64(value as number);
+  }
+}

@@ -1,0 +1,31 @@
+/**
+ * Limits the number of fields in a request while it is parsed. A field takes two bytes on the wire, less
+ * if it is compressed, but hundreds once it is decoded, so a limit on bytes bounds neither CPU nor memory.
+ */
+import { TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
+import type { MessageName } from "../schema/messages.ts";
+import { MalformedMessage } from "./malformed-message.ts";
+
+/** Maximum number of keys in one read. */
+export const READ_KEYS_MAX = 65_536;
+
+/** Every occurrence of a field counts, at any depth, as does each element of a list. */
+export const REQUEST_FIELDS_MAX = 512;
+
+/** The requests that have long lists. */
+const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {
+  // Comparisons and operations have six fields each.
+  "etcdserverpb.TxnRequest": 6 * TXN_OPS_CEILING,
+  // The handler rejects a few keys too many with a better message.
+  "d_engine.client.ClientReadRequest": READ_KEYS_MAX + 512,
+};
+
+export function requestFieldsMax(name: MessageName): number {
+  return FIELDS_MAX_BY_MESSAGE[name] ?? REQUEST_FIELDS_MAX;
+}
+
+export class TooManyFields extends MalformedMessage {
+  constructor(max: number) {
+    super(`request has more than ${max} fields and list elements`);
+  }
+}

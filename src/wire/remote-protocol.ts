@@ -1,0 +1,97 @@
+/**
+ * Limits and response encoding shared by both ends of the connect() protocol
+ * (proto/d_engine_remote.proto). The responses are the same messages that a node sends to
+ * in-process callers.
+ */
+import type { CallId, FromNode, NodeStatus, WatchUpdate } from "../protocol/messages.ts";
+import type { MessageInit, ProtoMessage } from "./schema/messages.ts";
+
+/** Maximum number of in-flight requests per stream, not counting watches. */
+export const REMOTE_STREAM_CALLS_MAX = 1_024;
+/** Maximum time that a member waits on one request. A client with a longer timeout retries. */
+export const REMOTE_REQUEST_WAIT_MS_MAX = 60_000;
+/** This window lets the log hold the sessions of about 3,000 clients. */
+export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
+/**
+ * A call ID that refers to the stream itself. UNAUTHENTICATED for it means that the stream's token
+ * is no longer valid.
+ */
+export const STREAM_CALL_ID = 0;
+
+/** Limits that a member imposes on its clients. Most are documented with the engine's settings. */
+export interface MemberLimits {
+  /** Maximum request size on the wire. */
+  readonly messageBytesMax: number;
+  readonly requestBytesMax: number;
+  readonly txnOpsMax: number;
+  readonly responseBytesMax: number;
+  readonly keptTtlMsMin: number;
+}
+
+/** Any message from a member. */
+export type RemoteResponse =
+  | FromNode
+  | {
+      readonly kind: "hello";
+      readonly status: NodeStatus;
+      readonly limits: MemberLimits;
+      readonly leaderlessMs: number;
+      readonly user?: string | undefined;
+    }
+  | { readonly kind: "pong" };
+
+/** Fields sent as raw bytes, by response kind. */
+const PACKED_FIELDS: ReadonlyMap<string, readonly string[]> = new Map([
+  ["written", ["results"]],
+  ["read", ["results", "omitted"]],
+  ["range", ["kvs"]],
+  ["watchUpdate", ["bytes"]],
+  ["backup", ["bytes"]],
+]);
+const EMPTY = new Uint8Array(0);
+
+/** `revision` is the member's latest applied revision. */
+export function packRemoteResponse(response: RemoteResponse, revision: number): MessageInit<"d_engine.remote.Answer"> {
+  const fields: Record<string, unknown> = { ...response };
+  const packed: Uint8Array[] = [];
+  for (const name of PACKED_FIELDS.get(response.kind) ?? []) {
+    packed.push((fields[name] as Uint8Array | undefined) ?? EMPTY);
+    fields[name] = undefined;
+  }
+  if (response.kind === "leases") Object.assign(fields, { idHigh: [...response.idHigh], idLow: [...response.idLow] });
+  if (response.kind === "lease" && response.info !== undefined) {
+    packed.push(response.info.keys);
+    fields["found"] = { ...response.info, keys: undefined };
+  }
+  return { revision, fields: JSON.stringify(fields), packed };
+}
+
+/** Throws if `fields` is not a JSON object. The result aliases the message's bytes. */
+export function unpackRemoteResponse({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteResponse {
+  const response = JSON.parse(fields) as RemoteResponse;
+  PACKED_FIELDS.get(response.kind)?.forEach((name, i) => Reflect.set(response, name, packed[i] ?? EMPTY));
+  if (response.kind === "leases")
+    return { ...response, idHigh: Uint32Array.from(response.idHigh), idLow: Uint32Array.from(response.idLow) };
+  if (response.kind === "lease" && response.info !== undefined)
+    return { ...response, info: { ...response.info, keys: packed[0] ?? EMPTY } };
+  return response;
+}
+
+/** The index in each list is the wire value. */
+export const WIRE_CONSISTENCIES = ["linearizable", "lease", "eventual"] as const;
+export const WIRE_FILTERS: readonly ("puts" | "deletes" | undefined)[] = [undefined, "puts", "deletes"];
+
+/** Builds a watch message. Omitted fields are empty. */
+export function createWatchMessage(call: CallId, fields: Partial<WatchUpdate> & Pick<WatchUpdate, "type">): WatchUpdate {
+  return {
+    kind: "watchUpdate",
+    call,
+    revision: 0,
+    bytes: EMPTY,
+    count: 0,
+    reason: undefined,
+    compactRevision: 0,
+    more: false,
+    ...fields,
+  };
+}

@@ -1,0 +1,112 @@
+/** Mutants of the authorization logic. */
+import { CALM_PERMISSIONS, PERMISSION_CHANGES, STALE_PERMISSIONS } from "../profiles.ts";
+import type { SimulatorMutant } from "./mutants.ts";
+import type { Edit } from "./mutant-bundle.ts";
+
+const authCache = (find: string, replace: string): Edit => ({ file: "engine/auth/auth-cache.ts", find, replace });
+const userCalls = (find: string, replace: string): Edit => ({ file: "engine/auth/user-calls.ts", find, replace });
+
+export interface AuthMutant extends SimulatorMutant {
+  /** The seed to start from, which saves time for rare bugs. Default: 1. */
+  readonly firstSeed?: number;
+}
+
+export const AUTH_MUTANTS: readonly AuthMutant[] = [
+  {
+    name: "the untaken branch of a transaction is not authorized",
+    edits: [
+      {
+        file: "core/kv/commands/command-permissions.ts",
+        find: "for (const op of txn.failure) addOpPermissions(op, needs);",
+        replace: "",
+      },
+    ],
+    profile: CALM_PERMISSIONS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives its permission",
+    edits: [authCache("if (!HARMLESS.has(change.kind)) this.#scheduleReauthorize();", "")],
+    profile: CALM_PERMISSIONS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives a permission whose revocation arrived in a snapshot",
+    edits: [authCache("this.#doubt ??= news.doubt;\n      this.#scheduleReauthorize();", "this.#doubt ??= news.doubt;")],
+    profile: { ...PERMISSION_CHANGES, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a decision stays cached after a role changes",
+    edits: [
+      {
+        file: "core/kv/auth/authorizer.ts",
+        find: "if (!isMet(accounts, need, roles, user?.name)) return",
+        replace: `const met = user === undefined ? new Set() : (user.met ??= new Set());
+          const text = need.kind + String(need.where?.start ?? need.where);
+          if (met.has(text) || (isMet(accounts, need, roles, user?.name) && met.add(text))) continue;
+          return`,
+      },
+    ],
+    profile: CALM_PERMISSIONS,
+    seedsMax: 2,
+  },
+  {
+    name: "a write is authorized only on admission",
+    edits: [
+      userCalls(
+        "export class UserCalls",
+        `import { commandPermissions as needsAtDoor } from "../../../src/core/kv/commands/command-permissions.ts";
+          import { CommandReader as DoorReader } from "../../../src/core/kv/commands/command.ts";
+          export class UserCalls`,
+      ),
+      userCalls(
+        "return this.#calls.wrote(waiter, this.caller);",
+        `{
+            const reader = new DoorReader();
+            reader.open(batch.lastCommand(), 2);
+            reader.next();
+            return this.#calls.wrote(waiter, this.allows(needsAtDoor(reader)) ? undefined : this.caller);
+          }`,
+      ),
+    ],
+    profile: PERMISSION_CHANGES,
+    seedsMax: 10,
+  },
+  {
+    name: "a read is authorized only on admission",
+    edits: [
+      userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
+      userCalls("if (denied === undefined) return answer;", "return answer;"),
+    ],
+    profile: PERMISSION_CHANGES,
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a member denies a permission that it has not learned of yet",
+    edits: [
+      authCache(
+        "if (mustCatchUp || !this.allows(caller, needs)) await",
+        "if (mustCatchUp || this.#ageMs() > AUTH_CACHE_STALE_MS_MAX) await",
+      ),
+    ],
+    profile: PERMISSION_CHANGES,
+    seedsMax: 12,
+  },
+  {
+    name: "a member without a quorum keeps serving reads",
+    edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
+    profile: STALE_PERMISSIONS,
+    firstSeed: 3,
+    seedsMax: 10,
+  },
+  {
+    name: "a member without a quorum keeps its watches open",
+    edits: [authCache("if (remainingMs() <= 0) this.#cancelTracked(", "if (false) this.#cancelTracked(")],
+    profile: STALE_PERMISSIONS,
+    firstSeed: 3,
+    seedsMax: 10,
+  },
+];

@@ -1,0 +1,768 @@
+/**
+ * Mutants: edits to the shipped sources, each of which the simulator must detect within `seedsMax`
+ * seeds of its profile.
+ */
+import type { SwarmProfile } from "../fault-plan.ts";
+import {
+  SINGLE_MEMBER,
+  CORRUPTIONS,
+  CROWDED,
+  DISKS,
+  ELECTIONS,
+  FAILOVERS,
+  FORGETFUL,
+  BOOTSTRAPS,
+  FULL_DISKS,
+  FULL_MAJORITIES,
+  LATE_TRANSFERS,
+  LEASE_HOLDERS,
+  JOINS,
+  LATE_RESPONSES,
+  LOSSY,
+  LOST_DISKS,
+  MEMBERSHIP,
+  OPERATED,
+  SPLIT_WATCH_BATCHES,
+  REMOVALS,
+  RESTARTS,
+  STORES,
+  STRANDED,
+  IMPOSTORS,
+  WATCHES,
+} from "../profiles.ts";
+import type { Edit } from "./mutant-bundle.ts";
+import { TXN_MUTANTS } from "./txn-mutants.ts";
+
+export interface SimulatorMutant {
+  /** A sentence that describes the bug. */
+  readonly name: string;
+  readonly edits: readonly Edit[];
+  readonly profile: SwarmProfile;
+  readonly seedsMax: number;
+  /** A seed that has detected the bug before, and is tried first. */
+  readonly likelySeed?: number;
+}
+
+const raft = (file: string, find: string, replace: string): Edit => ({ file: `core/raft/${file}`, find, replace });
+
+const kv = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/${file}`, find, replace });
+
+/** Source text for the voters that the last change removed from the cluster. */
+const REMOVED_VOTERS =
+  "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
+
+/** Makes a candidate request and count votes from non-voters too. `ids` is source text. */
+const countedInElections = (ids: string): readonly Edit[] => [
+  raft("election.ts", "of voters(state.configuration))", `of [...voters(state.configuration), ...${ids}])`),
+  raft("election.ts", "!isVoter(state.configuration, from) || ", ""),
+  raft(
+    "election.ts",
+    "tally(state.configuration, ",
+    `tally({ ...state.configuration, incoming: [...state.configuration.incoming, ...${ids}] }, `,
+  ),
+];
+
+export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
+  {
+    name: "a vote is sent before it is on disk",
+    edits: [
+      raft("state.ts", `(message.kind === "RequestVoteReply" && !message.preVote) ||`, ""),
+      raft("state.ts", '(!this.#votePersisted && this.role !== "leader");', "false;"),
+    ],
+    profile: ELECTIONS,
+    seedsMax: 10,
+  },
+  {
+    name: "a member votes twice in a term",
+    edits: [
+      raft(
+        "election.ts",
+        ": term === state.term && (state.votedFor === from || (state.votedFor === undefined && state.leader === undefined));",
+        ": term === state.term;",
+      ),
+      raft(
+        "state.ts",
+        `assert(term > this.term || this.votedFor === undefined || votedFor === this.votedFor, "one vote a term");`,
+        "",
+      ),
+    ],
+    profile: ELECTIONS,
+    seedsMax: 40,
+    likelySeed: 3,
+  },
+  {
+    name: "a member votes for a candidate whose log is behind",
+    edits: [raft("election.ts", "const granted = upToDate && !sticky && free;", "const granted = !sticky && free;")],
+    profile: ELECTIONS,
+    seedsMax: 40,
+  },
+  {
+    name: "a leader commits an entry from an earlier term by counting replicas",
+    edits: [
+      raft(
+        "commit.ts",
+        "if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term)",
+        "if (agreed > state.commitIndex)",
+      ),
+    ],
+    profile: DISKS,
+    seedsMax: 40,
+    likelySeed: 10,
+  },
+  {
+    name: "a commit needs only the new half of a joint configuration",
+    edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, valueOf));", "return incoming;")],
+    profile: MEMBERSHIP,
+    seedsMax: 20,
+    likelySeed: 4,
+  },
+  {
+    name: "changing a member's addresses restores an earlier configuration",
+    edits: [
+      raft(
+        "raft.ts",
+        "changeAddresses(this.#state.configuration, id, change)",
+        "changeAddresses(this.#state.configurations.at(this.#state.configurations.latestIndex - 2), id, change)",
+      ),
+    ],
+    profile: { ...OPERATED, membershipEveryMs: 100 },
+    seedsMax: 20,
+  },
+  {
+    name: "a node is told that it has joined before that is committed",
+    edits: [
+      {
+        file: "node/membership/joining.ts",
+        find: 'if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };',
+        replace: "",
+      },
+    ],
+    // On a slow network, the node asks while the entry is in flight.
+    profile: { ...JOINS, network: { ...JOINS.network!, delayMaxMs: 50 }, faultEveryMs: 150, faults: { isolateLeader: 1 } },
+    seedsMax: 40,
+    likelySeed: 7,
+  },
+  {
+    name: "a member with an old log does not admit a new leader",
+    edits: [
+      {
+        file: "node/membership/admission.ts",
+        find: "if (recorded === undefined) return this.#admitUnknownPeer(hello, raft);",
+        replace: "if (recorded === undefined) return `unknown: ${hello.name} is not a member`;",
+      },
+    ],
+    // While a member is down for a long time, a newly joined one becomes leader.
+    profile: { ...JOINS, snapshotLogBytesMin: 1 << 20, faultMsMax: 5_000, faults: { partition: 2, crashLeader: 2 } },
+    seedsMax: 40,
+    likelySeed: 36,
+  },
+  {
+    name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
+    edits: [{ file: "node/status-reporter.ts", find: "raft === undefined || this.#replaces", replace: "raft === undefined" }],
+    // A disk is lost as soon as all members report ready.
+    profile: {
+      ...LOST_DISKS,
+      faultEveryMs: 10,
+      faultMsMax: 50,
+      network: { ...LOST_DISKS.network!, delayMaxMs: 20 },
+      faults: { wipe: 1 },
+    },
+    seedsMax: 20,
+  },
+  {
+    name: "a write rejected for lack of space is proposed anyway",
+    edits: [
+      {
+        file: "node/consensus/proposals.ts",
+        find: "this.#fail(sequence, space!.error());\n      return false;",
+        replace: "this.#options.fail(batch.call, space!.error());\n      return true;",
+      },
+    ],
+    profile: FULL_DISKS,
+    seedsMax: 20,
+  },
+  {
+    name: "a leader with space accepts growth even though a majority's disks are full",
+    edits: [
+      {
+        file: "node/membership/full-members.ts",
+        find: 'tally(raft.configuration, hasRoom) === "won" ? undefined : first?.usedBytes;',
+        replace: "hasRoom(raft.id) ? undefined : first?.usedBytes;",
+      },
+    ],
+    profile: FULL_MAJORITIES,
+    seedsMax: 10,
+  },
+  {
+    name: "an election needs only the new half of a joint configuration",
+    edits: [
+      raft(
+        "quorum.ts",
+        `const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, voteOf);`,
+        `const outgoing: Tally = "won";`,
+      ),
+    ],
+    profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
+    seedsMax: 60,
+  },
+  {
+    name: "a removed member's vote counts in an election",
+    edits: countedInElections(REMOVED_VOTERS),
+    // Elections must fall within the short window in which the removed member is still connected.
+    profile: {
+      ...REMOVALS,
+      faultsMs: 30_000,
+      diskMaxMs: 40,
+      faults: { isolateLeader: 1, partition: 1 },
+      workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
+    },
+    seedsMax: 60,
+  },
+  {
+    name: "a learner counts toward a commit",
+    edits: [
+      raft(
+        "quorum.ts",
+        "majorityValue(configuration.incoming, valueOf)",
+        "majorityValue([...configuration.incoming, ...configuration.learners], valueOf)",
+      ),
+    ],
+    profile: MEMBERSHIP,
+    seedsMax: 10,
+  },
+  {
+    name: "a learner counts in an election",
+    edits: countedInElections("state.configuration.learners"),
+    profile: MEMBERSHIP,
+    seedsMax: 40,
+  },
+  {
+    name: "a snapshot has the latest configuration instead of the one at its index",
+    edits: [
+      {
+        file: "node/persistence/snapshots.ts",
+        find: "const configuration = raft.configurationAt(appliedIndex);",
+        replace: "const configuration = raft.configuration;",
+      },
+    ],
+    profile: {
+      ...MEMBERSHIP,
+      membershipEveryMs: 50,
+      snapshotLogBytesMin: 1 << 10,
+      segmentBytes: 4 << 10,
+      faults: { slowDisk: 1 },
+    },
+    seedsMax: 20,
+  },
+  {
+    name: "a store mistakes part of a batch for the whole batch",
+    edits: [
+      {
+        file: "storage/records/store-format.ts",
+        find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "BATCH_PART_BYTES_MAX: number = 200;",
+      },
+      {
+        file: "node/persistence/store-writer.ts",
+        find: "await store.write(batch.parts.take(), { last: whole });",
+        replace: "await store.write(batch.parts.take(), { last: true });",
+      },
+    ],
+    profile: STORES,
+    seedsMax: 20,
+  },
+  {
+    name: "a store is ahead of the log after a crash",
+    edits: [
+      {
+        file: "node/persistence/snapshots.ts",
+        find: "isPersisted: (index) => (this.#context.raft?.persistedIndex ?? 0) >= index,",
+        replace: "isPersisted: () => true,",
+      },
+    ],
+    profile: STORES,
+    seedsMax: 20,
+  },
+  {
+    name: "a store marks an entry as applied before it has the entry's changes",
+    edits: [
+      {
+        file: "storage/thread/disk-client.ts",
+        find: "    await this.#write(part, last && header === undefined);\n    if (header === undefined) return;",
+        replace:
+          "    if (header !== undefined && !this.#isInBatch) {\n" +
+          "      const early = new PartWriter();\n" +
+          "      early.put(STORE_HEADER_KEY, new TextEncoder().encode(JSON.stringify(header)));\n" +
+          "      await this.#write(early.take(), true);\n" +
+          "    }\n" +
+          "    await this.#write(part, last && header === undefined);\n    if (header === undefined) return;",
+      },
+    ],
+    profile: STORES,
+    seedsMax: 20,
+  },
+  {
+    name: "a store removes data that history still needs",
+    edits: [
+      {
+        file: "node/persistence/store-writer.ts",
+        find: "kv.table.seekEvent(compactRevision + 1),\n          before.revision,\n        );",
+        replace: "kv.table.seekEvent(revision + 1), before.revision);",
+      },
+    ],
+    profile: STORES,
+    seedsMax: 20,
+  },
+  {
+    name: "a leader counts an entry as persisted before it is on its own disk",
+    edits: [raft("commit.ts", "id === state.id ? state.log.persistedIndex :", "id === state.id ? state.log.lastIndex :")],
+    profile: DISKS,
+    seedsMax: 10,
+  },
+  {
+    name: "a late disk completion counts for an entry that replaced the written one",
+    edits: [raft("log.ts", "const through = Math.min(index, write.validThrough);", "const through = index;")],
+    profile: {
+      ...ELECTIONS,
+      diskMaxMs: 600,
+      network: { lossRate: 0, duplicateRate: 0, reorderRate: 0, delayMaxMs: 2 },
+      // With disks this slow, a leader needs seconds to accumulate entries that another can
+      // replace.
+      faultsMs: 20_000,
+      faultEveryMs: 1_000,
+      faultMsMax: 1_000,
+      faults: { isolateLeader: 1 },
+      workload: { ...CROWDED, clientsPerNode: 6, writeShare: 0.9, thinkMs: 5 },
+    },
+    seedsMax: 60,
+    likelySeed: 4,
+  },
+  {
+    name: "acknowledgments do not wait for the disk",
+    edits: [raft("state.ts", `(message.kind === "AppendEntriesReply" && message.success) ||`, "")],
+    profile: DISKS,
+    seedsMax: 5,
+  },
+  {
+    name: "the disk confirms a log group that it has not synced",
+    edits: [
+      {
+        file: "storage/log/segment-log.ts",
+        find: "const began = this.#options.now();\n    file.dataSync();",
+        replace: "const began = this.#options.now();",
+      },
+    ],
+    profile: DISKS,
+    seedsMax: 10,
+  },
+  {
+    name: "recovery mistakes a corrupt last group for a torn write",
+    edits: [{ file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" }],
+    profile: CORRUPTIONS,
+    seedsMax: 20,
+  },
+  {
+    name: "recovery ignores the shutdown record",
+    edits: [{ file: "storage/log/wal-recovery.ts", find: " && groupNumber >= recorded) return", replace: ") return" }],
+    profile: CORRUPTIONS,
+    seedsMax: 60,
+  },
+  {
+    name: "a restarted member serves eventual reads before it has caught up",
+    edits: [{ file: "node/data/kv-state.ts", find: "SHARED_OPEN, this.#caughtUp ? 1 : 0", replace: "SHARED_OPEN, 1" }],
+    profile: DISKS,
+    seedsMax: 10,
+  },
+  {
+    name: "a lone member acknowledges an inline append without syncing it",
+    edits: [{ file: "storage/log/inline-appender.ts", find: "loan.file.dataSync();", replace: "" }],
+    profile: { ...SINGLE_MEMBER, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
+    seedsMax: 5,
+  },
+  {
+    name: "a leader reads as if it were alone",
+    edits: [{ file: "node/data/kv-state.ts", find: "raft.isAlone ? 1 : 0", replace: "raft.ready ? 1 : 0" }],
+    profile: { ...STRANDED, workload: { ...STRANDED.workload!, leaseReadShare: 0 } },
+    seedsMax: 20,
+  },
+  {
+    name: "a follower acknowledges across a gap",
+    edits: [
+      raft(
+        "follower.ts",
+        "    refuse(state, message);\n    return;",
+        "    accept(state, to, prevLogIndex + entries.length);\n    return;",
+      ),
+    ],
+    profile: LOSSY,
+    seedsMax: 10,
+  },
+  {
+    name: "a duplicate append removes the entries that follow it",
+    edits: [
+      raft(
+        "follower.ts",
+        "if (entry.index > log.lastIndex || log.termAt(entry.index) !== entry.term) break;",
+        "if (entry.index > 0) break;",
+      ),
+    ],
+    profile: LOSSY,
+    seedsMax: 10,
+  },
+  {
+    name: "a heartbeat sends a commit index that the follower's log may not have reached",
+    edits: [
+      raft(
+        "read-index.ts",
+        "const commitIndex = Math.min(progress.matchIndex, leaderCommitIndex);",
+        "const commitIndex = leaderCommitIndex;",
+      ),
+      raft("follower.ts", " && state.log.lastTerm === state.term", ""),
+    ],
+    // A partitioned leader returns with entries that must be replaced.
+    profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
+    seedsMax: 40,
+    likelySeed: 5,
+  },
+  {
+    name: "a leader returns a read index before committing an entry in its term",
+    edits: [raft("read-index.ts", "    if (!state.ready) return;\n", "")],
+    profile: { ...ELECTIONS, workload: { ...CROWDED, leaseReadShare: 0, eventualReadShare: 0, writeShare: 0.3 } },
+    seedsMax: 60,
+  },
+  {
+    name: "a read is served without confirming with a quorum",
+    edits: [
+      raft(
+        "read-index.ts",
+        "id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),",
+        "id === undefined ? 0 : Number.POSITIVE_INFINITY,",
+      ),
+    ],
+    profile: STRANDED,
+    seedsMax: 10,
+  },
+  {
+    name: "a member votes right after a restart, while the old leader's lease is still valid",
+    edits: [raft("state.ts", "new ElectionState(now + this.timing.electionTimeoutMs)", "new ElectionState(now)")],
+    profile: FORGETFUL,
+    seedsMax: 20,
+  },
+  {
+    name: "a follower that hears from its leader votes for another candidate",
+    edits: [
+      raft("election.ts", '  return state.role === "leader" || state.now < state.election.stickyUntil;', "  return false;"),
+    ],
+    profile: FORGETFUL,
+    seedsMax: 20,
+  },
+  {
+    name: "a leader reacquires its lease after sending TimeoutNow",
+    edits: [raft("leader-lease.ts", "  state.lease.forfeitedTerm = state.term;\n", "")],
+    profile: LATE_TRANSFERS,
+    seedsMax: 20,
+  },
+  {
+    name: "a node does not notice that its machine was suspended",
+    edits: [
+      raft(
+        "leader-lease.ts",
+        "if (known !== undefined && Math.abs(offset - known) <= SUSPENSION_MS) return;",
+        "if (known !== undefined) return;",
+      ),
+    ],
+    profile: STRANDED,
+    seedsMax: 10,
+  },
+  {
+    name: "a node reads the clock before gathering an iteration's input",
+    edits: [
+      {
+        file: "node/node.ts",
+        find: "    this.#environment.clock.defer(this.#runIteration);\n",
+        replace: `const { clock } = this.#environment;
+          clock.defer(this.#runIteration.bind(this, clock.now(), clock.wallNow()));`,
+      },
+      {
+        file: "node/node.ts",
+        find: "#runIteration = (): void => {",
+        replace: "#runIteration = (early: number, earlyWall: number): void => {",
+      },
+      { file: "node/node.ts", find: "      this.#turn();\n", replace: "      this.#turn(early, earlyWall);\n" },
+      { file: "node/node.ts", find: "  #turn(): void {", replace: "  #turn(now: number, wallNow: number): void {" },
+      {
+        file: "node/node.ts",
+        find: "    const now = this.#environment.clock.now();\n    this.#iterationNow = now;",
+        replace: "    this.#iterationNow = now;",
+      },
+      {
+        file: "node/node.ts",
+        find: "raft?.advance(now, this.#environment.clock.wallNow());",
+        replace: "raft?.advance(now, wallNow);",
+      },
+    ],
+    profile: {
+      ...STRANDED,
+      faults: { stallLeader: 1 },
+      workload: { ...CROWDED, clientsPerNode: 6, thinkMs: 20, writeShare: 0.15, leaseReadShare: 1 },
+    },
+    seedsMax: 20,
+  },
+  {
+    name: "a member with a wiped disk participates under its old name",
+    edits: [
+      {
+        file: "node/membership/identity.ts",
+        find: "memberId: randomId(random),\n    incarnation: randomId(random)",
+        replace: "memberId: listDigest({ [name]: name }, undefined), incarnation: listDigest({ [name]: name }, undefined)",
+      },
+      {
+        file: "node/membership/bootstrap.ts",
+        find: 'if (holds === clusterId) return { kind: "active", clusterId };',
+        replace:
+          'if (holds === clusterId) return { kind: "active", clusterId };\n  if (identity.founding) return { kind: "propose", clusterId, founding: identity.founding };',
+      },
+    ],
+    profile: BOOTSTRAPS,
+    seedsMax: 10,
+  },
+  {
+    name: "a member fails because a single peer rejects it",
+    edits: [
+      {
+        file: "node/membership/bootstrap.ts",
+        find: "if (isLed || 2 * lost > this.#others.length + 1) ",
+        replace: "if (lost > 0) ",
+      },
+    ],
+    profile: { ...IMPOSTORS, hasEarlyFaults: true },
+    seedsMax: 5,
+  },
+  {
+    name: "a leader accepts a forwarded batch every time it arrives",
+    edits: [
+      {
+        file: "node/consensus/forwarded-writes.ts",
+        find: "if (forward.ordinal !== inflow.next) {",
+        replace: "if (forward.ordinal > inflow.next) {",
+      },
+      // Without this edit, session deduplication would hide the bug.
+      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#number(batch, session, now);", replace: "" },
+    ],
+    profile: LOSSY,
+    seedsMax: 5,
+  },
+  {
+    name: "a write is reproposed while it may still be committed",
+    edits: [
+      {
+        file: "node/consensus/proposals.ts",
+        find: "if (batch.term === 0 || batch.term >= term) continue;",
+        replace: "if (batch.term === 0) continue;",
+      },
+    ],
+    profile: ELECTIONS,
+    seedsMax: 20,
+  },
+  {
+    name: "overwriting a key does not clear its TTL",
+    edits: [
+      {
+        file: "core/kv/state/mvcc-store.ts",
+        find: "    if (before !== 0) this.leave(before);\n    if (lease",
+        replace: "    if (lease",
+      },
+    ],
+    profile: { ...LOSSY, workload: { ...CROWDED, ttlShare: 0.5 } },
+    seedsMax: 5,
+  },
+  {
+    name: "a watch misses its start revision",
+    edits: [kv("watches/cohort.ts", "if (member.next > this.#underWay ||", "if (member.next >= this.#underWay ||")],
+    profile: { ...LOSSY, workload: { ...CROWDED, watchesPerNode: 3 } },
+    seedsMax: 5,
+  },
+  {
+    name: "a watch misses the revision at which it fell behind",
+    edits: [kv("watches/cohort.ts", "member.next = this.#underWay;", "member.next = this.boundary;")],
+    profile: WATCHES,
+    seedsMax: 5,
+  },
+  {
+    name: "a watch that falls behind between two parts of a revision loses an event",
+    edits: [
+      kv(
+        "watches/cohort.ts",
+        "Math.max(0, member.from - this.#activeRevisionStart)",
+        "Math.max(0, member.from > this.#activeRevisionStart ? member.from + 1 - this.#activeRevisionStart : 0)",
+      ),
+    ],
+    profile: SPLIT_WATCH_BATCHES,
+    seedsMax: 5,
+  },
+  {
+    name: "part of a revision is not sent to a watch",
+    edits: [
+      kv(
+        "watches/cohort.ts",
+        "this.#outlet.tell(member, {",
+        "if (!more || member.from <= this.#activeRevisionStart) this.#outlet.tell(member, {",
+      ),
+    ],
+    profile: SPLIT_WATCH_BATCHES,
+    seedsMax: 5,
+  },
+  {
+    name: "a lagging watch is not notified that history was compacted",
+    edits: [
+      kv(
+        "watches/hub.ts",
+        "if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;",
+        "",
+      ),
+      kv("watches/hub.ts", "if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;", "return;"),
+    ],
+    profile: WATCHES,
+    seedsMax: 5,
+  },
+  {
+    name: "a watch receives duplicate events after a snapshot",
+    edits: [
+      kv(
+        "watches/hub.ts",
+        "else if (watcher.next <= machine.compactRevision) watcher.gap = true;",
+        `else if (watcher.next <= machine.compactRevision) watcher.gap = true;
+         else watcher.next = Math.max(machine.compactRevision + 1, watcher.next - 20);`,
+      ),
+      // Without this edit, the feed would hide the bug.
+      {
+        file: "client/watches/feed.ts",
+        find: 'if (what === "events" && entry.revision <= told) {',
+        replace: "if (entry.revision < 0) {",
+      },
+    ],
+    profile: WATCHES,
+    seedsMax: 10,
+  },
+  {
+    name: "a lagging watch is sent progress that it has not made",
+    edits: [
+      kv("watches/hub.ts", "if (watcher.cohort === this.#front) this.#progress.add(watcher);", "this.#progress.add(watcher);"),
+      kv("watches/hub.ts", "if (watcher.cohort !== front) {", "if (watcher.progressAt < 0) {"),
+    ],
+    profile: WATCHES,
+    seedsMax: 10,
+  },
+  {
+    name: "a lease regains its full TTL after a failover",
+    edits: [
+      {
+        file: "node/consensus/applier.ts",
+        find: "      this.#options.onTerm(entry.term);\n",
+        replace:
+          "      this.#options.onTerm(entry.term);\n      const { kv } = this.#options.state as any;\n      const { count, idHigh, idLow } = kv.leaseColumns();\n      const hex = (word: number): string => word.toString(16).padStart(8, '0');\n      for (let at = 0; at < count; at++) kv.data.leases.renew(hex(idHigh[at]) + hex(idLow[at]), Math.max(kv.clockMs, entry.clockMs));\n",
+      },
+    ],
+    profile: FAILOVERS,
+    seedsMax: 5,
+  },
+  {
+    name: "lease time stands still between a member's last write and its next start",
+    edits: [
+      {
+        file: "core/raft/state.ts",
+        find: "if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);",
+        replace: "",
+      },
+    ],
+    profile: RESTARTS,
+    seedsMax: 5,
+  },
+  {
+    name: "a member treats another machine's clock reading as its own",
+    edits: [
+      {
+        file: "core/raft/lease-clock.ts",
+        find: "mark.origin !== here.origin || ",
+        replace: "",
+      },
+      {
+        file: "core/raft/lease-clock.ts",
+        find: "Math.min(here.now - mark.now, here.wallNow - mark.wallNow)",
+        replace: "here.now - mark.now",
+      },
+    ],
+    profile: { ...LEASE_HOLDERS, faults: { crashAll: 3, kill: 1 } },
+    seedsMax: 20,
+  },
+  {
+    name: "a renewal revives an expired lease",
+    edits: [
+      {
+        file: "core/kv/machine/lease-changes.ts",
+        find: "const ttlMs = id === undefined ||",
+        replace:
+          "if (id !== undefined && !this.#data.leases.has(id)) this.#data.leases.add({ id, ttlMs: 500, dueMs: clockMs + 500, kind: 0 });\n      const ttlMs = id === undefined ||",
+      },
+    ],
+    profile: LEASE_HOLDERS,
+    seedsMax: 10,
+  },
+  {
+    name: "a member, even a deposed leader, expires leases by its own reading of the lease clock",
+    edits: [
+      {
+        file: "node/consensus/applier.ts",
+        find: "clockMs: entry.clockMs,",
+        replace: "clockMs: this.#options.raft.leaseClock(),",
+      },
+    ],
+    profile: LEASE_HOLDERS,
+    seedsMax: 10,
+  },
+  {
+    name: "a holder relies on its lease past the cluster's expiry time",
+    edits: [
+      {
+        file: "protocol/leases/lease-deadline.ts",
+        find: "return Math.min(Math.max(ttlMs / 10, SUSPENSION_MS), ttlMs * 0.9);",
+        replace: "return -SUSPENSION_MS - ttlMs / 10;",
+      },
+    ],
+    profile: LEASE_HOLDERS,
+    seedsMax: 10,
+  },
+  {
+    name: "a holder's deadline counts from a renewal's response instead of its send",
+    edits: [
+      {
+        file: "protocol/leases/lease-keep-alive.ts",
+        find: "kept.slot.raise(sent, ttlMs);",
+        replace: "kept.slot.raise(readClocks(this.#options.clock), ttlMs);",
+      },
+    ],
+    profile: LATE_RESPONSES,
+    seedsMax: 40,
+  },
+  {
+    name: "members of two versions apply an entry according to their own version instead of its feature level",
+    edits: [
+      // A second level marks put values, and half of the members support that level.
+      { file: "core/feature-levels.ts", find: "},\n];", replace: '}, { since: "99.0.0", operationMax: 16 }];' },
+      kv(
+        "machine/key-commands.ts",
+        "undefined : commands.value();",
+        "undefined : context.featureLevel >= 2 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
+      ),
+      {
+        file: "node/consensus/applier.ts",
+        find: "readonly #options: ApplierOptions;",
+        replace: "static #made = 0; readonly #known = 1 + (Applier.#made++ % 2); readonly #options: ApplierOptions;",
+      },
+      { file: "node/consensus/applier.ts", find: "begin(asked,", replace: "begin({ ...asked, featureLevel: this.#known }," },
+    ],
+    profile: RESTARTS,
+    seedsMax: 5,
+  },
+  ...TXN_MUTANTS,
+];

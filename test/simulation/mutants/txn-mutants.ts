@@ -1,0 +1,233 @@
+/** Mutants of transactions, historical reads, bounded-staleness reads and compaction. */
+import { INCREMENTS, HISTORICAL_READS, STALE, TRANSACTIONS } from "../profiles.ts";
+import type { SimulatorMutant } from "./mutants.ts";
+
+export const TXN_MUTANTS: readonly SimulatorMutant[] = [
+  {
+    name: "a transaction is applied twice after a failover",
+    edits: [
+      {
+        file: "node/consensus/proposals.ts",
+        find: "if (batch.term === 0 || batch.term >= term) continue;",
+        replace: "if (batch.term === 0) continue;",
+      },
+      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#number(batch, session, now);", replace: "" },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 20,
+  },
+  {
+    name: "an increment is applied twice",
+    edits: [
+      {
+        file: "core/kv/machine/key-commands.ts",
+        find: "if (context.wantsResult) context.results.increment(context.revision, writer.sum);",
+        replace: `if (context.wantsResult) context.results.increment(context.revision, writer.sum);
+          if (by % 20 === 0 && writer.prepareIncrement(by) === undefined) writer.apply(++context.revision);`,
+      },
+    ],
+    profile: INCREMENTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a read sees a partially applied transaction",
+    edits: [
+      {
+        file: "core/kv/machine/entry-applier.ts",
+        find: "    if (!run.isDone) return budget;\n    this.#txn = undefined;\n",
+        replace:
+          "    if (!run.isDone) {\n      context.revision = run.revision;\n      return budget;\n    }\n    this.#txn = undefined;\n",
+      },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 5,
+  },
+  {
+    name: "a store has only part of a transaction after a crash",
+    edits: [
+      {
+        file: "storage/records/store-format.ts",
+        find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "BATCH_PART_BYTES_MAX: number = 100;",
+      },
+      {
+        file: "node/persistence/store-writer.ts",
+        find: "await store.write(batch.parts.take(), { last: whole });",
+        replace: "await store.write(batch.parts.take(), { last: true });",
+      },
+    ],
+    profile: { ...TRANSACTIONS, faults: { crash: 2, crashLeader: 1, kill: 3, crashAll: 1 } },
+    seedsMax: 10,
+  },
+  {
+    name: "a compaction removes one event too many",
+    edits: [
+      {
+        file: "core/kv/machine/machine.ts",
+        find: "return this.table.compact(this.#freed, Math.max(1, recordsMax));",
+        replace: "return this.table.compact(Math.min(this.#freed + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
+      },
+    ],
+    profile: HISTORICAL_READS,
+    seedsMax: 10,
+  },
+  {
+    name: "a read of a compacted revision returns what is left of it",
+    edits: [
+      {
+        file: "core/kv/machine/machine.ts",
+        find: "if (revision >= this.readableFrom || (pinned && this.#pins.holds(revision))) return undefined;",
+        replace: "if (revision > 0) return undefined;",
+      },
+    ],
+    profile: HISTORICAL_READS,
+    seedsMax: 5,
+  },
+  {
+    name: "history is compacted by age too early",
+    edits: [
+      {
+        file: "node/data/auto-compaction.ts",
+        find: "if (sample.clockMs <= clockMs - ms) old = sample.revision;",
+        replace: "if (sample.clockMs <= clockMs - ms / 4) old = sample.revision;",
+      },
+    ],
+    profile: HISTORICAL_READS,
+    seedsMax: 5,
+  },
+  {
+    name: "a bounded-staleness read returns data older than its limit",
+    edits: [
+      {
+        file: "node/consensus/reads.ts",
+        find: "return now - this.#fresh.at <= stalenessMsMax && this.#options.wallNow() - this.#fresh.wallAt <= stalenessMsMax;",
+        replace: "return now - this.#fresh.at <= 4 * stalenessMsMax;",
+      },
+    ],
+    profile: STALE,
+    seedsMax: 20,
+  },
+  {
+    name: "a bounded-staleness read does not wait for this member to apply the entries that it needs",
+    edits: [
+      {
+        file: "node/consensus/reads.ts",
+        find: "return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;",
+        replace: "return stalenessMsMax === ANY_STALENESS ? 0 : Math.min(0, this.#fresh.index);",
+      },
+    ],
+    profile: {
+      ...STALE,
+      network: { lossRate: 0.1, duplicateRate: 0, reorderRate: 0.2, delayMaxMs: 20 },
+      transactions: { ...STALE.transactions!, clientsPerNode: 5, thinkMs: 5, pastShare: 0 },
+    },
+    seedsMax: 60,
+    likelySeed: 7,
+  },
+  {
+    name: "a read does not wait for its minimum revision",
+    edits: [
+      {
+        file: "node/consensus/reads.ts",
+        find: "if (applied.index >= index && applied.revision >= read.minRevision) this.#serve(read);",
+        replace: "if (applied.index >= index) this.#serve(read);",
+      },
+    ],
+    profile: STALE,
+    seedsMax: 5,
+  },
+  {
+    name: "a read-only transaction gets this member's possibly stale data",
+    edits: [
+      {
+        file: "client/data/transactions.ts",
+        find: `{ consistency: "linearizable", minRevision: 0, timeoutMs }`,
+        replace: `{ consistency: "eventual", minRevision: 0, timeoutMs }`,
+      },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 10,
+  },
+  {
+    name: "a range comparison checks only the first key",
+    edits: [
+      {
+        file: "core/kv/machine/txn-planner.ts",
+        find: "return this.#holds(compare, ref) ? undefined : false;",
+        replace: "return this.#holds(compare, ref);",
+      },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 5,
+  },
+  {
+    name: "a range in a transaction does not see the transaction's earlier writes",
+    edits: [
+      {
+        file: "core/kv/machine/txn.ts",
+        find: "const revision = request.revision ?? this.revision;",
+        replace: "const revision = request.revision ?? this.#ground.revision;",
+      },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 5,
+  },
+  {
+    name: "a compacted read's error says that history starts later than it does",
+    edits: [
+      {
+        file: "core/kv/machine/machine.ts",
+        find: `return { refused: "compacted", revision: this.readableFrom };`,
+        replace: `return { refused: "compacted", revision: this.#context.revision };`,
+      },
+    ],
+    profile: HISTORICAL_READS,
+    seedsMax: 5,
+  },
+  {
+    name: "a historical read mistakes this member's latest revision for the cluster's",
+    edits: [
+      {
+        file: "client/data/reads.ts",
+        find: "readMany([toKey(key)], revision, read);",
+        replace: `readMany([toKey(key)], revision, { ...read, consistency: "eventual" });`,
+      },
+    ],
+    profile: {
+      ...STALE,
+      transactions: {
+        ...STALE.transactions!,
+        pastShare: 0.9,
+        eventualShare: 0,
+        leaseShare: 0,
+        transferShare: 0.05,
+        txnShare: 0.15,
+      },
+    },
+    seedsMax: 20,
+  },
+  {
+    name: "later pages of a scan show later revisions than the first",
+    edits: [
+      {
+        file: "client/data/reads.ts",
+        find: "{ revision: behind.first.revision }",
+        replace: "{}",
+      },
+    ],
+    profile: { ...TRANSACTIONS, scanPageBytes: 1 },
+    seedsMax: 10,
+  },
+  {
+    name: "an update overwrites a change that it has not seen",
+    edits: [
+      {
+        file: "recipes/data/updates.ts",
+        find: "modRevision: current?.modRevision ?? 0 }",
+        replace: "modRevision: { lessThan: 1_000_000 } }",
+      },
+    ],
+    profile: TRANSACTIONS,
+    seedsMax: 20,
+  },
+];

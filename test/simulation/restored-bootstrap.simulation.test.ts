@@ -1,0 +1,103 @@
+/**
+ * Tests backups under faults. A backup is taken from a cluster under faults, then new members
+ * restore it and bootstrap a cluster, also under faults. The new cluster must start with the data
+ * and history that the first cluster's model has at the backup's revision.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { loadBackup } from "../../src/node/membership/restored-member.ts";
+import { EngineError } from "../../src/errors.ts";
+import { Nemesis } from "./nemesis.ts";
+import { ELECTIONS } from "./profiles.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { generatePlan } from "./fault-plan.ts";
+import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
+
+/** Takes a backup under faults, and returns it with its cluster's model. */
+async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
+  const plan = generatePlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
+  const { electionTimeoutMs, heartbeatMs } = plan;
+  const cluster = new ObservedCluster({
+    seed,
+    nodes: 3,
+    segmentBytes: 8 << 10,
+    engine: { electionTimeoutMs, heartbeatMs, timeoutMs: 1_000 },
+    node: { store, snapshotLogBytesMin: 8 << 10, historyRevisionsMax: 120 + (seed % 3) * 500, historyRevisionsMin: 10 },
+  });
+  const { scheduler, nodes, random } = cluster;
+  const writerRandom = random.split("writers");
+  for (const node of nodes) cluster.start(node);
+  while (!nodes.every(({ engine }) => engine?.state.kind === "ready")) await scheduler.advance(10);
+  let failure: Error | undefined;
+  const ignoreEngineError = (error: Error): void => {
+    // Faults may fail these calls, and the test does not need all of them.
+    if (!EngineError.is(error)) failure ??= error;
+  };
+  let writes = 0;
+  const write = (node: SimNode): void => {
+    const { engine } = node;
+    if (engine === undefined) return;
+    const key = `k/${writerRandom.below(30)}`;
+    const value = `v${++writes}`;
+    const kind = writerRandom.below(10);
+    if (kind === 0) engine.delete(key).catch(ignoreEngineError);
+    else if (kind === 1) engine.put(key, value, { ttlMs: writerRandom.pick([500, 60_000]) }).catch(ignoreEngineError);
+    else if (kind === 2)
+      engine
+        .lease({ ttlMs: writerRandom.pick([600, 3_600_000]), keepAlive: false })
+        .then((lease) => engine.put(key, value, { lease }), ignoreEngineError)
+        .catch(ignoreEngineError);
+    else engine.put(key, value).catch(ignoreEngineError);
+  };
+  const backups: Uint8Array[] = [];
+  const backUp = async (node: SimNode): Promise<void> => {
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of node.engine!.maintenance.backup()) chunks.push(chunk);
+    backups.push(Buffer.concat(chunks));
+  };
+  const nemesis = new Nemesis(cluster, plan);
+  nemesis.start();
+  for (let elapsedMs = 0; elapsedMs < 3_000 || (backups.length === 0 && elapsedMs < 20_000); elapsedMs += 10) {
+    const node = writerRandom.pick(nodes);
+    if (node.process?.isRunning === true) {
+      node.process.deliver(() => write(node));
+      const hasEnoughData = elapsedMs > 1_000 && cluster.observer.model.revision > 60;
+      if (hasEnoughData && elapsedMs % 100 === 0 && node.engine !== undefined)
+        node.process.deliver(() => void backUp(node).catch(ignoreEngineError));
+    }
+    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    await scheduler.advance(10);
+  }
+  nemesis.stop();
+  if (failure !== undefined) throw failure;
+  assert.ok(backups.length > 0, "a backup was taken");
+  const backup = await loadBackup(toChunks(writerRandom.pick(backups)), {
+    random: random.split("loading"),
+    pause: () => Promise.resolve(),
+    stop: new Promise<never>(() => {}),
+  });
+  return { backup, model: cluster.observer.model };
+}
+
+async function* toChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  for (let offset = 0; offset < bytes.byteLength; offset += 10_000) yield bytes.subarray(offset, offset + 10_000);
+}
+
+for (const store of ["segments", "memory"] as const) {
+  test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
+    for (let seed = 1; seed <= 3; seed++) {
+      // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+      const restored = await takeBackup(seed, store);
+      const { revision, compactRevision } = restored.backup.description;
+      assert.ok(restored.backup.keys > 3 && revision > 20);
+      for (let run = 1; run <= 3; run++) {
+        // oxlint-disable-next-line no-await-in-loop -- the same
+        const { wipes, rejected, rounds } = await simulate({ seed: seed * 10 + run, restored });
+        context.diagnostic(
+          `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${rejected} members rejected, ${rounds} rounds`,
+        );
+      }
+    }
+  });
+}
