@@ -5,6 +5,7 @@
 import { addAbortSignal, type Readable } from "node:stream";
 import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
+import { STDIN_BYTES_MAX } from "./limits.ts";
 
 /** A command's view of its process. Tests inject their own, and need not spawn a process. */
 export interface ProcessIo {
@@ -58,9 +59,6 @@ export function isJson(line: CommandLine, io: ProcessIo): boolean {
 export function printResult(line: CommandLine, io: ProcessIo, json: unknown, text: string): Promise<void> {
   return io.print(isJson(line, io) ? `${JSON.stringify(json)}\n` : text);
 }
-
-/** No server accepts a larger request. */
-const STDIN_BYTES_MAX = 64 << 20;
 
 /** Reads all of stdin. Rejects with an ExitError if it is too large or a signal interrupts the read. */
 export async function readStdin(io: ProcessIo): Promise<Uint8Array> {

@@ -9,6 +9,7 @@ import { toGrpcError, withClient } from "./client.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "./exit.ts";
+import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "./limits.ts";
 
 export const TTL_OPTION: OptionSpec = {
   name: "ttl",
@@ -17,7 +18,6 @@ export const TTL_OPTION: OptionSpec = {
   help: "Lease TTL: how long after this process dies another can take over. Default: 10",
 };
 
-const CLI_LEASE_TTL_SECONDS_DEFAULT = 10;
 const NOT_RENEWED = "lease could not be renewed in time";
 /** After a loss the servers are probably unreachable, so the CLI does not wait for a full --timeout. */
 const LOST_TIMEOUT_MS = 500;

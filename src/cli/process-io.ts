@@ -5,14 +5,7 @@ import { isatty } from "node:tty";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { escapeControlChars } from "./output.ts";
-
-/** Time that a command gets to clean up after a broken pipe, for example to release a lock. */
-const BROKEN_PIPE_GRACE_MS = 2_000;
-/**
- * A terminal signals the whole process group, and npm then forwards the signal again. A second
- * signal within this window is treated as a duplicate.
- */
-const DUPLICATE_SIGNAL_WINDOW_MS = 300;
+import { BROKEN_PIPE_GRACE_MS, DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 
 function createProcessIo(): ProcessIo {
   const controller = new AbortController();

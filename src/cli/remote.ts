@@ -13,6 +13,7 @@ import { parseDurationMs } from "./duration.ts";
 import { usageError } from "./exit.ts";
 import { CREDENTIAL_OPTIONS, resolveCliCredentials, type CliCredentials } from "./credentials.ts";
 import { CliTokenCache } from "./token-cache.ts";
+import { CLI_TIMEOUT_MS_DEFAULT, CLI_TIMEOUT_MS_MAX, CLI_CONNECT_TIMEOUT_MS, CLI_MESSAGE_BYTES_MAX } from "./limits.ts";
 
 /** Options shared by all commands that contact a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [
@@ -36,11 +37,6 @@ export const REMOTE_OPTIONS: readonly OptionSpec[] = [
 ];
 
 const DEFAULT_ENDPOINT = "127.0.0.1:2379";
-const CLI_TIMEOUT_MS_DEFAULT = 5_000;
-const CLI_TIMEOUT_MS_MAX = 86_400_000;
-const CLI_CONNECT_TIMEOUT_MS = 2_000;
-/** etcd allows larger responses than requests. */
-const CLI_MESSAGE_BYTES_MAX = 256 << 20;
 
 type Services = typeof SERVICES;
 type Row<Service extends keyof Services, Name extends keyof Services[Service]> = Services[Service][Name] extends readonly [

@@ -12,12 +12,10 @@ import { open, readFile, rename, rm, stat, unlink } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/kv/auth/ascii-json.ts";
+import { RECOVERY_REQUEST_BYTES_MAX, RECOVERY_REQUEST_AGE_MS_MAX } from "./limits.ts";
 
 const REQUEST_FILE = "auth-recovery.request";
 const RESPONSE_FILE = "auth-recovery.response";
-const RECOVERY_REQUEST_BYTES_MAX = 1_024;
-/** Older requests are rejected, since they may have been restored with a copy of the directory. */
-const RECOVERY_REQUEST_AGE_MS_MAX = 3_600_000;
 
 export interface RecoveryRequest {
   /** The hash of root's new password. */

@@ -1,9 +1,6 @@
 /** Leases, and the common interface of everything that is held through keep-alives. */
 import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
-/** Maximum time that close() on a lease or lock waits for the cluster. */
-export const LEASE_CLOSE_TIMEOUT_MS = 1_000;
-
 /** A resource that is held only as long as it is kept alive. */
 export interface HeldResource extends AsyncDisposable {
   /**

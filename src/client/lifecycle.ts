@@ -3,9 +3,7 @@ import { EngineError } from "../errors.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { ClientContext } from "./calls/client-context.ts";
 import type { StatusTracker } from "./cluster/status-tracker.ts";
-
-/** Portion of closeTimeoutMs reserved for terminating a thread that does not exit on its own. */
-const NODE_TERMINATE_MS_MAX = 250;
+import { NODE_TERMINATE_MS_MAX } from "./limits.ts";
 
 export interface LifecycleOptions {
   readonly port: NodePort;

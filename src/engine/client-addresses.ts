@@ -3,12 +3,13 @@
  * node, which advertises them to the cluster. They are retained when the last server closes,
  * because a member that is down will come back at the same addresses.
  */
-import { CLIENT_ADDRESSES_MAX } from "../core/raft/configuration-codec.ts";
+import { CLIENT_ADDRESSES_MAX } from "../core/limits.ts";
 import { isClientAddress } from "../node/frames/cluster-frames.ts";
 import type { Calls } from "../client/calls/calls.ts";
 
-export { CLIENT_ADDRESSES_MAX } from "../core/raft/configuration-codec.ts";
-export { CLIENT_ADDRESS_BYTES_MAX, isClientAddress } from "../node/frames/cluster-frames.ts";
+export { CLIENT_ADDRESSES_MAX } from "../core/limits.ts";
+export { CLIENT_ADDRESS_BYTES_MAX } from "../node/limits.ts";
+export { isClientAddress } from "../node/frames/cluster-frames.ts";
 
 /** One per engine. */
 export class ClientAddresses {

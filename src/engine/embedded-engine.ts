@@ -31,9 +31,7 @@ import { ClientCore } from "../client/client-core.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import { watchCertificates } from "./certificates/certificate-watcher.ts";
 import { defineMethods } from "../client/define-methods.ts";
-
-/** Time allowed for flushing the audit log. */
-const AUDIT_FLUSH_MS_MAX = 1_000;
+import { AUDIT_FLUSH_MS_MAX } from "./limits.ts";
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(

@@ -10,7 +10,7 @@ import { until } from "../host/test/until.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
 import { encodeIdentity } from "../node/membership/identity.ts";
 import { saveIdentity } from "../storage/identity-file.ts";
-import { RECOVERY_REVISION_BUMP } from "../node/disaster-recovery.ts";
+import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
 import { fileSystemKilledAfter, KILLED } from "../storage/test/crashing-file-system.ts";
 import { readMemberIdentity } from "./member-identity.ts";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine, type Client } from "../index.ts";
 import { createTestCluster, type TestCluster } from "../testing/test-cluster.ts";
-import { AUTH_CACHE_STALE_MS_MAX } from "./auth/auth-cache.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "./limits.ts";
 import { whenAborted } from "../client/test/wait-helpers.ts";
 import { internalsOf } from "./engine-internals.ts";
 

@@ -1,5 +1,6 @@
 /** Parses and formats "host:port" addresses and Unix socket paths, and detects loopback hosts. */
 import { isIP, isIPv4, isIPv6 } from "node:net";
+import { ADDRESS_LENGTH_MAX, SOCKET_PATH_BYTES_MAX, MEMBER_ENDPOINTS_LENGTH_MAX } from "./limits.ts";
 
 export interface Address {
   /** A lower-case hostname, an IPv4 address, or an IPv6 address without brackets. */
@@ -7,7 +8,6 @@ export interface Address {
   readonly port: number;
 }
 
-const ADDRESS_LENGTH_MAX = 300;
 const HOST_LENGTH_MAX = 253;
 const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
 
@@ -43,9 +43,6 @@ export interface SocketPath {
 /** One of a member's endpoints. A member listens on all of them, and peers try them in order. */
 export type MemberEndpoint = Address | SocketPath;
 
-/** Longest socket path that every operating system accepts. */
-const SOCKET_PATH_BYTES_MAX = 103;
-
 /** Returns whether the path is valid for a Unix socket. */
 export function isSocketPath(path: string): boolean {
   return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= SOCKET_PATH_BYTES_MAX;
@@ -68,9 +65,6 @@ export function parseMemberEndpoints(text: string): readonly MemberEndpoint[] | 
 export function formatMemberEndpoints(endpoints: readonly MemberEndpoint[]): string {
   return endpoints.map((endpoint) => ("path" in endpoint ? `unix:${endpoint.path}` : formatAddress(endpoint))).join(",");
 }
-
-/** Maximum length of one member's endpoint list. */
-const MEMBER_ENDPOINTS_LENGTH_MAX = 1_000;
 
 /** Returns whether the value is a list of endpoints that peers can dial, which rules out port 0. */
 export function areDialable(text: unknown): text is string {

@@ -5,16 +5,10 @@
  */
 import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";
+import { BUFFER_GC_MEMORY_DIVISOR, BUFFER_GC_HEAP_BYTES_MAX } from "./limits.ts";
 
 /** V8's own threshold. */
 const V8_THRESHOLD_BYTES = 64 << 20;
-/** Collect after allocating a sixteenth of the usable memory. */
-const BUFFER_GC_MEMORY_DIVISOR = 16;
-/**
- * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a prompted
- * collection may block the thread until it completes.
- */
-const BUFFER_GC_HEAP_BYTES_MAX = 96 << 20;
 
 /**
  * Returns a function to call frequently, which takes a microsecond and collects when due. Returns

@@ -3,9 +3,7 @@
  * fault is logged at most once per ten minutes, with a count since its previous message. The
  * overall limit is 32 messages per ten minutes.
  */
-
-const LOG_REPEAT_INTERVAL_MS = 600_000;
-const LOG_DISTINCT_FAULTS_MAX = 32;
+import { LOG_REPEAT_INTERVAL_MS, LOG_DISTINCT_FAULTS_MAX } from "./limits.ts";
 
 interface FaultState {
   loggedAt: number;

@@ -6,13 +6,7 @@
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
-
-/** Maximum interval between reads of the system uptime. */
-const UPTIME_REFRESH_MS = 1_000;
-/** Uptime is also reread when the wall clock shifts this much relative to the monotonic clock. */
-const WALL_CLOCK_SHIFT_MS = 5;
-/** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
-const UPTIME_NOISE_MS = 20;
+import { UPTIME_REFRESH_MS, WALL_CLOCK_SHIFT_MS, UPTIME_NOISE_MS } from "./limits.ts";
 
 /**
  * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,

@@ -22,6 +22,7 @@ import {
 } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
+import { DESCRIPTOR_RETRY_MS } from "./limits.ts";
 
 export interface NodeFileSystemOptions {
   /**
@@ -41,8 +42,6 @@ export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileS
   return new NodeFileSystem(options.sync ?? true, options.descriptorWaitMs ?? 0);
 }
 
-/** Delay between retries. */
-const DESCRIPTOR_RETRY_MS = 20;
 /** Never notified, so waiting on it is a synchronous sleep. */
 const sleepWord = new Int32Array(new SharedArrayBuffer(4));
 

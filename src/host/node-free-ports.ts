@@ -5,6 +5,7 @@
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 import process from "node:process";
+import { FREE_PORT_ATTEMPTS_MAX } from "./limits.ts";
 
 /**
  * The range ends below the ephemeral ports, so that no outgoing connection takes a port before it
@@ -13,7 +14,6 @@ import process from "node:process";
  */
 // oxlint-disable-next-line node/no-process-env -- see above
 const [FIRST_PORT = 10_000, LAST_PORT = 32_000] = process.env["D_ENGINE_TEST_PORTS"]?.split("-").map(Number) ?? [];
-const FREE_PORT_ATTEMPTS_MAX = 1_000;
 
 /** Ports already returned by freePorts(), so that none is returned twice. */
 const allocatedPorts = new Set<number>();

@@ -11,6 +11,7 @@
 import { close, closeSync, constants, fstat, open, openSync, statSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { LINE_OUTPUT_PIPE_RETRY_MS, LINE_OUTPUT_ERROR_RETRY_MS } from "./limits.ts";
 
 /** The destination that denotes stdout. */
 export const STANDARD_OUTPUT = "stdout";
@@ -18,9 +19,6 @@ export const STANDARD_OUTPUT = "stdout";
 const FLAGS = constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | (constants.O_NONBLOCK ?? 0);
 /** New files are readable only by their owner. */
 const MODE = 0o600;
-/** Retry delays for a full pipe and after an error. */
-const LINE_OUTPUT_PIPE_RETRY_MS = 10;
-const LINE_OUTPUT_ERROR_RETRY_MS = 500;
 /** Disk-full errors, which may be transient and do not mean that the path is wrong. */
 const TRANSIENT_ERRORS: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
 const NEWLINE = 10;

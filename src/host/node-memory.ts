@@ -1,17 +1,7 @@
 /** Determines how much memory this process may use. */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
-
-/** Typical size of the young generation. */
-const YOUNG_GENERATION_BYTES = 48 << 20;
-/**
- * A write leaves more garbage in buffers than on the heap, and V8 marks the whole heap once about
- * 10 MB of buffers accumulate. A young generation of this size is collected before that. At half
- * the size, transaction entries would outlive it.
- */
-const NODE_YOUNG_MB_MAX = 12;
-/** Baseline footprint of Node.js, the code and the threads, without any data. */
-const BASELINE_MEMORY_BYTES = 96 << 20;
+import { YOUNG_GENERATION_BYTES, NODE_YOUNG_MB_MAX, BASELINE_MEMORY_BYTES } from "./limits.ts";
 
 /**
  * Returns the bytes available for data and clients: the process's memory limit minus the baseline

@@ -1,11 +1,10 @@
 /** Reads certificates, keys and revocation lists that are given as PEM or as a path. */
 import { readFileSync, statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../errors.ts";
+import { CODE_CACHE_FILE_BYTES_MAX } from "./limits.ts";
 
 /** The first byte of a DER file. */
 const DER_SEQUENCE = 0x30;
-/** Size limit, large enough for any CA bundle. */
-const CODE_CACHE_FILE_BYTES_MAX = 4 << 20;
 
 /** Returns whether a string is PEM rather than a path. */
 export function isPem(text: string): boolean {

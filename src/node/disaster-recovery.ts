@@ -20,17 +20,7 @@ import { readClockMark } from "./membership/member-recovery.ts";
 import type { InitialState } from "./membership/restored-member.ts";
 import { createMachine, type NodeMachine } from "./persistence/node-machine.ts";
 import { loadStoredState } from "./persistence/stored-state.ts";
-
-/**
- * A recovered cluster resumes this far above the survivor's revision and index, because the lost
- * members may have been ahead of it. Revisions serve as fencing tokens and lease IDs derive from
- * log indexes, so neither is reused unless the lost members were a billion writes ahead.
- */
-export const RECOVERY_REVISION_BUMP = 1_000_000_000;
-
-/** Records per slice, about a millisecond of work. */
-const RECOVERY_SLICE_RECORDS = 1_000;
-const RECOVERY_READ_BYTES_MAX: number = 1 << 20;
+import { RECOVERY_REVISION_BUMP, RECOVERY_SLICE_RECORDS, RECOVERY_READ_BYTES_MAX } from "./limits.ts";
 
 export interface SurvivingMember extends InitialState {
   readonly identity: Identity;

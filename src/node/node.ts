@@ -39,9 +39,7 @@ import { levelOfEntries } from "./membership/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/member-recovery.ts";
 import { openState, type OpenedState } from "./open-state.ts";
-
-/** Under sustained writes, a member that the quorum does not need lags by this much. */
-const REPLICATION_BATCH_DELAY_MS = 8;
+import { REPLICATION_BATCH_DELAY_MS } from "./limits.ts";
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {

@@ -1,5 +1,5 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
-import { RESULT_BYTES_MAX } from "../core/kv/limit-checks.ts";
+import { RESULT_BYTES_MAX } from "../core/limits.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import type { Storage } from "../storage/storage.ts";
 import { assert } from "../core/assert.ts";

@@ -9,24 +9,13 @@ import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import type { TransportLimits } from "../transport/limits.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
-import { COMMAND_BYTES_MAX } from "../core/kv/limit-checks.ts";
 import type { Environment } from "./context/environment.ts";
 import { loadStateMachine, openStateMachine } from "./user-machine/load-state-machine.ts";
 import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
+import { PEER_BULK_LANE_BYTES_MAX, OPEN_LOG_TAIL_BYTES_MAX } from "./limits.ts";
 
-/**
- * The bulk lane must fit the largest entry, a full batch that ends with the largest command.
- * Otherwise that entry would block everything behind it. The limit is the same on all members.
- */
-const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + (8 << 20);
 const PEER_LIMITS: Partial<TransportLimits> = { bulkBytesMax: PEER_BULK_LANE_BYTES_MAX };
-
-/**
- * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
- * must be replayed.
- */
-const OPEN_LOG_TAIL_BYTES_MAX = 512 << 10;
 
 export function createEnvironment(
   options: NodeOptions,

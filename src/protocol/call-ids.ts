@@ -17,6 +17,3 @@ export const CALL_IDS_PER_THREAD: number = 2 ** 44;
 export function threadOfCall(id: CallId): number {
   return id < CALL_IDS_PER_THREAD ? 0 : Math.floor(id / CALL_IDS_PER_THREAD);
 }
-
-/** Maximum number of threads attached to a node, in addition to the one that opened it. */
-export const ATTACHMENTS_MAX = 64;

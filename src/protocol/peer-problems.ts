@@ -1,7 +1,5 @@
 /** Explains an error with the peers that a node cannot reach. */
-
-/** Maximum number of problems listed in an error. */
-const PEER_PROBLEMS_LISTED_MAX = 3;
+import { PEER_PROBLEMS_LISTED_MAX } from "./limits.ts";
 
 /** Appends the peer connection problems to a message. */
 export function withPeerProblems(message: string, problems: readonly string[]): string {

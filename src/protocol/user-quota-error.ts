@@ -1,6 +1,6 @@
 /** The error of a user who has reached a limit of core/kv/auth/user-quota.ts. */
 import { EngineError } from "../errors.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 
 export function userQuotaError(resource: "leases" | "sessions" | "scans", max: number): EngineError<"OVERLOADED"> {
   const advice = `release some, or ask an administrator to raise ${resource}Max (d-engine limit set user NAME --${resource} N)`;

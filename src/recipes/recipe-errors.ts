@@ -3,9 +3,6 @@ import { inspect } from "node:util";
 import { EngineError } from "../errors.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 
-/** Delay before retrying a step that failed in an outage. */
-export const OUTAGE_RETRY_DELAY_MS = 250;
-
 /**
  * Returns whether the error was caused by an outage, including a lease that expired during one.
  * Unlike `isRetryable`, it also covers writes that may have been applied, so the caller must check

@@ -2,11 +2,9 @@
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import type { Primitives } from "../client/client.ts";
-
-/** Maximum number of locks, jobs, views and similar resources per client. */
-export const CLIENT_RESOURCES_MAX = 100_000;
+import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { TOKEN_LENGTH_MAX } from "../wire/auth-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
 import { CliProcess, temporaryDirectory } from "../cli/test/processes.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../index.ts";

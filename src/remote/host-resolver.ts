@@ -11,14 +11,7 @@
 import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock } from "../host/clock.ts";
-
-/** How long a connection attempt waits for a lookup if it has earlier addresses to fall back on. */
-const DNS_FRESH_WAIT_MS = 100;
-/** Minimum pause between lookups of a name. After a slow lookup, the pause is as long as the lookup. */
-const DNS_LOOKUP_INTERVAL_MS_MIN = 250;
-/** Twice the number of given and discovered endpoints. */
-const DNS_CACHE_NAMES_MAX = 256;
-const DNS_ADDRESSES_PER_NAME_MAX = 16;
+import { DNS_FRESH_WAIT_MS, DNS_LOOKUP_INTERVAL_MS_MIN, DNS_CACHE_NAMES_MAX, DNS_ADDRESSES_PER_NAME_MAX } from "./limits.ts";
 
 /** Resolves with the IP addresses of a host, or rejects. */
 export type Lookup = (host: string) => Promise<readonly string[]>;

@@ -8,9 +8,7 @@ import type { Clock, Timer } from "../host/clock.ts";
 import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
-
-/** Maximum interval between keeper runs, so that it detects a machine suspend. */
-const REMOTE_KEEP_ALIVE_POLL_MS = 1_000;
+import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {

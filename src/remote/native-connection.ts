@@ -2,13 +2,8 @@
  * A member connection that speaks d-engine's own protocol (wire/proto/d_engine_remote.proto),
  * independent of sockets.
  */
-import {
-  REMOTE_REQUEST_WAIT_MS_MAX,
-  unpackRemoteResponse,
-  WIRE_CONSISTENCIES,
-  WIRE_FILTERS,
-  type MemberLimits,
-} from "../wire/remote-protocol.ts";
+import { REMOTE_REQUEST_WAIT_MS_MAX } from "../wire/limits.ts";
+import { unpackRemoteResponse, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../wire/remote-protocol.ts";
 import type { MessageInit, ProtoMessage } from "../wire/schema/messages.ts";
 import { BATCH_PREFIX_BYTES, readBatchSession } from "../core/batch.ts";
 import { ByteWriter } from "../core/bytes.ts";

@@ -1,5 +1,5 @@
 /** The options of connect(), their checks and their defaults, and its result. */
-import { TOKEN_LENGTH_MAX } from "../wire/auth-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
 import {
   checkChoice,
   checkFlag,
@@ -11,15 +11,12 @@ import {
 } from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
-import { type LogRecord, CALL_TIMEOUT_MS_DEFAULT } from "../client/settings.ts";
+import type { LogRecord } from "../client/settings.ts";
+import { CALL_TIMEOUT_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
-
-/** Default timeout for connecting to one member, short enough to try another within the deadline of a call. */
-const REMOTE_CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
-/** Default time after which a silent member is presumed dead and the client fails over. */
-const REMOTE_SILENCE_MS_DEFAULT = 5_000;
+import { REMOTE_CONNECT_TIMEOUT_MS_DEFAULT, REMOTE_SILENCE_MS_DEFAULT, CONNECT_ENDPOINTS_MAX } from "./limits.ts";
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
@@ -127,7 +124,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
 ]);
 const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
-const CONNECT_ENDPOINTS_MAX = 64;
 const TIMEOUT_RANGE = { min: 10, max: TIMER_MS_MAX };
 
 /** Throws INVALID_ARGUMENT. */

@@ -6,7 +6,13 @@ import { CLIENT_SESSION, type MemberLimits } from "../wire/remote-protocol.ts";
 import { validatePassword } from "../client/auth/passwords.ts";
 import { rejectWithCallerStack } from "../client/caller-stack.ts";
 import { abortedError } from "../client/calls/client-context.ts";
-import { CALL_BATCH_BYTES_MAX } from "../client/calls/calls.ts";
+import {
+  CALL_BATCH_BYTES_MAX,
+  CLOSE_TIMEOUT_MS,
+  PENDING_CALLS_MAX,
+  WATCH_WINDOW_BYTES,
+  SCAN_PAGE_BYTES,
+} from "../client/limits.ts";
 import type { Primitives } from "../client/client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
@@ -21,20 +27,8 @@ import type { Dial, MemberConnection } from "./routing/member-connection.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/operations.ts";
-import {
-  CLOSE_TIMEOUT_MS,
-  type ClientSettings,
-  PENDING_CALLS_MAX,
-  WATCH_WINDOW_BYTES,
-  SCAN_PAGE_BYTES,
-} from "../client/settings.ts";
-
-/** Maximum number of open watches per client. */
-const REMOTE_WATCHES_MAX = 100_000;
-/** How long close() waits for responses to in-flight calls. */
-const REMOTE_CLOSE_DRAIN_MS = 1_000;
-/** How long the first DNS lookups may take before `connectTimeoutMs` starts anyway. */
-const DNS_INITIAL_LOOKUP_MS_MAX = 30_000;
+import type { ClientSettings } from "../client/settings.ts";
+import { REMOTE_WATCHES_MAX, REMOTE_CLOSE_DRAIN_MS, DNS_INITIAL_LOOKUP_MS_MAX } from "./limits.ts";
 
 /** A remote client's injected environment. */
 export interface RemoteHost {

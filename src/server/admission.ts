@@ -15,15 +15,9 @@ import type { CallCredentials, Authenticator } from "./auth/authenticator.ts";
 import { FairQueue } from "../client/auth/fair-queue.ts";
 import { EngineError } from "../errors.ts";
 import { FairShare, networkSource } from "../host/fair-share.ts";
-import { GrpcStatus, RpcError } from "../rpc/index.ts";
-import type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "../rpc/index.ts";
+import { GrpcStatus, RpcError, type AdmissionControl, type RequestHeaders, type Ticket, type Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
-
-/** The largest request to a method or route that needs no credentials. A login needs less than half of it. */
-export const PUBLIC_REQUEST_BYTES_MAX = 8_192;
-/** Any other request will be denied. Up to this size it is decoded, so that its error is the one that etcd returns. */
-export const PROTECTED_REQUEST_BYTES_MAX = 1_024;
-const UNAUTHENTICATED_STARTS_PER_ITERATION = 4;
+import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX, UNAUTHENTICATED_STARTS_PER_ITERATION } from "./limits.ts";
 
 export interface AdmissionOptions {
   readonly backend: Backend;

@@ -8,15 +8,7 @@
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
-
-/**
- * An eighth of the open-file limit is reserved, clamped to this range. A node has about twenty open
- * files, plus a few connections per peer.
- */
-const RESERVED_DESCRIPTORS_MIN = 32;
-const RESERVED_DESCRIPTORS_MAX = 256;
-/** Minimum interval between reports of refused connections. */
-const DESCRIPTOR_WARNING_INTERVAL_MS = 60_000;
+import { RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX, DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
 
 /** Returns the process's open-file limit, or undefined if the OS does not report it. */
 export function openFilesMax(): number | undefined {

@@ -20,6 +20,7 @@ import { RULES } from "./auth/rules.ts";
 import type { Authenticator } from "./auth/authenticator.ts";
 import type { ServiceName } from "../wire/schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";
+import { WATCH_PROGRESS_NOTIFY_MS_DEFAULT } from "./limits.ts";
 
 /** All services of one server. */
 export interface Api {
@@ -31,9 +32,6 @@ export interface Api {
    */
   stop(): void;
 }
-
-/** Same default as etcd. */
-const WATCH_PROGRESS_NOTIFY_MS_DEFAULT = 600_000;
 
 /**
  * Creates all services. `clientUrls` returns this member's advertised client URLs, for MemberList.

@@ -15,10 +15,7 @@ import { sharePort, type ListenAddress } from "./listen-addresses.ts";
 import type { DescriptorReserve } from "./descriptor-reserve.ts";
 import type { ListenerTls } from "./serve-options.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
-
-const CLIENT_TLS_HANDSHAKE_TIMEOUT_MS = 10_000;
-/** Beyond this many connections whose protocol is unknown, the oldest from the address with the most is closed. */
-const SNIFFING_CONNECTIONS_MAX = 1_024;
+import { CLIENT_TLS_HANDSHAKE_TIMEOUT_MS, SNIFFING_CONNECTIONS_MAX } from "./limits.ts";
 
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };

@@ -10,15 +10,13 @@ import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import type { CallCounters } from "./call-counters.ts";
 import { CODE_NAMES, instrumentMethod } from "./instrumentation.ts";
 import { openFilesMax } from "./descriptor-reserve.ts";
+import { METRICS_RENDER_PAUSE_MS } from "./limits.ts";
 
 const GRPC_TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   unary: "unary",
   serverStream: "server_stream",
   bidi: "bidi_stream",
 };
-
-/** Rendering takes a few milliseconds. The pause limits its share of the thread. */
-const METRICS_RENDER_PAUSE_MS = 20;
 
 interface Labels {
   readonly grpc_type: string;

@@ -13,15 +13,18 @@ import { usableMemory } from "../host/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
-
-/** Largest `requestBytesMax`. A request is buffered completely before it is decoded. */
-const SERVER_REQUEST_BYTES_CEILING: number = 64 << 20;
-/** Default maximum number of client connections, each of which holds a file descriptor and buffers. */
-const SERVER_CONNECTIONS_DEFAULT = 20_000;
-/** Largest `connectionsMax`, about the most file descriptors that Linux allows a process by default. */
-const SERVER_CONNECTIONS_CEILING = 1_000_000;
-/** Default maximum number of streams per connection. A client multiplexes all its calls on one connection. */
-const SERVER_STREAMS_DEFAULT = 10_000;
+import {
+  SERVER_REQUEST_BYTES_CEILING,
+  SERVER_CONNECTIONS_DEFAULT,
+  SERVER_CONNECTIONS_CEILING,
+  SERVER_STREAMS_DEFAULT,
+  WIRE_REQUEST_BYTES_MAX,
+  LISTEN_ADDRESSES_MAX,
+  CONCURRENT_STREAMS_CEILING,
+  SERVER_THREADS_MAX,
+  SERVER_THREADS_DEFAULT_MAX,
+  WATCH_PROGRESS_NOTIFY_MS,
+} from "./limits.ts";
 
 /** A server's TLS configuration. */
 export interface ServerTlsOptions {
@@ -204,16 +207,6 @@ const KNOWN_TLS_OPTIONS = new Set([
   "maxVersion",
 ]);
 const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics"]);
-const WIRE_REQUEST_BYTES_MAX = 2_097_152;
-const LISTEN_ADDRESSES_MAX = 16;
-/** The largest value of `concurrentStreamsMax`. */
-export const CONCURRENT_STREAMS_CEILING = 1_000_000;
-/** Maximum number of threads per server. */
-export const SERVER_THREADS_MAX = 32;
-/** Maximum number of threads when `serverThreads` is not set. */
-const SERVER_THREADS_DEFAULT_MAX = 8;
-/** Same default as etcd. */
-const WATCH_PROGRESS_NOTIFY_MS = 600_000;
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions {

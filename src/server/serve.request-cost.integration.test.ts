@@ -17,7 +17,7 @@ import { fieldsOf, fieldTypeOf } from "../wire/schema/messages.ts";
 import { gatewayPathsOf } from "../wire/schema/services.ts";
 import { UNAUTHENTICATED_MESSAGES_MAX } from "../rpc/index.ts";
 import { grpcMessage } from "../rpc/test/raw-peer.ts";
-import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "./admission.ts";
+import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "./limits.ts";
 import { ROUTE_REQUESTS } from "./test/auth/route-cases.ts";
 import { RPCS, type Call } from "./test/auth/transports.ts";
 import type { Cost } from "./test/measured-server.ts";

@@ -18,12 +18,18 @@ import { ServerWorkerPool } from "./threads/server-worker-pool.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
 import type { Routes } from "./http/routes.ts";
 import { formatListenAddress, sharePort, type ListenAddress } from "./listen-addresses.ts";
-import { toListenerTls, resolveServeOptions } from "./serve-options.ts";
-import type { ServerCertificate, ListenerTls, ResolvedServeOptions, ServeOptions } from "./serve-options.ts";
+import {
+  toListenerTls,
+  resolveServeOptions,
+  type ServerCertificate,
+  type ListenerTls,
+  type ResolvedServeOptions,
+  type ServeOptions,
+} from "./serve-options.ts";
+import { SERVER_CLOSE_TIMEOUT_MS } from "./limits.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 
-const SERVER_CLOSE_TIMEOUT_MS = 5_000;
 const KNOWN_CLOSE_OPTIONS: ReadonlySet<string> = new Set(["timeoutMs"]);
 
 /** A running server. */

@@ -20,22 +20,20 @@ import { closeSync, constants, openSync, readdirSync, realpathSync, renameSync, 
 import { connect, createServer, type Server } from "node:net";
 import { EngineError, invalidArgument } from "../errors.ts";
 import { randomId, type Random } from "../host/random.ts";
+import {
+  DIRECTORY_LOCK_PROBE_TIMEOUT_MS,
+  DIRECTORY_LOCK_CANDIDATE_WAIT_MS,
+  DIRECTORY_LOCK_CANDIDATE_POLL_MS,
+  DIRECTORY_LOCK_HOLDER_POLL_MS,
+  DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
+  SOCKET_PATH_BYTES_MAX,
+} from "./limits.ts";
 
 export interface DataDirectoryLock {
   /** Unlocks the directory. Idempotent. */
   release(): void;
 }
 
-/** Timeout for a holder to send its PID. */
-const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
-/** How long a candidate waits for another, and how often it polls. */
-const DIRECTORY_LOCK_CANDIDATE_WAIT_MS = 3000;
-const DIRECTORY_LOCK_CANDIDATE_POLL_MS = 10;
-/** How often the holder is polled while waiting for the directory. */
-const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
-const DIRECTORY_LOCK_RESPONSE_BYTES_MAX = 256;
-/** A socket address (sun_path) holds 108 bytes on Linux and 104 elsewhere, including the terminating NUL. */
-const SOCKET_PATH_BYTES_MAX = 103;
 const SOCKET_NAME = /^lock-([0-9a-f]{16})\.sock$/;
 
 interface Holder {

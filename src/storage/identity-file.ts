@@ -1,8 +1,8 @@
 /** The member identity file. Its contents are opaque to storage. */
 import type { FileSystem } from "../host/file-system.ts";
 import { SMALL_FILE_HEADER_BYTES, loadSmallFile, saveSmallFile, type SmallFile } from "./small-file.ts";
+import { IDENTITY_BYTES_MAX } from "./limits.ts";
 
-export const IDENTITY_BYTES_MAX: number = 64 * 1024;
 /** The magic number is "dide". */
 export const IDENTITY_FILE: SmallFile = {
   name: "identity",

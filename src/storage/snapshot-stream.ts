@@ -11,9 +11,8 @@ import { numberKey, readNumberKey } from "./records/record-index.ts";
 import { PartWriter, readRecords } from "./records/store-format.ts";
 import { corruptFileError } from "./storage-errors.ts";
 import type { StateStore, Storage } from "./storage.ts";
+import { SNAPSHOT_SLICE_BYTES } from "./limits.ts";
 
-/** Size of the slices in which streams are read and written. */
-export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
 /** The key tag of pages, followed by the page number. */
 export const PAGE_TAG = 112;
 

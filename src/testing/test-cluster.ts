@@ -16,6 +16,7 @@ import { HEALTHY_DISK } from "./simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "./simulated/sim-network.ts";
 import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
+import { TEST_CLUSTER_NODES_MAX, TEST_CLUSTER_WAIT_MS_MIN, TEST_CLUSTER_WAIT_ELECTIONS } from "./limits.ts";
 
 export interface TestClusterOptions {
   /** 1 to 9 nodes, named n1, n2 and so on. Default: 3. */
@@ -90,10 +91,6 @@ export interface TestCluster extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-const TEST_CLUSTER_NODES_MAX = 9;
-/** leader() and settle() give up after this time, or after this many election timeouts if that is longer. */
-const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
-const TEST_CLUSTER_WAIT_ELECTIONS = 30;
 /** In these states an engine never catches up. */
 const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "closed", "removed"]);
 const SLOW_DISK = { minMs: 50, maxMs: 200 };

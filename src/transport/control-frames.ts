@@ -10,6 +10,7 @@ import { isCount } from "../core/count.ts";
 import { isMemberId } from "../core/raft/configuration-codec.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Hello } from "./transport.ts";
+import { HELLO_TEXT_BYTES_MAX, HELLO_REJECTION_LENGTH_MAX } from "./limits.ts";
 
 /** Which of a member's two connections this is. */
 export type ConnectionPurpose = "consensus" | "snapshot";
@@ -39,10 +40,8 @@ const RESPONSE = 6;
 const MAGIC = [0x64, 0x2d, 0x65, 0x6e, 0x67, 0x01] as const;
 const PURPOSES: readonly ConnectionPurpose[] = ["consensus", "snapshot"];
 const FIXED_BYTES = 40;
-const HELLO_TEXT_BYTES_MAX = 4096;
 /** Length of a member ID as text. */
 const ID_BYTES = 16;
-const HELLO_REJECTION_LENGTH_MAX = 1000;
 
 /** Encodes a handshake. Throws RangeError if one of its strings exceeds 4,096 bytes. */
 export function encodeHello(hello: Hello, purpose: ConnectionPurpose, target?: MemberId): Uint8Array {

@@ -13,7 +13,8 @@ import { formatMemberEndpoints, isLoopback, type MemberEndpoint } from "../host/
 import { networkSource } from "../host/fair-share.ts";
 import { listenAt, machineAddresses } from "../host/node-listener.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
-import { PeerConnection, PEER_TCP_KEEP_ALIVE_MS } from "./peer-connection.ts";
+import { PeerConnection } from "./peer-connection.ts";
+import { PEER_TCP_KEEP_ALIVE_MS, INBOUND_SILENCE_FACTOR, REJECTED_SUBJECT_LENGTH_MAX } from "./limits.ts";
 import type { FrameLane } from "./frame.ts";
 import { decodeControl, encodeControlResponse, type ControlFrame, type ConnectionPurpose } from "./control-frames.ts";
 import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
@@ -43,11 +44,6 @@ export interface ListenerEvents {
   onRejected(member: MemberId, reason: string): void;
   onRejectedConnection(connection: RejectedConnection): void;
 }
-
-/** The accepting side tolerates silence for longer than the dialing side, which sends the pings. */
-const INBOUND_SILENCE_FACTOR = 3;
-/** A rejected certificate's subject is truncated to this length in reports. */
-const REJECTED_SUBJECT_LENGTH_MAX = 200;
 
 /** A connection that is still handshaking. */
 interface PendingHandshake {

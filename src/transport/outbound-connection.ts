@@ -20,7 +20,7 @@ import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, type ConnectionPurpose } from "./control-frames.ts";
-import type { TransportLimits } from "./limits.ts";
+import { type TransportLimits, DIAL_BACK_TIMEOUT_MS } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-errors.ts";
 import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
@@ -52,9 +52,6 @@ export interface InboundDial {
   /** Its advertised peer addresses. */
   readonly endpoints: readonly MemberEndpoint[];
 }
-
-/** Timeout for the first dial back to a peer that connected from an unexpected address. */
-const DIAL_BACK_TIMEOUT_MS = 1_000;
 
 /** Events that an outbound connection reports to its transport. */
 export interface OutboundConnectionEvents {

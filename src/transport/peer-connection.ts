@@ -10,7 +10,7 @@ import type { Socket } from "node:net";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "./frame.ts";
 import { encodeHello, encodeRejection, PING_BODY, PONG_BODY, type ConnectionPurpose } from "./control-frames.ts";
-import type { TransportLimits } from "./limits.ts";
+import { type TransportLimits, PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import { PeerSendQueue } from "./send-queue.ts";
 import { CLOSED_BY_PEER, describeSocketError } from "./socket-errors.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
@@ -23,12 +23,6 @@ export interface PeerConnectionEvents {
   /** Called exactly once, whatever the cause, including close(). */
   onClosed(reason: string): void;
 }
-
-/**
- * The TCP keepalive interval, which catches long silences on an unmonitored connection. Beats catch
- * everything else.
- */
-export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 
 /** A connection that this member has dialed or accepted. */
 export class PeerConnection {

@@ -9,12 +9,7 @@ import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import type { PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
-
-/**
- * Maximum response size. It may list 64 members, each with a name and an address of 1,024
- * characters, at up to three bytes per character.
- */
-const PEER_RESPONSE_BYTES_MAX = 1 << 20;
+import { PEER_RESPONSE_BYTES_MAX } from "./limits.ts";
 
 /** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
 export function sendPeerRequest(

@@ -13,11 +13,14 @@ import { Resolver } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock, Timer } from "../host/clock.ts";
 import { nextBackoff } from "../host/backoff.ts";
-
-/** Timeout of one DNS query. A failed lookup is retried with backoff. */
-const PEER_DNS_TIMEOUT_MS = 2_000;
-/** Queries per name server, so that one lost packet does not fail a lookup. */
-const PEER_DNS_TRIES = 2;
+import {
+  PEER_DNS_TIMEOUT_MS,
+  PEER_DNS_TRIES,
+  PEER_DNS_REFRESH_MS,
+  PEER_DNS_RETRY_MS,
+  PEER_SEARCH_DOMAINS_MAX,
+  PEER_HOST_ADDRESSES_MAX,
+} from "./limits.ts";
 
 /** Queries DNS, and calls back with the addresses or the reason why there are none. */
 export type DnsQuery = (name: string, callback: (addresses: readonly string[], problem: string | undefined) => void) => void;
@@ -41,13 +44,6 @@ export interface PeerResolverOptions {
   /** Default: c-ares. */
   readonly query?: DnsQuery;
 }
-
-/** Interval at which a name is resolved again. */
-const PEER_DNS_REFRESH_MS = 30_000;
-/** Backoff after the first failed lookup. It doubles with each further failure. */
-const PEER_DNS_RETRY_MS = 500;
-const PEER_SEARCH_DOMAINS_MAX = 8;
-const PEER_HOST_ADDRESSES_MAX = 16;
 
 interface HostEntry {
   addresses: readonly string[];

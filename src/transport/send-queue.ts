@@ -10,20 +10,12 @@
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
+import { SEND_COPY_BYTES_MAX, SEND_CHUNK_BYTES_MAX, CONTROL_LANE_BYTES_MAX, QUEUED_FRAME_OVERHEAD_BYTES } from "./limits.ts";
 
 /** The lanes, in priority order. */
 const LANE_ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();
-const SEND_COPY_BYTES_MAX = 2048;
 const EMPTY = new Uint8Array(0);
-const SEND_CHUNK_BYTES_MAX = 16 << 10;
-/** Limit for the control lane. It fits a ping or a pong. */
-const CONTROL_LANE_BYTES_MAX = 1024;
-/**
- * Overhead charged per queued frame, so that a very large number of small frames also reaches the
- * lane's limit.
- */
-const QUEUED_FRAME_OVERHEAD_BYTES = 64;
 
 /** Limits on queued bytes; see TransportLimits. */
 export interface LaneLimits {

@@ -13,7 +13,13 @@ import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import { formatMemberEndpoints, parseMemberEndpoints, type Address, type MemberEndpoint } from "../host/address.ts";
 import { assert } from "../core/assert.ts";
-import { TRANSPORT_LIMITS, type TransportLimits } from "./limits.ts";
+import {
+  TRANSPORT_LIMITS,
+  type TransportLimits,
+  LISTEN_RESOLVE_TIMEOUT_MS,
+  TRANSPORT_CLOSE_MS_MAX,
+  PEER_ADVERTISED_ENDPOINTS_MAX,
+} from "./limits.ts";
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
@@ -62,12 +68,6 @@ export interface TcpTransport extends Transport {
   /** Numbers of handshaking and established inbound connections. */
   readonly connections: { readonly handshaking: number; readonly accepted: number };
 }
-
-/** Timeout for resolving the host in `listen`. */
-const LISTEN_RESOLVE_TIMEOUT_MS = 5000;
-const TRANSPORT_CLOSE_MS_MAX = 900;
-/** Maximum number of a dialing peer's advertised addresses that are tried. */
-const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
 
 /**
  * Opens a transport. Rejects with IN_USE if the port is taken, and with INVALID_ARGUMENT for an

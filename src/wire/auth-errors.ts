@@ -4,9 +4,6 @@
  */
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 
-/** The longest token, including a "Bearer " prefix. With the other headers it fits in the 16 KiB of a request head. */
-export const TOKEN_LENGTH_MAX = 15_360;
-
 /** Returns whether a call lacked a valid token. The call had no effect, and reauthenticating may help. */
 export function isInvalidTokenError(error: unknown): error is RpcError {
   if (!RpcError.is(error)) return false;

@@ -6,10 +6,6 @@
 import type { CallId, FromNode, NodeStatus, WatchUpdate } from "../protocol/messages.ts";
 import type { MessageInit, ProtoMessage } from "./schema/messages.ts";
 
-/** Maximum number of in-flight requests per stream, not counting watches. */
-export const REMOTE_STREAM_CALLS_MAX = 1_024;
-/** Maximum time that a member waits on one request. A client with a longer timeout retries. */
-export const REMOTE_REQUEST_WAIT_MS_MAX = 60_000;
 /** This window lets the log hold the sessions of about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
 /**

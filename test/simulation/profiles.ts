@@ -2,7 +2,7 @@
  * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
  * profile that catches it quickly.
  */
-import { AUTH_CACHE_STALE_MS_MAX } from "../../src/engine/auth/auth-cache.ts";
+import { AUTH_CACHE_STALE_MS_MAX } from "../../src/engine/limits.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
 import type { PermissionPlan } from "./workloads/permission-workload.ts";

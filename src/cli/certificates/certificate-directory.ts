@@ -15,6 +15,7 @@ import path from "node:path";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
 import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "./x509.ts";
+import { CA_VALIDITY_MS } from "../limits.ts";
 
 /** A certificate in the directory. */
 export interface IssuedCertificate {
@@ -27,8 +28,6 @@ export interface IssuedCertificate {
   readonly isRenewalDue: boolean;
 }
 
-const DAY_MS = 86_400_000;
-const CA_VALIDITY_MS: number = 3650 * DAY_MS;
 const CA_FILE = "root-ca.pem";
 /** OID of the extended key usage "TLS Web Server Authentication". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";

@@ -11,6 +11,7 @@ import { isWildcard } from "../../host/address.ts";
 import { machineAddresses } from "../../host/node-listener.ts";
 import { writePem } from "./pem-file.ts";
 import type { KeyPair } from "./x509.ts";
+import { SELF_SIGNED_RENEWAL_FRACTION } from "../limits.ts";
 
 export interface SelfSignedCertificateRequest {
   readonly use: "client" | "peer";
@@ -21,8 +22,6 @@ export interface SelfSignedCertificateRequest {
 
 /** Name of the subdirectory of the data directory. */
 export const SELF_SIGNED_DIRECTORY = "fixtures";
-/** The certificate is renewed when this fraction of its lifetime remains. */
-const SELF_SIGNED_RENEWAL_FRACTION = 0.25;
 
 /**
  * Returns the paths of the certificate and key, or PEM text if `dataDir` is undefined and nothing

@@ -45,6 +45,7 @@ import {
   Validity,
   Version,
 } from "@peculiar/asn1-x509";
+import { CERTIFICATE_BACKDATE_MS } from "../limits.ts";
 
 /** The contents of a certificate. */
 export interface CertificateRequest {
@@ -69,8 +70,6 @@ export interface KeyPair {
 
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";
 const COMMON_NAME = "2.5.4.3";
-/** Certificates are backdated by this much to tolerate clock skew. */
-const CERTIFICATE_BACKDATE_MS = 300_000;
 
 export function generatePrivateKey(): string {
   return generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();

@@ -8,9 +8,7 @@ import { parseTimeoutMs } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
-
-const AUTH_RECOVER_TIMEOUT_MS = 20_000;
-const AUTH_RECOVER_POLL_MS = 50;
+import { AUTH_RECOVER_TIMEOUT_MS, AUTH_RECOVER_POLL_MS } from "../limits.ts";
 
 export const authRecover: CliCommand = {
   spec: {

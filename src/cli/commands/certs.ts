@@ -5,12 +5,9 @@ import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
-
-/** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
-const CERTIFICATE_DAYS_MAX = 3_650;
+import { CERTIFICATE_DAYS_MAX, CERTIFICATE_VALIDITY_DAYS_DEFAULT } from "../limits.ts";
 
 const DAY_MS = 86_400_000;
-const CERTIFICATE_VALIDITY_DAYS_DEFAULT = 365;
 const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];

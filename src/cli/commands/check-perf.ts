@@ -6,21 +6,16 @@ import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import {
+  CHECK_PERF_SECONDS_MAX,
+  CHECK_PERF_CLIENTS_MAX,
+  CHECK_PERF_VALUE_BYTES,
+  CHECK_PERF_P99_MS_MAX,
+  CHECK_PERF_SAMPLES_MAX,
+  CHECK_PERF_RETRY_MS,
+} from "../limits.ts";
 
-/** Maximum duration of a performance check, which keeps every latency sample in memory. */
-const CHECK_PERF_SECONDS_MAX = 3_600;
-/** Maximum concurrency of a performance check. More would measure queueing in the CLI. */
-const CHECK_PERF_CLIENTS_MAX = 10_000;
-
-const CHECK_PERF_VALUE_BYTES = 256;
 const PROGRESS_BAR_WIDTH = 30;
-/**
- * A p99 write latency above this is reported as "slow". For comparison, the election timeout is one
- * second, and a lease is renewed after a third of its TTL.
- */
-const CHECK_PERF_P99_MS_MAX = 100;
-const CHECK_PERF_SAMPLES_MAX = 1_000_000;
-const CHECK_PERF_RETRY_MS = 50;
 
 export const checkPerf: CliCommand = {
   spec: {

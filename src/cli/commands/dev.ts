@@ -10,8 +10,8 @@ import { withPassword } from "../credentials.ts";
 import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
+import { DEV_NODES_MAX } from "../limits.ts";
 
-const DEV_NODES_MAX = 7;
 /** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;

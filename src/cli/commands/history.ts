@@ -6,10 +6,10 @@ import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { jsonBytes, formatBytes, formatTable } from "../output.ts";
 import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
 
 type Version = ProtoMessage<"d_engine.remote.Version">;
 
-const HISTORY_LIMIT_DEFAULT = 100;
 /** The index in this list is the wire value. */
 const KINDS = ["put", "delete", "expiry", "revocation"];
 

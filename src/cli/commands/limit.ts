@@ -12,7 +12,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { fromWire } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/kv/limit-checks.ts";
+import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/limits.ts";
 import type { CommandLine, OptionSpec, PositionalSpec } from "../command-line.ts";
 import { printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
@@ -20,6 +20,7 @@ import { jsonBytes, formatBytes, escapeControlChars, formatSize, formatTable } f
 import { REQUEST_OPTIONS, withRemote, type Remote } from "../remote.ts";
 import { withTimeoutSignal } from "../timeout-signal.ts";
 import { authChangeCommand, requireName } from "./role.ts";
+import { LIMIT_RESPONSE_GRACE_MS } from "../limits.ts";
 
 const SUBJECT_POSITIONALS: readonly PositionalSpec[] = [{ name: "kind" }, { name: "name" }];
 /** In the order of LIMIT_NAMES. */
@@ -42,8 +43,6 @@ const LIMIT_OPTIONS: readonly OptionSpec[] = [
     help: `Allows a user this many open scans on each member (default: ${USER_SCANS_MAX})`,
   },
 ];
-/** Extra time for the response to arrive. The member itself responds within the call's timeout. */
-const LIMIT_RESPONSE_GRACE_MS = 500;
 
 /** Sends one request on a dedicated stream and resolves to the response. */
 async function sendRequest<K extends RemoteResponse["kind"]>(

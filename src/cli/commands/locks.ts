@@ -8,9 +8,7 @@ import { EXIT } from "../exit.ts";
 import { prefixOf } from "../key-range.ts";
 import { formatBytes, formatTable } from "../output.ts";
 import { REQUEST_OPTIONS } from "../remote.ts";
-
-/** Maximum number of keys scanned. */
-const LOCKS_SCAN_KEYS_MAX = 100_000;
+import { LOCKS_SCAN_KEYS_MAX } from "../limits.ts";
 
 export const locks: CliCommand = {
   spec: {

@@ -8,6 +8,7 @@ import { isJson, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
+import { MEMBER_WATCH_RECONNECT_TIMEOUT_MS, MEMBER_WATCH_RECONNECT_INTERVAL_MS } from "../limits.ts";
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
 /** Alarm action and alarm type values in etcd's API. */
@@ -75,10 +76,6 @@ async function listMembers(remote: Remote, line: CommandLine, io: ProcessIo): Pr
   // etcd reports neither feature levels nor unreachable members.
   await printMembers(members, line, io, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
-
-/** How long to keep reconnecting after the server is lost. */
-const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
-const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
 /** Prints the members now and after each change, until interrupted. */
 async function watchMembers(remote: Remote, line: CommandLine, io: ProcessIo): Promise<void> {

@@ -8,7 +8,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { freePorts } from "../../host/node-free-ports.ts";
-import { RECOVERY_REVISION_BUMP } from "../../node/disaster-recovery.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { EXIT } from "../exit.ts";
 import { CliProcess, temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";

@@ -4,8 +4,7 @@ import { OUTPUT_OPTION, printResult, type CliCommand } from "../command.ts";
 import { parseBootstrapMembers } from "../config/peer-config.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
-
-const BACKUP_FILE_READ_BYTES = 1 << 20;
+import { BACKUP_FILE_READ_BYTES } from "../limits.ts";
 
 /** Rejects with an ExitError if the file cannot be read. */
 async function withFile<T>(file: string, use: (stream: ReadStream) => Promise<T>): Promise<T> {

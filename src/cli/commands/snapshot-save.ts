@@ -5,8 +5,7 @@ import path from "node:path";
 import { printResult, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize } from "../output.ts";
-
-const SNAPSHOT_SAVE_PROGRESS_MS = 1_000;
+import { SNAPSHOT_SAVE_PROGRESS_MS } from "../limits.ts";
 
 export const snapshotSave: CliCommand = {
   spec: {

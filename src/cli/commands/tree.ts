@@ -5,10 +5,7 @@ import { isJson, type CliCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { prefixOf } from "../key-range.ts";
 import { formatBytes } from "../output.ts";
-
-/** Maximum number of keys shown. */
-const TREE_KEYS_MAX = 100_000;
-const TREE_DEPTH_MAX = 100;
+import { TREE_KEYS_MAX, TREE_DEPTH_MAX } from "../limits.ts";
 
 interface TreeNode {
   readonly children: Map<string, TreeNode>;

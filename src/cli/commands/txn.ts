@@ -7,8 +7,7 @@ import { EXIT, usageError } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { kvToJson, formatBytes } from "../output.ts";
 import { parseLeaseId } from "./put.ts";
-
-const TXN_INPUT_LINES_MAX = 10_000;
+import { TXN_INPUT_LINES_MAX } from "../limits.ts";
 
 export const txn: CliCommand = {
   spec: {

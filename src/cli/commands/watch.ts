@@ -9,12 +9,7 @@ import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { jsonBytes, jsonKeyValue, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
-
-/**
- * Operating systems limit the size of the environment, so a larger value is passed only on the
- * command's stdin.
- */
-const WATCH_ENV_VALUE_BYTES_MAX = 65_536;
+import { WATCH_ENV_VALUE_BYTES_MAX } from "../limits.ts";
 
 export const watch: CliCommand = {
   spec: {

@@ -1,6 +1,6 @@
 /** Maps settings to the `audit` option of Engine.open. */
 import type { AuditOptions, AuditRule } from "../../index.ts";
-import { AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../../engine/audit/audit-options.ts";
+import { AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../../engine/limits.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 

@@ -6,12 +6,12 @@ import { parseAddress } from "../../host/address.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import type { ListenUrl } from "./listen-urls.ts";
 import type { SettingsReader } from "./settings-reader.ts";
+import { SELF_SIGNED_VALIDITY_YEARS_MAX } from "../limits.ts";
 
 /** Placeholder for the path of a file that has yet to be generated. */
 export const PENDING_FILE = "";
 
 const YEAR_MS: number = 365 * 86_400_000;
-const SELF_SIGNED_VALIDITY_YEARS_MAX = 100;
 
 /**
  * Returns whether the server must generate its own certificate. As in etcd, an explicit certificate

@@ -11,6 +11,7 @@ import { parseBooleanFlag, closestMatch, type CommandLine } from "../command-lin
 import { parseDurationMs } from "../duration.ts";
 import { ExitError, usageError } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS, type Setting } from "./settings.ts";
+import { CONFIG_FILE_BYTES_MAX } from "../limits.ts";
 
 export type SettingValue = string | number | boolean | readonly string[];
 
@@ -42,7 +43,6 @@ const NON_SETTING_VARIABLES = new Set([
   "ETCD_CONFIG_FILE",
   "ETCD_UNSUPPORTED_ARCH",
 ]);
-const CONFIG_FILE_BYTES_MAX = 1 << 20;
 export const DEFAULT_SOURCE = "default";
 const NANOSECONDS_IN_MS = 1e6;
 

@@ -1,11 +1,11 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
-import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
-import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN_DEFAULT } from "../../engine/options/engine-options.ts";
-import { WATCHERS_CEILING } from "../../engine/options/memory-budget.ts";
+import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
+import type { EngineOptions, HistoryOptions } from "../../engine/options/engine-options.ts";
+import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING } from "../../engine/limits.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
-import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/serve-options.ts";
+import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import { parseDurationMs } from "../duration.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
@@ -22,6 +22,7 @@ import {
   type MemberAddressList,
 } from "./peer-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
+import { GRPC_OVERHEAD_BYTES } from "../limits.ts";
 
 export interface NodeConfig {
   readonly engine: EngineOptions;
@@ -48,8 +49,6 @@ export interface NodeConfig {
 }
 
 const HOUR_MS = 3_600_000;
-/** Allowed message overhead on top of the maximum request size, the same as in etcd. */
-const GRPC_OVERHEAD_BYTES = 524_288;
 
 /**
  * Throws ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already

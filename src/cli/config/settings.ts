@@ -7,9 +7,9 @@
  * effect are accepted with a log message (`ignoredReason`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
-import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_DENIALS_PER_SECOND_DEFAULT } from "../../engine/audit/audit-options.ts";
-import { TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
-import { CONCURRENT_STREAMS_CEILING } from "../../server/serve-options.ts";
+import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_DENIALS_PER_SECOND_DEFAULT } from "../../engine/limits.ts";
+import { TXN_OPS_CEILING } from "../../core/limits.ts";
+import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import type { OptionKind } from "../command-line.ts";
 
 /**

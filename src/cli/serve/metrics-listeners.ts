@@ -20,16 +20,16 @@ import { rejectByCertificateRules } from "../../server/listeners.ts";
 import { getServerRoutes, subscribeToServerTls, type Server } from "../../server/serve.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { listenFailure } from "./port-check.ts";
+import {
+  METRICS_BODY_BYTES_MAX,
+  METRICS_BODIES_BYTES_MAX,
+  METRICS_UNSENT_BYTES_MAX,
+  METRICS_CONNECTIONS_MAX,
+  METRICS_PIPELINED_MAX,
+  METRICS_REQUEST_TIMEOUT_MS,
+} from "../limits.ts";
 
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
-const METRICS_BODY_BYTES_MAX = 1_024;
-const METRICS_BODIES_BYTES_MAX = 1 << 20;
-/** Limit on the total size of responses that clients have not yet read. */
-const METRICS_UNSENT_BYTES_MAX = 8 << 20;
-const METRICS_CONNECTIONS_MAX = 1_000;
-/** A connection is closed if it has more requests in flight. */
-const METRICS_PIPELINED_MAX = 16;
-const METRICS_REQUEST_TIMEOUT_MS = 20_000;
 const HTTP_SERVER_OPTIONS = {
   headersTimeout: METRICS_REQUEST_TIMEOUT_MS,
   requestTimeout: METRICS_REQUEST_TIMEOUT_MS,

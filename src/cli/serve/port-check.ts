@@ -11,8 +11,7 @@ import { parseListenAddress, sharePort, type ListenAddress } from "../../server/
 import { formatAddress, type Address } from "../../host/address.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
-
-const PORT_POLL_MS = 20;
+import { PORT_POLL_MS } from "../limits.ts";
 
 /**
  * Waits up to `waitMs` for ports that are in use. Rejects with an ExitError naming the setting and

@@ -8,10 +8,7 @@ import type { Engine } from "../../index.ts";
 import { abortableSleep } from "../abortable-sleep.ts";
 import { writeRecoveryResponse, consumeRecoveryRequest } from "../root-recovery.ts";
 import type { ServerLog } from "./server-log.ts";
-
-/** Polling interval for requests, which also rate-limits attempts. */
-const RECOVERY_REQUEST_POLL_MS = 1_000;
-const RECOVERY_CHANGE_TIMEOUT_MS = 5_000;
+import { RECOVERY_REQUEST_POLL_MS, RECOVERY_CHANGE_TIMEOUT_MS } from "../limits.ts";
 
 /** Polls for requests until the signal aborts. Resolves after the first poll and never rejects. */
 export async function pollRecoveryRequests(

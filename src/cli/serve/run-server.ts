@@ -25,6 +25,7 @@ import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
 import { translateOptionNames, toStartupError } from "./start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
+import { PORT_RELEASE_WAIT_MS, DATA_DIR_POLL_MS, SLOW_FSYNC_MS, SELF_SIGNED_RENEWAL_CHECK_MS } from "../limits.ts";
 
 /**
  * Runs the server from argument parsing to shutdown. Rejects only on errors that occur before the
@@ -53,11 +54,6 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
     return code;
   }
 }
-
-/** A killed process may release its directory slightly before its ports. */
-const PORT_RELEASE_WAIT_MS = 5_000;
-/** Polling interval while waiting for the directory. */
-const DATA_DIR_POLL_MS = 100;
 
 /**
  * Waits while another process holds the data directory, until wait-for-dir elapses or a signal
@@ -102,14 +98,6 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
   const recovered = await recoverEngine({ from: directory, signal });
   log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
 }
-
-/** Fsync latency above which users notice that every write waits for the disk. */
-const SLOW_FSYNC_MS = 20;
-/**
- * Interval for checking and renewing auto-tls certificates. The engine reloads the new files
- * automatically.
- */
-const SELF_SIGNED_RENEWAL_CHECK_MS = 86_400_000;
 
 /** Resolves once a signal has stopped the server and leadership has been transferred. */
 async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): Promise<void> {

@@ -9,7 +9,7 @@ import {
   AUTH_NAME_LENGTH_MAX,
   ROLE_GRANTS_MAX,
   USER_ROLES_MAX,
-} from "../../core/kv/limit-checks.ts";
+} from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { FromNode } from "../../protocol/messages.ts";

@@ -4,6 +4,7 @@
  * submits thousands of jobs delays any other source by only one job.
  */
 import { EngineError } from "../../errors.ts";
+import { FAIR_QUEUE_RETRY_AFTER_MS } from "../limits.ts";
 
 /** The requester of a job. */
 export interface Requester {
@@ -24,8 +25,6 @@ interface Waiter {
   start(): void;
   reject(error: EngineError): void;
 }
-
-const FAIR_QUEUE_RETRY_AFTER_MS = 1_000;
 
 export class FairQueue {
   readonly #options: FairQueueOptions;

@@ -5,6 +5,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { bcrypt, bcryptVerify } from "hash-wasm";
 import { asEngineError, toWire, type WireError } from "../../errors.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
+import { PASSWORD_THREAD_NICE_INCREMENT } from "../limits.ts";
 
 export type PasswordRequest =
   | { readonly kind: "hash"; readonly password: string; readonly cost: number }
@@ -13,11 +14,6 @@ export type PasswordRequest =
 export type PasswordResponse = { readonly result: string | boolean } | { readonly error: WireError };
 
 const SALT_BYTES = 16;
-/**
- * Niceness relative to the process. On a contended core the thread gets about a tenth of the CPU
- * time, so writes take priority but authentication still completes on a busy machine.
- */
-const PASSWORD_THREAD_NICE_INCREMENT = 10;
 const NICE_MAX = 19;
 
 const port = parentPort;

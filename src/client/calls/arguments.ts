@@ -5,14 +5,14 @@
 import { singleKeyInterval, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import { describeValue, isKey } from "../validation.ts";
 import { types } from "node:util";
-import { KEY_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { KEY_BYTES_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
+import { SHORT_KEY_LENGTH_MAX } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
-const SHORT_KEY_LENGTH_MAX = 64;
 const keyScratch = Buffer.allocUnsafeSlow(4096);
 /** Cached views of `keyScratch` for short keys, by length. Creating one costs as much as packing a put. */
 const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_LENGTH_MAX + 1 });

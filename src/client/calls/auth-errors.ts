@@ -9,9 +9,10 @@ import {
   ROLES_MAX,
   USER_ROLES_MAX,
   USERS_MAX,
-} from "../../core/kv/limit-checks.ts";
+} from "../../core/limits.ts";
 import type { RejectionCode } from "../../core/kv/rejections.ts";
 import { EngineError } from "../../errors.ts";
+import { ERROR_KEY_BYTES_MAX, ERROR_KEYS_MAX } from "../limits.ts";
 
 /** Reasons used in error details. Servers map them to etcd's errors. */
 export const AUTH_REASONS = {
@@ -25,10 +26,6 @@ export const AUTH_REASONS = {
 } as const;
 
 const AUTH_STORE_FULL = `auth store is full: the limits are ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, ${ROLES_MAX} roles with ${ROLE_GRANTS_MAX} permissions each, and ${AUTH_STORE_BYTES_MAX} bytes in total`;
-/** Maximum bytes of a key shown in an error. */
-const ERROR_KEY_BYTES_MAX = 256;
-/** An error lists at most this many keys. */
-const ERROR_KEYS_MAX = 8;
 
 export type AuthRejectionCode =
   | keyof typeof AUTH_REASONS

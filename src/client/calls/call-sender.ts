@@ -3,7 +3,8 @@
  * and UserCalls (auth/user-calls.ts) authorizes them as a user.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
-import { PointResultReader, ReadBatch, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
+import { POINT_READS_MAX } from "../../core/limits.ts";
 import type { ResultReader, UnpackedKv } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";

@@ -3,12 +3,12 @@
  * one batch and all single-key reads another; other calls are sent individually. Each batch gets
  * one response. Every promise settles exactly once, whatever the node does.
  */
-import { RETRY_AFTER_CALLS_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_CALLS_MS } from "../../host/limits.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { rejectionError } from "./rejection-errors.ts";
-import { RESULT_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limit-checks.ts";
+import { RESULT_BYTES_MAX, COMMANDS_MAX, POINT_READS_MAX } from "../../core/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { PointResultReader, ReadBatch, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError, fromWire } from "../../errors.ts";
@@ -18,6 +18,7 @@ import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
+import { CALL_BATCH_BYTES_MAX, CALL_TIMEOUT_GRACE_MS, RESPONSE_ACK_BYTES, CALL_SWEEP_INTERVAL_MS } from "../limits.ts";
 
 interface PendingCall {
   readonly isWrite: boolean;
@@ -56,20 +57,6 @@ interface OpenReadBatch {
   readonly stalenessMsMax: number | undefined;
   readonly timeoutMs: number;
 }
-
-/**
- * A batch is sealed once it exceeds this size. A larger entry would stall a peer connection or the
- * disk for too long.
- */
-export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
-/** The node responds to every call by its deadline, so silence this long past it means its thread is hung. */
-const CALL_TIMEOUT_GRACE_MS = 2_000;
-/**
- * Consumed response bytes are acknowledged to the node in units of this size. The node's
- * backpressure limit is several times larger.
- */
-const RESPONSE_ACK_BYTES: number = 1 << 20;
-const CALL_SWEEP_INTERVAL_MS = 500;
 
 export class Calls extends CallSender {
   readonly resultBytesMax: number = RESULT_BYTES_MAX;

@@ -1,9 +1,9 @@
 /** Maps command rejections to the errors and messages that callers see. */
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
-import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { CommandError, type Rejection } from "../../core/kv/rejections.ts";
 import { EngineError, invalidArgument, invalidValue, noSpaceError } from "../../errors.ts";
-import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { sessionError } from "./session-errors.ts";
 import { authError, isAuthRejection } from "./auth-errors.ts";
 import { limitError } from "./limit-errors.ts";

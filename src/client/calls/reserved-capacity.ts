@@ -4,8 +4,7 @@
  * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
  */
 import type { ToNode } from "../../protocol/messages.ts";
-
-const RESERVED_CALLS_PER_PRIORITY = 1_024;
+import { RESERVED_CALLS_PER_PRIORITY } from "../limits.ts";
 
 /** Number of calls allowed beyond `pendingCallsMax`, by class. */
 export const RESERVED_CALLS: Readonly<Record<"none" | "status" | "renewal" | "admin" | "authCache", number>> = {

@@ -1,7 +1,7 @@
 /** Errors for commands rejected because of their session. */
-import { CACHED_RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { EngineError } from "../../errors.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 
 export function sessionError(
   code: "sessionNotFound" | "sessionWindow" | "resultNotCached" | "sessionsMax" | "sessionSlotsMax",

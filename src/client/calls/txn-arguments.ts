@@ -3,7 +3,7 @@
  * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
-import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/kv/limit-checks.ts";
+import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";

@@ -2,27 +2,22 @@
  * Reads the values that the results of writes have omitted (core/kv/results/omitted-values.ts), and
  * then settles the writes. One read is in flight at a time, so only one result is ever incomplete.
  */
-import { RESULT_BYTES_GUARANTEED } from "../../core/kv/limit-checks.ts";
+import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import { listOmittedValues, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
-
-/** The limits of one read. Its request must fit into the smallest message that a server accepts. */
-const VALUE_FETCH_KEYS_MAX = 256;
-const VALUE_FETCH_KEY_BYTES_MAX = 16_384;
-/** The write has been applied, so its values get at least this long, whatever its own timeout was. */
-const VALUE_FETCH_TIMEOUT_MS_MIN = 5_000;
-/** How often, and for how long, a congested consumer is polled before its result is completed anyway. */
-const VALUE_FETCH_CONGESTION_POLL_MS = 10;
-const VALUE_FETCH_CONGESTION_MS_MAX = 30_000;
-/** A read that times out or is throttled is retried for this long. The node keeps the values for a minute. */
-const VALUE_FETCH_RETRY_MS_MAX = 30_000;
-const VALUE_FETCH_RETRY_DELAY_MS = 100;
-
-/** The keys of the results that wait may take this many times the limit of one result. Further results are cut. */
-const VALUE_FETCH_LARGE_RESULTS_MAX = 2;
+import {
+  VALUE_FETCH_KEYS_MAX,
+  VALUE_FETCH_KEY_BYTES_MAX,
+  VALUE_FETCH_TIMEOUT_MS_MIN,
+  VALUE_FETCH_CONGESTION_POLL_MS,
+  VALUE_FETCH_CONGESTION_MS_MAX,
+  VALUE_FETCH_RETRY_MS_MAX,
+  VALUE_FETCH_RETRY_DELAY_MS,
+  VALUE_FETCH_LARGE_RESULTS_MAX,
+} from "../limits.ts";
 
 /** The result of an applied write. */
 export interface IncompleteResult {

@@ -12,9 +12,7 @@ import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
 import type { LogRecord } from "../settings.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
-
-/** The election after a leadership transfer normally takes milliseconds. Warn if it takes this long. */
-const TRANSFER_ELECTION_WARNING_MS = 1_000;
+import { TRANSFER_ELECTION_WARNING_MS } from "../limits.ts";
 
 /** One per client. A remote client tracks the member that it is connected to. */
 export class StatusTracker {

@@ -9,13 +9,9 @@ import { removeSharedAbortListener, addSharedAbortListener } from "../calls/abor
 import { abortedError, type SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
+import { BACKUP_PREFETCH_CHUNKS, BACKUP_CHUNK_TIMEOUT_MS } from "../limits.ts";
 
 export { BACKUP_DIGEST_BYTES } from "../../storage/backup/format.ts";
-
-/** Chunks to prefetch: enough that the consumer does not wait for the node, while using little memory. */
-const BACKUP_PREFETCH_CHUNKS = 2;
-/** Timeout per chunk. The whole backup may take longer. */
-const BACKUP_CHUNK_TIMEOUT_MS = 30_000;
 
 export interface LocalBackupOptions {
   readonly context: SenderContext;

@@ -4,7 +4,7 @@
  * node.
  */
 import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
-import { SUSPENSION_MS } from "../../core/raft/options.ts";
+import { SUSPENSION_MS } from "../../core/limits.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";

@@ -1,5 +1,5 @@
 /** Single-key and range writes. Each becomes one command in the current tick's batch. */
-import { TTL_MS_MAX } from "../../core/kv/limit-checks.ts";
+import { TTL_MS_MAX } from "../../core/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";

@@ -10,12 +10,7 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 import { LocalLease } from "./local-lease.ts";
-
-/**
- * Maximum interval between the application thread's pulses. Shortened to a quarter of the smallest
- * lag that any holder allows.
- */
-const APP_PULSE_INTERVAL_MS_MAX = 1_000;
+import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
 
 interface GrantedLease {
   readonly id: LeaseId;

@@ -4,7 +4,7 @@ import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/leases/lease-deadline.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { checkFlag, checkNumber, checkOptions } from "../validation.ts";
 import { toLeaseId } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/client-context.ts";
@@ -12,16 +12,10 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
+import { KEEP_ALIVE_LEASES_MAX, APP_LAG_MS_DEFAULT, APP_LAG_MS_MIN, CLIENT_LEASE_ID_ATTEMPTS_MAX } from "../limits.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
-
-/** Maximum number of kept-alive leases per engine. */
-export const KEEP_ALIVE_LEASES_MAX = 100_000;
-const APP_LAG_MS_DEFAULT = 30_000;
-const APP_LAG_MS_MIN = 10;
-/** Random IDs practically never collide, so a few attempts suffice. */
-const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 
 /** One per engine and one per user client. */
 export class LocalLeases implements Leases {

@@ -3,7 +3,8 @@ import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { LeaseDeadline, ClockReading } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
-import { LEASE_CLOSE_TIMEOUT_MS, type Lease } from "../lease.ts";
+import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
+import type { Lease } from "../lease.ts";
 import { HoldDeadline } from "./hold-deadline.ts";
 
 export interface LocalLeaseDependencies {

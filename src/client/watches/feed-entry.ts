@@ -8,9 +8,7 @@ import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/even
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
 import { createKeyValueWithKey, createDeleteEvent } from "../decoded-kv.ts";
-
-/** Memory overhead per entry. */
-const FEED_ENTRY_OVERHEAD_BYTES = 200;
+import { FEED_ENTRY_OVERHEAD_BYTES } from "../limits.ts";
 
 /** A response that a server thread encoded from a run of entries, shared by all its clients. */
 export interface SharedResponse {

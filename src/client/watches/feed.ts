@@ -15,25 +15,16 @@ import type { EngineError } from "../../errors.ts";
 import type { WatchUpdate, ToNode } from "../../protocol/messages.ts";
 import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
-
-/** Limits on a feed's log: overall if any reader batches, and otherwise per reader. */
-const FEED_LOG_BYTES_MAX: number = 16 << 20;
-const FEED_LOG_BYTES_PER_READER: number = 256 << 10;
-/**
- * Approximate size, in revisions and bytes, of the chunks in which a batching reader receives
- * history. A multi-part revision may be larger.
- */
-export const WATCH_CHUNK_REVISIONS_MAX = 1_000;
-const WATCH_CHUNK_BYTES_MAX = 2_097_152;
-export const WATCH_WHOLE_REVISION_BYTES_MAX: number = 8 << 20;
-
-/**
- * If any reader batches, a long pass is followed by a pause of this multiple of its duration, which
- * frees the thread for other calls and lets more revisions be batched.
- */
-const FEED_PAUSE_FACTOR = 3;
-const FEED_PAUSE_MS_MAX = 20;
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
+import {
+  FEED_LOG_BYTES_MAX,
+  FEED_LOG_BYTES_PER_READER,
+  WATCH_CHUNK_REVISIONS_MAX,
+  WATCH_CHUNK_BYTES_MAX,
+  WATCH_WHOLE_REVISION_BYTES_MAX,
+  FEED_PAUSE_FACTOR,
+  FEED_PAUSE_MS_MAX,
+} from "../limits.ts";
 
 /** Which events a watch wants, and where it starts. */
 export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;

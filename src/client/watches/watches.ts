@@ -21,33 +21,20 @@ import type { FeedEntry } from "./feed-entry.ts";
 import { FeedMember, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
-
-/** Default interval of progress notifications, which keep the resume revision of an idle watch ahead of compaction. */
-const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
+import {
+  WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
+  THREAD_WATCH_BYTES_MAX,
+  FEED_CREDIT_BYTES_MIN,
+  WATCH_DELIVERY_SLICE_BYTES,
+  WATCH_DELIVERY_FIRST_SLICE_BYTES,
+  WATCH_DELIVERY_COST_BYTES,
+  WATCH_DELIVERIES_PER_FEED,
+  WATCH_CREDIT_PLAIN_ARRAY_MAX,
+  WATCH_CREDIT_DELAY_MS,
+  WATCH_LIMIT_RETRY_AFTER_MS,
+} from "../limits.ts";
 
 const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
-/**
- * Limit on the total credit of all feeds, and on what their logs buffer beyond it. Each feed gets
- * at least the minimum below, even if that exceeds the total.
- */
-const THREAD_WATCH_BYTES_MAX: number = 8 << 20;
-const FEED_CREDIT_BYTES_MIN = 1_024;
-/** Bytes delivered before yielding to other calls, which takes a few hundred microseconds. */
-const WATCH_DELIVERY_SLICE_BYTES: number = 256 << 10;
-/**
- * Bytes delivered immediately. The rest waits until the application has handled the responses that
- * arrived along with them.
- */
-const WATCH_DELIVERY_FIRST_SLICE_BYTES: number = 32 << 10;
-/** Fixed cost of a delivery to one watch, expressed in bytes. */
-const WATCH_DELIVERY_COST_BYTES = 1_024;
-/** Watches served per feed before moving on to the next feed. */
-const WATCH_DELIVERIES_PER_FEED = 64;
-
-const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
-/** Maximum delay before credit is returned. */
-const WATCH_CREDIT_DELAY_MS = 20;
-const WATCH_LIMIT_RETRY_AFTER_MS = 1_000;
 
 /** One per engine. */
 export class LocalWatches implements FeedOwner, WatchRegistry {

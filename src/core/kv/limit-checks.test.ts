@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { contains, singleKeyInterval } from "../bytes.ts";
-import { KEY_BYTES_MAX, truncateBounds } from "./limit-checks.ts";
+import { KEY_BYTES_MAX } from "../limits.ts";
+import { truncateBounds } from "./limit-checks.ts";
 
 test("an interval with shortened bounds contains the same keys", () => {
   const bytes = (length: number, last: number): Uint8Array => new Uint8Array(length).fill(5).fill(last, length - 1);

@@ -12,7 +12,7 @@ import {
   KEPT_BYTES_MAX,
   SESSIONS_MAX,
   SESSION_SLOTS_MAX,
-} from "./limit-checks.ts";
+} from "../limits.ts";
 
 /** Rejection codes. Each is encoded as its 1-based position, so the list is append-only. */
 export const REJECTION_CODES = [

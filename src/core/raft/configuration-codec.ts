@@ -17,15 +17,9 @@
 import { wordsToHex } from "../bytes.ts";
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
-
-/** Maximum length of a member name. It fits any host name, which is the default. */
-export const MEMBER_NAME_LENGTH_MAX = 255;
+import { MEMBER_NAME_LENGTH_MAX, MEMBERS_MAX, CLIENT_ADDRESSES_MAX, MEMBER_TEXT_LENGTH_MAX } from "../limits.ts";
 
 const CONFIGURATION_VERSION = 1;
-/** Maximum number of members, which bounds every loop over them. It exceeds any useful number of voters. */
-export const MEMBERS_MAX = 64;
-export const CLIENT_ADDRESSES_MAX = 16;
-const MEMBER_TEXT_LENGTH_MAX = 1_024;
 const FEATURE_LEVEL_MAX = 256;
 
 /** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */

@@ -17,7 +17,7 @@
  */
 import type { MemberId } from "./configuration.ts";
 import type { RequestVote, RequestVoteReply } from "./message.ts";
-import { TERM_MAX } from "./options.ts";
+import { TERM_MAX } from "../limits.ts";
 import { isVoter, tallyVotes, voters } from "./quorum.ts";
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from "./roles.ts";
 import { resetElectionTimer } from "./election-timer.ts";

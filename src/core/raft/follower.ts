@@ -10,9 +10,7 @@ import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
 import type { AppendEntries, Heartbeat } from "./message.ts";
 import type { RaftState } from "./state.ts";
-
-/** After this many rounds a member counts as caught up, even if it keeps lagging. */
-const CATCH_UP_ROUNDS_MAX = 5;
+import { CATCH_UP_ROUNDS_MAX } from "../limits.ts";
 
 /** Accepts or rejects the entries in an AppendEntries message. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {

@@ -14,7 +14,7 @@
  *   the suspension confirms nothing after it.
  */
 import { quorumValue, isSoleVoter } from "./quorum.ts";
-import { SUSPENSION_MS } from "./options.ts";
+import { SUSPENSION_MS } from "../limits.ts";
 import type { RaftState } from "./state.ts";
 
 /** Returns the monotonic time until which lease reads may be served, or 0 if there is no lease. */

@@ -8,11 +8,10 @@
  * in every heartbeat so that a restarted member learns it too.
  */
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
+import { CLOCK_ORIGIN_BYTES_MAX } from "../limits.ts";
 
 /** Size of the two timestamps in the payload of a term's first entry. */
 const TIMES_BYTES = 16;
-/** Limit on the name of a clock origin. Every real name is shorter. */
-const CLOCK_ORIGIN_BYTES_MAX = 1_024;
 
 /** One member's lease clock. `now` is always the local monotonic time. */
 export class LeaseClock {

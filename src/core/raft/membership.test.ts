@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import type { Configuration } from "./configuration.ts";
-import { isWellFormed, MEMBERS_MAX } from "./configuration-codec.ts";
+import { isWellFormed } from "./configuration-codec.ts";
+import { MEMBERS_MAX } from "../limits.ts";
 import {
   changeConfiguration,
   ConfigurationHistory,

@@ -8,14 +8,8 @@
  */
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
-import {
-  decodeConfiguration,
-  isFeatureLevel,
-  isMemberId,
-  isMemberRecord,
-  isWellFormed,
-  MEMBERS_MAX,
-} from "./configuration-codec.ts";
+import { decodeConfiguration, isFeatureLevel, isMemberId, isMemberRecord, isWellFormed } from "./configuration-codec.ts";
+import { MEMBERS_MAX } from "../limits.ts";
 import { entryPayload, type Entry } from "./entry.ts";
 
 export { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";

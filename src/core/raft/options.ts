@@ -3,6 +3,7 @@ import { assert } from "../assert.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import type { RecoveredLog } from "./ready.ts";
+import { SUSPENSION_MS } from "../limits.ts";
 
 /** Timing parameters, in milliseconds. */
 export interface RaftTiming {
@@ -70,24 +71,6 @@ const DEFAULT_LIMITS: RaftLimits = {
   appendBytesMax: 1 << 20,
   uncommittedBytesMax: 64 << 20,
 };
-
-/** Maximum number of pending reads at one member, including those forwarded by peers. */
-export const RAFT_PENDING_READS_MAX = 65_536;
-/**
- * How long the leader may delay notifying a follower of a commit, so that the notification can
- * piggyback on an append.
- */
-export const COMMIT_DELAY_MS = 2;
-/**
- * If the wall clock and the monotonic clock have drifted apart by more than this since the last
- * comparison, the machine was suspended.
- */
-export const SUSPENSION_MS = 50;
-/**
- * The highest valid term. No cluster holds this many elections, so a higher term is garbage. The
- * limit ensures that incrementing a valid term always yields a safe integer.
- */
-export const TERM_MAX: number = 2 ** 52;
 
 /**
  * Fills in the defaults. Heartbeats must be more frequent than election timeouts.

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Configuration } from "./configuration.ts";
 import type { AppendEntries, AppendEntriesReply, Message, RequestVoteReply, SnapshotMeta } from "./message.ts";
-import { COMMIT_DELAY_MS } from "./options.ts";
+import { COMMIT_DELAY_MS } from "../limits.ts";
 import {
   commandEntry,
   createConfiguration,

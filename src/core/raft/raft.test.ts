@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry } from "./entry.ts";
 import { LeaseClock, decodeClockMark, readingSince, termStartRecord } from "./lease-clock.ts";
 import type { AppendEntries, Message } from "./message.ts";
-import { RAFT_PENDING_READS_MAX } from "./options.ts";
+import { RAFT_PENDING_READS_MAX } from "../limits.ts";
 import { commandEntry, commandRecord, createConfiguration, memberIdOf, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
 

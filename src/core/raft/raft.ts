@@ -36,7 +36,8 @@ import {
   type ConfigurationChange,
 } from "./membership.ts";
 import type { Message, SnapshotMeta } from "./message.ts";
-import { TERM_MAX, type RaftOptions } from "./options.ts";
+import { TERM_MAX, MATCHED_ENTRIES_BYTES_MAX } from "../limits.ts";
+import type { RaftOptions } from "./options.ts";
 import type { MemberProgress } from "./progress.ts";
 import { isSoleVoter, isVoter } from "./quorum.ts";
 import { expireReads, flushReads, onReadIndex, onReadIndexReply, readDeadline, requestRead, startRound } from "./read-index.ts";
@@ -61,14 +62,6 @@ import { expireTransfer, transferLeadership } from "./transfer.ts";
 export type { RaftLimits, RaftOptions, RaftTiming } from "./options.ts";
 export type { MemberProgress } from "./progress.ts";
 export type { AddressChange, ConfigurationChange } from "./membership.ts";
-
-/**
- * How many bytes of applied entries stay in memory even if no peer is known to need them, so that a
- * member that becomes leader or gains a follower can send recent entries without reading the disk.
- * With a higher limit, entries would outlive the heap's young generation and be freed only by a
- * full collection.
- */
-const MATCHED_ENTRIES_BYTES_MAX = 512 << 10;
 
 /** The Raft algorithm for one member. See README.md for usage. */
 export class Raft {

@@ -12,7 +12,7 @@
  */
 import { onRoundConfirmed } from "./leader-lease.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
-import { RAFT_PENDING_READS_MAX } from "./options.ts";
+import { RAFT_PENDING_READS_MAX } from "../limits.ts";
 import { quorumValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 import type { ReadIndexBatch, Round } from "./read-queue.ts";

@@ -3,7 +3,7 @@
  * handle the responses. Entries proposed during an iteration are sent together at its end. The
  * follower side is in follower.ts, and commitment is in commit.ts.
  */
-import { COMMIT_DELAY_MS } from "./options.ts";
+import { COMMIT_DELAY_MS, PEER_SILENT_MS, REPLICATION_IDLE_MS } from "../limits.ts";
 import { advanceCommit } from "./commit.ts";
 import type { MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -15,10 +15,6 @@ import { continueTransfer } from "./transfer.ts";
 import { isJoint } from "./membership.ts";
 
 const NO_ENTRIES: readonly Entry[] = [];
-/** A member that has not responded for this long is probably down. */
-const PEER_SILENT_MS = 30_000;
-/** Entries that follow this much idle time count as an isolated write rather than part of a stream. */
-const REPLICATION_IDLE_MS = 20;
 
 /** Sends every member the entries that it lacks, subject to flow control. */
 export function flushReplication(state: RaftState): void {

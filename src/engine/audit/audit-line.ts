@@ -5,11 +5,7 @@
 import { dateOf } from "../../host/clock.ts";
 import { decodeText } from "../../host/text.ts";
 import type { AuditOutcome, AuditRule } from "./audit-options.ts";
-
-/** Per-line limits: the number of keys, and the size in bytes of each key and name. */
-const AUDIT_LINE_KEYS_MAX = 16;
-export const AUDIT_KEY_BYTES_MAX = 256;
-const AUDIT_NAME_LENGTH_MAX = 256;
+import { AUDIT_LINE_KEYS_MAX, AUDIT_KEY_BYTES_MAX, AUDIT_NAME_LENGTH_MAX } from "../limits.ts";
 
 /**
  * A key, or the range from `key` up to `end`. An `end` of a single zero byte means unbounded. Both

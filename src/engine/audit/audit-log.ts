@@ -9,9 +9,7 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
-
-/** Batching window before lines are forwarded. */
-const AUDIT_BATCH_MS = 10;
+import { AUDIT_BATCH_MS } from "../limits.ts";
 
 /** Slots of the counters shared by all threads: buffered bytes and dropped lines. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;

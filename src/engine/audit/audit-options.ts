@@ -3,15 +3,13 @@ import { resolve } from "node:path";
 import { invalidArgument } from "../../errors.ts";
 import { STANDARD_OUTPUT } from "../../host/node-line-output.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
-
-/** Default size of the audit buffer, which absorbs a short stall of the destination. */
-export const AUDIT_BUFFER_BYTES_DEFAULT: number = 4 << 20;
-/** Smallest audit buffer. A smaller one would drop lines during ordinary bursts. */
-export const AUDIT_BUFFER_BYTES_MIN: number = 64 << 10;
-/** Largest audit buffer, which bounds the memory that a stalled destination can hold. */
-export const AUDIT_BUFFER_BYTES_MAX: number = 256 << 20;
-/** Default rate of lines for denied requests, so that an unauthenticated client cannot quickly fill the disk. */
-export const AUDIT_DENIALS_PER_SECOND_DEFAULT = 1_000;
+import {
+  AUDIT_BUFFER_BYTES_DEFAULT,
+  AUDIT_BUFFER_BYTES_MIN,
+  AUDIT_BUFFER_BYTES_MAX,
+  AUDIT_DENIALS_PER_SECOND_DEFAULT,
+  AUDIT_OMIT_RULES_MAX,
+} from "../limits.ts";
 
 /**
  * The outcome of a call:
@@ -58,7 +56,6 @@ export type AuditSettings = { readonly [Name in keyof AuditOptions]-?: NonNullab
 const OPTION_NAMES: ReadonlySet<string> = new Set(["to", "omit", "bufferBytesMax", "rejectionsPerSecondMax"]);
 const RULE_OPTION_NAMES: ReadonlySet<string> = new Set(["users", "operations", "prefixes", "outcomes"]);
 const OUTCOMES: readonly AuditOutcome[] = ["ok", "denied", "unauthenticated", "failed", "unknown"];
-const AUDIT_OMIT_RULES_MAX = 100;
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveAudit(options: AuditOptions | undefined): AuditSettings | undefined {

@@ -18,7 +18,7 @@ import { requiresAuthorization, authorize, REQUIRES_ADMIN, type RequiredPermissi
 import { EngineError } from "../../errors.ts";
 import type { AuthStaleness, AuthUpdate, CallId, ToNode } from "../../protocol/messages.ts";
 import { assert } from "../../core/assert.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { denialError } from "../../client/calls/auth-errors.ts";
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import { cloneError } from "../../client/calls/calls.ts";
@@ -26,13 +26,8 @@ import { RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { UsageMeters } from "./usage-meters.ts";
 import { RateLimiter } from "./rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
+import { AUTH_CACHE_STALE_MS_MAX, AUTH_CACHE_REFRESH_MS, AUTH_CACHE_CATCH_UP_TIMEOUT_MS } from "../limits.ts";
 
-/** Maximum time for which a member may honor a revoked permission. */
-export const AUTH_CACHE_STALE_MS_MAX = 10_000;
-/** Catch-up interval while authorization is in effect. */
-const AUTH_CACHE_REFRESH_MS = 1_000;
-/** How long a call waits for the leader; the same as for any server call. */
-const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
 /**
  * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
  * Each class has its own limit, so that unauthenticated clients and regular users cannot starve

@@ -11,7 +11,7 @@ import { prefixInterval, type UsageLimit } from "../../core/kv/auth/usage-limits
 import type { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { localUserOf, type Caller } from "../../core/kv/auth/caller.ts";
 import { authorize, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { USAGE_LIMITS_MAX } from "../../core/kv/limit-checks.ts";
+import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
 import type { LimitExcess } from "../../core/kv/rejections.ts";
 import { IntervalIndex } from "../../core/kv/table/interval-index.ts";
 import type { Clock } from "../../host/clock.ts";

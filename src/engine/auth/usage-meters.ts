@@ -10,16 +10,15 @@
  * so the dead thread's watches do not count forever.
  */
 import type { UsageLimit } from "../../core/kv/auth/usage-limits.ts";
-import { USAGE_LIMITS_MAX } from "../../core/kv/limit-checks.ts";
+import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
 import type { LimitUsage } from "../../protocol/messages.ts";
-import { ATTACHMENTS_MAX } from "../../protocol/call-ids.ts";
+import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
+import { RATE_LIMIT_BURST_MS } from "../limits.ts";
 
 /** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
 const [SINCE, PAID_AT_NS, OPERATIONS, REJECTED, WORDS] = [0, 1, 2, 3, 4];
 const ROWS = ATTACHMENTS_MAX + 1;
 const WORDS_BYTES = 8 * WORDS * USAGE_LIMITS_MAX;
-/** Burst window: after this much idle time, a full second's worth of operations may arrive together. */
-const RATE_LIMIT_BURST_MS = 1_000;
 
 /** Allocates one member's meter memory (292 KiB). */
 export function createMeterMemory(): SharedArrayBuffer {

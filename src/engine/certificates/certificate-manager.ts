@@ -9,11 +9,7 @@ import type { Clock, Timer } from "../../host/clock.ts";
 import type { CertificateStatus, ToNode } from "../../protocol/messages.ts";
 import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
-
-/** File polling interval. */
-const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
-/** Shorter polling interval used after a change is detected. */
-const CERTIFICATE_SETTLE_MS = 1_000;
+import { CERTIFICATE_POLL_INTERVAL_MS, CERTIFICATE_SETTLE_MS } from "../limits.ts";
 
 export interface CertificateManagerOptions {
   readonly clock: Clock;

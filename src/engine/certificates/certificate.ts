@@ -8,6 +8,7 @@ import { createSecureContext } from "node:tls";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
 import { readPem } from "../../host/node-pem.ts";
+import { CERTIFICATE_CHAIN_LENGTH_MAX } from "../limits.ts";
 
 /** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
 export type CertificatePurpose = "server" | "client";
@@ -55,9 +56,6 @@ export interface Certificate extends CertificatePems {
   /** The serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
 }
-
-/** Maximum certificate chain length. */
-const CERTIFICATE_CHAIN_LENGTH_MAX = 10;
 
 /** Reads and validates all parts. Throws INVALID_ARGUMENT naming the invalid part. */
 export function readCertificate(source: CertificateSource): Certificate {

@@ -18,15 +18,7 @@ import {
   type CertificatePems,
 } from "./certificate.ts";
 import { isPem } from "../../host/node-pem.ts";
-
-const HOUR_MS = 3_600_000;
-const DAY_MS: number = 24 * HOUR_MS;
-/**
- * Warnings start three weeks before expiry, or in the last quarter of a lifetime shorter than
- * twelve weeks.
- */
-const CERTIFICATE_EXPIRY_WARNING_MS: number = 21 * DAY_MS;
-const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
+import { HOUR_MS, DAY_MS, CERTIFICATE_EXPIRY_WARNING_MS, CERTIFICATE_EXPIRY_WARNING_FRACTION } from "../limits.ts";
 
 export interface WatchedCertificateOptions {
   readonly use: CertificateStatus["use"];

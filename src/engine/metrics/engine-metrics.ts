@@ -8,9 +8,8 @@ import type { Calls } from "../../client/calls/calls.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
 import type { LocalReads } from "../../client/data/reads.ts";
 import { counter, gauge, histogram, infoGauge, metric, type MetricSample } from "./prometheus-format.ts";
+import { METRICS_INSPECT_TIMEOUT_MS } from "../limits.ts";
 
-/** Keeps a scrape from waiting long on an unresponsive node. */
-const METRICS_INSPECT_TIMEOUT_MS = 1_000;
 const DROPPED_HELP = "Total number of audit records dropped because the buffer was full.";
 
 /** Never rejects. If the node does not respond, the metrics that depend on it are omitted. */

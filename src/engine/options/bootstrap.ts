@@ -6,7 +6,7 @@
 import { isIP } from "node:net";
 import { isMemberName } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
-import { INITIAL_MEMBERS_MAX } from "../../node/membership/bootstrap-list.ts";
+import { INITIAL_MEMBERS_MAX } from "../../node/limits.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
 import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
 import { describeValue } from "../../client/validation.ts";

@@ -1,14 +1,19 @@
 /** Types, validation and defaults for the options of Engine.open. */
-import { SNAPSHOT_LOG_BYTES } from "../../node/persistence/snapshots.ts";
+import { SNAPSHOT_LOG_BYTES, LEADER_PRIORITY_MAX } from "../../node/limits.ts";
 import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
 import { hostname } from "node:os";
 import { resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { DATA_BYTES_MAX, KEYS_MAX, REQUEST_BYTES_MAX, TXN_OPS_CEILING, COMMAND_BYTES_MAX } from "../../core/kv/limit-checks.ts";
-import { TXN_OPS_MAX } from "../../core/kv/commands/txn-command.ts";
+import {
+  DATA_BYTES_MAX,
+  KEYS_MAX,
+  REQUEST_BYTES_MAX,
+  TXN_OPS_CEILING,
+  COMMAND_BYTES_MAX,
+  TXN_OPS_MAX,
+} from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { usableMemory } from "../../host/node-memory.ts";
-import { LEADER_PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberEndpoints } from "../../host/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
@@ -24,37 +29,37 @@ import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import type { Consistency } from "../../protocol/messages.ts";
-import { computeMemoryLimits, WATCHERS_CEILING } from "./memory-budget.ts";
+import { computeMemoryLimits } from "./memory-budget.ts";
+import {
+  WATCHERS_CEILING,
+  ELECTION_TIMEOUT_MS_DEFAULT,
+  ELECTION_TIMEOUT_MS_MIN,
+  ELECTION_TIMEOUT_MS_MAX,
+  HEARTBEAT_MS_DEFAULT,
+  HEARTBEAT_MS_MAX,
+  OPEN_CLOSE_WAIT_MS_MAX,
+  REQUEST_BYTES_LIMIT_MIN,
+  PENDING_CALLS_CEILING,
+  PEER_AUTOPILOT_DELAY_MS_MIN,
+  FINISH_UPGRADE_AFTER_MS_DEFAULT,
+  WAL_SEGMENT_BYTES_DEFAULT,
+  HISTORY_MS_DEFAULT,
+  HISTORY_REVISIONS_MIN_DEFAULT,
+  HISTORY_REVISIONS_MAX_DEFAULT,
+  REPLACE_AFTER_MS_DEFAULT,
+  REMOVE_AFTER_MS_DEFAULT,
+  JOIN_KEY_LENGTH_MIN,
+} from "../limits.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import { resolveStore } from "./store-option.ts";
+import type { LogRecord, ClientSettings } from "../../client/settings.ts";
 import {
-  type LogRecord,
   WATCH_WINDOW_BYTES,
   CLOSE_TIMEOUT_MS,
   PENDING_CALLS_MAX,
   SCAN_PAGE_BYTES,
-  type ClientSettings,
   CALL_TIMEOUT_MS_DEFAULT,
-} from "../../client/settings.ts";
-
-/** Default election timeout, as in etcd. */
-const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
-/** Shortest election timeout. Timers are not precise enough for less. */
-const ELECTION_TIMEOUT_MS_MIN = 10;
-/** Longest election timeout. A larger value is probably in the wrong unit. */
-const ELECTION_TIMEOUT_MS_MAX = 600_000;
-/** Default heartbeat interval, as in etcd. */
-const HEARTBEAT_MS_DEFAULT = 100;
-/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
-const HEARTBEAT_MS_MAX = 60_000;
-/** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
-const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
-/** Smallest `limits.requestBytesMax`. Ordinary requests would not fit in less. */
-const REQUEST_BYTES_LIMIT_MIN = 1_024;
-/** Largest `limits.pendingCallsMax`. Each pending call holds memory. */
-const PENDING_CALLS_CEILING = 10_000_000;
-/** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
-const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
+} from "../../client/limits.ts";
 
 export interface PeerOptions {
   /**
@@ -267,16 +272,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "audit",
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
-const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
-/** Size at which the WAL rolls over to a new segment. */
-const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
-/** Defaults for `history`. */
-const HISTORY_MS_DEFAULT = 3_600_000;
-export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
-const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
-/** Defaults for `peer.replaceAfterMs` and `peer.removeAfterMs`. */
-const REPLACE_AFTER_MS_DEFAULT = 600_000;
-const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
 const KNOWN_PEER: ReadonlySet<string> = new Set([
   "listen",
   "advertise",
@@ -578,9 +573,6 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
     certificate,
   };
 }
-
-/** A shorter key could be brute-forced from a recorded handshake. */
-const JOIN_KEY_LENGTH_MIN = 32;
 
 /** Throws INVALID_ARGUMENT, without ever revealing the key. */
 function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {

@@ -2,8 +2,7 @@
  * Default limits for a node and its server, derived from the available memory. Explicit options
  * override them.
  */
-
-const DEFAULT_DATA_BYTES_CEILING: number = 2 * 1024 ** 3;
+import { DEFAULT_DATA_BYTES_CEILING, IDLE_WATCH_BYTES } from "../limits.ts";
 
 /** Each limit is a fraction of the memory, clamped to a range. */
 export interface MemoryLimits {
@@ -34,11 +33,6 @@ export interface MemoryLimits {
   /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
   readonly watchersMax: number;
 }
-
-/** Upper limit for `limits.watchersMax`. */
-export const WATCHERS_CEILING = 10_000_000;
-/** Memory used by an idle watch, including the client's stream. */
-const IDLE_WATCH_BYTES = 8_192;
 
 export function computeMemoryLimits(memoryBytes: number): MemoryLimits {
   const fraction = (divisor: number, min: number, max: number): number =>

@@ -2,16 +2,13 @@
  * Commands and queries for custom state machines, batched per event-loop tick like the key-value
  * calls (calls.ts).
  */
-import { CALL_BATCH_BYTES_MAX, cloneError, type Calls } from "../../client/calls/calls.ts";
+import { CALL_BATCH_BYTES_MAX } from "../../client/limits.ts";
+import { cloneError, type Calls } from "../../client/calls/calls.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
 import { EngineError } from "../../errors.ts";
 import type { Consistency, FromNode } from "../../protocol/messages.ts";
-import {
-  OPAQUE_RESULTS_BYTES_MAX,
-  OPAQUE_COMMANDS_MAX,
-  OpaqueResultReader,
-  OpaqueBatch,
-} from "../../node/user-machine/opaque-commands.ts";
+import { OPAQUE_RESULTS_BYTES_MAX, OPAQUE_COMMANDS_MAX } from "../../node/limits.ts";
+import { OpaqueResultReader, OpaqueBatch } from "../../node/user-machine/opaque-commands.ts";
 import type { Bytes } from "../../client/kv.ts";
 
 /** Settles one call. */

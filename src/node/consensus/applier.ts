@@ -13,12 +13,8 @@ import type { CallId } from "../../protocol/messages.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
 import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
+import { APPLY_SLICE_RECORDS, APPLY_ITERATION_MS_MAX, APPLY_READ_BYTES_MAX } from "../limits.ts";
 
-/** Records per slice, about a millisecond of work. */
-const APPLY_SLICE_RECORDS = 1_000;
-/** Approximate apply budget per iteration, so that heartbeats are never late. */
-const APPLY_ITERATION_MS_MAX = 5;
-const APPLY_READ_BYTES_MAX: number = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
 
 export interface ApplierOptions {

@@ -8,21 +8,10 @@ import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { COMMAND_BYTES_MAX } from "../../core/kv/limit-checks.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../persistence/quota.ts";
-
-/** Maximum bytes of forwarded but unapplied batches per member. The last batch may overshoot. */
-export const FORWARDED_BYTES_MAX: number = 8 << 20;
-/** Maximum number of inflows that the leader remembers per member and term. */
-const FORWARD_STREAMS_MAX = 128;
-/**
- * Largest record that a leader accepts. A caller seals a batch after 256 KiB, and the last command
- * may be 16 MiB. The limit is the same on all members, regardless of what each allows its own
- * callers.
- */
-const FORWARDED_RECORD_BYTES_MAX = COMMAND_BYTES_MAX + (2 << 20);
+import { FORWARDED_BYTES_MAX, FORWARD_STREAMS_MAX, FORWARDED_RECORD_BYTES_MAX } from "../limits.ts";
 
 /**
  * What the leader of `term` has received from one boot of another member. Urgent batches have a

@@ -14,17 +14,8 @@ import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
+import { NODE_SESSION_WINDOW, NODE_SESSION_TTL_MS, NODE_SESSION_RETRY_MS, NODE_SESSION_OPEN_TIMEOUT_MS } from "../limits.ts";
 
-/**
- * Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such
- * node sessions.
- */
-export const NODE_SESSION_WINDOW = 16_384;
-/** How long the cluster retains the session of a stopped node. */
-export const NODE_SESSION_TTL_MS = 120_000;
-/** Retry delay after a failure to open a session. */
-const NODE_SESSION_RETRY_MS = 1_000;
-const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
 const SESSION_EXPIRED_CODE: number = REJECTION_CODES.indexOf("sessionNotFound") + 1;
 
 /** The sequence numbers of a batch's commands. */

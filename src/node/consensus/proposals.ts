@@ -24,13 +24,19 @@ import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
 import type { Quota } from "../persistence/quota.ts";
 import { decodeForwardAck, encodeForward } from "../frames/peer-frames.ts";
-import { FORWARDED_BYTES_MAX, ForwardedWrites } from "./forwarded-writes.ts";
+import {
+  FORWARDED_BYTES_MAX,
+  PROPOSAL_PENDING_BYTES_DEFAULT,
+  PROPOSAL_RESERVED_BYTES,
+  PROPOSAL_BATCH_DELAY_MS_MAX,
+} from "../limits.ts";
+import { ForwardedWrites } from "./forwarded-writes.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
 import { WideWrites } from "./wide-writes.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
@@ -99,18 +105,6 @@ interface Lane {
   sent: { readonly sequence: number; readonly ordinal: number }[];
 }
 
-const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;
-/**
- * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
- * much, so that other writes can neither expire leases nor lock out an administrator.
- */
-const PROPOSAL_RESERVED_BYTES = 4 << 20;
-/**
- * Maximum batching delay. While a replication round is in flight, the leader accumulates writes for
- * the next, because a group costs about as much as a single write. The cap lets geographically
- * distant members pipeline several rounds.
- */
-const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
 const EMPTY_QUEUE = new TwoPriorityQueue<never>();
 
 export class Proposals implements PolledComponent, PendingCalls {

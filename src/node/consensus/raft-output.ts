@@ -13,6 +13,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { Reads } from "./reads.ts";
 import type { Snapshots } from "../persistence/snapshots.ts";
+import { SLOW_SYNC_WARNING_MS, INLINE_APPEND_TTL_MS_MIN, HELD_ENTRIES_RESERVE_FRACTION } from "../limits.ts";
 
 const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "RequestVote",
@@ -24,23 +25,6 @@ const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "TimeoutNow",
   "AppendEntriesReply",
 ]);
-
-/** Threshold for logging a slow sync, which also limits the warnings to one per second. */
-const SLOW_SYNC_WARNING_MS = 1_000;
-
-/**
- * The node does not sync on its own thread while any lease or key has less TTL remaining than this.
- * A renewal counts from the iteration that proposes it, so one stuck behind a stall would be too
- * late.
- */
-const INLINE_APPEND_TTL_MS_MIN = 5_000;
-
-/**
- * Fraction of the log's reserve that entries held back for a follower may occupy, usually half a
- * megabyte or more. If all disks fill up, the follower must still have space for them, or it could
- * never reach the deletions that follow.
- */
-const HELD_ENTRIES_RESERVE_FRACTION = 1 / 16;
 
 /** A log write to report to Raft once it is durable. */
 interface PersistedWrite {

@@ -8,12 +8,7 @@ import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
-
-/**
- * This many writes per thread may have a result of the maximum size. The rest of the window is admitted
- * on the evidence of earlier small results, and is truncated if the thread falls far behind after all.
- */
-const WIDE_WRITES_GUARANTEED_MAX = 4;
+import { WIDE_WRITES_GUARANTEED_MAX } from "../limits.ts";
 
 interface ThreadWrites {
   /** By sequence, in order. */

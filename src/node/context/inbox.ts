@@ -5,9 +5,7 @@
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Lane } from "../../transport/transport.ts";
 import type { ToNode } from "../../protocol/messages.ts";
-
-/** Maximum number of frames, and of calls, per iteration. */
-const ITERATION_INPUTS_MAX = 10_000;
+import { ITERATION_INPUTS_MAX } from "../limits.ts";
 
 export interface PeerFrame {
   readonly from: MemberId;

@@ -1,11 +1,10 @@
 /** Logs progress while a node is slow to open. A fast open logs nothing. */
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
+import { OPEN_PROGRESS_INTERVAL_MS } from "../limits.ts";
 
 /** "replaying" reads and verifies the files, and "loading" builds the data from them. */
 export type OpeningPhase = "replaying" | "loading";
-
-const OPEN_PROGRESS_INTERVAL_MS = 1_000;
 
 /** Returns a callback that takes the phase and its progress, from 0 to 1. */
 export function createOpenProgressLogger(

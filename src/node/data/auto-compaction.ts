@@ -14,6 +14,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
+import { HISTORY_SAMPLES_PER_PERIOD, HISTORY_SAMPLES_MAX, HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
 
 /** History retention policy. */
 export interface RetentionPolicy {
@@ -39,11 +40,6 @@ interface Sample {
   readonly clockMs: number;
   readonly revision: number;
 }
-
-/** Number of samples per retention period. History outlives the period by at most one sampling interval. */
-const HISTORY_SAMPLES_PER_PERIOD = 60;
-const HISTORY_SAMPLES_MAX: number = HISTORY_SAMPLES_PER_PERIOD + 4;
-const HISTORY_SAMPLE_INTERVAL_MS_MIN = 10;
 
 /** One per node. */
 export class AutoCompactor {

@@ -4,7 +4,7 @@
  * shared memory. Of Raft it sees only the progress.
  */
 import { assert } from "../../core/assert.ts";
-import { SUSPENSION_MS } from "../../core/raft/options.ts";
+import { SUSPENSION_MS } from "../../core/limits.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { classifyGrowth, rejectGrowth, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
@@ -16,7 +16,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import {
   SHARED_SINGLE_MEMBER,
   SHARED_APPLIED_INDEX,
@@ -49,20 +49,13 @@ import type {
 import { LimitWarning } from "../../host/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
-
-/** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
-const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
-
-const MAINTENANCE_SLICE_RECORDS = 1_000;
-/** Results are sent complete until this many bytes are unread. Beyond that, the caller reads their long values itself. */
-const PUSHED_VALUE_BYTES_MAX: number = 3 << 20;
-/**
- * Budget for watch interval keys per allowed watch, with a total of at least WATCH_KEY_BYTES_MIN.
- * Ordinary keys never reach it, but maximum-length keys would otherwise use many times a watch's
- * expected memory.
- */
-const WATCH_KEY_BYTES_PER_WATCH = 1_024;
-const WATCH_KEY_BYTES_MIN: number = 1 << 20;
+import {
+  MAINTENANCE_CATCH_UP_MS_MAX,
+  MAINTENANCE_SLICE_RECORDS,
+  PUSHED_VALUE_BYTES_MAX,
+  WATCH_KEY_BYTES_PER_WATCH,
+  WATCH_KEY_BYTES_MIN,
+} from "../limits.ts";
 
 export interface KvStateOptions {
   readonly machine: NodeMachine;

@@ -7,16 +7,12 @@
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.ts";
-import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import type { UnreadResponses } from "./unread-responses.ts";
-
-const LEASE_QUERY_SLICE_RECORDS = 500;
-/** Listing work per slice, which takes under a millisecond. */
-const LEASE_LIST_SLICE_COMPARISONS = 20_000;
-const LEASE_QUERY_ITERATION_MS_MAX = 2;
+import { LEASE_QUERY_SLICE_RECORDS, LEASE_LIST_SLICE_COMPARISONS, LEASE_QUERY_ITERATION_MS_MAX } from "../limits.ts";
 
 export type LeaseCall = ToNode & { readonly kind: "lease" | "leases" };
 

@@ -16,27 +16,19 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
 import { VERSION } from "../../version.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
-
-/** Maximum number of concurrent backups per node. Further ones are rejected. */
-export const BACKUPS_MAX = 4;
-/** A backup is aborted if its next chunk is not requested within this time. */
-export const BACKUP_IDLE_MS = 300_000;
-/** Maximum number of queued and running hashes. Further ones are rejected. */
-const HASHES_MAX = 64;
-/**
- * One chunk per iteration, a few tenths of a millisecond of work. Each chunk crosses two threads,
- * at a fixed cost equivalent to a few tens of kilobytes.
- */
-const BACKUP_CHUNK_BYTES = 128 << 10;
-const HASH_SLICE_RECORDS = 1_000;
-/** Under write load, pause for this many milliseconds per millisecond spent on a chunk. */
-const BACKUP_PAUSE_FACTOR = 9;
-const BACKUP_PAUSE_MS_MAX = 5;
-/** The node counts as under write load if it applied an entry this recently. */
-const BACKUP_BUSY_WINDOW_MS = 100;
+import {
+  BACKUPS_MAX,
+  BACKUP_IDLE_MS,
+  HASHES_MAX,
+  BACKUP_CHUNK_BYTES,
+  HASH_SLICE_RECORDS,
+  BACKUP_PAUSE_FACTOR,
+  BACKUP_PAUSE_MS_MAX,
+  BACKUP_BUSY_WINDOW_MS,
+} from "../limits.ts";
 
 type HashCall = ToNode & { readonly kind: "hash" };
 type BackupCall = ToNode & { readonly kind: "backup" };

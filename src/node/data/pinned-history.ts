@@ -3,14 +3,7 @@
  * count it, so a slow or malicious reader could otherwise make it grow for as long as others write.
  * Above the limit, backups and scans are aborted one at a time, oldest first.
  */
-
-/** Readers may retain as much as the current data size, and at least this much. */
-const PINNED_HISTORY_BYTES_MIN = 256 << 20;
-/**
- * Interval between checks. It gives the last aborted reader's history time to be freed, so that the
- * next is not aborted prematurely.
- */
-const PINNED_HISTORY_CHECK_MS = 1_000;
+import { PINNED_HISTORY_BYTES_MIN, PINNED_HISTORY_CHECK_MS } from "../limits.ts";
 
 /** A set of long-running readers of the state. */
 export interface LongReaders {

@@ -4,38 +4,30 @@
  * in slices, so that neither one large range nor many concurrent ones prolong an iteration. A
  * thread that is not consuming its responses gets no more until it does.
  */
-import { PINS_MAX } from "../../core/kv/table/pins.ts";
+import { PINS_MAX, RESULT_BYTES_MAX } from "../../core/limits.ts";
 import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
-import { RESULT_BYTES_MAX } from "../../core/kv/limit-checks.ts";
 import { isPageTruncated } from "../../core/kv/commands/range-request.ts";
 import { omittedReads, type ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { RangeReader } from "../../core/kv/reads/range-reader.ts";
 import type { ReadOnlyTxn } from "../../core/kv/machine/read-only-txn.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadResponses } from "./unread-responses.ts";
-
-/** Recheck interval for reads held back by backpressure. */
-const READ_BACKPRESSURE_RECHECK_MS = 1_000;
-/** Records read from one range before moving on to the next. */
-const RANGE_SLICE_RECORDS = 500;
-/** Budget for all ranges in one iteration. Both the record limit and the time limit apply. */
-const RANGE_ITERATION_RECORDS_MAX = 10_000;
-const RANGE_ITERATION_MS_MAX = 4;
+import {
+  READ_BACKPRESSURE_RECHECK_MS,
+  RANGE_SLICE_RECORDS,
+  RANGE_ITERATION_RECORDS_MAX,
+  RANGE_ITERATION_MS_MAX,
+  POINT_READ_BYTES_MIN,
+  OMITTED_VALUES_READ_BYTES_MAX,
+  VALUE_PINS_MAX,
+} from "../limits.ts";
 
 type RangeCall = ToNode & { readonly kind: "range" };
 type TxnCall = ToNode & { readonly kind: "readTxn" };
 type PointReadCall = ToNode & { readonly kind: "read" };
-
-/** Minimum response budget for point reads, however little the thread has left. */
-const POINT_READ_BYTES_MIN = 65_536;
-
-/** One read of omitted values ends behind this many bytes. */
-const OMITTED_VALUES_READ_BYTES_MAX: number = 1 << 20;
-/** Further results get no pin. The older pins hold their history too, for as long as they last. */
-const VALUE_PINS_MAX = 4_096;
 
 interface QueuedRead {
   readonly call: RangeCall | TxnCall | PointReadCall;

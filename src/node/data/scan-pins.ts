@@ -3,16 +3,14 @@
  * history must not be freed in the meantime. An idle scan loses its pin after a minute.
  */
 import { assert } from "../../core/assert.ts";
-import { SCANS_MAX } from "../../core/kv/table/pins.ts";
+import { SCANS_MAX } from "../../core/limits.ts";
 import type { UserQuota } from "../../core/kv/auth/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { userQuotaError } from "../../protocol/user-quota-error.ts";
-
-/** Idle time after which a scan loses its pin. It ends with COMPACTED if its revision is then freed. */
-const SCAN_PIN_IDLE_MS = 60_000;
+import { SCAN_PIN_IDLE_MS } from "../limits.ts";
 
 interface ScanPin {
   readonly pin: Pin;

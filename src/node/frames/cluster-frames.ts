@@ -6,17 +6,15 @@
 import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { CLIENT_ADDRESSES_MAX } from "../../core/raft/configuration-codec.ts";
+import { CLIENT_ADDRESSES_MAX } from "../../core/limits.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
+import { CLIENT_ADDRESS_BYTES_MAX, LEADER_PRIORITY_MAX } from "../limits.ts";
 
 export const FRAME_ANNOUNCE = 34;
 export const FRAME_MOVE_LEADER = 35;
 export const FRAME_MOVE_LEADER_RESPONSE = 36;
 export const FRAME_FULL_DISK = 37;
 export const FRAME_PRIORITY = 46;
-
-/** Maximum length of a client address, in UTF-8 bytes. */
-export const CLIENT_ADDRESS_BYTES_MAX = 256;
 
 /**
  * Asks the leader of `term` to transfer leadership to `to`, or else to the member with the most
@@ -161,9 +159,6 @@ export function decodeFullDisk(frame: Uint8Array): FullDiskFrame | undefined {
   const shortage = SHORTAGES[view.getUint8(1)];
   return shortage === undefined || !isCount(usedBytes) ? undefined : { shortage, usedBytes };
 }
-
-/** Priorities range from 0 to this value. */
-export const LEADER_PRIORITY_MAX = 100;
 
 /** Reports the sender's leadership priority to the leader. */
 export function encodePriority(priority: number): readonly Uint8Array[] {

@@ -3,11 +3,13 @@
  * for malformed input.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
-import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord, MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord } from "../../core/raft/configuration-codec.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { parseMemberEndpoints } from "../../host/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { parseSnapshotMeta } from "./peer-frames.ts";
+import { JOIN_TEXT_LENGTH_MAX } from "../limits.ts";
 
 export interface JoinRequest {
   /** The node's record for the configuration. */
@@ -44,8 +46,6 @@ export type JoinResponse =
   /** No decision yet, for example because there is no leader. */
   | { readonly kind: "wait"; readonly reason?: string }
   | { readonly kind: "rejected"; readonly reason: string };
-
-const JOIN_TEXT_LENGTH_MAX = 1_000;
 
 export function encodeJoinRequest(request: JoinRequest): Uint8Array {
   return encodeJson(request);

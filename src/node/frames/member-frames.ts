@@ -8,6 +8,7 @@ import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { areDialable } from "../../host/address.ts";
+import { CHANGE_REJECTION_LENGTH_MAX } from "../limits.ts";
 
 export const FRAME_CHANGE_MEMBER = 38;
 export const FRAME_CHANGE_REJECTED = 39;
@@ -46,8 +47,6 @@ export interface DataHashFrame {
 
 /** Only hashes computed with the same algorithm are compared. */
 const HASH_VERSION = 1;
-
-const CHANGE_REJECTION_LENGTH_MAX = 1_000;
 
 export function encodeChangeMember({ bootId, request, change }: ChangeMemberFrame): readonly Uint8Array[] {
   return encode(FRAME_CHANGE_MEMBER, { bootId, request, ...change });

@@ -5,13 +5,10 @@
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { CLIENT_ADDRESSES_MAX, isFeatureLevel, MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import { CLIENT_ADDRESSES_MAX, MEMBERS_MAX } from "../../core/limits.ts";
+import { isFeatureLevel } from "../../core/raft/configuration-codec.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-
-/** Maximum length of a name or address in a peer's snapshot metadata. Valid ones are much shorter. */
-const MEMBER_FIELD_LENGTH_MAX = 1_024;
-/** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
-const PEER_JSON_BYTES_MAX: number = 1 << 20;
+import { MEMBER_FIELD_LENGTH_MAX, PEER_JSON_BYTES_MAX } from "../limits.ts";
 
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;

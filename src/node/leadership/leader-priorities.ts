@@ -14,14 +14,12 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
 import { hasCaughtUp, isConfigurationSettled } from "../membership/member-changes.ts";
-
-/** Reporting interval. A report is valid for twice as long. All times are in election timeouts. */
-const PRIORITY_REPORT_TIMEOUTS = 1;
-/** How long a member must have reported its priority without interruption. */
-const PRIORITY_STEADY_TIMEOUTS = 10;
-/** Backoff after an attempt, doubling from the first value up to the second. */
-const PRIORITY_BACKOFF_TIMEOUTS_MIN = 20;
-const PRIORITY_BACKOFF_TIMEOUTS_MAX = 1_280;
+import {
+  PRIORITY_REPORT_TIMEOUTS,
+  PRIORITY_STEADY_TIMEOUTS,
+  PRIORITY_BACKOFF_TIMEOUTS_MIN,
+  PRIORITY_BACKOFF_TIMEOUTS_MAX,
+} from "../limits.ts";
 
 interface PriorityReport {
   readonly priority: number;

@@ -22,16 +22,7 @@ import {
 } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
-
-/** Maximum number of pending requests from local callers. */
-const LEADER_TRANSFERS_MAX = 64;
-/**
- * Maximum lag, in entries, of a transfer target. The leader accepts no writes until the target has
- * caught up.
- */
-const LEADER_TRANSFER_LAG_ENTRIES_MAX = 1_000;
-/** Election timeouts to wait for a transfer to become visible here. Raft aborts it after one. */
-const LEADER_TRANSFER_WAIT_TIMEOUTS = 2;
+import { LEADER_TRANSFERS_MAX, LEADER_TRANSFER_LAG_ENTRIES_MAX, LEADER_TRANSFER_WAIT_TIMEOUTS } from "../limits.ts";
 
 interface Transfer {
   readonly to: MemberId | undefined;

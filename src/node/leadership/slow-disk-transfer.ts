@@ -15,10 +15,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
 import type { FullMembers } from "../membership/full-members.ts";
-
-/** Backoff between attempts in election timeouts, doubling from the first value up to the second. */
-const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
-const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
+import { SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX } from "../limits.ts";
 
 export class SlowDiskTransfer implements PolledComponent {
   readonly #context: NodeContext;

@@ -11,21 +11,14 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { tallyVotes } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Hello, PeerAddress } from "../../transport/transport.ts";
-import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import { formatBootstrapList } from "./bootstrap-list.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
+import { PEER_REJECTION_VALID_MS, UNKNOWN_PEERS_MAX } from "../limits.ts";
 
 const PROTOCOL_VERSION = 1;
-/**
- * How long a rejection stays valid. A rejecting member is redialed within 5 s and rejects again if
- * nothing has changed.
- */
-const PEER_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
-/** Above this number, the oldest outsider is evicted. */
-const UNKNOWN_PEERS_MAX = 64;
 
 export class Admission implements PolledComponent {
   readonly #context: NodeContext;

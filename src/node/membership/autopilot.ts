@@ -23,9 +23,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { hasCaughtUp, isConfigurationSettled } from "./member-changes.ts";
 import { isMemberActive } from "./member-activity.ts";
-
-/** Unreachable voters are demoted without a replacement only if this many voters remain. */
-const AUTOPILOT_VOTERS_MIN = 3;
+import { AUTOPILOT_VOTERS_MIN } from "../limits.ts";
 
 /** One per node. */
 export class Autopilot implements PolledComponent {

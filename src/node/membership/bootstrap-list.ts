@@ -3,15 +3,10 @@
  * which they contact each other.
  */
 import { encodeText } from "../../host/text.ts";
-import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Identity } from "../context/node-context.ts";
+import { BOOTSTRAP_LIST_TEXT_LENGTH_MAX } from "../limits.ts";
 
 type BootstrapList = Readonly<Record<string, string>>;
-
-/** Maximum number of initial members. */
-export const INITIAL_MEMBERS_MAX: number = MEMBERS_MAX;
-/** Maximum length of a bootstrap list in messages. */
-const BOOTSTRAP_LIST_TEXT_LENGTH_MAX = 400;
 
 /** Returns the list sorted by name. The first member coordinates the bootstrap. */
 export function sortedInitialMembers(list: BootstrapList): readonly { readonly name: string; readonly address: string }[] {

@@ -52,6 +52,7 @@ import {
 import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } from "./bootstrap-list.ts";
 import { hasJoined } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
+import { BOOTSTRAP_POLL_MS_MIN, BOOTSTRAP_POLL_MS_MAX, BOOTSTRAP_LEADER_PROOF_TIMEOUTS } from "../limits.ts";
 
 export interface ClusterBootstrapOptions {
   readonly identity: Identity;
@@ -81,15 +82,6 @@ export interface ClusterBootstrapOptions {
   onFailed(error: EngineError): void;
 }
 
-/** Polling of a member backs off between these delays until something changes. */
-const BOOTSTRAP_POLL_MS_MIN = 20;
-const BOOTSTRAP_POLL_MS_MAX = 1_000;
-/**
- * Election timeouts for which a peer must keep reporting that its cluster has a leader. A leader
- * that has lost quorum, for example through the loss of this member's disk, steps down after one,
- * and its followers wait for it for up to two more.
- */
-const BOOTSTRAP_LEADER_PROOF_TIMEOUTS = 4;
 const OTHER_TOKEN = "a different bootstrapToken";
 
 /**

@@ -19,18 +19,15 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { decodeDataHash, encodeDataHash, encodeSnapshotRequest, type DataHashFrame } from "../frames/member-frames.ts";
-
-const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
-/** Fraction of the interval after which a new leader starts its first round. */
-const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
-/** One slice takes a few tenths of a millisecond and is followed by a pause nine times as long. */
-const CORRUPTION_CHECK_SLICE_RECORDS = 1_000;
-const CORRUPTION_CHECK_PAUSE_FACTOR = 9;
-const CORRUPTION_CHECK_PAUSE_MS_MAX = 5;
-/** A check is aborted if the history that it retains exceeds both this and the total data size. */
-const CORRUPTION_CHECK_PINNED_BYTES_MAX = 256 << 20;
-/** How long a member keeps requesting the leader's state after the last repair request. */
-const REPAIR_REQUEST_TIMEOUTS = 30;
+import {
+  CORRUPTION_CHECK_INTERVAL_MS,
+  CORRUPTION_CHECK_FIRST_FRACTION,
+  CORRUPTION_CHECK_SLICE_RECORDS,
+  CORRUPTION_CHECK_PAUSE_FACTOR,
+  CORRUPTION_CHECK_PAUSE_MS_MAX,
+  CORRUPTION_CHECK_PINNED_BYTES_MAX,
+  REPAIR_REQUEST_TIMEOUTS,
+} from "../limits.ts";
 
 export interface CorruptionCheckOptions {
   /** Called with the outcome of each comparison. */

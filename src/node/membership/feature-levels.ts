@@ -20,16 +20,14 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
 import { newerFeatureLevelError } from "../../storage/storage-errors.ts";
 import type { Hello } from "../../transport/transport.ts";
-import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { FeatureLevelState } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { isMemberActive } from "./member-activity.ts";
+import { LEVEL_REJECTION_VALID_MS } from "../limits.ts";
 
 /** Prefix of the rejection reason. */
 const REJECTION_PREFIX = "level: ";
-/** How long a rejection stays valid. A rejecting member is redialed within 5 s. */
-const LEVEL_REJECTION_VALID_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 
 /**
  * Explains why a version that supports only level `supported` cannot take part in a cluster at level

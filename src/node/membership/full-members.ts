@@ -17,9 +17,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { decodeFullDisk, encodeFullDisk, type FullDiskFrame } from "../frames/cluster-frames.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-
-const FULL_DISK_REPORT_INTERVAL_MS = 500;
-const FULL_DISK_REPORT_VALID_MS = 2_000;
+import { FULL_DISK_REPORT_INTERVAL_MS, FULL_DISK_REPORT_VALID_MS } from "../limits.ts";
 
 /** A member's report about its own space. */
 interface SpaceReport extends FullDiskFrame {

@@ -22,14 +22,13 @@
  *   3. The request names C, which is no longer a member, so it has no effect.
  */
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint } from "../../core/raft/membership.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { endpointsOverlap } from "../../host/address.ts";
 import type { Timer } from "../../host/clock.ts";
-import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { PolledComponent } from "../context/node-component.ts";
@@ -44,12 +43,7 @@ import {
   type JoinResponse,
   type JoinRequest,
 } from "../frames/join-frames.ts";
-
-/** The leader drops a request that is not repeated within this time. */
-const JOIN_REQUEST_TTL_MS = 10_000;
-/** Retry delays after no response and after a rejection. */
-const JOIN_RETRY_MS = 500;
-const JOIN_REJECTED_RETRY_MS = REJECTED_PEER_BACKOFF_MS;
+import { JOIN_REQUEST_TTL_MS, JOIN_RETRY_MS, JOIN_REJECTED_RETRY_MS } from "../limits.ts";
 
 const NO_LEADER =
   "no leader: a majority of voters must be up with their disks intact. If the disks are lost, use `d-engine recover`";

@@ -5,8 +5,7 @@
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-
-const LEARNER_LAG_MS = 60_000;
+import { LEARNER_LAG_MS } from "../limits.ts";
 
 /** One per node. Only the leader knows the learners' progress. */
 export class LaggingLearners implements PolledComponent {

@@ -19,7 +19,7 @@
  *   2. B is elected with A's vote. B and C know only each other's old addresses.
  *   3. C therefore broadcasts its move, and A relays it to B.
  */
-import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint, type ClusterChange, type ConfigurationChange, type MemberChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -39,17 +39,10 @@ import {
   encodeRepaired,
 } from "../frames/member-frames.ts";
 import { isMemberActive } from "./member-activity.ts";
+import { MEMBER_CHANGES_MAX, PROMOTION_LAG_ENTRIES_MAX, INTERNAL_CHANGE_RETRY_MS, AUTO_PROMOTE_VOTERS_MAX } from "../limits.ts";
 
-/** Maximum number of pending requests from local callers. */
-const MEMBER_CHANGES_MAX = 64;
-/** Maximum lag, in entries, of a learner being promoted. Writes would otherwise wait for it. */
-const PROMOTION_LAG_ENTRIES_MAX = 1_000;
 /** An ID that no caller uses. */
 const INTERNAL_CALL: CallId = 0;
-/** Retry delay after one of this node's own changes is rejected. */
-const INTERNAL_CHANGE_RETRY_MS = 5_000;
-/** Learners are promoted automatically up to this many voters. More would increase write latency. */
-const AUTO_PROMOTE_VOTERS_MAX = 5;
 
 interface PendingChange {
   readonly change: ClusterChange;

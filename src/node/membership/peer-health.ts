@@ -10,11 +10,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { sortedInitialMembers } from "./bootstrap-list.ts";
 import { withPeerProblems } from "../../protocol/peer-problems.ts";
-
-/** Shorter problems, such as a member restarting, are not logged. */
-const PEER_PROBLEM_LOG_DELAY_MS = 3_000;
-/** Maximum number of problems logged per member until it reconnects. */
-const PEER_PROBLEMS_LOGGED_MAX = 4;
+import { PEER_PROBLEM_LOG_DELAY_MS, PEER_PROBLEMS_LOGGED_MAX } from "../limits.ts";
 
 /** Members are keyed by ID, or by name until the cluster is bootstrapped. */
 export class PeerProblems {

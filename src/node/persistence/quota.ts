@@ -18,16 +18,12 @@ import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
-
-/** Fraction of a limit below which growth is allowed again. */
-const QUOTA_RESUME_FRACTION = 0.95;
-/**
- * Early compaction starts above QUOTA_COMPACT_ABOVE_FRACTION of the quota and aims for QUOTA_COMPACT_TARGET_FRACTION. It is skipped
- * if it would free less than QUOTA_COMPACT_FRACTION_MIN.
- */
-const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
-const QUOTA_COMPACT_TARGET_FRACTION = 0.8;
-const QUOTA_COMPACT_FRACTION_MIN = 1 / 64;
+import {
+  QUOTA_RESUME_FRACTION,
+  QUOTA_COMPACT_ABOVE_FRACTION,
+  QUOTA_COMPACT_TARGET_FRACTION,
+  QUOTA_COMPACT_FRACTION_MIN,
+} from "../limits.ts";
 
 /** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {

@@ -2,12 +2,7 @@
  * Throttles a large snapshot while clients are writing. Unthrottled, it would take two thirds of a
  * small machine away from them. At this rate, 1 GB takes half a minute.
  */
-
-/** Snapshots up to this size finish too quickly to need throttling. */
-const SNAPSHOT_UNTHROTTLED_BYTES = 64 << 20;
-const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
-/** Clients count as writing for this long after the log last grew. */
-const SNAPSHOT_BUSY_WINDOW_MS = 100;
+import { SNAPSHOT_UNTHROTTLED_BYTES, SNAPSHOT_THROTTLE_BYTES_PER_MS, SNAPSHOT_BUSY_WINDOW_MS } from "../limits.ts";
 
 export class SnapshotThrottle {
   /** No further chunk may be sent once the stream has reached this many bytes. */

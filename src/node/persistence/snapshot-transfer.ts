@@ -22,9 +22,7 @@ import {
 } from "../frames/peer-frames.ts";
 import { SnapshotThrottle } from "./snapshot-throttle.ts";
 import type { StateStream } from "./state-stream.ts";
-
-/** Maximum number of unacknowledged bytes in flight. */
-const SNAPSHOT_WINDOW_BYTES = 2 << 20;
+import { SNAPSHOT_WINDOW_BYTES } from "../limits.ts";
 
 export interface SnapshotSenderOptions {
   readonly to: MemberId;

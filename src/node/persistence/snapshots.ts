@@ -27,19 +27,10 @@ import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
+import { CHECKPOINT_LOG_BYTES_MAX } from "../limits.ts";
 
-/**
- * Maximum size of the log after a record store, in bytes. A restart reads all of it, although it
- * applies only the end.
- */
-const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
-/**
- * Log size in bytes that triggers the next snapshot. Only `store: "memory"` and custom state
- * machines take snapshots. Without a directory, the log is in memory and is compacted sooner.
- */
-export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
 
 export interface SnapshotsOptions {
   readonly context: NodeContext;

@@ -9,9 +9,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CheckpointLag } from "./checkpoint-lag.ts";
-
-/** Retry delay after a failed snapshot, for example on a full disk. */
-const SNAPSHOT_WRITE_RETRY_MS = 5_000;
+import { SNAPSHOT_WRITE_RETRY_MS } from "../limits.ts";
 
 export interface SnapshotterOptions {
   readonly storage: Storage;

@@ -3,7 +3,7 @@
  * starts and is generated on the fly, so only unacknowledged bytes are in memory. Acknowledged
  * bytes cannot be reread, so a receiver that starts over needs a new stream.
  */
-import { SNAPSHOT_SLICE_BYTES } from "../../storage/snapshot-stream.ts";
+import { SNAPSHOT_SLICE_BYTES } from "../../storage/limits.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { SnapshotSource } from "../context/replicated-state.ts";

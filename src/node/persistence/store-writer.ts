@@ -36,22 +36,14 @@ import type { StateStore, Storage } from "../../storage/storage.ts";
 import { STORE_PAGE_BYTES, RECORD_TAG, type StoreProgress } from "./stored-state.ts";
 import type { CheckpointLag } from "./checkpoint-lag.ts";
 import { SubRevisions } from "./sub-revisions.ts";
-
-/**
- * A batch starts once the log has grown by STORE_BATCH_LOG_BYTES since the last one, or by a sixteenth of
- * `logBytesMin` if that is less.
- */
-const STORE_BATCH_LOG_BYTES = 4 << 20;
-const STORE_BATCHES_PER_CHECKPOINT = 16;
-/**
- * Every batch reads the entire preamble, so a batch starts only after the log has grown by four
- * times the preamble's size.
- */
-const STORE_PREAMBLE_COST_FACTOR = 4;
-const STORE_PREAMBLE_SLICE_BYTES = 256 << 10;
-/** Records examined per iteration, whether or not they are written. */
-const STORE_ITERATION_RECORDS_MAX = 4_096;
-const STORE_ITERATION_PAGES_MAX = 64;
+import {
+  STORE_BATCH_LOG_BYTES,
+  STORE_BATCHES_PER_CHECKPOINT,
+  STORE_PREAMBLE_COST_FACTOR,
+  STORE_PREAMBLE_SLICE_BYTES,
+  STORE_ITERATION_RECORDS_MAX,
+  STORE_ITERATION_PAGES_MAX,
+} from "../limits.ts";
 
 export interface StoreWriterOptions {
   readonly storage: Storage;

@@ -6,10 +6,11 @@
  * Each thread allocates call IDs from its own range, so this file routes responses by ID and the
  * node need not know about threads. It only relays messages, and has no sockets, clock or data.
  */
-import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { isLongLivedCall } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
-import { CALL_IDS_PER_THREAD, ATTACHMENTS_MAX, threadOfCall } from "../../protocol/call-ids.ts";
+import { CALL_IDS_PER_THREAD, threadOfCall } from "../../protocol/call-ids.ts";
+import { ATTACHMENTS_MAX } from "../../protocol/limits.ts";
 import { EngineError, toWire } from "../../errors.ts";
 
 /** The port through which the node sends messages to one thread. */

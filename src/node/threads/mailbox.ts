@@ -9,12 +9,11 @@
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { Node } from "../node.ts";
+import { MAILBOX_BYTES_MAX } from "../limits.ts";
 
 /** Signals that the mailbox holds a payload. */
 export const MAILBOX_FILLED = 0;
 
-/** Above this size, two copies cost more than transferring the buffer. */
-export const MAILBOX_BYTES_MAX = 2_048;
 /** The flag occupies the first 8 bytes, followed by the numbers. */
 const NUMBERS = 4;
 const PAYLOAD_OFFSET = 8 + NUMBERS * 8;

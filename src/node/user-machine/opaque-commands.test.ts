@@ -3,7 +3,8 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { ByteWriter } from "../../core/bytes.ts";
-import { OPAQUE_RESULTS_BYTES_MAX, OpaqueResultReader, OpaqueBatch, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
+import { OPAQUE_RESULTS_BYTES_MAX } from "../limits.ts";
+import { OpaqueResultReader, OpaqueBatch, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 
 const items = fc.array(fc.uint8Array({ maxLength: 3_000 }), { maxLength: 20 });
 

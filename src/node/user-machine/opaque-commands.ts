@@ -10,20 +10,10 @@
  * of the batch's entry.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { OPAQUE_RESULTS_BYTES_MAX, OPAQUE_BATCH_INITIAL_BYTES } from "../limits.ts";
 
 const LENGTH_BYTES = 4;
 const RESULT_HEADER_BYTES = 5;
-
-/** Maximum number of commands per batch. */
-export const OPAQUE_COMMANDS_MAX = 65_536;
-/**
- * Maximum total size of one batch's results, in bytes. A result that does not fit is omitted, and
- * its caller gets an error.
- */
-export const OPAQUE_RESULTS_BYTES_MAX: number = 64 << 20;
-
-/** Initial size of a command buffer, in bytes. */
-const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
 
 /** Packs commands or queries into a buffer that can be sent to another thread. */
 export class OpaqueBatch {

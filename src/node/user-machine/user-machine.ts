@@ -9,10 +9,7 @@ import type { StateStore } from "../../storage/storage.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";
 import { UserSnapshotReader, UserSnapshotSource } from "./user-snapshot.ts";
-
-/** Calls slower than STATE_MACHINE_SLOW_MS are logged, at most once per STATE_MACHINE_SLOW_LOG_INTERVAL_MS. */
-const STATE_MACHINE_SLOW_MS = 100;
-const STATE_MACHINE_SLOW_LOG_INTERVAL_MS = 10_000;
+import { STATE_MACHINE_SLOW_MS, STATE_MACHINE_SLOW_LOG_INTERVAL_MS } from "../limits.ts";
 
 export class UserMachine {
   /** The machine's name in messages. */

@@ -6,14 +6,13 @@
  */
 import { crc32 } from "../../core/checksum.ts";
 import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
+import { USER_SNAPSHOT_SLICE_MS_MAX } from "../limits.ts";
 
 export const USER_SNAPSHOT_HEADER_BYTES = 8;
 export const USER_SNAPSHOT_FOOTER_BYTES = 4;
 export const USER_SNAPSHOT_VERSION = 1;
 /** "duss" as a little-endian integer. */
 const MAGIC = 0x73737564;
-/** After this long, read() returns what it has so far, to yield to the node's other work. */
-const USER_SNAPSHOT_SLICE_MS_MAX = 2;
 
 /** The machine's iterator, either synchronous or asynchronous. */
 interface ChunkIterator {

@@ -25,19 +25,17 @@ import type {
   SnapshotSource,
   StateRestorer,
 } from "../context/replicated-state.ts";
-import { OPAQUE_COMMANDS_MAX, OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
+import {
+  OPAQUE_COMMANDS_MAX,
+  APPLY_COMMANDS_MAX,
+  QUERY_ITERATION_MS_MAX,
+  USER_SNAPSHOT_RETRY_MS,
+  USER_SNAPSHOT_CHUNK_TIMEOUT_MS,
+} from "../limits.ts";
+import { OpaqueReader, writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestorer } from "./user-snapshot.ts";
-
-/** Maximum number of commands per apply() call. */
-const APPLY_COMMANDS_MAX = 256;
-/** Approximate query budget per iteration. */
-const QUERY_ITERATION_MS_MAX = 4;
-/** Retry delay after a failed snapshot. */
-const USER_SNAPSHOT_RETRY_MS = 10_000;
-/** A snapshot is aborted if the machine produces no slice for this long. */
-const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 
 const encoder = new TextEncoder();
 const EMPTY: Uint8Array = new Uint8Array(0);

@@ -7,7 +7,7 @@
  * clock drift. Time that the holder's machine has since spent suspended is subtracted too, because
  * the monotonic clock stopped while the lease kept running.
  */
-import { SUSPENSION_MS } from "../../core/raft/options.ts";
+import { SUSPENSION_MS } from "../../core/limits.ts";
 import type { Clock } from "../../host/clock.ts";
 
 const DEADLINE = 0;

@@ -11,9 +11,8 @@
  */
 import { assert } from "../../core/assert.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { RENEWED_LEASES_MAX } from "../../core/kv/limit-checks.ts";
+import { RENEWED_LEASES_MAX, SUSPENSION_MS } from "../../core/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import type { Clock } from "../../host/clock.ts";
 import { AppHeartbeat } from "./application-heartbeat.ts";
 import type { CallId, FromNode, ToNode } from "../messages.ts";
@@ -21,21 +20,14 @@ import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "./lease-deadline.ts";
 import type { InternalWrite } from "../internal-write.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-
-/** Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. */
-const LEASE_RENEW_TTL_FRACTION = 1 / 3;
-/**
- * Fraction of the TTL after which a lease piggybacks on another's renewal, so that leases of
- * similar age converge into one batch.
- */
-const LEASE_PIGGYBACK_TTL_FRACTION = 1 / 6;
-/** Fraction of the TTL to wait before retrying a failed renewal. */
-const LEASE_RETRY_TTL_FRACTION = 1 / 12;
+import {
+  LEASE_RENEW_TTL_FRACTION,
+  LEASE_PIGGYBACK_TTL_FRACTION,
+  LEASE_RETRY_TTL_FRACTION,
+  KEEP_ALIVE_CHECK_MS_MIN,
+} from "../limits.ts";
 
 export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
-
-/** Minimum interval between checks of the leases. */
-const KEEP_ALIVE_CHECK_MS_MIN = 20;
 
 /** A lease's entry in one of the keeper's heaps. */
 interface HeapEntry extends DeadlineItem {

@@ -4,9 +4,7 @@ import type { ViewChange } from "../../client/view.ts";
 import { Cancellation } from "../cancellation.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { closedError } from "../recipe-errors.ts";
-
-/** Maximum buffered events. Beyond this they are dropped and the consumer gets a reset. */
-const VIEW_BUFFERED_EVENTS_MAX = 10_000;
+import { VIEW_BUFFERED_EVENTS_MAX } from "../limits.ts";
 
 export class ChangeReader implements AsyncIterable<ViewChange> {
   /** Ends the iteration, which throws the reason unless it is CLOSED or ABORTED. */

@@ -7,10 +7,9 @@ import { createKeyMeta, createKeyValueWithKey, createDeleteEvent } from "../../c
 import type { DeleteResult, Key, KeyMeta, KeyRange, KeyValue, PutResult, RangeResult, Target } from "../../client/kv.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
 import type { WatchBatch, WatchEvent } from "../../client/watch.ts";
+import { NAMESPACE_TXN_DEPTH_MAX } from "../limits.ts";
 
 const EMPTY = new Uint8Array(0);
-/** Deeper than any client accepts. Guards against cyclic transactions. */
-const NAMESPACE_TXN_DEPTH_MAX = 64;
 
 export class KeyPrefix {
   readonly #bytes: Uint8Array;

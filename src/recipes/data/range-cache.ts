@@ -8,7 +8,7 @@
  */
 import { asEngineError, EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toTargetInterval } from "../../client/calls/arguments.ts";
 import { checkNumber, checkOptions, checkSignal, checkTimeout, checkSubscribeOptions, isKey } from "../../client/validation.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../../client/kv.ts";
@@ -19,13 +19,8 @@ import { closedError } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { ChangeReader } from "./change-reader.ts";
 import { freezeKeyValue, SortedKeyValues } from "./sorted-key-values.ts";
+import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS, VIEW_READERS_MAX } from "../limits.ts";
 
-/** Interval between reads of the cluster's revision. */
-const VIEW_STALENESS_CHECK_MS = 1_000;
-/** Interval between progress requests while a caller is waiting for a revision. */
-const VIEW_PROGRESS_INTERVAL_MS = 20;
-/** Maximum combined number of changes() consumers and pending at() calls per view. */
-const VIEW_READERS_MAX = 100_000;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** Awaited for each key-value before it becomes visible in the copy. */

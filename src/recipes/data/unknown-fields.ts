@@ -7,11 +7,9 @@
 import { inspect } from "node:util";
 import type { ValueIssue } from "../../errors.ts";
 import { isPlainContainer, isSameDocument } from "./document-equality.ts";
+import { UNKNOWN_FIELD_PROBES_MAX } from "../limits.ts";
 
 type Path = readonly (string | number)[];
-
-/** Maximum validations per update spent probing fields that a transform may have consumed. */
-const UNKNOWN_FIELD_PROBES_MAX = 256;
 
 /** Thrown when it is unclear where the unknown fields belong in the updated document. */
 export class AmbiguousUpdateError extends Error {

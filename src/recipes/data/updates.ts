@@ -6,7 +6,7 @@
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../../client/calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../client/validation.ts";
 import type { Recipes } from "../../client/client.ts";
@@ -14,9 +14,8 @@ import { createKeyValueWithKey } from "../../client/decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
 import type { Scope } from "../scope.ts";
+import { PENDING_UPDATES_MAX } from "../limits.ts";
 
-/** Maximum in-flight updates per client, across all keys. */
-const PENDING_UPDATES_MAX = 100_000;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
 
 type Change = Parameters<Recipes["update"]>[1];

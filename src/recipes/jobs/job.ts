@@ -15,11 +15,9 @@ import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "..
 import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
 import { JobTenure } from "./job-tenure.ts";
+import { JOB_BACKOFF_MS_MAX } from "../limits.ts";
 
 export const JOB_OPTIONS: readonly string[] = [...HOLD_OPTIONS, "onError", "signal"];
-export const JOB_RESTART_DELAY_MS = 1_000;
-/** Maximum backoff after failures. Holding the lock for this long resets the backoff. */
-const JOB_BACKOFF_MS_MAX = 60_000;
 const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
 /** What a kind of job does while it holds the lock. */

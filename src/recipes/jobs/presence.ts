@@ -13,8 +13,8 @@ import type { CallOptions, Key, Revision, Value } from "../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../client/lease.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { Cancellation } from "../cancellation.ts";
-import { closedError, isLeaseMissing, isOutage, OUTAGE_RETRY_DELAY_MS, warnAboutError } from "../recipe-errors.ts";
-import { LOCK_TTL_MS_DEFAULT } from "../locks/lock-request.ts";
+import { closedError, isLeaseMissing, isOutage, warnAboutError } from "../recipe-errors.ts";
+import { OUTAGE_RETRY_DELAY_MS, LOCK_TTL_MS_DEFAULT } from "../limits.ts";
 import { toWaitOptions } from "../locks/locks.ts";
 import type { Scope } from "../scope.ts";
 

@@ -5,7 +5,8 @@
 import { EngineError } from "../../errors.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { KeyValue } from "../../client/kv.ts";
-import { isOutage, OUTAGE_RETRY_DELAY_MS } from "../recipe-errors.ts";
+import { isOutage } from "../recipe-errors.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
 import type { RecipeHost } from "../scope.ts";
 import type { JobTenure } from "./job-tenure.ts";
 import type { Timetable } from "./timetable.ts";

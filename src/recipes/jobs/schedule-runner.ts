@@ -11,16 +11,7 @@ import type { RecipeHost } from "../scope.ts";
 import type { JobTenure } from "./job-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import { lastOccurrenceIn, parseTimetable, type NextOccurrence, type Timetable } from "./timetable.ts";
-
-/** Wall clock polling interval. Timers notice neither clock adjustments nor a suspend. */
-const SCHEDULE_CLOCK_POLL_MS = 1_000;
-/**
- * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
- * block the thread.
- */
-const SCHEDULE_SKIP_REPORTS_MAX = 3_000;
-/** Report an error if the last occurrence is further than this ahead of the local clock. */
-const SCHEDULE_CLOCK_SKEW_MS_MAX = 60_000;
+import { SCHEDULE_CLOCK_POLL_MS, SCHEDULE_SKIP_REPORTS_MAX, SCHEDULE_CLOCK_SKEW_MS_MAX } from "../limits.ts";
 
 export interface SchedulePlan extends ScheduleOrigin {
   readonly nextOccurrence: NextOccurrence;

@@ -4,7 +4,8 @@ import { checkChoice, checkNumber, checkOptions } from "../../client/validation.
 import type { Schedule, ScheduleOptions } from "../../client/job.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { RecipeHost, Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS, JOB_RESTART_DELAY_MS } from "./job.ts";
+import { Job, JOB_OPTIONS } from "./job.ts";
+import { JOB_RESTART_DELAY_MS, SCHEDULE_CONCURRENT_RUNS_MAX, SCHEDULE_SKIP_GRACE_MS } from "../limits.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
 import { parseTimetable, type NextOccurrence } from "./timetable.ts";
 
@@ -18,10 +19,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "overlap",
   "onSkipped",
 ]);
-/** Maximum concurrent runs with `overlap: "allow"`. Further occurrences are skipped. */
-const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
-/** Grace period for `missed: "skip"`, which leaves time for the claim. */
-const SCHEDULE_SKIP_GRACE_MS = 1_000;
 
 export class ScheduledJob extends Job implements Schedule {
   readonly #clock: Clock;

@@ -4,7 +4,8 @@ import type { Singleton, SingletonOptions } from "../../client/job.ts";
 import type { LockContext } from "../../client/lock.ts";
 import { checkCallback } from "../locks/lock-request.ts";
 import type { Scope } from "../scope.ts";
-import { Job, JOB_OPTIONS, JOB_RESTART_DELAY_MS } from "./job.ts";
+import { Job, JOB_OPTIONS } from "./job.ts";
+import { JOB_RESTART_DELAY_MS } from "../limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
 

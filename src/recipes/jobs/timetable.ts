@@ -15,13 +15,11 @@ import { checkNumber, describeValue } from "../../client/validation.ts";
 import type { ScheduleOptions } from "../../client/job.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
+import { SCHEDULE_INTERVAL_MS_MIN, DAY_MS, SCHEDULE_INTERVAL_MS_MAX } from "../limits.ts";
 
-const SCHEDULE_INTERVAL_MS_MIN = 10;
 const HOUR_MS = 3_600_000;
-const DAY_MS = 86_400_000;
 /** No time zone sets its clocks back by more than this. */
 const DST_SHIFT_MS_MAX = 3 * HOUR_MS;
-const SCHEDULE_INTERVAL_MS_MAX = 3_660 * DAY_MS;
 
 /** Returns the first occurrence after an instant, or Infinity if there is none. */
 export type NextOccurrence = (after: number) => number;

@@ -7,17 +7,13 @@ import { randomLeaseId } from "../../host/random.ts";
 import { decodeText } from "../../host/text.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { Cancellation } from "../cancellation.ts";
-import { isOutage, OUTAGE_RETRY_DELAY_MS } from "../recipe-errors.ts";
+import { isOutage } from "../recipe-errors.ts";
+import { OUTAGE_RETRY_DELAY_MS, LOCK_HOLDER_LOOKUP_TIMEOUT_MS, LOCK_OWNER_BYTES_MAX } from "../limits.ts";
 import type { Scope } from "../scope.ts";
 import type { Candidate } from "./candidate.ts";
 import { readHolder } from "./lock-keys.ts";
 import type { LockRequest } from "./lock-request.ts";
 import { enqueue, readPredecessors, waitForPredecessors, type Enqueued } from "./queue.ts";
-
-/** Timeout for looking up the holder after a waiter has timed out. */
-const LOCK_HOLDER_LOOKUP_TIMEOUT_MS = 1_000;
-/** A larger value is not treated as a name, and the holder is identified by its key instead. */
-const LOCK_OWNER_BYTES_MAX = 256;
 
 export interface WaitOptions {
   /** May be Infinity. */

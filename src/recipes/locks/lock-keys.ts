@@ -6,9 +6,7 @@
 import type { Primitives } from "../../client/client.ts";
 import type { KeyMeta, KeyValue, LeaseId, ReadOptions, Revision } from "../../client/kv.ts";
 import type { WatchEvent } from "../../client/watch.ts";
-
-/** Keys fetched per read of a queue. Also limits how many waiters a release wakes. */
-export const LOCK_QUEUE_PAGE_KEYS = 16;
+import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 
 /** Returns the key for a positive lease ID, without leading zeros, as Go formats it. */
 export function formatCandidateKey(name: string, lease: LeaseId): string {

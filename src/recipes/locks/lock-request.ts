@@ -4,9 +4,8 @@ import { processName } from "../../host/node-process.ts";
 import { checkNumber, describeValue } from "../../client/validation.ts";
 import type { Value } from "../../client/kv.ts";
 import type { HoldOptions } from "../../client/lock.ts";
+import { LOCK_TTL_MS_DEFAULT } from "../limits.ts";
 
-/** Default TTL of a lock or presence key. */
-export const LOCK_TTL_MS_DEFAULT = 10_000;
 export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax", "holdMsMax"];
 
 export interface LockRequest {

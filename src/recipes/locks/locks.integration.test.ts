@@ -1,7 +1,7 @@
 /** Tests locks under faults, in virtual time. Some titles cite a known pitfall of another library. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { COMMIT_DELAY_MS } from "../../core/raft/options.ts";
+import { COMMIT_DELAY_MS } from "../../core/limits.ts";
 import { Engine } from "../../index.ts";
 import { HEALTHY_LINK } from "../../testing/simulated/sim-network.ts";
 import { hasErrorCode } from "../../client/test/error-code.ts";

@@ -8,9 +8,8 @@ import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
 import { checkCallback, HOLD_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
+import { LOCK_WAIT_MARGIN_MS } from "../limits.ts";
 
-/** By default, a waiter outlasts a crashed holder's lease by this margin. */
-const LOCK_WAIT_MARGIN_MS = 5_000;
 export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLD_OPTIONS, "signal", "timeoutMs"]);
 
 export async function acquireLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock> {

@@ -13,14 +13,8 @@ import type { WatchBatch } from "../../client/watch.ts";
 import { isLeaseMissing } from "../recipe-errors.ts";
 import type { Scope } from "../scope.ts";
 import { Candidate, KEY_LOST_REASON } from "./candidate.ts";
-import {
-  departedSuffix,
-  isCandidate,
-  formatCandidateKey,
-  LOCK_QUEUE_PAGE_KEYS,
-  readHolder,
-  candidateSuffix,
-} from "./lock-keys.ts";
+import { departedSuffix, isCandidate, formatCandidateKey, readHolder, candidateSuffix } from "./lock-keys.ts";
+import { LOCK_QUEUE_PAGE_KEYS } from "../limits.ts";
 import type { LockRequest } from "./lock-request.ts";
 
 /** The candidates ahead in the queue, as of a revision. */

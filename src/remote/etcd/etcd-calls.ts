@@ -8,14 +8,12 @@ import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
 import type { Channel } from "../grpc/channel.ts";
 import { revisionOfResponse, type WithResponseHeader } from "./etcd-results.ts";
+import { ETCD_RETRY_MS } from "../limits.ts";
 
 type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance" | "Auth";
 type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];
 type RequestOf<Row> = Row extends readonly [unknown, infer Name extends MessageName, unknown] ? MessageInit<Name> : never;
 type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extends MessageName] ? ProtoMessage<Name> : never;
-
-/** Delay before repeating a request. etcd checks for lagging watches ten times a second. */
-const ETCD_RETRY_MS = 50;
 
 /** State shared by all calls on one connection. */
 export interface EtcdConnection {

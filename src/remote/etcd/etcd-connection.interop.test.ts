@@ -10,7 +10,7 @@ import { until } from "../../host/test/until.ts";
 import { connect } from "../../index.ts";
 import { Servers } from "../../server/test/servers.ts";
 import { bytes, skipWithout, WireClient } from "../../server/test/wire.ts";
-import { REMOTE_RESPONSE_BYTES_MAX } from "../grpc/channel.ts";
+import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 import { createBatchReader, connectForTest, FAST_ETCD_FLAGS, startRelay, TESTED_ETCDS } from "../test/clients.ts";
 
 const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };

@@ -7,11 +7,11 @@ import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { permissionsForCall } from "../../protocol/call-permissions.ts";
 import { withDeniedKeys } from "../../client/calls/auth-errors.ts";
 import { OP_LEASE_GRANT } from "../../core/kv/commands/command.ts";
-import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
+import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
-import { REMOTE_RESPONSE_BYTES_MAX } from "../grpc/channel.ts";
+import { REMOTE_RESPONSE_BYTES_MAX, ETCD_KEEP_ALIVE_TTL_MS_MIN, ETCD_DRAIN_MS_MAX } from "../limits.ts";
 import {
   ConnectionEmitter,
   noEndpointError,
@@ -28,9 +28,6 @@ import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } f
 import { EtcdWatch } from "./etcd-watch.ts";
 import { readSingleCommand, writeToEtcd } from "./etcd-writes.ts";
 
-/** Minimum TTL of a kept-alive lease on etcd, which does not report one: three of its default heartbeats. */
-const ETCD_KEEP_ALIVE_TTL_MS_MIN = 300;
-
 /** etcd does not advertise its limits, and itself rejects whatever exceeds them. */
 const LIMITS: MemberLimits = {
   messageBytesMax: 2 * COMMAND_BYTES_MAX,
@@ -39,9 +36,6 @@ const LIMITS: MemberLimits = {
   responseBytesMax: REMOTE_RESPONSE_BYTES_MAX,
   keptTtlMsMin: ETCD_KEEP_ALIVE_TTL_MS_MIN,
 };
-
-/** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
-const ETCD_DRAIN_MS_MAX = 2_000;
 
 /** Resolves once the member has reported its status. Rejects with an RpcError or UNAUTHENTICATED. */
 export async function openEtcdConnection(

@@ -2,8 +2,8 @@
 import { compactedError, rejectionError } from "../../client/calls/rejection-errors.ts";
 import { asEngineError, EngineError, invalidArgument } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
-import { REMOTE_RESPONSE_BYTES_MAX } from "../grpc/channel.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
+import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 
 /** Details of the call that an error may need to include. */

@@ -1,21 +1,20 @@
 /** Reads keys, ranges and leases from etcd and packs the responses. */
-import { ANY_STALENESS } from "../../protocol/messages.ts";
+import { ANY_STALENESS, type FromNode } from "../../protocol/messages.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
 import { ByteWriter, compareBytes } from "../../core/bytes.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
-import { TXN_OPS_MAX, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { TXN_OPS_MAX } from "../../core/limits.ts";
+import type { TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { READ_ABSENT, READ_FOUND, PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
 import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
-import type { FromNode } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { toEtcdRange, toEtcdTxn } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
+import { ETCD_PAGE_KEYS } from "../limits.ts";
 
-/** etcd limits a page by key count, not by size. */
-export const ETCD_PAGE_KEYS = 500;
 /** A page that exceeds the message limit is read again with this many keys, which fits etcd's usual largest values. */
 const SMALL_PAGE_KEYS = 16;
 

@@ -14,24 +14,15 @@ import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { isEtcdBusy } from "./etcd-errors.ts";
-import { ETCD_PAGE_KEYS } from "./etcd-reads.ts";
+import { ETCD_PAGE_KEYS, ETCD_WATCH_FRAGMENT_EVENTS, ETCD_WATCH_FRAGMENT_BYTES, ETCD_WATCH_SETTLE_MS } from "../limits.ts";
 import { toEtcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 
 /** etcd's filter values, which name the event type to exclude. */
 const FILTERS = { puts: [1], deletes: [0] };
-/** A revision is delivered in parts of this size, as a node does. */
-const ETCD_WATCH_FRAGMENT_EVENTS = 8_192;
-const ETCD_WATCH_FRAGMENT_BYTES: number = 2 << 20;
-/**
- * Where progress cannot be requested from etcd, the last known revision is reported instead, but
- * only after this delay. etcd reports compaction shortly after creating a watch, and a reader that
- * sees a gap after progress reopens its watch, which would loop forever.
- */
-const ETCD_WATCH_SETTLE_MS = 2_000;
 
 export interface EtcdWatchOptions {
   readonly connection: EtcdConnection;

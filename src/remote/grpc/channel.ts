@@ -16,14 +16,9 @@ import type { Method } from "../../rpc/grpc/method.ts";
 import type { RpcError } from "../../rpc/grpc/status.ts";
 import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
+import { REMOTE_RESPONSE_BYTES_MAX, REMOTE_UNREAD_BYTES_MAX, TOKEN_ATTEMPTS_MAX } from "../limits.ts";
 
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
-/** Maximum response size. */
-export const REMOTE_RESPONSE_BYTES_MAX: number = 128 << 20;
-/** Limit on the total size of incomplete or unread responses. */
-const REMOTE_UNREAD_BYTES_MAX: number = 512 << 20;
-/** Maximum number of tokens tried per call. Users and roles may change again after reauthentication. */
-const TOKEN_ATTEMPTS_MAX = 3;
 
 export class Channel {
   /** Called when the connection is lost. */

@@ -3,14 +3,12 @@ import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
-
-/** How often the token function is called if the token has no known expiry. */
-const TOKEN_REFRESH_INTERVAL_MS = 60_000;
-/** Minimum interval between calls to the token function, unless a server rejects the token. */
-const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
-/** Bounds of the exponential backoff before a rejected password is retried. */
-const LOGIN_BACKOFF_MS_MIN = 1_000;
-const LOGIN_BACKOFF_MS_MAX = 30_000;
+import {
+  TOKEN_REFRESH_INTERVAL_MS,
+  TOKEN_REFRESH_INTERVAL_MS_MIN,
+  LOGIN_BACKOFF_MS_MIN,
+  LOGIN_BACKOFF_MS_MAX,
+} from "../limits.ts";
 
 /** Returns a token for the user, or undefined if the server does not require one. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;

@@ -12,9 +12,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { readClocks } from "../../protocol/leases/lease-deadline.ts";
-
-/** Retry interval if the cluster's session table is full. */
-const SESSION_OPEN_RETRY_MS = 10_000;
+import { SESSION_OPEN_RETRY_MS } from "../limits.ts";
 
 type PackedWrite = Pick<InternalWrite, "record" | "commands">;
 

@@ -13,14 +13,12 @@ import type { EndpointList } from "./endpoint-list.ts";
 import { ConnectionRace } from "./connection-race.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
 import { monitorLiveness, type LivenessOptions } from "./liveness-monitor.ts";
-
-/** Bounds of the exponential backoff between searches. */
-const RECONNECT_BACKOFF_MS_MIN = 20;
-const RECONNECT_BACKOFF_MS_MAX = 500;
-/** Maximum backoff when searching for the leader while calls are still being served. */
-const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
-/** How long a switch to the leader waits for writes on the old connection to drain before it is postponed. */
-const LEADER_SWITCH_DRAIN_MS_MAX = 250;
+import {
+  RECONNECT_BACKOFF_MS_MIN,
+  RECONNECT_BACKOFF_MS_MAX,
+  LEADER_SEARCH_BACKOFF_MS_MAX,
+  LEADER_SWITCH_DRAIN_MS_MAX,
+} from "../limits.ts";
 
 export interface ConnectionManagerOptions extends LivenessOptions {
   readonly random: Random;

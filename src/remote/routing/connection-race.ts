@@ -2,9 +2,7 @@
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";
-
-/** Delay before the next address is dialed in parallel. */
-const DIAL_STAGGER_MS = 100;
+import { DIAL_STAGGER_MS } from "../limits.ts";
 
 export interface RaceOptions {
   readonly clock: Clock;

@@ -2,9 +2,7 @@
 import { isLoopback, isWildcard } from "../../host/address.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { parseEndpoint, type EndpointAddress } from "../../rpc/grpc/address.ts";
-
-/** Maximum number of discovered addresses. */
-const DISCOVERED_ENDPOINTS_MAX = 64;
+import { DISCOVERED_ENDPOINTS_MAX } from "../limits.ts";
 
 export class EndpointList {
   readonly #configured: readonly string[];

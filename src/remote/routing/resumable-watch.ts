@@ -7,7 +7,7 @@ import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import type { FromNode, WatchUpdate } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { MemberConnection } from "./member-connection.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
 export class ResumableWatch {
   readonly #request: Call<"watch">;

@@ -9,33 +9,27 @@
  * The next connection reauthenticates.
  */
 import type { UnaryNodeCall } from "../../protocol/call-table.ts";
-import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/remote-protocol.ts";
+import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { DeadlineHeap } from "../../core/deadline-heap.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { ClientSession } from "./client-session.ts";
 import { ConnectionManager, type ConnectionManagerOptions, type ConnectionConsumer } from "./connection-manager.ts";
 import { noEndpointError, type MemberConnection } from "./member-connection.ts";
 import { ResumableWatch } from "./resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
 import { StreamResetRecovery } from "./stream-reset-recovery.ts";
+import {
+  ROUTER_TIMEOUT_GRACE_MS,
+  ROUTER_PENDING_WRITE_BYTES_MAX,
+  ROUTER_IN_FLIGHT_CALLS_MAX,
+  ROUTER_IN_FLIGHT_BYTES_MAX,
+  ROUTER_WATCH_RETRY_MS,
+} from "../limits.ts";
 
-/**
- * Extra time for a member's timeout response to arrive, since the member knows best why a call took
- * too long.
- */
-const ROUTER_TIMEOUT_GRACE_MS = 100;
-/** Limit on the bytes of queued and in-flight writes. Further writes are rejected. */
-const ROUTER_PENDING_WRITE_BYTES_MAX: number = 256 << 20;
-/** In-flight limit, applied separately to changes and to other calls so that neither starves the other. */
-const ROUTER_IN_FLIGHT_CALLS_MAX = REMOTE_STREAM_CALLS_MAX / 2;
-/** No more writes are sent while this many write bytes are in flight. */
-const ROUTER_IN_FLIGHT_BYTES_MAX: number = 8 << 20;
-/** Delay before reopening a watch that a member could not serve. */
-const ROUTER_WATCH_RETRY_MS = 500;
 /** First ID for the router's own writes, far above those of its callers. */
 const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 

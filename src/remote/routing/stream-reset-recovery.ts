@@ -9,11 +9,7 @@
 import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { RoutedCall } from "./routed-call.ts";
-
-/** Maximum bytes of suspects in flight. A larger request is sent alone. */
-const STREAM_RESET_WINDOW_BYTES: number = 64 << 10;
-/** A request is at the start of its stream if it is this many times larger than everything before it. */
-const STREAM_RESET_DOMINANCE_FACTOR = 16;
+import { STREAM_RESET_WINDOW_BYTES, STREAM_RESET_DOMINANCE_FACTOR } from "../limits.ts";
 
 export class StreamResetRecovery {
   /** The suspects, each with its offset in the current stream, or undefined until it is resent. */

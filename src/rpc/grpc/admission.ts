@@ -7,13 +7,7 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";
-
-/** The most messages that an unauthenticated client may send on one stream. */
-export const UNAUTHENTICATED_MESSAGES_MAX = 16;
-/** The estimated memory of an open request, besides its headers and body. Whoever gets a ticket charges it first. */
-export const TICKET_REQUEST_BYTES = 4_096;
-/** The memory of a buffered frame or a decoded message, besides its bytes. */
-export const TICKET_ITEM_BYTES = 512;
+import { TICKET_ITEM_BYTES } from "../limits.ts";
 
 /** "limited": the request is served within its limits. "rejected": it fails with deny(). */
 export type Verdict = "authenticated" | "limited" | "rejected";

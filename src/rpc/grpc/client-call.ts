@@ -3,13 +3,8 @@
  * with the server's status or an earlier error. If the server guarantees that it did not process
  * the request, the call is retried transparently, on another connection if there is one.
  */
-import {
-  checkEncodedMessage,
-  MessageReader,
-  QUEUED_MESSAGE_OVERHEAD_BYTES,
-  writeMessage,
-  type MessageSink,
-} from "./message-framing.ts";
+import { checkEncodedMessage, MessageReader, writeMessage, type MessageSink } from "./message-framing.ts";
+import { QUEUED_MESSAGE_OVERHEAD_BYTES, GRPC_CALL_ATTEMPTS_MAX } from "../limits.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
@@ -22,9 +17,6 @@ import type { Method } from "./method.ts";
 import { errorFromHead, parseResponseHead } from "./response-head.ts";
 import { errorFromReset, RpcError, GrpcStatus, statusFromHttp } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";
-
-/** Maximum number of attempts per call. */
-const GRPC_CALL_ATTEMPTS_MAX = 4;
 
 /** A call's interface to its client. */
 export interface CallOwner {

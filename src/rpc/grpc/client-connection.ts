@@ -11,9 +11,8 @@ import type { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
+import { GRPC_HEADER_TEMPLATES_MAX } from "../limits.ts";
 
-/** Maximum number of header templates per connection, more than a service has methods. */
-const GRPC_HEADER_TEMPLATES_MAX = 1024;
 const USER_AGENT = "grpc-typescript/1.0";
 
 /** Settings shared by all connections of a client. */

@@ -4,15 +4,16 @@
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { ConnectionOptions } from "node:tls";
+import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption, type Http2Limits } from "../http2/connection-limits.ts";
 import {
-  resolveHttp2Limits,
-  sweepIntervalMs,
-  resolveIntegerOption,
-  type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-} from "../http2/connection-limits.ts";
+  GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
+  GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
+  GRPC_QUEUED_CALLS_MAX,
+  GRPC_DIAL_STAGGER_MS,
+} from "../limits.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
 import type { RpcCallOptions } from "./call-options.ts";
@@ -24,16 +25,6 @@ import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
-
-/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
-const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT: number = 64 << 20;
-/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
-const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
-
-/** Maximum number of calls waiting for a connection with capacity. */
-const GRPC_QUEUED_CALLS_MAX = 100_000;
-/** Delay before the next endpoint is dialed in parallel. */
-const GRPC_DIAL_STAGGER_MS = 300;
 
 export interface RpcClientOptions {
   /**

@@ -7,13 +7,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-
-/** Initial backoff. Each subsequent one is GRPC_BACKOFF_FACTOR times as long. */
-const GRPC_BACKOFF_MS_MIN = 100;
-const GRPC_BACKOFF_MS_MAX = 10_000;
-const GRPC_BACKOFF_FACTOR = 1.6;
-/** ±20% jitter, so that clients do not all reconnect at once. */
-const GRPC_BACKOFF_JITTER = 0.2;
+import { GRPC_BACKOFF_MS_MIN, GRPC_BACKOFF_MS_MAX, GRPC_BACKOFF_FACTOR, GRPC_BACKOFF_JITTER } from "../limits.ts";
 
 const random = createNodeRandom();
 

@@ -4,7 +4,7 @@
  */
 import { TLSSocket } from "node:tls";
 import { assert } from "../../core/assert.ts";
-import { STREAM_SEND_BYTES_HIGH } from "./message-framing.ts";
+import { STREAM_SEND_BYTES_HIGH, HTTP2_BODY_BUFFER_BYTES_MIN } from "../limits.ts";
 import {
   type HeaderBlock,
   HeaderName,
@@ -19,7 +19,6 @@ import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Ticket } from "./admission.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
 
-const HTTP2_BODY_BUFFER_BYTES_MIN = 1024;
 const NO_BODY: Buffer = Buffer.alloc(0);
 
 /** Receives plain requests with their complete bodies. */

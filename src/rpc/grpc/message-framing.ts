@@ -7,7 +7,7 @@
  * to a memory budget.
  */
 import type { Stream } from "../http2/stream.ts";
-import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../http2/output-buffer.ts";
+import { HTTP2_COPIED_PAYLOAD_BYTES_MAX, ZERO_COPY_MESSAGE_BYTES_MIN, REASSEMBLY_BUFFER_BYTES_MIN } from "../limits.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
 import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
@@ -16,20 +16,8 @@ import { RpcError, GrpcStatus } from "./status.ts";
 /** The largest length that a message prefix can encode. */
 export const GRPC_PREFIX_LENGTH_MAX = 4_294_967_295;
 
-/** High-water mark of a stream's send queue, above which `send` signals backpressure. */
-export const STREAM_SEND_BYTES_HIGH = 65_536;
-
-/** Approximate overhead per queued message, so that empty messages count too. */
-export const QUEUED_MESSAGE_OVERHEAD_BYTES = 128;
-
 /** Size of the prefix: the compression flag and the message length. */
 export const PREFIX_BYTES = 5;
-/**
- * From this size, a message sent to many clients is referenced rather than copied for each, so that
- * the single copy stays hot in the CPU cache.
- */
-const ZERO_COPY_MESSAGE_BYTES_MIN = 3_072;
-const REASSEMBLY_BUFFER_BYTES_MIN = 4096;
 
 /** Receives the messages of a stream. */
 export interface MessageSink {

@@ -10,19 +10,18 @@ import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 import {
   STREAM_SEND_BYTES_HIGH,
-  checkEncodedMessage,
-  MessageReader,
   QUEUED_MESSAGE_OVERHEAD_BYTES,
-  writeMessage,
-  writeMessageParts,
-  type MessageSink,
-} from "./message-framing.ts";
+  STREAM_WRITABLE_BYTES,
+  TICKET_ITEM_BYTES,
+  UNAUTHENTICATED_MESSAGES_MAX,
+  GRPC_CONGESTED_BYTES,
+} from "../limits.ts";
+import { checkEncodedMessage, MessageReader, writeMessage, writeMessageParts, type MessageSink } from "./message-framing.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { STREAM_WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
+import type { Ticket } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./message-queue.ts";
 import { DeferredResponse, type DeferredResponseListener } from "./deferred-response.ts";
@@ -33,8 +32,6 @@ import { parseRequestHead } from "./request-head.ts";
 import { errorFromReset, RpcError, GrpcStatus, errorFromHandlerFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
-/** Far below the limit at which a connection's streams are reset. */
-const GRPC_CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
 /** A call's interface to the session of its connection. */

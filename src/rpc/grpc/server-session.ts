@@ -8,7 +8,8 @@ import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import type { Stream, StreamListener } from "../http2/stream.ts";
 import { parseMessageHead } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { PendingRequest, TICKET_REQUEST_BYTES, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
+import { PendingRequest, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
+import { TICKET_REQUEST_BYTES, GRPC_CALL_OVERHEAD_BYTES, CONNECTION_QUEUED_TICKETS_MAX } from "../limits.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, getHttpHeader, type HttpRequestListener } from "./http-exchange.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
@@ -23,14 +24,6 @@ const OK_TRAILERS: readonly string[] = ["grpc-status", "0"];
 const NOT_GRPC_HEAD: readonly string[] = [":status", "415"];
 const BUSY_HEAD: readonly string[] = [":status", "503"];
 const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
-/**
- * Approximate overhead per call, excluding headers and messages, held from its headers until its
- * handler ends.
- */
-const GRPC_CALL_OVERHEAD_BYTES = 1024;
-
-/** A connection is not read while so many of its tickets wait. One read could otherwise open a thousand requests. */
-const CONNECTION_QUEUED_TICKETS_MAX = 4;
 
 /** A session's interface to its server. */
 export interface SessionOwner {

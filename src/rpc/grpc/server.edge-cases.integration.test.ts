@@ -4,7 +4,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
 import { createServer as createTlsServer } from "node:tls";
-import { QUEUED_MESSAGE_OVERHEAD_BYTES } from "./message-framing.ts";
+import { QUEUED_MESSAGE_OVERHEAD_BYTES } from "../limits.ts";
 import { RpcServer } from "./server.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { Http2ErrorCode, FrameType, Http2Setting } from "../http2/protocol.ts";

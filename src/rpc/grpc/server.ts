@@ -7,18 +7,19 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { Server as HttpServer } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { Http2Connection, HTTP2_LINGER_MS } from "../http2/connection.ts";
-import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
-import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
+import { Http2Connection } from "../http2/connection.ts";
 import {
-  resolveHttp2Limits,
-  sweepIntervalMs,
-  resolveIntegerOption,
-  type Http2Limits,
+  HTTP2_LINGER_MS,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
-} from "../http2/connection-limits.ts";
+  GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
+  GRPC_SERVER_CALLS_DEFAULT,
+  GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
+} from "../limits.ts";
+import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
+import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
+import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption, type Http2Limits } from "../http2/connection-limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
@@ -32,13 +33,6 @@ import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
 import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
-
-/** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
-const GRPC_SERVER_CONNECTION_BYTES_DEFAULT: number = 32 << 20;
-/** Default maximum number of running handlers, each of which holds memory. */
-const GRPC_SERVER_CALLS_DEFAULT = 100_000;
-/** Default time for a request to arrive completely, so that a stalled one does not hold memory forever. */
-const GRPC_REQUEST_TIMEOUT_MS_DEFAULT = 60_000;
 
 export interface RpcServerOptions {
   /** Per-connection limits. */

@@ -1,9 +1,6 @@
 /** The header fields that carry a failed call's status. */
 import { encodeStatusMessage, GrpcStatus, type RpcError } from "./status.ts";
-
-/** Limits on the error message before and after encoding, to stay within the peer's header size limit. */
-const GRPC_STATUS_MESSAGE_LENGTH_MAX = 2048;
-const GRPC_STATUS_ENCODED_LENGTH_MAX = 4096;
+import { GRPC_STATUS_MESSAGE_LENGTH_MAX, GRPC_STATUS_ENCODED_LENGTH_MAX } from "../limits.ts";
 
 /** Returns alternating names and values. */
 export function statusFields(error: RpcError): string[] {

@@ -18,19 +18,13 @@ import {
 } from "./header-field.ts";
 import { huffmanDecode, huffmanDecodedBytesMax } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
-
-/**
- * Number of cached blocks per connection, and the maximum size of each. A block with an RSA-signed
- * token is about 600 bytes.
- */
-const HPACK_CACHED_BLOCKS_MAX = 4;
-const HPACK_CACHED_BLOCK_BYTES_MAX = 1_024;
-/** Up to this length, a loop compares bytes faster than a call of `Buffer.compare` does. */
-const HPACK_LOOP_COMPARE_BYTES_MAX = 64;
-
-/** The last credential is cached too, if its encoded size is in this range. */
-const HPACK_CACHED_CREDENTIAL_BYTES_MIN = 48;
-const HPACK_CACHED_CREDENTIAL_BYTES_MAX = 4_096;
+import {
+  HPACK_CACHED_BLOCKS_MAX,
+  HPACK_CACHED_BLOCK_BYTES_MAX,
+  HPACK_LOOP_COMPARE_BYTES_MAX,
+  HPACK_CACHED_CREDENTIAL_BYTES_MIN,
+  HPACK_CACHED_CREDENTIAL_BYTES_MAX,
+} from "../limits.ts";
 
 interface CachedBlock {
   readonly bytes: Uint8Array;

@@ -10,13 +10,7 @@
 import { CREDENTIAL_NAMES, headerFieldBytes } from "./header-field.ts";
 import { huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 import { staticIndexOf, staticNameIndexOf, STATIC_TABLE_LENGTH } from "./static-table.ts";
-
-/** Maximum table size used, even if the peer offers more. */
-const HPACK_ENCODER_TABLE_BYTES_MAX = 4096;
-/** Maximum size of an indexed field. */
-const HPACK_INDEXED_FIELD_BYTES_MAX = 512;
-/** Number of names whose last value is tracked to detect repetition. */
-const HPACK_RECENT_NAMES_MAX = 64;
+import { HPACK_ENCODER_TABLE_BYTES_MAX, HPACK_INDEXED_FIELD_BYTES_MAX, HPACK_RECENT_NAMES_MAX } from "../limits.ts";
 
 const NEVER_REPEATS: ReadonlySet<string> = new Set([
   "grpc-timeout",

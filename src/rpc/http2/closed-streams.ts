@@ -1,12 +1,4 @@
-/**
- * Tracks which of the peer's streams were closed recently, and how.
- *
- * Frames that arrive for a stream that this side has reset are ignored, because the peer may not
- * have seen the reset yet. Frames for a stream that ended normally, or whose ID the peer skipped,
- * are errors (RFC 9113, sections 5.1 and 5.1.1). Only the last 256 streams are tracked, and older
- * ones are reported as "forgotten".
- */
-const HTTP2_CLOSED_STREAMS_MAX = 256;
+import { HTTP2_CLOSED_STREAMS_MAX } from "../limits.ts";
 
 /** What is known about a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";

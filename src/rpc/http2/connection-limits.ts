@@ -5,15 +5,6 @@
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 
-/** Default maximum size of a received message, as in other gRPC implementations. */
-export const GRPC_MESSAGE_BYTES_DEFAULT: number = 4 << 20;
-/** Default budget for data that peers have not accepted yet, across all connections. */
-export const GRPC_SEND_MEMORY_BYTES_DEFAULT: number = 512 << 20;
-/** Default budget for incomplete or unread messages, across all connections. */
-export const GRPC_RECEIVE_MEMORY_BYTES_DEFAULT: number = 256 << 20;
-/** Maximum length of the debug data sent or read in a GOAWAY, which ends up in error messages. */
-export const GOAWAY_REASON_BYTES_MAX = 256;
-
 /** The limits of one HTTP/2 connection and its streams. */
 export interface Http2Limits {
   /**

@@ -5,9 +5,7 @@
  */
 import type { Http2Connection } from "./connection.ts";
 import { Http2ErrorCode } from "./protocol.ts";
-
-/** How long a draining server waits for its PING to be acknowledged before it sends the second GOAWAY. */
-const HTTP2_DRAIN_PING_TIMEOUT_MS = 2000;
+import { HTTP2_DRAIN_PING_TIMEOUT_MS } from "../limits.ts";
 
 /** Checks the timeouts of one connection. */
 export class ConnectionTimeouts {

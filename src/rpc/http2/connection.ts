@@ -31,19 +31,7 @@ import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-even
 import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
-
-/** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
-const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
-/** Decompression up to this ratio is not charged, because ordinary data stays below it. */
-const INFLATION_FREE_RATIO = 64;
-/** Decompressed bytes beyond the free ratio that count as one overhead frame. */
-const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
-
-/**
- * How long input is still read and discarded after a GOAWAY that closes the connection immediately.
- * Otherwise a TCP reset could discard the GOAWAY before the peer has read it.
- */
-export const HTTP2_LINGER_MS = 500;
+import { HTTP2_PINGS_IN_FLIGHT_MAX, INFLATION_FREE_RATIO, INFLATION_BYTES_PER_CHARGE, HTTP2_LINGER_MS } from "../limits.ts";
 
 /**
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its

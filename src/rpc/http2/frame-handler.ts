@@ -21,7 +21,7 @@ import {
   WINDOW_BYTES_MAX,
 } from "./protocol.ts";
 import type { Stream } from "./stream.ts";
-import { GOAWAY_REASON_BYTES_MAX } from "./connection-limits.ts";
+import { GOAWAY_REASON_BYTES_MAX } from "../limits.ts";
 
 const EMPTY: Buffer = Buffer.alloc(0);
 

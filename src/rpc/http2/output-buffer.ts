@@ -5,17 +5,7 @@
  */
 import type { Socket } from "node:net";
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES, FrameType } from "./protocol.ts";
-
-const HTTP2_OUTPUT_CHUNK_BYTES = 32_768;
-/** Maximum number of pooled chunks, 2 MiB in total. */
-const HTTP2_POOLED_CHUNKS_MAX = 64;
-/** Pending size at which output is flushed before the end of the event-loop iteration. */
-const HTTP2_EARLY_FLUSH_BYTES = 65_536;
-/**
- * Payloads up to this size are copied into the chunk, because a separate piece costs more than the
- * copy.
- */
-export const HTTP2_COPIED_PAYLOAD_BYTES_MAX = 8192;
+import { HTTP2_OUTPUT_CHUNK_BYTES, HTTP2_POOLED_CHUNKS_MAX, HTTP2_EARLY_FLUSH_BYTES } from "../limits.ts";
 
 interface Chunk {
   readonly buffer: Buffer;

@@ -5,10 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
-
-const SEND_QUEUE_COALESCED_BYTES_MAX = 4096;
-const SEND_QUEUE_BUFFER_BYTES_MIN = 512;
-const SEND_QUEUE_BUFFER_BYTES_MAX = 16_384;
+import { SEND_QUEUE_COALESCED_BYTES_MAX, SEND_QUEUE_BUFFER_BYTES_MIN, SEND_QUEUE_BUFFER_BYTES_MAX } from "../limits.ts";
 
 /** Trailers queued behind the data. */
 export interface Trailers {

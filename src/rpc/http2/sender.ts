@@ -10,9 +10,10 @@ import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
-import { type Http2Limits, GOAWAY_REASON_BYTES_MAX } from "./connection-limits.ts";
+import type { Http2Limits } from "./connection-limits.ts";
+import { GOAWAY_REASON_BYTES_MAX, HTTP2_COPIED_PAYLOAD_BYTES_MAX, STREAM_WRITABLE_BYTES } from "../limits.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
-import { HTTP2_COPIED_PAYLOAD_BYTES_MAX, OutputBuffer } from "./output-buffer.ts";
+import { OutputBuffer } from "./output-buffer.ts";
 import {
   FLAG_ACK,
   FLAG_END_HEADERS,
@@ -26,9 +27,6 @@ import {
 import { StreamSendQueue } from "./send-queue.ts";
 import type { Stream } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
-
-/** A blocked stream is notified that it is writable once its queue falls below this size. */
-export const STREAM_WRITABLE_BYTES = 32_768;
 
 /** The events that the sender reports to its connection. */
 export interface SenderEvents {

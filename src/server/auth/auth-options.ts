@@ -6,6 +6,7 @@ import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
+import { TOKEN_TTL_MS_DEFAULT } from "../limits.ts";
 
 /** An external OpenID Connect token issuer. */
 export interface OidcOptions {
@@ -94,8 +95,6 @@ const OIDC_OPTION_NAMES = new Set([
   ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
   ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
 ]);
-/** Same default as etcd. */
-const TOKEN_TTL_MS_DEFAULT = 300_000;
 /** Minimum and maximum token TTL, in milliseconds. */
 export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
 

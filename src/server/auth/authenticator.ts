@@ -15,7 +15,7 @@ import { createNodeClock } from "../../host/node-clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
-import { TOKEN_LENGTH_MAX } from "../../wire/auth-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { OidcVerifier } from "./oidc-verifier.ts";
 import type { ResolvedAuthOptions } from "./auth-options.ts";
@@ -25,6 +25,14 @@ import { SignatureQueue } from "./signature-queue.ts";
 import { SignedTokens } from "./signed-tokens.ts";
 import { isSimpleToken, SimpleTokens } from "./simple-tokens.ts";
 import { invalidTokenError, type VerifiedToken, type AuthWarningLogger, type TokenProvider } from "./tokens.ts";
+import {
+  TOKEN_CACHE_BYTES_MAX,
+  IGNORED_TOKEN_CACHE_BYTES_MAX,
+  AUTH_DISABLED_CHECK_TIMEOUT_MS,
+  AUTH_DISABLED_RECHECK_MS,
+  PENDING_AUTHENTICATIONS_SOFT_MAX,
+  PENDING_AUTHENTICATIONS_PER_ADDRESS,
+} from "../limits.ts";
 
 /** The authenticated identity of a call. */
 export interface Login {
@@ -51,19 +59,6 @@ type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 const ANONYMOUS_LOGIN: Login = { caller: ANONYMOUS, expiresAtMs: Infinity };
 const BEARER = "Bearer ";
 const JWT_PATTERN = /^[\w-]+\.[\w-]+\.[\w-]*$/;
-/** Enough for about 20,000 RSA-signed tokens. Evicted tokens are verified again. */
-const TOKEN_CACHE_BYTES_MAX = 16 << 20;
-const IGNORED_TOKEN_CACHE_BYTES_MAX = 1 << 20;
-/** While auth is disabled, the maximum time that a new token waits for confirmation that it still is. */
-const AUTH_DISABLED_CHECK_TIMEOUT_MS = 1_000;
-/** Retry interval if no quorum confirmed it. */
-const AUTH_DISABLED_RECHECK_MS = 10_000;
-/**
- * Admission control for calls awaiting authentication. Beyond this many, only addresses with few
- * pending calls are admitted, up to twice this number.
- */
-const PENDING_AUTHENTICATIONS_SOFT_MAX = 5_000;
-const PENDING_AUTHENTICATIONS_PER_ADDRESS = 16;
 const ALT_NAME_PREFIXES = { dns: "DNS:", uri: "URI:", email: "email:" } as const;
 
 export class Authenticator {

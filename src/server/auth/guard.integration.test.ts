@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { ANONYMOUS, createCaller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_ADMIN } from "../../core/kv/auth/authorizer.ts";
-import { SCANS_MAX } from "../../core/kv/table/pins.ts";
+import { SCANS_MAX } from "../../core/limits.ts";
 import type { Method } from "../../rpc/index.ts";
 import { until } from "../../host/test/until.ts";
 import { startWithUsers, fetchAuthToken } from "../test/http-users.ts";

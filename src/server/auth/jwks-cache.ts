@@ -8,25 +8,20 @@ import { text } from "node:stream/consumers";
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { TOKEN_LENGTH_MAX } from "../../wire/auth-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose } from "./signature-queue.ts";
 import type { AuthWarningLogger } from "./tokens.ts";
-
-/** The interval between refreshes. */
-export const JWKS_REFRESH_MS = 300_000;
-/** The interval after a failed refresh. */
-const JWKS_RETRY_MS = 30_000;
-/** While the issuer is unreachable, its last keys are used for this long. */
-const JWKS_STALE_MS_MAX = 86_400_000;
-/** Minimum pause between fetches, whatever tokens unauthenticated clients send. */
-const JWKS_FETCH_INTERVAL_MS_MIN = 5_000;
-/** Timeout of a refresh, including discovery. */
-const JWKS_FETCH_TIMEOUT_MS = 30_000;
-/** How long a request waits for a refresh. The refresh continues without it. */
-const JWKS_WAIT_MS_MAX = 5_000;
-const JWKS_KEYS_MAX = 100;
+import {
+  JWKS_REFRESH_MS,
+  JWKS_RETRY_MS,
+  JWKS_STALE_MS_MAX,
+  JWKS_FETCH_INTERVAL_MS_MIN,
+  JWKS_FETCH_TIMEOUT_MS,
+  JWKS_WAIT_MS_MAX,
+  JWKS_KEYS_MAX,
+} from "../limits.ts";
 
 interface Refresh {
   /** Resolves with true when the refresh has ended, or with false after JWKS_WAIT_MS_MAX. */

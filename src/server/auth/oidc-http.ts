@@ -12,10 +12,8 @@ import { createUnzip } from "node:zlib";
 import { messageOf } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
 import { isSafeUrl, type ResolvedOidcOptions, type ProxyVariables } from "./auth-options.ts";
+import { OIDC_DOCUMENT_BYTES_MAX, OIDC_REDIRECTS_MAX } from "../limits.ts";
 
-/** The limit applies after decompression. */
-const OIDC_DOCUMENT_BYTES_MAX = 262_144;
-const OIDC_REDIRECTS_MAX = 5;
 const REDIRECT_STATUSES: ReadonlySet<number | undefined> = new Set([301, 302, 303, 307, 308]);
 /** Web application firewalls commonly block requests without a user agent. */
 const HEADERS = { accept: "application/json, application/jwk-set+json", "accept-encoding": "gzip", "user-agent": "d-engine" };

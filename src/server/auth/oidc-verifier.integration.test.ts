@@ -23,7 +23,7 @@ import { EngineError, type LogRecord } from "../../index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { startServed } from "../test/wire.ts";
 import { ManualClock } from "../../transport/test/manual-clock.ts";
-import { TOKEN_LENGTH_MAX } from "../../wire/auth-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { OidcVerifier } from "./oidc-verifier.ts";
 import { resolveAuthOptions, type OidcOptions } from "./auth-options.ts";
 import { SignatureQueue } from "./signature-queue.ts";

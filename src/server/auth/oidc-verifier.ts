@@ -3,12 +3,14 @@ import type { JWTPayload, JWTVerifyGetKey } from "jose";
 import type { Requester } from "../../client/auth/fair-queue.ts";
 import { ROOT, type AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { createCaller, isAuthName, type Caller, type IssuerToken } from "../../core/kv/auth/caller.ts";
-import { AUTH_NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../../core/kv/limit-checks.ts";
+import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX } from "../../core/limits.ts";
+import { TOKEN_ID_LENGTH } from "../../core/kv/limit-checks.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
-import { JWKS_REFRESH_MS, JwksCache } from "./jwks-cache.ts";
+import { JWKS_REFRESH_MS, OIDC_CLOCK_SKEW_SECONDS, OIDC_CANDIDATE_KEYS_MAX, OIDC_LOGGED_CLAIM_LENGTH_MAX } from "../limits.ts";
+import { JwksCache } from "./jwks-cache.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose, type SignatureQueue } from "./signature-queue.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
@@ -16,14 +18,8 @@ import { invalidTokenError, digestOfJwt, type VerifiedToken, type AuthWarningLog
 
 /** HMAC is excluded because a published key is not secret. */
 const ALGORITHMS = [...TOKEN_ALGORITHMS.filter((name) => !name.startsWith("HS")), "Ed25519"];
-/** Tolerated clock skew when the issuer is ahead. It never extends a token's lifetime. */
-const OIDC_CLOCK_SKEW_SECONDS = 60;
 /** Prefix for identities with no local user, so that logs cannot confuse the two. */
 const EXTERNAL_USER_PREFIX = "oidc:";
-/** A token that several keys could have signed, because it has no key id, is checked against at most this many. */
-const OIDC_CANDIDATE_KEYS_MAX = 4;
-/** The log shows this many characters of a value from a token. */
-const OIDC_LOGGED_CLAIM_LENGTH_MAX = 200;
 
 export interface OidcVerifierDeps {
   readonly clock: Clock;

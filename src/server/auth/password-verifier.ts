@@ -19,18 +19,17 @@ import type { Clock } from "../../host/clock.ts";
 import { networkSource } from "../../host/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SingleFlight } from "./single-flight.ts";
+import {
+  PASSWORD_ATTEMPT_BURST,
+  PASSWORD_ATTEMPT_INTERVAL_MS,
+  PASSWORD_ATTEMPT_WAIT_MS_MAX,
+  PASSWORD_CACHE_BYTES_MAX,
+} from "../limits.ts";
 
-/** Rate limit per address and user: a burst of this many attempts, then one per interval. */
-const PASSWORD_ATTEMPT_BURST = 5;
-const PASSWORD_ATTEMPT_INTERVAL_MS = 1_000;
-/** An attempt that would have to wait longer is rejected. */
-const PASSWORD_ATTEMPT_WAIT_MS_MAX = 5_000;
 /** A queue with this many pending checks has a backlog. */
 const BACKLOG_CHECKS = 8;
 /** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
 const BACKLOG_FAILURE_MS = 1_000;
-/** Enough for about 30,000 passwords, and as many user-address pairs. */
-const PASSWORD_CACHE_BYTES_MAX = 8 << 20;
 
 export interface PasswordAttempt {
   readonly user: string;

@@ -11,14 +11,12 @@ import { NO_ID, type MessageName, type ProtoMessage } from "../../wire/schema/me
 import type { ServiceName } from "../../wire/schema/services.ts";
 import type { SERVICES } from "../../wire/schema/tables.ts";
 import { parsePeerUrls } from "../services/cluster.ts";
-import { READ_KEYS_MAX } from "../../wire/codec/request-limits.ts";
+import { READ_KEYS_MAX } from "../../wire/limits.ts";
 import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
 import { candidateInterval } from "../services/lock-queue.ts";
 import { parseTxnRequest } from "../services/txn.ts";
 import type { AuthorizationMode, Rule } from "./rule.ts";
-
-/** How long a connect() stream stays open after it loses its permission, so that responses to in-flight writes arrive. */
-const REMOTE_STREAM_AUTH_GRACE_MS = 800;
+import { REMOTE_STREAM_AUTH_GRACE_MS } from "../limits.ts";
 
 type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
   ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>

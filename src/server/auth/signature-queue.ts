@@ -4,9 +4,7 @@
  */
 import type * as Jose from "jose";
 import { FairQueue, type Requester } from "../../client/auth/fair-queue.ts";
-
-const SIGNATURE_CONCURRENCY_MAX = 2;
-const SIGNATURE_QUEUE_MAX = 4_096;
+import { SIGNATURE_CONCURRENCY_MAX, SIGNATURE_QUEUE_MAX } from "../limits.ts";
 
 let josePromise: Promise<typeof Jose> | undefined;
 

@@ -12,6 +12,12 @@ import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Clock } from "../../host/clock.ts";
 import { invalidTokenError, hashToken, withToken, type VerifiedToken, type TokenProvider } from "./tokens.ts";
+import {
+  SIMPLE_TOKEN_GRACE_MS,
+  SIMPLE_TOKEN_REANNOUNCE_FRACTION,
+  SIMPLE_TOKENS_MAX,
+  SIMPLE_TOKENS_PER_USER_MAX,
+} from "../limits.ts";
 
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LETTER_COUNT = 16;
@@ -20,13 +26,6 @@ const TOKEN_PATTERN = /^[a-zA-Z]{16}\.\d{1,20}$/;
 export function isSimpleToken(text: string): boolean {
   return TOKEN_PATTERN.test(text);
 }
-/** etcd sweeps idle tokens once per second, so its tokens outlive their TTL by a fraction of a second. */
-const SIMPLE_TOKEN_GRACE_MS = 750;
-/** Fraction of the TTL after which a token in use is reannounced. */
-const SIMPLE_TOKEN_REANNOUNCE_FRACTION = 0.25;
-/** Beyond these limits, the least recently announced token is evicted and its client must reauthenticate. */
-const SIMPLE_TOKENS_MAX = 100_000;
-const SIMPLE_TOKENS_PER_USER_MAX = 10_000;
 /** Anybody can log out with an unknown token, so each thread limits the rate of the resulting writes. */
 const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
 const UNKNOWN_LOGOUTS_WAITING_MAX = 32;

@@ -8,6 +8,7 @@ import path from "node:path";
 import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
+import { TOKEN_KEY_FILE_BYTES_MAX, TOKEN_KEYS_MAX } from "../limits.ts";
 
 /** The key type that each algorithm requires. For ECDSA, the curve name. */
 const KEY_TYPES = {
@@ -64,12 +65,6 @@ export interface AcceptedKey {
 
 const OPTION = "auth.signedTokens";
 const OPTION_NAMES = new Set(["algorithm", "privateKey", "publicKey"]);
-const TOKEN_KEY_FILE_BYTES_MAX = 65_536;
-/**
- * Limits the cost of an invalid token, which is tried against every key. Retired keys have the same
- * limit.
- */
-const TOKEN_KEYS_MAX = 8;
 /** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
 const SECRET_BYTES_MIN = 32;
 const RSA_BITS_MIN = 2_048;

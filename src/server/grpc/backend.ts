@@ -25,7 +25,8 @@ import type { LocalWatches } from "../../client/watches/watches.ts";
 import type { CallPeer } from "../../rpc/index.ts";
 import { PendingRequestBudget } from "./pending-request-budget.ts";
 import { ResponseBudget } from "./response-budget.ts";
-import { SERVER_RANGE_PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
+import { SERVER_RANGE_PAGE_BYTES, SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
+import { RangePages, type PageSource } from "./range-pages.ts";
 import { createUserContext, type UserCalls } from "../../engine/auth/user-calls.ts";
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { Client } from "../../client/client.ts";
@@ -35,9 +36,6 @@ import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
 import { auditDenial } from "../../engine/audit/audited-calls.ts";
 import { LocalMaintenance } from "../../client/cluster/maintenance.ts";
-
-/** Server-side request timeout, in milliseconds. As in etcd, 5 seconds plus two election timeouts. */
-export const SERVER_REQUEST_TIMEOUT_MS = 7_000;
 
 /**
  * The events of one revision, packed as in core/kv/watches/event.ts. If the revision is too large

@@ -10,6 +10,7 @@ import type { Backend, BackendWatch, WatchSelection, PackedEvents, WatchSink } f
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { encodedBytes, encodeEvents } from "./watch-responses.ts";
+import { LARGE_REVISIONS_IN_FLIGHT_MAX } from "../limits.ts";
 
 /**
  * The second pass over a large revision. Its encoded events can be iterated once, after all have
@@ -79,9 +80,6 @@ export class LargeRevision implements WatchSink, AsyncIterable<Uint8Array> {
     this.#wake?.();
   }
 }
-
-/** Maximum number of large revisions sent concurrently. Each holds one part in memory. */
-const LARGE_REVISIONS_IN_FLIGHT_MAX = 8;
 
 /** A watch waiting for a slot to send a large revision. */
 export interface LargeRevisionWaiter {

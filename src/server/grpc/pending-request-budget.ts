@@ -7,11 +7,7 @@
 import type { CallContext } from "../../rpc/index.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { etcdError } from "./etcd-errors.ts";
-
-/** Estimated memory per list element, including its required permission. */
-const PENDING_REQUEST_ELEMENT_BYTES = 256;
-/** Requests up to this size are limited only by count, so that large ones cannot starve authentication. */
-const PENDING_REQUEST_EXEMPT_BYTES = 4_096;
+import { PENDING_REQUEST_ELEMENT_BYTES, PENDING_REQUEST_EXEMPT_BYTES } from "../limits.ts";
 
 /** One per server thread. */
 export class PendingRequestBudget {

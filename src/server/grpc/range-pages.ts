@@ -7,6 +7,7 @@ import { isPageTruncated, type RangeRequest } from "../../core/kv/commands/range
 import { keyAfter, prefixEnd } from "../../core/bytes.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedRange } from "./kv-responses.ts";
+import { SORTED_RANGE_PAGE_BYTES, RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
 
 /** The request for one page. */
 export interface PageRequest {
@@ -26,16 +27,6 @@ export interface PageSource {
   /** Releases the pinned revision and the first page's memory. */
   release(): void;
 }
-
-/** Page size for sorted ranges. It is large because the node sorts the whole range for every page. */
-const SORTED_RANGE_PAGE_BYTES: number = 8 << 20;
-/**
- * Size of the first page read for a client. It is small because the client may never consume it.
- * Each subsequent page doubles in size, up to SERVER_RANGE_PAGE_BYTES.
- */
-export const RANGE_PAGE_INITIAL_BYTES: number = 64 << 10;
-/** Maximum size of subsequent pages. */
-export const SERVER_RANGE_PAGE_BYTES: number = 256 << 10;
 
 const NO_KVS = new Uint8Array(0);
 

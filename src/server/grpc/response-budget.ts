@@ -10,14 +10,7 @@
 import { EngineError } from "../../errors.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
-
-/** A first page may use up to 1/SHARE of the free budget. */
-const FIRST_PAGE_BUDGET_DIVISOR = 8;
-/** Minimum allowance for a first page. Responses this small cannot exhaust memory. */
-const FIRST_PAGE_BYTES_MIN = 65_536;
-
-/** Initial allowance for a response that cannot be streamed. */
-const BUFFERED_RESPONSE_INITIAL_BYTES = 262_144;
+import { FIRST_PAGE_BUDGET_DIVISOR, FIRST_PAGE_BYTES_MIN, BUFFERED_RESPONSE_INITIAL_BYTES } from "../limits.ts";
 
 /** The response budget of one server thread. */
 export class ResponseBudget {

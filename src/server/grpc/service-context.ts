@@ -15,9 +15,7 @@ import type { MessageInit } from "../../wire/schema/messages.ts";
 import { ConcurrencyLimiter } from "./concurrency-limiter.ts";
 import { LargeRevisionLimiter } from "./large-revision.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-
-/** Maximum number of ranges measured concurrently. */
-const RANGE_SIZING_CONCURRENCY_MAX = 4;
+import { RANGE_SIZING_CONCURRENCY_MAX } from "../limits.ts";
 
 export class ServiceContext {
   readonly backend: Backend;

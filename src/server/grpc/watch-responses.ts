@@ -3,27 +3,17 @@
  * watches of all clients. Each response consists of a header (kv-responses.ts), the watch ID and
  * those events.
  */
-import { WATCH_CHUNK_REVISIONS_MAX, type WatchFeed } from "../../client/watches/feed.ts";
+import { WATCH_CHUNK_REVISIONS_MAX } from "../../client/limits.ts";
+import type { WatchFeed } from "../../client/watches/feed.ts";
 import type { SharedResponse } from "../../client/watches/feed-entry.ts";
 import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/event.ts";
 import type { PackedEvents } from "./backend.ts";
 import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeaderEncoder } from "./kv-responses.ts";
 import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../wire/codec/proto-writer.ts";
+import { WATCH_FRAGMENT_BYTES_MAX, WATCH_COALESCE_BYTES_MAX } from "../limits.ts";
 
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */
 export const FRAGMENT_FIELD: Uint8Array = Uint8Array.of(0x38, 1);
-
-/**
- * Larger responses are split at event boundaries for clients that requested fragments. Equal to
- * etcd's maximum request size plus 512 KiB.
- */
-export const WATCH_FRAGMENT_BYTES_MAX = 2_097_152;
-
-/**
- * Size limit for coalescing revisions into one response to a caught-up watch. With the other
- * fields, it fits in one HTTP/2 frame.
- */
-const WATCH_COALESCE_BYTES_MAX = 16_200;
 
 /**
  * Events encoded once and shared by all watches, across clients, that receive them. A batch holds

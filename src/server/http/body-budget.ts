@@ -4,9 +4,7 @@
  * budget, so an attacker who sends large bodies slowly cannot starve small ones.
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
-
-/** Size of a body's prefix, which is budgeted separately. */
-const HTTP_BODY_PREFIX_BYTES = 16_384;
+import { HTTP_BODY_PREFIX_BYTES } from "../limits.ts";
 
 /** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {

@@ -16,6 +16,7 @@ import {
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { GATEWAY_LARGE_LINE_LENGTH } from "../limits.ts";
 
 /** Reasons for ending a call early. */
 const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
@@ -23,9 +24,6 @@ const HALF_CLOSED = {
   code: GrpcStatus.CANCELLED,
   message: "client half-closed the connection during a call that may block indefinitely",
 };
-
-/** Length in characters from which a string counts as large. */
-const GATEWAY_LARGE_LINE_LENGTH = 65_536;
 
 /** The HTTP status for each gRPC status. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {

@@ -9,8 +9,14 @@ import { MalformedMessage } from "../../wire/codec/malformed-message.ts";
 import { requestFieldsMax } from "../../wire/codec/request-limits.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
-import { DeferredResponse, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
+import {
+  DeferredResponse,
+  LongMessage,
+  RpcError,
+  GrpcStatus,
+  UNAUTHENTICATED_MESSAGES_MAX,
+  type Ticket,
+} from "../../rpc/index.ts";
 import {
   asRpcError,
   errorJson,
@@ -23,15 +29,11 @@ import {
 } from "./gateway-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
-
-/** Maximum number of requests in one body or WebSocket message. */
-const GATEWAY_REQUESTS_PER_BODY_MAX = 1_000;
-/**
- * Backpressure threshold: a WebSocket is paused while its queued requests exceed this size, for
- * example while its token is being verified. Each request costs some overhead on top of its text.
- */
-const WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH = 32_768;
-const WEB_SOCKET_REQUEST_OVERHEAD_BYTES = 256;
+import {
+  GATEWAY_REQUESTS_PER_BODY_MAX,
+  WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH,
+  WEB_SOCKET_REQUEST_OVERHEAD_BYTES,
+} from "../limits.ts";
 
 /** Dispatches requests to methods by path. */
 export class Gateway {

@@ -30,23 +30,14 @@ import { ResponseBacklogBudget } from "./response-backlog.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
 import { declineUpgrade, isWebSocket, WebSocketAcceptor } from "./web-socket.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
+import {
+  HTTP_HEADER_OVERHEAD_BYTES,
+  HTTP_PIPELINED_TICKETS_MAX,
+  JSON_EXPANSION_FACTOR,
+  JSON_RESPONSE_BUDGET_FRACTION,
+} from "../limits.ts";
 
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
-
-/** The memory of a header name or value, besides its characters. */
-const HTTP_HEADER_OVERHEAD_BYTES = 32;
-
-/** A connection is closed if it pipelines more unauthenticated requests than this. */
-const HTTP_PIPELINED_TICKETS_MAX = 8;
-
-/** How many times larger a request may be as JSON than over gRPC. */
-export const JSON_EXPANSION_FACTOR = 2;
-/**
- * Fraction of the unread-response budget available to JSON responses, which also leave behind
- * strings that V8 has not collected yet. The largest single response still fits: it takes half of
- * the budget, plus a third as JSON.
- */
-const JSON_RESPONSE_BUDGET_FRACTION = 3 / 4;
 
 /** The plain HTTP handling of one server thread. */
 export class HttpDispatcher {

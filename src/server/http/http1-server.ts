@@ -4,6 +4,7 @@
  */
 import { createServer, STATUS_CODES, type RequestListener, type Server } from "node:http";
 import type { Duplex } from "node:stream";
+import { HTTP1_IDLE_TIMEOUT_MS, HTTP1_HEADER_BYTES_MAX, HTTP1_LINGER_MS } from "../limits.ts";
 
 /** Client timeouts, in milliseconds. */
 export interface Http1Timeouts {
@@ -15,11 +16,6 @@ export interface Http1Timeouts {
 }
 
 const DEFAULT_TIMEOUTS: Http1Timeouts = { headersMs: 20_000, requestMs: 60_000, checkIntervalMs: 5_000 };
-/** Idle timeout between requests on a connection. */
-const HTTP1_IDLE_TIMEOUT_MS = 60_000;
-const HTTP1_HEADER_BYTES_MAX = 16_384;
-/** Time allowed for sending the response to an invalid request. */
-const HTTP1_LINGER_MS = 1_000;
 
 /**
  * Creates the server, which accepts connections through its "connection" event. Call close() to

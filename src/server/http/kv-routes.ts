@@ -13,9 +13,8 @@ import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
 import { prefixRange, unpackRange, type Backend, type ConcurrencyLimiter, type RequiredPermission } from "../api-index.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
+import { HTTP_LIST_KEYS_MAX, HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
 
-const HTTP_LIST_KEYS_MAX = 1_000;
-const HTTP_WATCH_PROGRESS_MS = 15_000;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 

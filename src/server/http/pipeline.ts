@@ -8,16 +8,7 @@ import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
-
-/** Maximum number of concurrent requests per connection. */
-const HTTP_PIPELINE_RUNNING_MAX = 64;
-/** Estimated memory cost of a queued request. */
-const HTTP_PIPELINE_QUEUED_REQUEST_BYTES = 4_096;
-/**
- * A disconnect goes unnoticed while requests are queued, so the connection is closed if no response
- * completes within this time.
- */
-const HTTP_PIPELINE_STALL_MS_MAX = 60_000;
+import { HTTP_PIPELINE_RUNNING_MAX, HTTP_PIPELINE_QUEUED_REQUEST_BYTES, HTTP_PIPELINE_STALL_MS_MAX } from "../limits.ts";
 
 /** The request pipeline of one connection. */
 export class Pipeline {

@@ -3,8 +3,17 @@
  * is enforced by the same guard as for gRPC methods. JSON gateway paths map to those methods, whose
  * rules are in server/auth/rules.ts.
  */
-import { ConcurrencyLimiter, Guard, REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER } from "../api-index.ts";
-import type { Backend, Caller, Rule, ServedMethod } from "../api-index.ts";
+import {
+  ConcurrencyLimiter,
+  Guard,
+  REQUIRES_ADMIN,
+  REQUIRES_NOTHING,
+  REQUIRES_USER,
+  type Backend,
+  type Caller,
+  type Rule,
+  type ServedMethod,
+} from "../api-index.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";
@@ -14,10 +23,9 @@ import { GuardedCall, type AdmittedRequest } from "./guarded-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { deleteKeys, getKey, isList, isWatch, listKeys, requiredKeyPermissions, putKey, watchKeys } from "./kv-routes.ts";
 import { serveChecks, serveHealth, serveVersion } from "./probes.ts";
+import { HTTP_LIST_CONCURRENT_PAGES_MAX } from "../limits.ts";
 
 const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
-/** Maximum number of list pages being read and written concurrently. */
-const HTTP_LIST_CONCURRENT_PAGES_MAX = 4;
 
 /** Dependencies of the routes. */
 export interface RouteDependencies {

@@ -9,7 +9,7 @@ import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, WatchUpdate } from "../../protocol/messages.ts";
 import { createWatchMessage } from "../../wire/remote-protocol.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/kv/limit-checks.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
 /** The stream that carries the watch. */
 export interface WatchTransport {

@@ -11,12 +11,8 @@ import { bytes, startServed } from "../test/wire.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { decodeProto, encodeProto } from "../../wire/codec/message-codec.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
-import {
-  CLIENT_SESSION,
-  REMOTE_STREAM_CALLS_MAX,
-  unpackRemoteResponse,
-  type RemoteResponse,
-} from "../../wire/remote-protocol.ts";
+import { CLIENT_SESSION, unpackRemoteResponse, type RemoteResponse } from "../../wire/remote-protocol.ts";
+import { REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 

@@ -10,17 +10,11 @@ import type { CallId, FromNode, MembersState, NodeStatus } from "../../protocol/
 import { getResponseBytes, isLongLivedCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
-import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
+import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import { parseRemoteCall, parseRemoteWatch, type RemoteRequest } from "./request-validation.ts";
-import {
-  packRemoteResponse,
-  REMOTE_STREAM_CALLS_MAX,
-  REMOTE_REQUEST_WAIT_MS_MAX,
-  STREAM_CALL_ID,
-  type MemberLimits,
-  type RemoteResponse,
-} from "../../wire/remote-protocol.ts";
+import { packRemoteResponse, STREAM_CALL_ID, type MemberLimits, type RemoteResponse } from "../../wire/remote-protocol.ts";
+import { REMOTE_STREAM_CALLS_MAX, REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { RelayedWatch, type WatchTransport } from "./relayed-watch.ts";
 import { estimateResultBytes, type WriteWindow } from "./write-window.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
@@ -28,15 +22,13 @@ import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { UserCalls } from "../../engine/auth/user-calls.ts";
 import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
+import {
+  RELAYED_CALLS_MAX,
+  RELAYED_CALL_OVERHEAD_BYTES,
+  QUEUED_RESPONSE_BYTES_MAX,
+  REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES,
+} from "../limits.ts";
 
-/** Maximum calls per stream: those in flight, plus as many scans and backups that are between pages. */
-const RELAYED_CALLS_MAX = 2 * REMOTE_STREAM_CALLS_MAX;
-/** Per-call memory overhead, excluding the payload. */
-const RELAYED_CALL_OVERHEAD_BYTES = 1_024;
-/** A larger read response is not queued on a congested stream. It is dropped and read again later. */
-const QUEUED_RESPONSE_BYTES_MAX: number = 16 << 10;
-/** A stream is not read while more than this many bytes of its writes wait. Pings and renewals pass until then. */
-const REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES: number = 256 << 10;
 /** States in which a member no longer serves, so that its clients fail over. */
 const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
 

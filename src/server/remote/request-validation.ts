@@ -13,7 +13,8 @@ import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { CLIENT_SESSION_POSITION, truncateBounds } from "../../core/kv/limit-checks.ts";
-import { PointReadDecoder, POINT_READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { PointReadDecoder } from "../../core/kv/reads/point-reads.ts";
+import { POINT_READS_MAX } from "../../core/limits.ts";
 import { limitForCode, type RejectionCode } from "../../core/kv/rejections.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
@@ -23,14 +24,10 @@ import { EngineError, invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
-import {
-  CLIENT_SESSION,
-  REMOTE_REQUEST_WAIT_MS_MAX,
-  WIRE_CONSISTENCIES,
-  WIRE_FILTERS,
-  type MemberLimits,
-} from "../../wire/remote-protocol.ts";
+import { CLIENT_SESSION, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../../wire/remote-protocol.ts";
+import { REMOTE_REQUEST_WAIT_MS_MAX } from "../../wire/limits.ts";
 import { isTokenChange, readAuthChange } from "../../core/kv/auth/auth-change.ts";
+import { REMOTE_WATCH_PROGRESS_MS_MIN, REMOTE_PAGE_BYTES_MAX } from "../limits.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 
@@ -52,12 +49,6 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
 ]);
 /** A client needs a session before it can change users and roles. */
 const AUTH_OPS: ReadonlySet<number> = new Set([command.OP_AUTH, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
-/**
- * Minimum progress interval per thousand watches, so that progress notifications cannot saturate a
- * thread.
- */
-const REMOTE_WATCH_PROGRESS_MS_MIN = 100;
-const REMOTE_PAGE_BYTES_MAX: number = 1 << 20;
 
 /** Returns the validated call, which still uses the client's IDs but owns its bytes. */
 export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): UnaryNodeCall {

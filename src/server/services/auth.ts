@@ -10,7 +10,7 @@ import { ROOT, type AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { isKeyBound, isGrant, type Access, type Grant } from "../../core/kv/auth/grants.ts";
 import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import { ETCD_ERRORS, etcdError, toWireError, type EtcdErrorName } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";

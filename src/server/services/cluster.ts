@@ -5,7 +5,7 @@
 import { EngineError } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import type { Member as EngineMember, Members } from "../../client/cluster.ts";
-import { SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";

@@ -9,7 +9,8 @@ import type { Members } from "../../client/cluster.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import { EngineError, type AnyEngineError } from "../../errors.ts";
 import { type LongMessage, type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS, type BackendWatch, type PackedEvents } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS, NATIVE_WATCH_PROGRESS_MS, NATIVE_RETRY_AFTER_MS } from "../limits.ts";
+import type { BackendWatch, PackedEvents } from "../grpc/backend.ts";
 import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
@@ -17,7 +18,7 @@ import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import { PROTO_ENUMS } from "../../wire/schema/tables.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
-import { READ_KEYS_MAX } from "../../wire/codec/request-limits.ts";
+import { READ_KEYS_MAX } from "../../wire/limits.ts";
 import { requireMember } from "./cluster.ts";
 import { createPagedMessage } from "./large-range.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
@@ -34,9 +35,6 @@ const POLICIES: readonly Consistency[] = ["lease", "linearizable", "eventual"];
 const FOLLOWER = 1;
 const LEADER = 3;
 const LEARNER = 4;
-const NATIVE_WATCH_PROGRESS_MS = 30_000;
-/** Suggested retry delay after a timeout or when there is no leader. */
-const NATIVE_RETRY_AFTER_MS = 100;
 const SLASH = 0x2f;
 
 /** Returns the handlers of the client service. */

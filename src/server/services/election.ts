@@ -2,8 +2,8 @@
  * The Election service. Candidates queue up with a value each, and the oldest is the leader. This
  * is application-level leadership, unrelated to the Raft leader.
  */
+import { CANDIDATE_LEASE_TTL_SECONDS } from "../limits.ts";
 import {
-  CANDIDATE_LEASE_TTL_SECONDS,
   candidateKey,
   candidateInterval,
   findOldestCandidate,
@@ -13,7 +13,7 @@ import {
   withWaiterBudget,
 } from "./lock-queue.ts";
 import { compareBytes, singleKeyInterval } from "../../core/bytes.ts";
-import { KEY_BYTES_MAX } from "../../core/kv/limit-checks.ts";
+import { KEY_BYTES_MAX } from "../../core/limits.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import type { CallContext, ResponseStream } from "../../rpc/index.ts";
 import type { PackedEvents } from "../grpc/backend.ts";

@@ -6,12 +6,11 @@ import type { Timer } from "../../host/clock.ts";
 import { type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { ServiceResponse, ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
+import { HEALTH_WATCH_POLL_MS } from "../limits.ts";
 
 const SERVING = 1;
 const NOT_SERVING = 2;
 const SERVICE_UNKNOWN = 3;
-/** Polling interval for state changes. */
-const HEALTH_WATCH_POLL_MS = 1_000;
 
 export function healthService(context: ServiceContext): ServiceHandlers<"grpc.health.v1.Health"> {
   const currentStatus = (): number => (context.backend.node.live ? SERVING : NOT_SERVING);

@@ -5,12 +5,10 @@
  */
 import type { KeyValue } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
-import { SERVER_REQUEST_TIMEOUT_MS, type Backend } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS, HISTORY_PAGE_VERSIONS_MAX, HISTORY_PAGE_BYTES_MAX } from "../limits.ts";
+import type { Backend } from "../grpc/backend.ts";
 import type { MessageInit, ProtoMessage } from "../../wire/schema/messages.ts";
 
-/** Page limits: number of versions and total value bytes. */
-const HISTORY_PAGE_VERSIONS_MAX = 1_000;
-const HISTORY_PAGE_BYTES_MAX: number = 256 << 10;
 /** Wire values of the version kinds. Deletions are keyed by cause. */
 const KINDS = { put: 0, request: 1, expiry: 2, revocation: 3 } as const;
 

@@ -32,9 +32,7 @@ import {
 import { headerRevision, largeDeleteResponse, largeRangeResponse, rangeStream } from "./large-range.ts";
 import { txn } from "./txn.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-
-/** A response up to about this size is read once and buffered. A larger one is read twice, page by page. */
-const BUFFERED_RANGE_BYTES_MAX: number = 16 << 20;
+import { BUFFERED_RANGE_BYTES_MAX } from "../limits.ts";
 
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
 type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;

@@ -18,7 +18,8 @@ import {
   type HeaderEncoder,
   type PackedRange,
 } from "../grpc/kv-responses.ts";
-import { lastKeyOf, prefixRange, RANGE_PAGE_INITIAL_BYTES, type RangePages } from "../grpc/range-pages.ts";
+import { lastKeyOf, prefixRange, type RangePages } from "../grpc/range-pages.ts";
+import { RANGE_PAGE_INITIAL_BYTES } from "../limits.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { checkRangeRequest, isSortedAfterLimit, toRangeRequest } from "./kv-requests.ts";

@@ -1,5 +1,12 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
-import { SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import {
+  SERVER_REQUEST_TIMEOUT_MS,
+  LEASE_TTL_SECONDS_MIN,
+  LEASE_TTL_SECONDS_MAX,
+  KEEP_ALIVE_IN_FLIGHT_MAX,
+  LEASE_ID_ATTEMPTS_MAX,
+  NON_ADMIN_LEASE_LIST_MAX,
+} from "../limits.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
 import { type DuplexStream, RpcError } from "../../rpc/index.ts";
@@ -11,23 +18,6 @@ import type { ServiceContext } from "../grpc/service-context.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_ADMIN } from "../../core/kv/auth/authorizer.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
-
-/**
- * Minimum TTL in seconds, to which shorter TTLs are raised: 1.5 election timeouts with etcd's
- * defaults, rounded up.
- */
-const LEASE_TTL_SECONDS_MIN = 2;
-/** Maximum TTL in seconds. Longer TTLs are rejected. */
-const LEASE_TTL_SECONDS_MAX = 9_000_000_000;
-/** Maximum number of in-flight renewals per stream. */
-const KEEP_ALIVE_IN_FLIGHT_MAX = 256;
-/** Maximum attempts to generate an unused ID. */
-const LEASE_ID_ATTEMPTS_MAX = 8;
-/**
- * Only administrators may list more leases than this. For other users, authorizing each lease costs
- * a read of its keys.
- */
-const NON_ADMIN_LEASE_LIST_MAX = 256;
 
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine } from "../../index.ts";
-import { createBackend, SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import { createBackend } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import { ServiceContext } from "../grpc/service-context.ts";
 import { enqueueCandidate } from "./lock-queue.ts";
 

@@ -15,9 +15,6 @@ import type { ServiceContext } from "../grpc/service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 
-/** TTL, in seconds, of the lease granted to a candidate that has none. That lease is never renewed. */
-export const CANDIDATE_LEASE_TTL_SECONDS = 60;
-
 const EMPTY = new Uint8Array(0);
 
 /**

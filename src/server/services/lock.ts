@@ -2,14 +2,8 @@
  * The Lock service. A lock is held as long as its key exists: until Unlock is called or its lease
  * expires or is revoked.
  */
-import {
-  CANDIDATE_LEASE_TTL_SECONDS,
-  candidateKey,
-  isCandidateKey,
-  enqueueCandidate,
-  waitUntilOldest,
-  withWaiterBudget,
-} from "./lock-queue.ts";
+import { CANDIDATE_LEASE_TTL_SECONDS } from "../limits.ts";
+import { candidateKey, isCandidateKey, enqueueCandidate, waitUntilOldest, withWaiterBudget } from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";

@@ -5,7 +5,7 @@
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import { SERVER_REQUEST_TIMEOUT_MS } from "../grpc/backend.ts";
+import { SERVER_REQUEST_TIMEOUT_MS } from "../limits.ts";
 import { ETCD_ERRORS, etcdError, unimplemented, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { LOCAL_STATUS_HEADER } from "../../wire/schema/metadata.ts";

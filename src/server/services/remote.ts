@@ -7,9 +7,7 @@ import { RemoteStream } from "../remote/remote-stream.ts";
 import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { readKeyHistory } from "./key-history.ts";
-
-/** Maximum number of concurrent history page reads. Each may scan the entire history. */
-const HISTORY_READ_CONCURRENCY_MAX = 4;
+import { HISTORY_READ_CONCURRENCY_MAX } from "../limits.ts";
 
 /** Returns the handlers. `messageBytesMax` is the server's maximum request size. */
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {

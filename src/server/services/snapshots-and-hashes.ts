@@ -10,11 +10,7 @@ import type { ServiceResponse } from "../grpc/handlers.ts";
 import type { ProtoMessage, MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { ETCD_VERSION } from "../grpc/versions.ts";
-
-/** Maximum size of a snapshot chunk. */
-const SNAPSHOT_RPC_CHUNK_BYTES = 32 << 10;
-/** Hashing the whole store may take longer than other calls. */
-const HASH_RPC_TIMEOUT_MS = 60_000;
+import { SNAPSHOT_RPC_CHUNK_BYTES, HASH_RPC_TIMEOUT_MS } from "../limits.ts";
 
 /** Returns the hash at this member's latest applied revision. */
 export async function hash(context: ServiceContext): Promise<MessageInit<"etcdserverpb.HashResponse">> {

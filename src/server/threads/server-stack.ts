@@ -15,7 +15,14 @@ import { CallCounters, createCallCounters } from "../call-counters.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
 import type { InternalErrorListener } from "../http/gateway-call.ts";
-import { HttpDispatcher, JSON_EXPANSION_FACTOR } from "../http/http-dispatcher.ts";
+import { HttpDispatcher } from "../http/http-dispatcher.ts";
+import {
+  JSON_EXPANSION_FACTOR,
+  SERVER_RESETS_BURST_MIN,
+  UNAUTHENTICATED_MEMORY_BYTES_MAX,
+  UNAUTHENTICATED_CONNECTION_BYTES,
+  LOGGED_ERROR_LENGTH_MAX,
+} from "../limits.ts";
 import { createHttp1Server } from "../http/http1-server.ts";
 import { Routes } from "../http/routes.ts";
 import { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
@@ -24,14 +31,6 @@ import { DescriptorReserve, openFilesMax } from "../descriptor-reserve.ts";
 import { Metrics } from "../metrics.ts";
 import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
-
-/** A client may cancel all of its in-flight calls at once. */
-const SERVER_RESETS_BURST_MIN = 1_000;
-
-/** The most memory for unauthenticated requests. It holds about 3,500 logins. */
-const UNAUTHENTICATED_MEMORY_BYTES_MAX = 16 << 20;
-/** One unauthenticated connection is allowed for so many bytes of the memory for requests. */
-const UNAUTHENTICATED_CONNECTION_BYTES = 16_384;
 
 /** Identifies one of a server's threads. */
 export interface ServerThreadInfo {
@@ -48,9 +47,6 @@ export type ServerThreadLog = (
   message: string,
   fields: Readonly<Record<string, string | number>>,
 ) => void;
-
-/** Logged errors are truncated to this length. */
-const LOGGED_ERROR_LENGTH_MAX = 2_000;
 
 /** One server thread's stack. It does not listen until open() is called. */
 export class ServerStack {

@@ -13,6 +13,7 @@ import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { serverThreadFile } from "../../thread-files.ts";
 import type { ServerThreadLog } from "./server-stack.ts";
 import { VERSION } from "../../version.ts";
+import { SERVER_THREAD_RESTART_MS, SERVER_THREAD_TERMINATE_MS } from "../limits.ts";
 
 /** Startup data for a thread. */
 export interface ServerWorkerData {
@@ -40,11 +41,6 @@ export type ServerWorkerReport =
   | { readonly kind: "listening" }
   | { readonly kind: "failed"; readonly error: WireError }
   | { readonly kind: "log"; readonly line: Parameters<ServerThreadLog> };
-
-/** Delay before restarting a thread that exited unexpectedly. */
-const SERVER_THREAD_RESTART_MS = 1_000;
-/** A thread that is still running this long after the grace period is terminated. */
-const SERVER_THREAD_TERMINATE_MS = 2_000;
 
 export interface ServerWorkerPoolOptions {
   readonly engine: Engine;

@@ -9,7 +9,7 @@ import fc from "fast-check";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
-import { WATCH_WHOLE_REVISION_BYTES_MAX } from "../../client/watches/feed.ts";
+import { WATCH_WHOLE_REVISION_BYTES_MAX } from "../../client/limits.ts";
 import type { LongMessage } from "../../rpc/index.ts";
 import { encodeProto, decodeProto } from "../../wire/codec/message-codec.ts";
 import { createBackend } from "../grpc/backend.ts";

@@ -3,20 +3,21 @@ import type { KeyInterval } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { formatCancelReason, ETCD_ERRORS } from "../grpc/etcd-errors.ts";
-import { WATCH_WHOLE_REVISION_BYTES_MAX, type WatchFeed, type WatchReader } from "../../client/watches/feed.ts";
+import { WATCH_WHOLE_REVISION_BYTES_MAX } from "../../client/limits.ts";
+import type { WatchFeed, WatchReader } from "../../client/watches/feed.ts";
 import { FeedMember, NEEDS_PRIVATE_FEED } from "../../client/watches/feed-subscriber.ts";
 import type { PackedEvents } from "../grpc/backend.ts";
 import { LargeRevision } from "../grpc/large-revision.ts";
 import {
   batchAt,
   createEventBatch,
-  WATCH_FRAGMENT_BYTES_MAX,
   splitIntoFragments,
   getBatchHeader,
   FRAGMENT_FIELD,
   watchIdField,
   type EventBatch,
 } from "../grpc/watch-responses.ts";
+import { WATCH_FRAGMENT_BYTES_MAX } from "../limits.ts";
 import type { MessageInit, ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 

@@ -17,29 +17,22 @@ import type { LargeRevision } from "../grpc/large-revision.ts";
 import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./stream-watch.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import {
+  STREAM_WATCHES_MAX,
+  WATCH_QUEUED_RESPONSES_MAX,
+  WATCH_CHUNK_TIMEOUT_MS,
+  WATCH_NO_LEADER_TIMEOUT_MS,
+  WATCH_LEADER_CHECK_MS,
+  WATCH_QUEUE_TRIM_THRESHOLD,
+} from "../limits.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 /** The call that a WatchStream serves. */
 export type WatchCall = DuplexStream<WireWatchRequest, ServiceResponse<"etcdserverpb.WatchResponse">>;
 
-/** Maximum number of watches per stream. */
-export const STREAM_WATCHES_MAX = 65_536;
-/**
- * Maximum number of responses queued behind a large or still unresolved one. A client that exceeds
- * it is not reading its responses.
- */
-const WATCH_QUEUED_RESPONSES_MAX = 100_000;
-/** Time limit for a client to read one chunk of a large response. */
-const WATCH_CHUNK_TIMEOUT_MS = 60_000;
 /** Watch ID -1, which refers to no watch. */
 const NO_WATCH = "ffffffffffffffff";
-/** A stream that requires a leader fails after this long without one (three election timeouts). */
-const WATCH_NO_LEADER_TIMEOUT_MS = 3_000;
-const WATCH_LEADER_CHECK_MS = 500;
-
-/** Number of sent entries that may accumulate in the queue before it is trimmed. */
-const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
 const SMALLEST_KEY = Uint8Array.of(0);
 

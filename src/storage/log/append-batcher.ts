@@ -7,9 +7,12 @@
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
 import type { LogWrite } from "../storage.ts";
-
-/** Appends in flight to the disk thread: one is being synced while the next one is ready. */
-export const APPENDS_IN_FLIGHT_DEFAULT = 2;
+import {
+  APPEND_BATCH_BYTES_MAX,
+  APPEND_BUFFER_BYTES_MIN,
+  APPEND_BUFFERS_POOLED_MAX,
+  APPEND_POOLED_BUFFER_BYTES_MAX,
+} from "../limits.ts";
 
 /** Settles the promise of one write. */
 export interface AppendWaiter {
@@ -36,13 +39,6 @@ interface QueuedRecord {
   /** Waiters for this write and all writes before it. */
   waiters: AppendWaiter[] | undefined;
 }
-
-/** Maximum batch size. A larger record is sent alone. */
-const APPEND_BATCH_BYTES_MAX = 1024 * 1024;
-const APPEND_BUFFER_BYTES_MIN = 64 * 1024;
-/** The pool keeps one buffer per append that can be in flight. */
-export const APPEND_BUFFERS_POOLED_MAX: number = APPENDS_IN_FLIGHT_DEFAULT;
-export const APPEND_POOLED_BUFFER_BYTES_MAX: number = 4 * APPEND_BATCH_BYTES_MAX;
 
 /** Returns a write's size in the log, before rounding up to a sector. */
 export function logWriteBytes(write: LogWrite): number {

@@ -29,6 +29,15 @@ import {
   writeRecordHeader,
 } from "./log-format.ts";
 import { checkFileExists } from "./segment.ts";
+import {
+  INLINE_APPEND_GROUP_BYTES_MAX,
+  INLINE_APPEND_REPORT_BYTES,
+  FAST_DISK_SYNC_MS,
+  SYNC_LATENCY_EWMA_WEIGHT,
+  SYNC_LATENCY_SAMPLE_MS_MAX,
+  INLINE_APPEND_STALL_MS,
+  INLINE_APPEND_BACKOFF_MS,
+} from "../limits.ts";
 
 /** The space granted for inline appends: from `offset` to `end` in the active segment. */
 export interface InlineGrant {
@@ -60,26 +69,6 @@ export interface InlineAppendHost {
 
 /** Sends a report, and calls `onResponse` with the space that the disk thread now grants. */
 type SendReport = (report: InlineReport, onResponse: (grant: InlineGrant | undefined) => void) => void;
-
-/** Larger groups go to the disk thread, so that the node can work while they are written. */
-const INLINE_APPEND_GROUP_BYTES_MAX = 32 << 10;
-/** Bytes between reports. The disk thread reads 256 small groups per millisecond. */
-const INLINE_APPEND_REPORT_BYTES = 128 << 10;
-/**
- * A disk counts as fast while its mean sync latency is below this. With slower syncs, two wakeups
- * are negligible.
- */
-const FAST_DISK_SYNC_MS = 1;
-/**
- * Weight of each sync in the moving average. The average starts at 2 ms, so a disk needs at least
- * eleven syncs to count as fast.
- */
-const SYNC_LATENCY_EWMA_WEIGHT = 1 / 16;
-/** Samples are capped at this value, because a thread that was preempted once says little about the disk. */
-const SYNC_LATENCY_SAMPLE_MS_MAX = 4;
-/** After a sync slower than INLINE_APPEND_STALL_MS, the disk thread performs all syncs for INLINE_APPEND_BACKOFF_MS. */
-const INLINE_APPEND_STALL_MS = 250;
-const INLINE_APPEND_BACKOFF_MS = 60_000;
 
 interface ActiveGrant {
   readonly grant: InlineGrant;

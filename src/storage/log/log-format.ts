@@ -31,6 +31,7 @@
  */
 import { encodeJson } from "../../host/text.ts";
 import { crc32 } from "node:zlib";
+import { GROUP_BUFFER_RETAINED_BYTES_MAX } from "../limits.ts";
 
 export const SECTOR_BYTES = 512;
 export const LOG_FORMAT_VERSION = 2;
@@ -110,9 +111,6 @@ export function sealGroup(group: NewGroup, bytes: Uint8Array): void {
   view.setUint32(28, 0, true);
   view.setUint32(12, crc32(bytes.subarray(GROUP_HEADER_BYTES), headerChecksum(group.position, bytes)), true);
 }
-
-/** Larger buffers are not retained. The disk thread joins appends into groups of about 4 MiB. */
-const GROUP_BUFFER_RETAINED_BYTES_MAX = 5 * 1024 * 1024;
 
 /** Reusable memory for one group at a time. */
 export class GroupBuffer {

@@ -42,22 +42,16 @@ import { createSegment, type NewSegment, type SegmentLogOptions } from "./segmen
 import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
 import { corruptFileError, isNoSpace } from "../storage-errors.ts";
+import {
+  WAL_SLICE_BYTES,
+  SEGMENT_BYTES_MIN,
+  SPARE_BYTES_MIN,
+  WAL_ZERO_AHEAD_BYTES,
+  WAL_ZERO_AHEAD_URGENT_BYTES,
+  WAL_RESERVE_RETAINED_FRACTION,
+} from "../limits.ts";
 
-/** Maximum bytes written by one slice of background work. */
-export const WAL_SLICE_BYTES: number = 256 * 1024;
-export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
-export const SEGMENT_BYTES_MIN: number = 4096;
-/**
- * Minimum size of the spare, capped at the segment size. The spare grows with the active segment,
- * so a lightly used log needs little disk space.
- */
-export const SPARE_BYTES_MIN: number = 8 * 1024 * 1024;
-/** The active segment is zero-filled up to this many bytes past its last group. */
-const WAL_ZERO_AHEAD_BYTES = 2 * 1024 * 1024;
-const WAL_ZERO_AHEAD_URGENT_BYTES = 512 * 1024;
 const ZEROS = new Uint8Array(WAL_SLICE_BYTES);
-/** Fraction of the reserved space that the log keeps when it releases some to a full disk. */
-const WAL_RESERVE_RETAINED_FRACTION = 0.75;
 
 /**
  * File name of the next segment, which is zero-filled while its predecessor is active. On a full

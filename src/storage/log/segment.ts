@@ -22,6 +22,7 @@ import {
 } from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
 import { corruptFileError, isNoSpace, newerFormatError } from "../storage-errors.ts";
+import { SEGMENT_READ_BUFFER_BYTES } from "../limits.ts";
 
 export interface Segment {
   readonly number: number;
@@ -76,8 +77,6 @@ export function parseSegmentNumber(name: string): number | undefined {
 export function describeGroup(number: number): string {
   return `group ${number}`;
 }
-
-const SEGMENT_READ_BUFFER_BYTES = 1024 * 1024;
 
 /** The buffer through which segments are read. Readers may share it if they do not use it concurrently. */
 export class ReadWindow {

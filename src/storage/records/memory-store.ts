@@ -4,9 +4,7 @@ import { invalidArgument } from "../../errors.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";
 import { compareKeys } from "./record-index.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
-
-/** Number of records that entries() yields at a time. */
-const MEMORY_STORE_PAGE_RECORDS = 256;
+import { MEMORY_STORE_PAGE_RECORDS } from "../limits.ts";
 
 export async function openMemoryRecordStore(): Promise<RecordStore> {
   return new MemoryRecordStore();

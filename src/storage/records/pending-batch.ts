@@ -3,10 +3,8 @@
  * thirty bytes per record.
  */
 import { NUMBER_KEY_LENGTH, type IndexEntry, type RecordIndex } from "./record-index.ts";
+import { PENDING_BATCH_RECORDS_MIN, PENDING_BATCH_RETAINED_RECORDS } from "../limits.ts";
 
-const PENDING_BATCH_RECORDS_MIN = 256;
-/** Capacity for this many records is retained between batches. */
-const PENDING_BATCH_RETAINED_RECORDS = 32_768;
 const RETAINED_KEY_BYTES: number = PENDING_BATCH_RETAINED_RECORDS * (1 + NUMBER_KEY_LENGTH);
 
 export class PendingBatch {

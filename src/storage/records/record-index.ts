@@ -10,12 +10,9 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
+import { RECORD_INDEX_CHUNK_ENTRIES } from "../limits.ts";
 
-/** The number of entries in a chunk. */
-const RECORD_INDEX_CHUNK_ENTRIES = 512;
 const NUMBER_KEY_BYTES = 13;
-/** Maximum number of keys per store that are not number keys. */
-export const STORE_OTHER_KEYS_MAX = 65_536;
 
 /**
  * A position is `slot * OFFSET_SPAN + offset`, where the slot identifies a segment and the offset

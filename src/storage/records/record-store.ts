@@ -67,4 +67,3 @@ export interface ModuleRef {
 }
 
 export const RECORD_KEY_BYTES_MAX = 255;
-export const RECORD_VALUE_BYTES_MAX: number = 64 * 1024 * 1024;

@@ -1,6 +1,7 @@
 /** Validation that every store performs before changing anything. */
 import { invalidArgument } from "../../errors.ts";
-import { RECORD_KEY_BYTES_MAX, RECORD_VALUE_BYTES_MAX, type RecordBatch } from "./record-store.ts";
+import { RECORD_KEY_BYTES_MAX, type RecordBatch } from "./record-store.ts";
+import { RECORD_VALUE_BYTES_MAX } from "../limits.ts";
 
 export function checkKey(key: Uint8Array): void {
   if (key.byteLength === 0 || key.byteLength > RECORD_KEY_BYTES_MAX) {

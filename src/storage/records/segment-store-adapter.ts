@@ -7,9 +7,10 @@ import type { Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
-import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore } from "./segment-store.ts";
+import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, BATCH_PART_BYTES_MAX } from "../limits.ts";
+import { SegmentStore } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
-import { BatchReader, BATCH_PART_BYTES_MAX, packBatch } from "./store-format.ts";
+import { BatchReader, packBatch } from "./store-format.ts";
 import { listStoreSegments } from "./segment-store-file.ts";
 
 export interface SegmentRecordStoreOptions {

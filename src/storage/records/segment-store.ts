@@ -17,10 +17,21 @@ import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup
 import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
 import { corruptFileError } from "../storage-errors.ts";
 import { PendingBatch } from "./pending-batch.ts";
-import { OFFSET_SPAN, STORE_OTHER_KEYS_MAX, RecordIndex, type FrozenIndex } from "./record-index.ts";
+import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
+import {
+  STORE_OTHER_KEYS_MAX,
+  BATCH_PART_BYTES_MAX,
+  STORE_UNSYNCED_BYTES_MAX,
+  STORE_REWRITE_PACE,
+  STORE_OPEN_FILES_MAX,
+  STORE_READ_AHEAD_BYTES,
+  STORE_PAGE_HEADROOM_BYTES,
+  STORE_READ_AHEAD_WINDOWS_MAX,
+  STORE_REWRITE_BUFFER_RETAINED_BYTES,
+  STORE_READ_AHEAD_GAP_BYTES,
+} from "../limits.ts";
 import type { RecordRange } from "./record-store.ts";
 import {
-  BATCH_PART_BYTES_MAX,
   PART_LAST,
   PART_MOVED,
   PART_HEADER_BYTES,
@@ -32,24 +43,7 @@ import {
 } from "./store-format.ts";
 import { createStoreSegment, openStoreReader, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
 
-export const STORE_SEGMENT_BYTES: number = 32 * 1024 * 1024;
-export const STORE_SEGMENT_BYTES_MIN = 4096;
-
-/** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */
-const STORE_UNSYNCED_BYTES_MAX = 1024 * 1024;
-/** Bytes that rewriting may read per byte written. This is more than it needs to keep up. */
-const STORE_REWRITE_PACE = 4;
-/** Maximum number of older segments with an open file. */
-const STORE_OPEN_FILES_MAX = 8;
-const STORE_READ_AHEAD_BYTES = 256 * 1024;
-/** Headroom added when a page has to grow to fit its last record. */
-const STORE_PAGE_HEADROOM_BYTES = 16 * 1024;
 const EMPTY = new Uint8Array(0);
-const STORE_READ_AHEAD_WINDOWS_MAX = 8;
-/** The buffer for rewritten records is retained up to this size. */
-const STORE_REWRITE_BUFFER_RETAINED_BYTES: number = 2 * 1024 * 1024;
-/** A record that starts within this distance of the last one read triggers read-ahead. */
-const STORE_READ_AHEAD_GAP_BYTES = 64 * 1024;
 
 export class SegmentStore {
   readonly #options: SegmentStoreOptions;

@@ -12,6 +12,12 @@ import { crc32 } from "node:zlib";
 import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
+import {
+  BATCH_PART_BYTES_MAX,
+  BATCH_PART_BUFFER_BYTES_MAX,
+  BATCH_PART_BUFFER_BYTES_MIN,
+  PUT_INLINE_CRC_BYTES_MAX,
+} from "../limits.ts";
 
 /** Record kinds in a store, distinct from those of the log. */
 export const RECORD_STORE_HEAD = 32;
@@ -27,18 +33,8 @@ export const PART_MOVED = 2;
 const PART_BYTES = 24;
 /** Space reserved at the start of a part for the group header and the record that describes the part. */
 export const PART_HEADER_BYTES: number = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + PART_BYTES;
-/** Size at which a part is full. Its last record may take it beyond this. */
-export const BATCH_PART_BYTES_MAX: number = 256 * 1024;
-/**
- * A part's buffer is reused up to this size, which fits the largest value that the engine accepts
- * by default.
- */
-const BATCH_PART_BUFFER_BYTES_MAX: number = 2 * 1024 * 1024;
-const BATCH_PART_BUFFER_BYTES_MIN = 4096;
 /** Size of a put, excluding its key and value. */
 export const PUT_OVERHEAD_BYTES: number = LOG_RECORD_HEADER_BYTES + 5;
-/** Up to this size, computing the checksum here is faster than calling zlib. */
-const PUT_INLINE_CRC_BYTES_MAX = 512;
 
 /** Describes a part of a batch. */
 export interface Part {

@@ -12,7 +12,8 @@ import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
 import { corruptFileError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
-import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore, type StoreCursor } from "./segment-store.ts";
+import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
+import { SegmentStore, type StoreCursor } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
 

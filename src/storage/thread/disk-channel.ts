@@ -15,17 +15,13 @@
  *
  * Atomics are sequentially consistent, so at least one side sees the other's write.
  */
-import { APPEND_BUFFERS_POOLED_MAX, APPEND_POOLED_BUFFER_BYTES_MAX } from "../log/append-batcher.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
+import { DISK_CHANNEL_BUFFERS, DISK_CHANNEL_BUFFER_BYTES_MAX } from "../limits.ts";
 
 /** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */
 const SLOTS = 8;
 /** A slot holds the request's ID, buffer number and length. Length 0 means empty. */
 const SLOT_FIELDS = 3;
-/** Both ends remember the last buffers sent in messages, as many as the gatherer pools. */
-const DISK_CHANNEL_BUFFERS = APPEND_BUFFERS_POOLED_MAX;
-/** Larger buffers are not remembered, because that would retain their memory. */
-const DISK_CHANNEL_BUFFER_BYTES_MAX: number = APPEND_POOLED_BUFFER_BYTES_MAX;
 
 /** Indexes of the counters, which wrap around after 2 ** 32 requests. */
 const FUTEX_WORD = 0;

@@ -10,11 +10,17 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
-import { AppendBatcher, logWriteBytes, type AppendBatch, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-batcher.ts";
+import { AppendBatcher, logWriteBytes, type AppendBatch } from "../log/append-batcher.ts";
+import {
+  APPENDS_IN_FLIGHT_DEFAULT,
+  IDENTITY_BYTES_MAX,
+  SNAPSHOT_SLICE_BYTES,
+  LOG_WRITE_BYTES_MAX,
+  LOG_UNSYNCED_BYTES_MAX,
+  LOG_RECOVERED_TAIL_BYTES_MAX,
+} from "../limits.ts";
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
-import { IDENTITY_BYTES_MAX } from "../identity-file.ts";
-import { SNAPSHOT_SLICE_BYTES } from "../snapshot-stream.ts";
 import { checkLogWrite, recordTerms } from "../log/write-validation.ts";
 import { STORE_HEADER_KEY, missingStoreHeaderError } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
@@ -44,11 +50,6 @@ export interface OpenStorageOptions {
   readonly inlineHost?: InlineAppendHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
-
-/** Maximum size of one write. */
-const LOG_WRITE_BYTES_MAX = 512 * 1024 * 1024;
-const LOG_UNSYNCED_BYTES_MAX = 256 * 1024 * 1024;
-const LOG_RECOVERED_TAIL_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
  * Opens the storage behind the port. On failure, closes the port and rejects with CORRUPT,

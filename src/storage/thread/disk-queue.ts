@@ -15,11 +15,7 @@ import {
   type OtherRequest,
 } from "./disk-protocol.ts";
 import type { DiskServer } from "./disk-server.ts";
-
-/** How often an idle disk calls runIdle(), which also detects files deleted while the node is running. */
-export const DISK_IDLE_CHECK_MS = 1_000;
-/** Queued appends are merged up to this many bytes of records. */
-const GROUP_COMMIT_BYTES_MAX = 4 * 1024 * 1024;
+import { GROUP_COMMIT_BYTES_MAX } from "../limits.ts";
 
 export class DiskQueue {
   readonly #server: DiskServer;

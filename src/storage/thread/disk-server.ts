@@ -18,7 +18,8 @@ import type {
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
-import { bootstrapBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
+import { bootstrapBase, SegmentLog } from "../log/segment-log.ts";
+import { SEGMENT_BYTES, SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, RECOVERY_PROGRESS_BYTES } from "../limits.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
 import { saveShutdownRecord } from "../log/shutdown-record.ts";
@@ -26,9 +27,6 @@ import { archiveCorruptMember } from "../member-replacement.ts";
 import { diskError, isNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import { StoreManager } from "../records/store-manager.ts";
 import type { RecordStore } from "../records/record-store.ts";
-
-/** Bytes between progress reports during open. Each report wakes the node's thread. */
-const RECOVERY_PROGRESS_BYTES = 4 << 20;
 
 export interface DiskServerOptions {
   /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */

@@ -9,20 +9,18 @@ import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import type { DataDirectoryLock } from "../data-directory-lock.ts";
 import { createChannelMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./disk-channel.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
-import { DiskQueue, DISK_IDLE_CHECK_MS } from "./disk-queue.ts";
+import { DiskQueue } from "./disk-queue.ts";
+import {
+  DISK_IDLE_CHECK_MS,
+  DISK_THREAD_CLOSE_TIMEOUT_MS,
+  INLINE_DISK_IDLE_MS,
+  DISK_THREAD_YOUNG_GENERATION_MB,
+} from "../limits.ts";
 import type { DiskServer } from "./disk-server.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-
-/** How long close() waits for the thread, which may be stuck in a system call, before abandoning it. */
-const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
-/** Idle time after which a disk in the caller's thread starts background work. */
-const INLINE_DISK_IDLE_MS = 5;
-
-/** The thread has few live objects, so a small young generation suffices. V8 would let it grow to 48 MB. */
-const DISK_THREAD_YOUNG_GENERATION_MB = 3;
 
 /**
  * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,

@@ -13,7 +13,15 @@ import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { assert, InvariantError } from "../../core/assert.ts";
 import { packReply, RequestReceiver, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
-import { DiskQueue, DISK_IDLE_CHECK_MS } from "./disk-queue.ts";
+import { DiskQueue } from "./disk-queue.ts";
+import {
+  DISK_IDLE_CHECK_MS,
+  DISK_FUTEX_WAIT_MS,
+  DISK_THREAD_BUSY_MS_MAX,
+  DISK_DESCRIPTOR_WAIT_MS,
+  DISK_THREAD_IDLE_MS,
+  DISK_THREAD_IDLE_RECHECK_MS,
+} from "../limits.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
@@ -26,24 +34,6 @@ export interface DiskWorkerData extends DiskOptions {
 
 /** The thread's first message, which reports whether the directory could be locked. */
 export type DiskWorkerStartup = { readonly kind: "ready" } | { readonly kind: "failed"; readonly error: WireError };
-
-/** How long the thread waits on the futex word before it returns to its event loop. */
-const DISK_FUTEX_WAIT_MS = 20;
-/** The thread yields to its event loop at least this often. */
-const DISK_THREAD_BUSY_MS_MAX = 100;
-/**
- * How long the disk waits for a free file descriptor. To the node this looks like a slow disk: a
- * leader transfers leadership, and calls wait until they time out. Everything resumes once a
- * descriptor is free.
- */
-const DISK_DESCRIPTOR_WAIT_MS = 60_000;
-/** Idle time after which the thread starts background work. */
-const DISK_THREAD_IDLE_MS = 2;
-/**
- * Delay before checking for background work again, if there was none and only appends have arrived
- * since. Otherwise each write on a quiet node would wake the thread twice.
- */
-const DISK_THREAD_IDLE_RECHECK_MS = 50;
 
 // If this rejects, the thread exits with that error.
 if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);

@@ -17,14 +17,12 @@ import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import { ANONYMOUS, type Caller } from "../../core/kv/auth/caller.ts";
-
-/** Retransmission delay for lost bytes, as in TCP. */
-const SIM_CLIENT_RETRANSMIT_MS = 200;
-/** A stream breaks after the same message is lost this many times. */
-const SIM_CLIENT_LOSSES_MAX = 300;
-/** The same limits as a real server. */
-const SIM_CLIENT_MESSAGE_BYTES_MAX: number = 2 << 20;
-const SIM_CLIENT_CALLS_BYTES_MAX: number = 64 << 20;
+import {
+  SIM_CLIENT_RETRANSMIT_MS,
+  SIM_CLIENT_LOSSES_MAX,
+  SIM_CLIENT_MESSAGE_BYTES_MAX,
+  SIM_CLIENT_CALLS_BYTES_MAX,
+} from "../limits.ts";
 
 const clientUrl = ({ name }: SimNode): string => `http://${name}:2379`;
 

@@ -11,6 +11,7 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { InlineAppendHost } from "../../storage/log/inline-appender.ts";
+import { SIM_CRASH_OPERATIONS_MAX, SIM_DISK_BACKGROUND_MS } from "../limits.ts";
 
 /** Request latency. */
 export interface DiskSpeed {
@@ -22,9 +23,6 @@ export const HEALTHY_DISK: DiskSpeed = { minMs: 0.1, maxMs: 0.5 };
 
 /** The member's data directory on its machine's disk. */
 export const DISK_DIRECTORY = "/data";
-/** A crash happens after at most this many more file operations. */
-const SIM_CRASH_OPERATIONS_MAX = 12;
-const SIM_DISK_BACKGROUND_MS = 2;
 
 export class SimDisk {
   readonly fileSystem: SimFileSystem;

@@ -16,6 +16,14 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
+import {
+  SIM_REDIAL_MIN_MS,
+  SIM_REDIAL_MAX_MS,
+  SIM_REDIAL_REJECTED_MS,
+  SIM_RESET_DELAY_MS,
+  SIM_REQUEST_TIMEOUT_MS,
+  SIM_SILENCE_MS,
+} from "../limits.ts";
 
 /** Faults for the frames in one direction between two members. */
 export interface LinkFaults {
@@ -55,15 +63,6 @@ export interface NetworkCounts {
  * limits.
  */
 const PENDING_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };
-const SIM_REDIAL_MIN_MS = 50;
-const SIM_REDIAL_MAX_MS = 2_000;
-const SIM_REDIAL_REJECTED_MS = 5_000;
-/** Delay before a sender learns that the other process is gone, or that its connection was reset. */
-const SIM_RESET_DELAY_MS = 5;
-/** Timeout for sendRequest(). */
-const SIM_REQUEST_TIMEOUT_MS = 5_000;
-/** Delay before a sender learns that the other machine has vanished. */
-const SIM_SILENCE_MS = 10_000;
 
 export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };

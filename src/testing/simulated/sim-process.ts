@@ -11,6 +11,7 @@
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { SimEvent, SimScheduler } from "./sim-scheduler.ts";
 import type { SimRandom } from "./sim-random.ts";
+import { SIM_BACKLOG_EVENTS_MAX, SIM_CATCH_UP_MS_MAX, SIM_TIMER_LATENESS_MS } from "../limits.ts";
 
 /** The wall clocks of all simulations start at 2025-01-01. */
 export const WALL_EPOCH_MS = 1_735_689_600_000;
@@ -77,20 +78,11 @@ export class SimMachine {
 }
 
 /**
- * The most events that a stopped process keeps for later. Beyond it new input is lost, as a
- * kernel's buffers would overflow. The backlog runs in one instant, so this must stay below the
- * scheduler's SIM_INSTANT_EVENTS_MAX.
- */
-const SIM_BACKLOG_EVENTS_MAX = 40_000;
-
-/**
  * The kinds of events that can be queued for a process. Neither an event loop nor multiple threads
  * process different kinds in a fixed order.
  */
 type BacklogKind = "input" | "timer" | "deferred" | "application";
 const BACKLOG_KINDS: readonly BacklogKind[] = ["input", "timer", "deferred", "application"];
-/** Maximum time spent per queued event while a process catches up in random order. */
-const SIM_CATCH_UP_MS_MAX = 0.2;
 
 export class SimProcess {
   readonly machine: SimMachine;
@@ -212,9 +204,6 @@ export class SimProcess {
     return 0;
   }
 }
-
-/** How late a timer fires. Real timers are never early and never exact. */
-const SIM_TIMER_LATENESS_MS = 0.001;
 
 class ProcessClock implements Clock {
   readonly #process: SimProcess;

@@ -11,6 +11,7 @@
  */
 // Test runners replace the global with a fake, under which no event would ever run.
 import { setImmediate } from "node:timers";
+import { SIM_INSTANT_EVENTS_MAX, SIM_BATCH_EVENTS } from "../limits.ts";
 
 /** A queued event. */
 export interface SimEvent {
@@ -36,12 +37,6 @@ class QueuedEvent implements SimEvent {
     this.run = undefined;
   }
 }
-
-/** Maximum number of events at one instant. More indicate a livelock. */
-const SIM_INSTANT_EVENTS_MAX = 50_000;
-
-/** Events per batch. The real event loop runs between batches. */
-const SIM_BATCH_EVENTS = 64;
 
 export class SimScheduler {
   /** Virtual milliseconds since the simulation started. */

@@ -6,8 +6,7 @@
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
-
-const SIM_THREAD_DELAY_MS_MAX = 0.1;
+import { SIM_THREAD_DELAY_MS_MAX } from "../limits.ts";
 
 /** Wraps a port to delay its messages in both directions. All pending messages arrive together. */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {

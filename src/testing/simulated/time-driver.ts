@@ -8,9 +8,7 @@
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
 import type { SimScheduler } from "./sim-scheduler.ts";
-
-/** With real time, the maximum sleep in milliseconds between checks for due events. */
-const SIM_REAL_TIME_POLL_MS_MAX = 20;
+import { SIM_REAL_TIME_POLL_MS_MAX } from "../limits.ts";
 
 export class TimeDriver {
   readonly #scheduler: SimScheduler;

@@ -20,11 +20,11 @@ import type { MessageName } from "../schema/messages.ts";
 import {
   createEventBatch,
   encodeEvents,
-  WATCH_FRAGMENT_BYTES_MAX,
   splitIntoFragments,
   getBatchHeader,
   watchIdField,
 } from "../../server/grpc/watch-responses.ts";
+import { WATCH_FRAGMENT_BYTES_MAX } from "../../server/limits.ts";
 import { messageArbitrary } from "../test/message-arbitraries.ts";
 
 const CLUSTER = "cdf818194e3a8c32";

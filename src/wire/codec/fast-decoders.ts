@@ -4,7 +4,8 @@
  */
 import { MalformedMessage } from "./malformed-message.ts";
 import { ProtoReader } from "./proto-reader.ts";
-import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
+import { REQUEST_FIELDS_MAX } from "../limits.ts";
+import { TooManyFields } from "./request-limits.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 
 const EMPTY = new Uint8Array(0);

@@ -8,12 +8,11 @@
  */
 import { toJsonName } from "./file-descriptors.ts";
 import { MalformedMessage } from "./malformed-message.ts";
-import { decodeProto, MESSAGE_NESTING_MAX } from "./message-codec.ts";
-import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
+import { decodeProto } from "./message-codec.ts";
+import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX, JSON_LARGE_FIELD_BYTES_MIN, JSON_NESTING_MAX } from "../limits.ts";
+import { TooManyFields } from "./request-limits.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
-/** Size from which a bytes field is written directly to the output. */
-const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
 /** Placeholder for a large field in the JSON text. Not in the base64 alphabet. */
 const LARGE_FIELD_PLACEHOLDER = "~";
 
@@ -45,9 +44,6 @@ function getJsonFields(message: string): ReadonlyMap<string, JsonField> {
 const LONG_INTEGER_DIGITS = 16;
 const ZERO = 0x30;
 const NINE = 0x39;
-
-/** Maximum object nesting depth: more than any valid message needs, yet cheap to track. */
-const JSON_NESTING_MAX = 1_000;
 
 /**
  * Parses JSON. Integers that are too large for a number become text. Throws MalformedMessage, also

@@ -17,9 +17,7 @@ import {
   type MessageName,
   type ScalarKind,
 } from "../schema/messages.ts";
-
-/** Maximum message nesting depth. */
-export const MESSAGE_NESTING_MAX = 100;
+import { MESSAGE_NESTING_MAX } from "../limits.ts";
 
 /** The limit on fields for the message that is being decoded, and how many have been read. */
 let fieldLimit = 0;

@@ -7,6 +7,7 @@ import { wordsToHex } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { NO_ID } from "../schema/messages.ts";
+import { PROTO_GROUP_NESTING_MAX } from "../limits.ts";
 
 export const WIRE_VARINT = 0;
 export const WIRE_FIXED64 = 1;
@@ -14,8 +15,6 @@ export const WIRE_BYTES = 2;
 export const WIRE_START_GROUP = 3;
 export const WIRE_END_GROUP = 4;
 export const WIRE_FIXED32 = 5;
-
-const PROTO_GROUP_NESTING_MAX = 32;
 
 /** A cursor over the bytes of one message. */
 export class ProtoReader {

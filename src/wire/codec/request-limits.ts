@@ -2,15 +2,10 @@
  * Limits the number of fields in a request while it is parsed. A field takes two bytes on the wire, less
  * if it is compressed, but hundreds once it is decoded, so a limit on bytes bounds neither CPU nor memory.
  */
-import { TXN_OPS_CEILING } from "../../core/kv/limit-checks.ts";
+import { TXN_OPS_CEILING } from "../../core/limits.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { MalformedMessage } from "./malformed-message.ts";
-
-/** Maximum number of keys in one read. */
-export const READ_KEYS_MAX = 65_536;
-
-/** Every occurrence of a field counts, at any depth, as does each element of a list. */
-export const REQUEST_FIELDS_MAX = 512;
+import { READ_KEYS_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 
 /** The requests that have long lists. */
 const FIELDS_MAX_BY_MESSAGE: Readonly<Partial<Record<MessageName, number>>> = {

@@ -1,7 +1,7 @@
 /** Changes to users and roles. Each is encoded as the JSON value of one command. */
 import { mapKeyToBytes } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limit-checks.ts";
+import { ROLE_GRANTS_MAX, USER_ROLES_MAX, TOKEN_DIGEST_LENGTH_MAX } from "../../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
 import { isAuthName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
 import { isKeyBound, isGrant, type Grant } from "./grants.ts";
@@ -31,8 +31,6 @@ export type AuthChange =
   | { readonly kind: "requestLogOut"; readonly digest: string }
   /** Announces the caller's simple token to all members. Does not change the auth store. */
   | { readonly kind: "logIn"; readonly digest: string };
-
-const TOKEN_DIGEST_LENGTH_MAX = 128;
 
 /** Returns whether the value is a well-formed, verifiable bcrypt hash. */
 export function isPasswordHash(hash: unknown): hash is string {

@@ -11,7 +11,7 @@ import {
   USER_REVOCATIONS_MAX,
   USER_ROLES_MAX,
   USERS_MAX,
-} from "../limit-checks.ts";
+} from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { wordsToHex } from "../../bytes.ts";
 import { isPasswordHash, isSecret, type AuthChange } from "./auth-change.ts";

@@ -7,7 +7,8 @@
  */
 import { ByteWriter, mapKeyToBytes, mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { AUTH_NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limit-checks.ts";
+import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX, CALLER_CACHE_ENTRIES_MAX } from "../../limits.ts";
+import { TOKEN_ID_LENGTH } from "../limit-checks.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
 /** Identifies a token of an external issuer. Both times are in seconds since 1970. `issuedAt` is 0 if unknown. */
@@ -41,8 +42,6 @@ export interface Caller extends CallerAttributes {
 const WITHOUT_ROOT = 1;
 const ALWAYS_AUTHORIZE = 2;
 const RUN_HEADER_BYTES = 8;
-/** Maximum number of cached decoded callers. The cache is cleared when it is full. */
-const CALLER_CACHE_ENTRIES_MAX = 4_096;
 
 /**
  * Creates a caller. Members reject its writes if a name is longer than AUTH_NAME_LENGTH_MAX or it has

@@ -3,7 +3,7 @@
  * that they can be serialized as JSON.
  */
 import { mapKeyToBytes, mapKey, type KeyInterval } from "../../bytes.ts";
-import { KEY_BYTES_MAX } from "../limit-checks.ts";
+import { KEY_BYTES_MAX } from "../../limits.ts";
 
 export type Access = "read" | "write" | "readwrite";
 

@@ -7,12 +7,7 @@
 import type { AuthStore } from "./auth-store.ts";
 import type { Caller } from "./caller.ts";
 import { authorize } from "./authorizer.ts";
-
-/** Leases with fewer keys are not cached. */
-const LEASE_WRITER_CACHE_KEYS_MIN = 8;
-const LEASE_WRITER_CACHE_ENTRIES_MAX = 4_096;
-/** Lower than LEASE_WRITER_CACHE_ENTRIES_MAX because a key can be as large as 32 KiB. */
-const LEASE_DENIED_KEYS_MAX = 256;
+import { LEASE_WRITER_CACHE_KEYS_MIN, LEASE_WRITER_CACHE_ENTRIES_MAX, LEASE_DENIED_KEYS_MAX } from "../../limits.ts";
 
 export class LeaseWriterCache {
   readonly #authStore: AuthStore;

@@ -6,10 +6,9 @@
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAuthName } from "./caller.ts";
+import { AUTHORS_BYTES_MAX } from "../../limits.ts";
 
 const PAGE_REVISIONS = 1_024;
-/** With few users, this covers the last 500,000 revisions that they wrote. */
-export const AUTHORS_BYTES_MAX: number = 1 << 20;
 const PAGE_BYTES = 2 * PAGE_REVISIONS;
 /** A serialized page has two digits in this base per revision. */
 const RADIX = 36;

@@ -1,5 +1,5 @@
 /** Each user's share of the leases, sessions and scans. These pools are fixed, so one user could otherwise take all of them. */
-import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../limit-checks.ts";
+import { USER_LEASES_MAX, USER_SCANS_MAX, USER_SESSIONS_MAX } from "../../limits.ts";
 import type { USER_LIMIT_NAMES } from "./usage-limits.ts";
 import type { AuthStore } from "./auth-store.ts";
 import { localUserOf, sessionOwnerOf, type Caller } from "./caller.ts";

@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { COMMAND_HEADER_BYTES, CommandBatch, CommandReader, OP_PUT } from "./command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
-import { KEY_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MS_MAX } from "../limit-checks.ts";
+import { KEY_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MS_MAX } from "../../limits.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { bytesOf, textOf } from "../test/model.ts";

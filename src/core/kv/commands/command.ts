@@ -13,14 +13,8 @@
  * that applies it. Applying can therefore reject a command, but always produces a result. The
  * limits that it enforces are constants, because members with different settings would diverge.
  */
-import {
-  KEY_BYTES_MAX,
-  COMMAND_BYTES_MAX,
-  NARROW_RESULT_BYTES,
-  REQUEST_BYTES_MAX,
-  isTtl,
-  areValidSessionParams,
-} from "../limit-checks.ts";
+import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX } from "../../limits.ts";
+import { isTtl, areValidSessionParams } from "../limit-checks.ts";
 import { featureLevelOf } from "../../feature-levels.ts";
 import { type RejectionCode, limitForCode, CommandError } from "../rejections.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";

@@ -6,7 +6,7 @@ import { packBatch } from "../test/apply-helpers.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { KEPT_BYTES_MAX } from "../limit-checks.ts";
+import { KEPT_BYTES_MAX } from "../../limits.ts";
 import { growthCost } from "./growth-cost.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";

@@ -17,7 +17,7 @@ import {
   OP_PUT,
   OP_TXN,
 } from "./command.ts";
-import { TXN_DEPTH_MAX } from "../limit-checks.ts";
+import { TXN_DEPTH_MAX } from "../../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
 import { COMPARE_HEADER_BYTES, KIND_INCREMENT, KIND_PUT, KIND_TXN, OP_HEADER_BYTES, TXN_HEADER_BYTES } from "./txn-codec.ts";
 

@@ -5,7 +5,7 @@
  * put. A renewal carries a list of 8-byte IDs as its value, so one small command renews every lease
  * that a node keeps alive. machine/lease-changes.ts applies these commands.
  */
-import { RENEWED_LEASES_MAX } from "../limit-checks.ts";
+import { RENEWED_LEASES_MAX } from "../../limits.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 
 export const LEASE_ID_BYTES = 8;

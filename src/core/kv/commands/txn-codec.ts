@@ -22,7 +22,7 @@
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
-import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { TXN_DEPTH_MAX, TXN_OPS_CEILING, TXN_OPS_MAX } from "../../limits.ts";
 import {
   AMOUNT_BYTES,
   FLAG_IGNORE_LEASE,
@@ -37,7 +37,6 @@ import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
   isOneKey,
-  TXN_OPS_MAX,
   type CompareResult,
   type CompareTarget,
   type TxnCommand,

@@ -7,12 +7,6 @@
 import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
-/**
- * Default for `limits.txnOpsMax`, the limit on a transaction's comparisons and on the operations in
- * each branch.
- */
-export const TXN_OPS_MAX = 128;
-
 /** The field of a key that a comparison tests. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
 export type CompareResult = "equal" | "not" | "less" | "greater";

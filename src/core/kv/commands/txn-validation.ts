@@ -9,7 +9,8 @@
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, singleKeyInterval, type KeyInterval } from "../../bytes.ts";
-import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../../limits.ts";
+import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { canonicalLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";

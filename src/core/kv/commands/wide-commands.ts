@@ -2,19 +2,19 @@
  * A command is wide if its result can be long even without its values, typically because it returns a
  * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/wide-writes.ts).
  */
-import { NARROW_RESULT_BYTES } from "../limit-checks.ts";
-import { KV_HEADER_BYTES, VALUE_INLINE_BYTES } from "../table/packed-kv.ts";
+import {
+  NARROW_RESULT_BYTES,
+  VALUE_INLINE_BYTES,
+  RANGE_KEY_SUFFIX_BYTES,
+  WIDE_WINDOW_WRITES_MAX,
+  WIDE_WINDOW_BYTES,
+} from "../../limits.ts";
+import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
 /** The headers of an operation's result and of a key-value, and a value that is never omitted. */
 const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
-/** The keys of a range are assumed to be at most this much longer than its start. */
-const RANGE_KEY_SUFFIX_BYTES = 128;
-
-const WIDE_WINDOW_WRITES_MAX = 256;
-/** The total size that the results of the wide writes in flight are expected to stay within. */
-const WIDE_WINDOW_BYTES: number = 1 << 20;
 
 /**
  * How many wide writes may be in flight. Most have small results, and need group commit like any other

@@ -31,7 +31,7 @@ import {
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { TxnReader } from "../commands/txn-codec.ts";
-import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
@@ -48,7 +48,6 @@ import {
   type AuthChangeListener,
 } from "./control-commands.ts";
 import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
-import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "./key-writer.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnExecutor } from "./txn.ts";

@@ -17,7 +17,7 @@ import {
   OP_DELETE_RANGE,
   OP_PUT,
 } from "../commands/command.ts";
-import { KEPT_BYTES_MAX } from "../limit-checks.ts";
+import { KEPT_BYTES_MAX } from "../../limits.ts";
 import type { CommandContext } from "./command-context.ts";
 import type { PreviousSink } from "./key-writer.ts";
 

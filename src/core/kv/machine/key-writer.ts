@@ -17,9 +17,7 @@ import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { encodeCounter, counterSum } from "./counter.ts";
 import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
-
-/** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
-export const TXN_COPY_BYTES_PER_RECORD_LOG2 = 12;
+import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 
 const NOTHING = new Uint8Array(0);
 

@@ -7,7 +7,7 @@
  */
 import { assert } from "../../assert.ts";
 import type { UserQuota } from "../auth/user-quota.ts";
-import { LEASES_MAX } from "../limit-checks.ts";
+import { LEASES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";

@@ -23,7 +23,7 @@ import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
 import { isReadOnly, oldestReadRevision } from "../commands/txn-command.ts";
-import { RESULT_BYTES_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { RESULT_BYTES_MAX, TXN_OPS_CEILING } from "../../limits.ts";
 import { KvHasher } from "../reads/kv-hasher.ts";
 import { LeaseReader } from "../reads/lease-reads.ts";
 import { lookUpPoints, recordAt } from "../reads/point-lookup.ts";

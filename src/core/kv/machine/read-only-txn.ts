@@ -4,7 +4,7 @@
  */
 import { assert } from "../../assert.ts";
 import type { Pin } from "../table/pins.ts";
-import { RESULT_BYTES_MAX } from "../limit-checks.ts";
+import { RESULT_BYTES_MAX } from "../../limits.ts";
 import type { ReadRejection } from "../reads/point-reads.ts";
 import { ResultWriter } from "../results/result.ts";
 import type { TxnCommand } from "../commands/txn-command.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { CACHED_RESULT_BYTES_MAX } from "../limit-checks.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
 import { rejectGrowth } from "../commands/no-space.ts";

@@ -7,7 +7,7 @@ import { FLAG_RESULT_TRUNCATED, RESULT_HEADER_BYTES, type ResultWriter } from ".
 import type { BatchSession } from "../../batch.ts";
 import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
 import type { RejectionCode } from "../rejections.ts";
-import { CACHED_RESULT_BYTES_MAX } from "../limit-checks.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,

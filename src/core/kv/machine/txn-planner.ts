@@ -7,6 +7,7 @@ import { compareBytes, commonPrefixLength } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
+import { TXN_COMPARE_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 
 /** A transaction and the branch that it takes. */
 export interface PlannedTxn {
@@ -19,8 +20,6 @@ export interface PlannedTxn {
   nested: readonly PlannedTxn[];
 }
 
-/** Comparing this many bytes (2 ** 10) costs about as much as handling one record. */
-const TXN_COMPARE_BYTES_PER_RECORD_LOG2 = 10;
 const NO_OPS: readonly TxnCommandOp[] = [];
 const NO_PLANS: readonly PlannedTxn[] = [];
 

@@ -6,7 +6,7 @@ import { CommandBatch } from "../commands/command.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand } from "../commands/txn-command.ts";
-import { TXN_KEYS_MAX } from "../limit-checks.ts";
+import { TXN_KEYS_MAX } from "../../limits.ts";
 import { ResultReader } from "../results/result.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import { bytesOf, intervalOf } from "../test/model.ts";

@@ -6,15 +6,10 @@
  * local caller is waiting for the results.
  */
 import type { RangeRequest } from "../commands/range-request.ts";
-import { TXN_KEYS_MAX } from "../limit-checks.ts";
+import { TXN_KEYS_MAX, TXN_SORT_BYTES_PER_KEY_LOG2, TXN_SORT_COMPARISONS_PER_KEY_LOG2 } from "../../limits.ts";
 import { isFiltered } from "../reads/range-reader.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { TableCursor } from "../table/table.ts";
-
-/** When sorting by value, comparing this many bytes (2 ** 10) costs about as much as one more key. */
-const TXN_SORT_BYTES_PER_KEY_LOG2 = 10;
-/** Sorting by a number is cheap: a comparison costs a quarter (2 ** -2) of advancing to the next key. */
-const TXN_SORT_COMPARISONS_PER_KEY_LOG2 = 2;
 
 /** For each range, call add() and then step() until `isDone` is true. */
 export class TxnScanCost {

@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
-import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limit-checks.ts";
+import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../../limits.ts";
 import { KvMachine } from "./machine.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { ReadRejection } from "../reads/point-reads.ts";

@@ -10,7 +10,7 @@
  */
 import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
-import { TXN_KEYS_MAX } from "../limit-checks.ts";
+import { TXN_KEYS_MAX, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 import type { LimitExcess, RejectionCode } from "../rejections.ts";
 import { LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
@@ -29,7 +29,7 @@ import {
   type TxnIncrement,
   type TxnPut,
 } from "../commands/txn-command.ts";
-import { TXN_COPY_BYTES_PER_RECORD_LOG2, type KeyWriter, type PreviousSink } from "./key-writer.ts";
+import type { KeyWriter, PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
 import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
 import { TxnScanCost } from "./txn-scan-cost.ts";

@@ -11,9 +11,7 @@ import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
 import type { Table, TableCursor } from "../table/table.ts";
-
-/** The number of bytes buffered before each checksum update. */
-const KV_HASH_BUFFER_BYTES = 16_384;
+import { KV_HASH_BUFFER_BYTES } from "../../limits.ts";
 
 /** Created by KvMachine.hash(). Call step() until it returns true and then read `hash`, or cancel(). */
 export class KvHasher {

@@ -10,7 +10,7 @@ import { ByteWriter } from "../../bytes.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { LeaseColumns, LeaseTable } from "../state/lease-table.ts";
 import type { Pin } from "../table/pins.ts";
-import { RESULT_BYTES_MAX } from "../limit-checks.ts";
+import { RESULT_BYTES_MAX } from "../../limits.ts";
 import { IncrementalSort } from "../table/incremental-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 

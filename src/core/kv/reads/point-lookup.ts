@@ -2,7 +2,8 @@
 import type { ByteWriter } from "../../bytes.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { READ_ABSENT, READ_FOUND, READ_OMITTED, POINT_READS_MAX, PointReadDecoder } from "./point-reads.ts";
+import { READ_ABSENT, READ_FOUND, READ_OMITTED, PointReadDecoder } from "./point-reads.ts";
+import { POINT_READS_MAX } from "../../limits.ts";
 
 export interface PointLookup {
   readonly reads: Uint8Array;

@@ -34,9 +34,6 @@ export interface ReadRejection {
   readonly revision: number;
 }
 
-/** Maximum number of point reads in a batch. */
-export const POINT_READS_MAX = 65_536;
-
 export const READ_ABSENT = 0;
 export const READ_FOUND = 1;
 export const READ_OMITTED = 2;

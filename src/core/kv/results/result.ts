@@ -22,7 +22,13 @@
  * The revision is the store's revision after the command. If a batch could not be decoded to its
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
-import { RESULT_BYTES_MAX, CACHED_RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../limit-checks.ts";
+import {
+  RESULT_BYTES_MAX,
+  CACHED_RESULT_BYTES_MAX,
+  RESULT_BYTES_GUARANTEED,
+  RESULT_INLINE_BYTES,
+  RESULT_SLACK_BYTES_MAX,
+} from "../../limits.ts";
 import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import {
@@ -54,9 +60,6 @@ export const FLAG_SUCCEEDED = 2;
 export const FLAG_RESULT_TRUNCATED = 4;
 /** Set if some key-values lack their values (omitted-values.ts). */
 export const FLAG_RESULT_OMITS = 8;
-
-/** A ByteWriter can start out this large, so this much slack is not worth a copy. */
-const RESULT_SLACK_BYTES_MAX = 65_536;
 
 /** Encodes results. Each state machine reuses one instance for all entries. */
 export class ResultWriter {

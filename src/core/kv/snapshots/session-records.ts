@@ -4,7 +4,8 @@
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { REJECTION_CODES } from "../rejections.ts";
-import { CACHED_RESULT_BYTES_MAX, areValidSessionParams } from "../limit-checks.ts";
+import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
+import { areValidSessionParams } from "../limit-checks.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,

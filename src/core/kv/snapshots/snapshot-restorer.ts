@@ -7,7 +7,7 @@
 import { isCount } from "../../count.ts";
 import { ByteWriter, compareBytes } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
-import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../limit-checks.ts";
+import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
 import { LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { KvMachine } from "../machine/machine.ts";

@@ -23,12 +23,7 @@ import {
 } from "./format.ts";
 import type { TableCursor } from "../table/table.ts";
 import { authRecordTexts, leaseOwnerText, writeAuthRecord } from "./auth-records.ts";
-
-/**
- * Maximum number of records visited per slice. A slice can therefore be smaller than requested, or
- * even empty.
- */
-const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
+import { SNAPSHOT_SLICE_RECORDS_MAX } from "../../limits.ts";
 
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {

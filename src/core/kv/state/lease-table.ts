@@ -8,14 +8,12 @@
  * A lease created implicitly by a put (`ttlMs`) is removed with its last key. A lease granted to a
  * client lasts until it expires or is revoked.
  */
-import { LEASES_MAX } from "../limit-checks.ts";
+import { LEASES_MAX, LEASE_TABLE_SHARDS } from "../../limits.ts";
 import { assert } from "../../assert.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { RecordSet } from "../table/record-set.ts";
 import type { RecordRef } from "../table/table.ts";
 
-/** The lookup map is sharded because a single large map would cause a long pause on every resize. */
-const LEASE_TABLE_SHARDS = 64;
 const NO_SLOT = 0xffff_ffff;
 const NO_REFS: readonly RecordRef[] = [];
 

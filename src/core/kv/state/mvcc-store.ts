@@ -5,7 +5,7 @@
  */
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { HistoryLedger, type HistoryLimits } from "../table/history-ledger.ts";
-import { DATA_BYTES_MAX, KEYS_MAX } from "../limit-checks.ts";
+import { DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
 import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";

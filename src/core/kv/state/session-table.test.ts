@@ -6,7 +6,7 @@ import {
   SESSION_SLOTS_MAX,
   SESSION_WINDOW_MAX,
   SESSIONS_MAX,
-} from "../limit-checks.ts";
+} from "../../limits.ts";
 import {
   FLAG_BODY_CACHED,
   FLAG_BODY_DROPPED,

@@ -27,7 +27,8 @@ import {
   SESSION_SLOTS_MAX,
   SESSIONS_MAX,
   COMMANDS_MAX,
-} from "../limit-checks.ts";
+  SESSION_RING_SLOTS_MIN,
+} from "../../limits.ts";
 
 /** The possible verdicts on a command. */
 export const SESSION_APPLY = 0;
@@ -40,7 +41,6 @@ export const SESSION_MALFORMED = 4;
 export const FLAG_BODY_CACHED = 64;
 export const FLAG_BODY_DROPPED = 128;
 
-const SESSION_RING_SLOTS_MIN = 64;
 /**
  * The highest valid sequence number, chosen so that the numbers of the remaining commands in its
  * batch are still safe integers.

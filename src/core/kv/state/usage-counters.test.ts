@@ -11,7 +11,7 @@ import type { Grant } from "../auth/grants.ts";
 import { authorize } from "../auth/authorizer.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import type { TxnCommandOp } from "../commands/txn-command.ts";
-import { USAGE_LIMITS_MAX } from "../limit-checks.ts";
+import { USAGE_LIMITS_MAX } from "../../limits.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { isLimitRejection, type Rejection } from "../rejections.ts";
 import { ResultReader } from "../results/result.ts";

@@ -6,6 +6,7 @@
  * and must be identical on all members. So must the two limits, which is why snapshots carry them.
  */
 import { assert } from "../../assert.ts";
+import { HISTORY_BUCKET_REVISIONS } from "../../limits.ts";
 
 /**
  * History limits. History beyond either one is compacted, except that the last entry's revisions
@@ -23,9 +24,6 @@ export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, by
 export function areValidHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {
   return Number.isSafeInteger(revisionsMax) && revisionsMax >= 1 && Number.isSafeInteger(bytesMax) && bytesMax >= 0;
 }
-
-/** The number of revisions per bucket, small enough to scan a bucket without a noticeable pause. */
-const HISTORY_BUCKET_REVISIONS = 4_096;
 
 /** A bucket with the sizes of SHARE revisions, indexed by `revision % SHARE`. */
 interface Bucket {

@@ -8,6 +8,7 @@
  * interval and share one value.
  */
 import { compareBytes, mapKey, type KeyInterval } from "../../bytes.ts";
+import { INTERVAL_FILTER_KEYS_MIN } from "../../limits.ts";
 
 interface TreeNode<T> {
   readonly interval: KeyInterval;
@@ -19,8 +20,6 @@ interface TreeNode<T> {
   maxEnd: Uint8Array | undefined;
 }
 
-/** The number of single keys at which the filter is enabled. */
-const INTERVAL_FILTER_KEYS_MIN = 16;
 const FILTER_SLOTS = 1 << 16;
 const FILTER_SATURATED = 0xffff;
 

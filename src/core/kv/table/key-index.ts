@@ -39,11 +39,6 @@ import {
  */
 const SEGMENT_USED_MAX = (SEGMENT_SLOTS * 3) / 4;
 const SPLIT_LIVE_MIN = SEGMENT_SLOTS / 2;
-/**
- * Maximum number of keys. With a uniform hash, no segment is then more than two-thirds full at the
- * largest directory size.
- */
-export const INDEX_KEYS_MAX: number = 1 << 26;
 
 /** The writer's side of a table's hash index. */
 export class KeyIndex {

@@ -10,6 +10,7 @@
 import type { ByteWriter } from "../../bytes.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "./lease-id.ts";
 import type { RecordRef, Table } from "./table.ts";
+import { VALUE_INLINE_BYTES } from "../../limits.ts";
 
 export const KV_HEADER_BYTES = 40;
 
@@ -32,9 +33,6 @@ export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOn
   packKv(writer.view, writer.length, table, ref, keysOnly);
   writer.length += bytes;
 }
-
-/** A value of at most this length is never omitted, because it is about as long as the reference to it. */
-export const VALUE_INLINE_BYTES = 64;
 
 /** Returns whether a result omits the value, because it is long and would end behind `inlineEnd`. */
 export function isOmitted(writer: ByteWriter, table: Table, ref: RecordRef, inlineEnd: number): boolean {

@@ -23,7 +23,8 @@ import type { DeletionCause, RecordRef, Table, TableCursor } from "./table.ts";
 import type { KeyInterval } from "../../bytes.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
-import { INDEX_KEYS_MAX, KeyIndex } from "./key-index.ts";
+import { INDEX_KEYS_MAX, TABLE_UNLINKED_MAX, COMPACTION_PREFETCH_EVENTS } from "../../limits.ts";
+import { KeyIndex } from "./key-index.ts";
 import { KeyTree } from "./key-tree.ts";
 import {
   CAUSE_SHIFT,
@@ -63,12 +64,8 @@ import { SlabAllocator } from "./slab-allocator.ts";
 import { PackedCursor } from "./table-cursor.ts";
 
 const NO_VALUE = new Uint8Array(0);
-/** Maximum number of unlinked allocations that can wait for the readers to be notified. */
-const TABLE_UNLINKED_MAX = 4096;
 /** Compacting one event frees at most the previous record, the event's own record, and its key. */
 const UNLINKED_PER_EVENT = 3;
-/** The number of events that compaction prefetches. See #prefetch(). */
-const COMPACTION_PREFETCH_EVENTS = 32;
 /** A put needs at most two allocations: one for the key and one for the record. */
 const SLABS_PER_PUT = 2;
 

@@ -3,11 +3,7 @@
  * The replicated compact revision does not wait for pins, and once it has passed a pinned revision,
  * only the pin's holder can read there.
  */
-
-/** Maximum number of pins held by scans, whose duration is up to the client. */
-export const SCANS_MAX = 10_000;
-/** Every range read needs a pin briefly, so scans must not be able to exhaust them. */
-export const PINS_MAX: number = 2 * SCANS_MAX;
+import { PINS_MAX } from "../../limits.ts";
 
 /** Keeps one revision readable until it is released. */
 export interface Pin {

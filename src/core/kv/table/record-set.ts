@@ -4,10 +4,7 @@
  * are small and use a single Set.
  */
 import type { RecordRef } from "./table.ts";
-
-/** The size at which a set is split into SHARDS shards. This happens once and takes a few milliseconds. */
-const RECORD_SET_SHARD_THRESHOLD = 16_384;
-const RECORD_SET_SHARDS = 64;
+import { RECORD_SET_SHARD_THRESHOLD, RECORD_SET_SHARDS } from "../../limits.ts";
 
 /** A set of references to records. */
 export class RecordSet {

@@ -47,6 +47,13 @@ import {
   type SharedTableGrowth,
   type SharedTableHandle,
 } from "./layout.ts";
+import {
+  SHARED_READ_ATTEMPTS_MAX,
+  SHARED_READ_UNPUBLISHED_MAX,
+  SHARED_SLOT_ATTEMPTS_MAX,
+  SHARED_READ_POOLED_BYTES_MAX,
+  SHARED_READ_POOL_BYTES,
+} from "../../limits.ts";
 
 export type { SharedTableGrowth, SharedTableHandle } from "./layout.ts";
 
@@ -63,18 +70,6 @@ export interface SharedHit {
   readonly value: Uint8Array<ArrayBuffer>;
 }
 
-/** Maximum number of attempts when the writer keeps reclaiming memory. */
-const SHARED_READ_ATTEMPTS_MAX = 8;
-/** Maximum number of a key's unpublished records to skip before abandoning the read. */
-const SHARED_READ_UNPUBLISHED_MAX = 4096;
-/**
- * Maximum number of attempts to read a slot, at a few nanoseconds each. The writer thread may have
- * been preempted in the middle of an update.
- */
-const SHARED_SLOT_ATTEMPTS_MAX = 10_000;
-/** Values up to this size are copied into pooled buffers. */
-const SHARED_READ_POOLED_BYTES_MAX = 1024;
-const SHARED_READ_POOL_BYTES = 16_384;
 const AGAIN = "again";
 const RETRY = "retry";
 

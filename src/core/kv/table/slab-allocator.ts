@@ -24,6 +24,7 @@ import {
   VALUE_BYTES_MAX,
   type SharedTableGrowth,
 } from "./layout.ts";
+import { SLAB_REUSE_SLACK } from "../../limits.ts";
 
 /** Larger allocations get a dedicated slab. */
 const SLOT_UNITS_MAX = SLAB_UNITS / 4;
@@ -33,8 +34,6 @@ const LARGE = 254;
 const POOLED = 255;
 /** The pool may hold an eighth of all memory, or this much if that is larger. */
 const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
-/** The fraction by which a pooled slab may exceed the requested size. */
-const SLAB_REUSE_SLACK = 1 / 4;
 
 const NO_WORDS = new Uint32Array(0);
 const NO_BYTES = new Uint8Array(0);

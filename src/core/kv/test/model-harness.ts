@@ -18,7 +18,7 @@ import { ResultReader } from "../results/result.ts";
 import { SnapshotRestorer, type SnapshotSerializer } from "../snapshots/snapshot-restorer.ts";
 import type { Table } from "../table/table.ts";
 import { decodeWatchEvent } from "../watches/event.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limit-checks.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../limits.ts";
 import type { WatchOutput, WatchRequest } from "../watches/hub.ts";
 import type { PartLimits } from "../watches/cohort.ts";
 import { sessionId, type EntrySession, type PlainCommand } from "./model-sessions.ts";

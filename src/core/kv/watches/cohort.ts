@@ -20,9 +20,7 @@ import type { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { watchEventBytes, writeWatchEvent } from "./event.ts";
 import type { Watcher, WatchOutput, RevisionPart } from "./watcher.ts";
-
-/** A revision with more events than this is sent in parts. */
-export const REVISION_PART_EVENTS = 8_192;
+import { REVISION_PART_EVENTS } from "../../limits.ts";
 
 /** Size limits for a part. A part ends with the event that fills it. */
 export interface PartLimits {

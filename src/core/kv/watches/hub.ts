@@ -17,39 +17,24 @@ import { assert } from "../../assert.ts";
 import { boundBytes } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { PART_LIMITS, WatchCohort, type CohortSink, type PartLimits } from "./cohort.ts";
-import { watchForcedFreeRevision, RETAINED_HISTORY_LIMITS, RESET_BYTES_MAX, RESET_BYTES_MIN, WatchResets } from "./resets.ts";
+import { watchForcedFreeRevision, RETAINED_HISTORY_LIMITS, WatchResets } from "./resets.ts";
+import {
+  RESET_BYTES_MAX,
+  RESET_BYTES_MIN,
+  WATCH_MESSAGE_OVERHEAD_BYTES,
+  WATCH_RESET_SLICE_RECORDS,
+  COHORTS_MAX,
+  COHORT_JOIN_EVENTS_MAX,
+  WATCHES_OUTSTANDING_BYTES_MAX,
+  WATCH_OUTSTANDING_BYTES_MIN,
+  REVISION_PART_WAIT_MS_MAX,
+  REVISION_PART_RESUME_MS,
+} from "../../limits.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../limit-checks.ts";
 
-export { REVISION_PART_EVENTS } from "./cohort.ts";
-export { RESET_BYTES_MAX } from "./resets.ts";
+export { REVISION_PART_EVENTS } from "../../limits.ts";
+export { RESET_BYTES_MAX } from "../../limits.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
-
-/** The number of records read for one reset before moving on to the next watcher. */
-const WATCH_RESET_SLICE_RECORDS = 256;
-/** Maximum number of cohorts catching up at once. Each reads every event from its position to the front. */
-export const COHORTS_MAX = 4;
-/**
- * A watcher joins a cohort that is within this many events of its position. Otherwise it gets a new
- * cohort, if the limit allows.
- */
-const COHORT_JOIN_EVENTS_MAX = 1_024;
-/**
- * Limit on the bytes outstanding across all watchers, that is, sent but not yet returned as credit.
- * Above it, each watcher may still receive WATCH_OUTSTANDING_BYTES_MIN.
- */
-export const WATCHES_OUTSTANDING_BYTES_MAX: number = 16 << 20;
-export const WATCH_OUTSTANDING_BYTES_MIN = 1_024;
-/**
- * A revision that is sent in parts stays in memory, even if it is very large, as long as its
- * consumer takes each part within this time.
- */
-export const REVISION_PART_WAIT_MS_MAX = 30_000;
-/**
- * How long such a revision is retained after its last consumer, so that a client that disconnects
- * in the middle of it can start it again.
- */
-export const REVISION_PART_RESUME_MS = 10_000;
 
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
 

@@ -10,21 +10,8 @@ import type { KvMachine } from "../machine/machine.ts";
 import type { HistoryLimits } from "../table/history-ledger.ts";
 import { decodeKv } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
+import { RESET_READS_MAX, RESET_PINS_MAX } from "../../limits.ts";
 
-/**
- * A reset up to this size is a single output. A larger one is sent in parts of about this size,
- * each ending with the record that fills it.
- */
-export const RESET_BYTES_MAX = 262_144;
-/** The part size while the limit on outstanding bytes across all watchers is reached. */
-export const RESET_BYTES_MIN = 4_096;
-/** Maximum number of parts being read concurrently. */
-export const RESET_READS_MAX = 32;
-/**
- * Maximum number of pins held by resets, which leaves some for other reads. At the limit, the reset
- * that has waited longest for its consumer loses its pin and restarts.
- */
-const RESET_PINS_MAX = 1_000;
 /**
  * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
  * middle of a revision are also capped by the history limits themselves.

@@ -1,0 +1,476 @@
+/** Limits and timeouts of src/core. */
+
+// Authentication
+
+/** Maximum length of the token digest in a login command, which bounds what a login adds to the log. */
+export const TOKEN_DIGEST_LENGTH_MAX = 128;
+/**
+ * Maximum number of revoked tokens recorded per user. Evicting one invalidates all of the user's
+ * tokens that are at least as old.
+ */
+export const USER_REVOCATIONS_MAX = 32;
+
+// Authorization
+
+/** Maximum number of decoded callers that the state machine caches. The cache is cleared when it is full. */
+export const CALLER_CACHE_ENTRIES_MAX = 4_096;
+/**
+ * Authorization results are cached only for leases with at least this many keys. Smaller leases are
+ * cheap to recheck.
+ */
+export const LEASE_WRITER_CACHE_KEYS_MIN = 8;
+/** Maximum number of leases for which an authorized writer is cached. The cache is cleared when it is full. */
+export const LEASE_WRITER_CACHE_ENTRIES_MAX = 4_096;
+/**
+ * Maximum number of leases for which the last denied key is cached. Lower than
+ * LEASE_WRITER_CACHE_ENTRIES_MAX because a key can be as large as 32 KiB.
+ */
+export const LEASE_DENIED_KEYS_MAX = 256;
+
+// Users and roles
+
+/**
+ * Memory budget for recording which user wrote each revision. With few users, it covers the last
+ * 500,000 revisions that they wrote.
+ */
+export const AUTHORS_BYTES_MAX: number = 1 << 20;
+/** Maximum length of a user or role name, in UTF-16 code units. */
+export const AUTH_NAME_LENGTH_MAX = 256;
+/** Maximum number of users. AUTH_STORE_BYTES_MAX also limits their total size. */
+export const USERS_MAX = 65_536;
+/** Maximum number of roles. AUTH_STORE_BYTES_MAX also limits their total size. */
+export const ROLES_MAX = 65_536;
+/** Maximum number of roles per user, which bounds the work of one permission check. */
+export const USER_ROLES_MAX = 256;
+/** Maximum number of permissions per role. Every change to a role rebuilds all of them. */
+export const ROLE_GRANTS_MAX = 4_096;
+/**
+ * Limit on the JSON size of all users and roles. 10,000 users with ten roles each plus 1,000 roles
+ * with 100 ranges each take about 7 MB.
+ */
+export const AUTH_STORE_BYTES_MAX = 16_777_216;
+
+// Transactions
+
+/**
+ * Default for `limits.txnOpsMax`, the limit on a transaction's comparisons and on the operations in
+ * each branch. It matches etcd's --max-txn-ops.
+ */
+export const TXN_OPS_MAX = 128;
+/**
+ * Hard limit on the comparisons and operations in one transaction, including nested ones. It
+ * applies even if `limits.txnOpsMax` is higher.
+ */
+export const TXN_OPS_CEILING = 10_000;
+/** Maximum nesting depth of transactions, which bounds the recursion that decodes and validates them. */
+export const TXN_DEPTH_MAX = 16;
+/**
+ * Maximum number of keys that the comparisons and ranges of one write transaction may scan. Such a
+ * transaction blocks all other writes, and this many keys take tens of milliseconds.
+ */
+export const TXN_KEYS_MAX = 100_000;
+
+// Results
+
+/**
+ * When the size of a range's result is estimated, its keys are assumed to be at most this much
+ * longer than the start of the range.
+ */
+export const RANGE_KEY_SUFFIX_BYTES = 128;
+/**
+ * Maximum number of wide writes in flight. Most have small results and need group commit like any
+ * other write, so the window grows to this size while results stay small.
+ */
+export const WIDE_WINDOW_WRITES_MAX = 256;
+/**
+ * Target for the total result size of the wide writes in flight. One result of this size shrinks
+ * the window to its minimum.
+ */
+export const WIDE_WINDOW_BYTES: number = 1 << 20;
+/**
+ * A write's result includes long values only within this many bytes, and the rest are fetched from
+ * history (kv/results/omitted-values.ts). It is below CACHED_RESULT_BYTES_MAX.
+ */
+export const RESULT_INLINE_BYTES = 3_072;
+/**
+ * Maximum size of a result without its values, above which a command counts as wide
+ * (kv/commands/wide-commands.ts).
+ */
+export const NARROW_RESULT_BYTES = 4_096;
+/**
+ * A result up to this size is never truncated, however far behind its caller is. It fits the result
+ * of any command that is not wide.
+ */
+export const RESULT_BYTES_GUARANTEED: number = RESULT_INLINE_BYTES + NARROW_RESULT_BYTES + 16;
+/** Limit on the total result size of one batch or one range. A larger range must be paginated. */
+export const RESULT_BYTES_MAX = 67_108_864;
+/**
+ * Unused space in a result buffer that is not worth a copy to reclaim, because a ByteWriter can
+ * start out this large.
+ */
+export const RESULT_SLACK_BYTES_MAX = 65_536;
+/**
+ * A value of at most this length is never omitted from a result, because it is about as long as the
+ * reference to it.
+ */
+export const VALUE_INLINE_BYTES = 64;
+
+// Replicated data
+
+/**
+ * Maximum key size. An interval bound may be one byte longer. Like every limit in this section, it
+ * is part of the format: a member with another value would apply the same log differently.
+ */
+export const KEY_BYTES_MAX = 32_768;
+/** Maximum size of a command, excluding its session. Also the ceiling for the `requestBytesMax` option. */
+export const COMMAND_BYTES_MAX = 16_777_216;
+/**
+ * Maximum number of live keys. It is fixed, so that whether a command is applied never depends on
+ * an individual member's memory.
+ */
+export const KEYS_MAX = 16_777_216;
+/** Maximum logical size of the live keys (docs/formats.md). Fixed for the same reason as KEYS_MAX. */
+export const DATA_BYTES_MAX = 4_294_967_296;
+/**
+ * Limit on the total size of the values that one batch's `ignoreValue` puts keep, and thus write to
+ * history again. Without it, a few bytes of log could consume a lot of memory.
+ */
+export const KEPT_BYTES_MAX = 67_108_864;
+/**
+ * Maximum number of commands in a batch; any beyond it are not applied. Generated lease and session
+ * IDs have 16 bits for a command's position.
+ */
+export const COMMANDS_MAX = 65_536;
+
+// Requests
+
+/**
+ * Default for `requestBytesMax`, which covers one command's key, value and header. It matches
+ * etcd's --max-request-bytes (1.5 MiB).
+ */
+export const REQUEST_BYTES_MAX = 1_572_864;
+
+// Leases
+
+/** Maximum TTL: 285 years, the same as in etcd. */
+export const TTL_MS_MAX = 9_000_000_000_000;
+/**
+ * Maximum number of leases in the store. It is fixed, so that whether a command is applied never
+ * depends on an individual member's memory.
+ */
+export const LEASES_MAX = 1_000_000;
+/**
+ * Once an entry has expired this many keys, it expires no more leases, which bounds the delay to
+ * its commands. The remaining due leases expire with the next entry.
+ */
+export const EXPIRED_KEYS_MAX = 1_000;
+/** Maximum number of IDs in one renewal. A node that keeps more leases alive sends several. */
+export const RENEWED_LEASES_MAX = 65_536;
+/**
+ * Number of shards in the lease lookup map, because a single large map would cause a long pause on
+ * every resize. Must be a power of two.
+ */
+export const LEASE_TABLE_SHARDS = 64;
+
+// Sessions
+
+/** Maximum number of open sessions, which bounds the replicated deduplication state. Opening another is rejected. */
+export const SESSIONS_MAX = 4_096;
+/** Maximum number of in-flight writes per session. A full batch of COMMANDS_MAX commands fits. */
+export const SESSION_WINDOW_MAX = 65_536;
+/** Limit on the sum of all session windows, which bounds the memory of their ring buffers. */
+export const SESSION_SLOTS_MAX = 4_194_304;
+/**
+ * The fraction of SESSIONS_MAX and SESSION_SLOTS_MAX that client sessions may use. The rest is
+ * reserved for members.
+ */
+export const CLIENT_SESSIONS_SHARE = 0.75;
+/** Minimum idle timeout of a session. */
+export const SESSION_LIFE_MS_MIN = 1_000;
+/** Maximum idle timeout of a session: 30 days. After that, the window of a client that never returns is reclaimed. */
+export const SESSION_LIFE_MS_MAX = 2_592_000_000;
+/**
+ * Maximum size of a result that a session caches, excluding its header. For a larger result, only
+ * the outcome and the revision are cached.
+ */
+export const CACHED_RESULT_BYTES_MAX = 4_096;
+/** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. */
+export const CACHED_RESULT_OVERHEAD_BYTES = 256;
+/**
+ * Limit on the cached results of all sessions combined. Beyond it, the oldest results are reduced
+ * to their outcome and revision.
+ */
+export const RESULT_CACHE_BYTES_MAX = 67_108_864;
+/** Initial length of a session's ring buffer, which doubles as needed to fit its window. Must be a power of two. */
+export const SESSION_RING_SLOTS_MIN = 64;
+
+// Usage limits
+
+/**
+ * Maximum number of users and prefixes that can have limits. Each takes one slot in which threads
+ * count its usage.
+ */
+export const USAGE_LIMITS_MAX = 1_024;
+/** Maximum size of a prefix that has limits. */
+export const USAGE_LIMIT_PREFIX_BYTES_MAX = 256;
+/** Default limit on one user's leases: a quarter of LEASES_MAX, so that one user cannot take them all. */
+export const USER_LEASES_MAX = 250_000;
+/** Default limit on one user's sessions: a third of the clients' share of SESSIONS_MAX. */
+export const USER_SESSIONS_MAX = 1_024;
+/** Default limit on one user's open scans: a quarter of SCANS_MAX. */
+export const USER_SCANS_MAX = 2_500;
+/**
+ * A user with more writable ranges than this is indexed by a single span that encloses them all,
+ * which bounds the size of the interval index.
+ */
+export const USAGE_COUNTER_SPANS_MAX = 16;
+
+// Watches
+
+/**
+ * Flow-control credit that each watch message costs in addition to its content, so that empty
+ * messages are bounded too. The node charges it and every consumer returns it.
+ */
+export const WATCH_MESSAGE_OVERHEAD_BYTES = 64;
+/**
+ * A revision with more events than this is sent in parts, so that a revision with a million events
+ * needs no more memory than one with ten thousand.
+ */
+export const REVISION_PART_EVENTS = 8_192;
+/**
+ * The number of records read for one reset before moving on to the next watcher, so that resets
+ * share the budget fairly.
+ */
+export const WATCH_RESET_SLICE_RECORDS = 256;
+/**
+ * Maximum number of cohorts catching up at once. It is small because each reads every event from
+ * its position to the end of history.
+ */
+export const COHORTS_MAX = 4;
+/**
+ * A watcher joins a cohort that is within this many events of its position. Otherwise it gets a new
+ * cohort, if COHORTS_MAX allows.
+ */
+export const COHORT_JOIN_EVENTS_MAX = 1_024;
+/**
+ * Limit on the bytes sent to all watchers and not yet returned as credit. Above it, each watcher
+ * may still receive WATCH_OUTSTANDING_BYTES_MIN.
+ */
+export const WATCHES_OUTSTANDING_BYTES_MAX: number = 16 << 20;
+/**
+ * The bytes that a watcher may have outstanding even above WATCHES_OUTSTANDING_BYTES_MAX, so that
+ * slow consumers cannot block the others.
+ */
+export const WATCH_OUTSTANDING_BYTES_MIN = 1_024;
+/**
+ * A revision that is sent in parts stays in memory, even if it is very large, as long as its
+ * consumer takes each part within this time.
+ */
+export const REVISION_PART_WAIT_MS_MAX = 30_000;
+/**
+ * How long a revision that was sent in parts is retained after its last consumer, so that a client
+ * that disconnects in the middle of it can start it again.
+ */
+export const REVISION_PART_RESUME_MS = 10_000;
+/**
+ * A watch reset up to this size is a single output. A larger one is sent in parts of about this
+ * size, so that a reset of any size uses bounded memory.
+ */
+export const RESET_BYTES_MAX = 262_144;
+/** The part size of a watch reset while WATCHES_OUTSTANDING_BYTES_MAX is reached. */
+export const RESET_BYTES_MIN = 4_096;
+/**
+ * Maximum number of reset parts being read concurrently. Together with RESET_BYTES_MAX, it bounds
+ * the memory that resets use.
+ */
+export const RESET_READS_MAX = 32;
+/**
+ * Maximum number of pins held by resets, which leaves most of PINS_MAX for other reads. At the
+ * limit, the reset that has waited longest for its consumer loses its pin and restarts.
+ */
+export const RESET_PINS_MAX = 1_000;
+
+// Work accounting
+
+/** In a transaction, copying this many bytes (2 ** 12) costs about as much as handling one record. */
+export const TXN_COPY_BYTES_PER_RECORD_LOG2 = 12;
+/**
+ * In a transaction's comparisons, comparing this many bytes (2 ** 10) costs about as much as
+ * handling one record. The cost counts toward TXN_KEYS_MAX, so it must be the same on all members.
+ */
+export const TXN_COMPARE_BYTES_PER_RECORD_LOG2 = 10;
+/**
+ * When a transaction sorts by value, comparing this many bytes (2 ** 10) costs about as much as
+ * scanning one more key. The cost counts toward TXN_KEYS_MAX, so it must be the same on all
+ * members.
+ */
+export const TXN_SORT_BYTES_PER_KEY_LOG2 = 10;
+/**
+ * When a transaction sorts by a number, a comparison costs a quarter (2 ** -2) of advancing to the
+ * next key. The cost counts toward TXN_KEYS_MAX, so it must be the same on all members.
+ */
+export const TXN_SORT_COMPARISONS_PER_KEY_LOG2 = 2;
+/** In a range read, copying this many bytes (2 ** 12) costs about as much as handling one record. */
+export const RANGE_COPY_BYTES_PER_RECORD_LOG2 = 12;
+/**
+ * When a range is sorted by value, comparing this many bytes (2 ** 10) costs about as much as
+ * handling one record.
+ */
+export const SORT_BYTES_PER_RECORD_LOG2 = 10;
+
+// Reads
+
+/** The number of bytes buffered before each checksum update when the key-value data is hashed. */
+export const KV_HASH_BUFFER_BYTES = 16_384;
+/** Maximum number of point reads in a batch, which bounds the work of serving it in one step. */
+export const POINT_READS_MAX = 65_536;
+/** Maximum number of pins held by scans, whose duration is up to the client. */
+export const SCANS_MAX = 10_000;
+/**
+ * Maximum number of pins. Every range read needs one briefly, so this is twice SCANS_MAX and scans
+ * cannot exhaust them.
+ */
+export const PINS_MAX: number = 2 * SCANS_MAX;
+
+// Snapshots
+
+/**
+ * Maximum number of records visited per slice of a snapshot stream, which bounds the pause. A slice
+ * can therefore be smaller than requested, or even empty.
+ */
+export const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
+
+// History
+
+/**
+ * The number of revisions per bucket of the history ledger, small enough to scan a bucket without a
+ * noticeable pause.
+ */
+export const HISTORY_BUCKET_REVISIONS = 4_096;
+
+// Table
+
+/**
+ * The number of single-key intervals at which an interval index enables its counting filter, which
+ * avoids allocating a string for most lookups.
+ */
+export const INTERVAL_FILTER_KEYS_MIN = 16;
+/**
+ * Maximum number of keys in the hash index. With a uniform hash, no segment is then more than
+ * two-thirds full at the largest directory size.
+ */
+export const INDEX_KEYS_MAX: number = 1 << 26;
+/**
+ * Maximum number of unlinked allocations that can wait for readers to be notified. Each
+ * notification makes concurrent reads retry, so frees are batched.
+ */
+export const TABLE_UNLINKED_MAX = 4096;
+/**
+ * The number of events that compaction prefetches, so that the CPU overlaps the cache misses. This
+ * halves compaction time.
+ */
+export const COMPACTION_PREFETCH_EVENTS = 32;
+/**
+ * The size at which a record set is split into RECORD_SET_SHARDS shards. This happens once and
+ * takes a few milliseconds.
+ */
+export const RECORD_SET_SHARD_THRESHOLD = 16_384;
+/**
+ * Number of shards in a large record set, because a single Set copies its entire contents when it
+ * resizes. Must be a power of two.
+ */
+export const RECORD_SET_SHARDS = 64;
+/**
+ * The fraction by which a pooled slab may exceed the requested size and still be reused. It limits
+ * the memory wasted per large value.
+ */
+export const SLAB_REUSE_SLACK: number = 1 / 4;
+/**
+ * Up to this length, bytes are copied into a slab one at a time, because a call to set() costs as
+ * much as a loop over this many bytes.
+ */
+export const SLAB_COPY_SHORT_BYTES_MAX = 48;
+/** At this length and above, two set() calls through an aligned buffer beat a loop over words. */
+export const SLAB_COPY_LONG_BYTES_MIN = 1_024;
+
+// Shared-memory reads
+
+/**
+ * Maximum number of attempts at a read while the writer keeps reclaiming memory. After that, the
+ * read goes to the table's own thread.
+ */
+export const SHARED_READ_ATTEMPTS_MAX = 8;
+/**
+ * Maximum number of a key's unpublished records to skip before abandoning the read. It bounds the
+ * loop, since the reader may be looking at reused memory.
+ */
+export const SHARED_READ_UNPUBLISHED_MAX = 4096;
+/**
+ * Maximum number of attempts to read a seqlock-protected slot, at a few nanoseconds each. The
+ * writer thread may have been preempted in the middle of an update.
+ */
+export const SHARED_SLOT_ATTEMPTS_MAX = 10_000;
+/**
+ * Values up to this size are copied into pooled buffers, since a separate ArrayBuffer would cost
+ * more than the rest of the read.
+ */
+export const SHARED_READ_POOLED_BYTES_MAX = 1024;
+/** Size of one pooled buffer. A small value retains its whole buffer, so this is kept small. */
+export const SHARED_READ_POOL_BYTES = 16_384;
+
+// Membership
+
+/** Maximum length of a member name. It fits any host name, which is the default. */
+export const MEMBER_NAME_LENGTH_MAX = 255;
+/** Maximum number of members, which bounds every loop over them. It exceeds any useful number of voters. */
+export const MEMBERS_MAX = 64;
+/** Maximum number of client addresses in a member's record, which bounds the size of a configuration. */
+export const CLIENT_ADDRESSES_MAX = 16;
+/**
+ * Maximum length of each string in a member's record, in UTF-16 code units. It bounds the size of a
+ * configuration.
+ */
+export const MEMBER_TEXT_LENGTH_MAX = 1_024;
+
+// Raft
+
+/** After this many catch-up rounds (thesis 4.2.1) a member counts as caught up, even if it keeps lagging. */
+export const CATCH_UP_ROUNDS_MAX = 5;
+/** Limit on the name of a clock origin that is read from a log entry. Every real name is shorter. */
+export const CLOCK_ORIGIN_BYTES_MAX = 1_024;
+/**
+ * Maximum number of pending ReadIndex requests at one member, including those forwarded by peers.
+ * It bounds the queue while there is no leader or quorum.
+ */
+export const RAFT_PENDING_READS_MAX = 65_536;
+/**
+ * How long the leader may delay notifying a follower of a commit, so that the notification can
+ * piggyback on an append.
+ */
+export const COMMIT_DELAY_MS = 2;
+/**
+ * If the wall clock and the monotonic clock have drifted apart by more than this, the machine was
+ * suspended and the leader lease is dropped. It is also the floor of the default `leaseDriftMs`.
+ */
+export const SUSPENSION_MS = 50;
+/**
+ * The highest valid term. No cluster holds this many elections, and incrementing a valid term
+ * always yields a safe integer.
+ */
+export const TERM_MAX: number = 2 ** 52;
+/**
+ * How many bytes of applied entries stay in memory even if no peer needs them, so that a new leader
+ * can send recent entries without reading the disk. With a higher limit, entries would outlive the
+ * heap's young generation.
+ */
+export const MATCHED_ENTRIES_BYTES_MAX: number = 512 << 10;
+/**
+ * A member that has not responded for this long is probably down, so the leader probes it with
+ * empty appends only. A shorter silence may be just a stalled disk.
+ */
+export const PEER_SILENT_MS = 30_000;
+/**
+ * Entries that follow this much idle time count as an isolated write rather than part of a stream,
+ * so their commit is announced immediately.
+ */
+export const REPLICATION_IDLE_MS = 20;

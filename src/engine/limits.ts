@@ -1,0 +1,154 @@
+/** Limits and timeouts of src/engine. */
+
+// Units
+
+export const HOUR_MS = 3_600_000;
+export const DAY_MS: number = 24 * HOUR_MS;
+
+// Audit log
+
+/** Maximum number of keys listed in one line, which bounds its size. The rest are only counted. */
+export const AUDIT_LINE_KEYS_MAX = 16;
+/** Keys and range ends are truncated to this size in a line, which bounds its size. */
+export const AUDIT_KEY_BYTES_MAX = 256;
+/** Text fields such as user names and addresses are truncated to this length, because they may be untrusted input. */
+export const AUDIT_NAME_LENGTH_MAX = 256;
+/**
+ * Batching window before a thread forwards its lines to the writer. Lines of this window are lost
+ * if the process is killed.
+ */
+export const AUDIT_BATCH_MS = 10;
+/** Default size of the audit buffer, which absorbs a short stall of the destination. */
+export const AUDIT_BUFFER_BYTES_DEFAULT: number = 4 << 20;
+/** Smallest audit buffer. A smaller one would drop lines during ordinary bursts. */
+export const AUDIT_BUFFER_BYTES_MIN: number = 64 << 10;
+/** Largest audit buffer, which bounds the memory that a stalled destination can hold. */
+export const AUDIT_BUFFER_BYTES_MAX: number = 256 << 20;
+/** Default rate of lines for denied requests, so that an unauthenticated client cannot quickly fill the disk. */
+export const AUDIT_DENIALS_PER_SECOND_DEFAULT = 1_000;
+/** Maximum number of omit rules, each of which is tested against every event. */
+export const AUDIT_OMIT_RULES_MAX = 100;
+/** Lines dropped within this window are reported together, so that the reports do not add to the backlog. */
+export const AUDIT_DROP_REPORT_MS = 1_000;
+/**
+ * Time allowed for flushing the audit log when the engine closes, so that a blocked destination
+ * cannot use up `closeTimeoutMs`.
+ */
+export const AUDIT_FLUSH_MS_MAX = 1_000;
+
+// Authorization
+
+/**
+ * Maximum time for which a member may honor a revoked permission. A member that is cut off from the
+ * quorum for longer rejects all users.
+ */
+export const AUTH_CACHE_STALE_MS_MAX = 10_000;
+/**
+ * Interval at which the auth cache catches up with the leader while authorization is in effect.
+ * Several attempts fit within AUTH_CACHE_STALE_MS_MAX.
+ */
+export const AUTH_CACHE_REFRESH_MS = 1_000;
+/**
+ * How long a call waits for the auth cache to catch up with the leader; the same as the timeout of
+ * any server call.
+ */
+export const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
+
+// Usage limits
+
+/**
+ * Burst window of operationsPerSecondMax: after this much idle time, a full second's worth of
+ * operations may arrive together.
+ */
+export const RATE_LIMIT_BURST_MS = 1_000;
+
+// Certificates
+
+/** Interval at which certificate files are polled for renewals. The documentation of peer.tls promises this value. */
+export const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
+/**
+ * Shorter polling interval used after a change, because new files are loaded only once two
+ * consecutive polls see the same contents.
+ */
+export const CERTIFICATE_SETTLE_MS = 1_000;
+/** Maximum length of a certificate chain, so that CAs that sign each other cannot cause an endless walk. */
+export const CERTIFICATE_CHAIN_LENGTH_MAX = 10;
+/**
+ * Warnings start three weeks before a certificate expires, or later if
+ * CERTIFICATE_EXPIRY_WARNING_FRACTION of its lifetime is shorter.
+ */
+export const CERTIFICATE_EXPIRY_WARNING_MS: number = 21 * DAY_MS;
+/**
+ * A certificate with a lifetime under twelve weeks causes warnings only in this final fraction of
+ * it, so that short-lived ones do not warn constantly.
+ */
+export const CERTIFICATE_EXPIRY_WARNING_FRACTION = 0.25;
+/** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
+export const JOIN_KEY_LENGTH_MIN = 32;
+
+// Engine lifecycle
+
+/**
+ * Timeout for querying the node for metrics. It keeps a scrape from waiting long on an unresponsive
+ * node, whose metrics are then omitted.
+ */
+export const METRICS_INSPECT_TIMEOUT_MS = 1_000;
+
+// Engine options
+
+/** Default election timeout, as in etcd. */
+export const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
+/** Shortest election timeout. Timers are not precise enough for less. */
+export const ELECTION_TIMEOUT_MS_MIN = 10;
+/** Longest election timeout. A larger value is probably in the wrong unit. */
+export const ELECTION_TIMEOUT_MS_MAX = 600_000;
+/** Default heartbeat interval, as in etcd. */
+export const HEARTBEAT_MS_DEFAULT = 100;
+/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
+export const HEARTBEAT_MS_MAX = 60_000;
+/** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
+export const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
+/** Smallest `limits.requestBytesMax`. Ordinary requests would not fit in less. */
+export const REQUEST_BYTES_LIMIT_MIN = 1_024;
+/** Largest `limits.pendingCallsMax`. Each pending call holds memory. */
+export const PENDING_CALLS_CEILING = 10_000_000;
+/** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
+export const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
+
+// Option defaults
+
+/** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
+export const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
+/** Size at which the WAL rolls over to a new segment. */
+export const WAL_SEGMENT_BYTES_DEFAULT: number = 64 << 20;
+/**
+ * Default for history.ms: automatic compaction retains revisions newer than this, subject to the
+ * hard limits on count and size.
+ */
+export const HISTORY_MS_DEFAULT = 3_600_000;
+/** Default for history.revisionsMin: the number of revisions retained even though they are older than history.ms. */
+export const HISTORY_REVISIONS_MIN_DEFAULT = 10_000;
+/** Default for history.revisionsMax: the hard limit on retained revisions, however recent they are. */
+export const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
+/**
+ * Default for peer.replaceAfterMs: a voter that is unreachable for this long is demoted and
+ * replaced by a caught-up learner.
+ */
+export const REPLACE_AFTER_MS_DEFAULT = 600_000;
+/**
+ * Default for peer.removeAfterMs: a learner that is unreachable for this long is removed. Removal
+ * is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT.
+ */
+export const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
+/** Upper limit on the default of limits.dataBytesMax, which is otherwise a quarter of the available memory. */
+export const DEFAULT_DATA_BYTES_CEILING: number = 2 * 1024 ** 3;
+
+// Watches
+
+/** Largest value allowed for limits.watchersMax; ten times the largest default. */
+export const WATCHERS_CEILING = 10_000_000;
+/**
+ * Memory used by an idle watch, including the client's stream. The default of limits.watchersMax is
+ * derived from it.
+ */
+export const IDLE_WATCH_BYTES = 8_192;

@@ -1,0 +1,103 @@
+/** Limits and timeouts of src/host. */
+
+// Addresses
+
+/** Maximum length of a "host:port" address. It fits the longest DNS name (253 characters) and a port. */
+export const ADDRESS_LENGTH_MAX = 300;
+/** Longest Unix socket path that every operating system accepts. */
+export const SOCKET_PATH_BYTES_MAX = 103;
+/** Maximum length of one member's endpoint list. It must fit in a member's record (MEMBER_TEXT_LENGTH_MAX). */
+export const MEMBER_ENDPOINTS_LENGTH_MAX = 1_000;
+
+// Retry hints
+
+/** `retryAfterMs` when too many calls are in flight. Most of them complete within one commit. */
+export const RETRY_AFTER_CALLS_MS = 50;
+/** `retryAfterMs` when a queue or buffer is full. It drains within a few round trips. */
+export const RETRY_AFTER_QUEUE_MS = 100;
+/** `retryAfterMs` when long-lived resources, such as leases or scans, are exhausted. They are freed slowly. */
+export const RETRY_AFTER_RESOURCE_MS = 1_000;
+
+// Memory
+
+/**
+ * A collection is forced after new buffers take a sixteenth of the usable memory. V8's own
+ * threshold of 64 MB is too late for a process limited to 300 MB.
+ */
+export const BUFFER_GC_MEMORY_DIVISOR = 16;
+/**
+ * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a forced
+ * collection blocks the thread until it completes.
+ */
+export const BUFFER_GC_HEAP_BYTES_MAX: number = 96 << 20;
+/** Typical size of V8's young generation, which is added to --max-old-space-size to estimate the heap limit. */
+export const YOUNG_GENERATION_BYTES: number = 48 << 20;
+/**
+ * Maximum young generation of a node's thread. It is collected before about 10 MB of dead buffers
+ * make V8 mark the whole heap, and at half the size transaction entries would outlive it.
+ */
+export const NODE_YOUNG_MB_MAX = 12;
+/**
+ * Baseline footprint of Node.js, the code and the threads, without any data. It is subtracted from
+ * the process's memory limit.
+ */
+export const BASELINE_MEMORY_BYTES: number = 96 << 20;
+
+// Logging
+
+/**
+ * Fraction of a limit that triggers a warning, so that an operator can raise the limit before
+ * requests are rejected.
+ */
+export const LIMIT_WARNING_FRACTION = 0.8;
+/**
+ * Fraction of a limit below which its warning is rearmed. It is lower than LIMIT_WARNING_FRACTION,
+ * so that a fluctuating count warns only once.
+ */
+export const LIMIT_WARNING_REARM_FRACTION = 0.6;
+/**
+ * A fault that clients or peers can trigger repeatedly is logged at most once per this interval, so
+ * that they cannot flood the log.
+ */
+export const LOG_REPEAT_INTERVAL_MS = 600_000;
+/** Maximum number of distinct faults that one logging site reports per LOG_REPEAT_INTERVAL_MS. */
+export const LOG_DISTINCT_FAULTS_MAX = 32;
+/** Delay before retrying a write to a full pipe. It is short because the reader usually drains the pipe soon. */
+export const LINE_OUTPUT_PIPE_RETRY_MS = 10;
+/** Delay before retrying a write of log lines after an error, such as a full disk. */
+export const LINE_OUTPUT_ERROR_RETRY_MS = 500;
+
+// Clock
+
+/**
+ * Maximum interval between reads of the system uptime, which reveals a suspend. A read takes 15 µs,
+ * too long to repeat on every call.
+ */
+export const UPTIME_REFRESH_MS = 1_000;
+/**
+ * Uptime is also reread when the wall clock shifts this much relative to the monotonic clock, which
+ * indicates a suspend or a clock adjustment.
+ */
+export const WALL_CLOCK_SHIFT_MS = 5;
+/** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
+export const UPTIME_NOISE_MS = 20;
+
+// Files
+
+/**
+ * Delay between retries of a file operation while file descriptors are exhausted. Whatever
+ * exhausted them usually releases some soon.
+ */
+export const DESCRIPTOR_RETRY_MS = 20;
+
+// Listeners
+
+/** Maximum number of random ports to try before concluding that the range has no free port. */
+export const FREE_PORT_ATTEMPTS_MAX = 1_000;
+/** Number of ports to try when any port will do. A port that is free on one address may be in use on the other. */
+export const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
+
+// Code cache
+
+/** Larger cache files are ignored. The largest script's cached data is about 1 MB. */
+export const CODE_CACHE_FILE_BYTES_MAX: number = 4 << 20;

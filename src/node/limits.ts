@@ -1,0 +1,492 @@
+/** Limits and timeouts of src/node. */
+import { COMMAND_BYTES_MAX, MEMBERS_MAX } from "../core/limits.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../transport/limits.ts";
+
+// Applying
+
+/** Records applied per slice, about a millisecond of work. */
+export const APPLY_SLICE_RECORDS = 1_000;
+/** Approximate time spent applying entries per iteration, short enough that heartbeats are never late. */
+export const APPLY_ITERATION_MS_MAX = 5;
+/** Maximum size of the committed entries that the applier fetches at once, from memory or from disk. */
+export const APPLY_READ_BYTES_MAX: number = 4 << 20;
+
+// Proposals
+
+/**
+ * Maximum bytes of forwarded but unapplied batches per member, which bounds what the leader buffers
+ * for it. The last batch may overshoot.
+ */
+export const FORWARDED_BYTES_MAX: number = 8 << 20;
+/**
+ * Maximum number of forwarding streams that the leader remembers per member and term. Streams of
+ * earlier boots are retained to deduplicate late batches.
+ */
+export const FORWARD_STREAMS_MAX = 128;
+/**
+ * Largest forwarded record that a leader accepts: a batch is sealed after 256 KiB, and its last
+ * command may be 16 MiB. The same on all members, regardless of their own request limits.
+ */
+export const FORWARDED_RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + (2 << 20);
+/** Default limit on the bytes of queued and in-flight batches. Calls beyond it are rejected immediately. */
+export const PROPOSAL_PENDING_BYTES_DEFAULT: number = 256 << 20;
+/**
+ * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
+ * much, so that other writes can neither expire leases nor lock out an administrator.
+ */
+export const PROPOSAL_RESERVED_BYTES: number = 4 << 20;
+/**
+ * Maximum time for which a leader accumulates writes while a replication round is in flight, since
+ * a group costs about as much as one write. The cap lets distant members pipeline several rounds.
+ */
+export const PROPOSAL_BATCH_DELAY_MS_MAX = 1;
+/**
+ * Number of wide writes per thread that may have a result of the maximum size. The rest of the
+ * window is admitted on the evidence of earlier small results, and is truncated if the thread falls
+ * far behind.
+ */
+export const WIDE_WRITES_GUARANTEED_MAX = 4;
+
+// Node sessions
+
+/** Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such sessions. */
+export const NODE_SESSION_WINDOW = 16_384;
+/**
+ * How long the cluster retains the session of a stopped node. The node itself relies on an idle
+ * session for only half as long.
+ */
+export const NODE_SESSION_TTL_MS = 120_000;
+/** Retry delay after a failure to open a session. Writes go unnumbered in the meantime. */
+export const NODE_SESSION_RETRY_MS = 1_000;
+/** Timeout of the internal write that opens a node's session. */
+export const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
+
+// Log writes
+
+/** Threshold for logging a slow log sync, which also limits the warnings to one per second. */
+export const SLOW_SYNC_WARNING_MS = 1_000;
+/**
+ * The node does not sync on its own thread while any lease or key has less TTL remaining than this,
+ * because a renewal stuck behind a stalled sync would be too late.
+ */
+export const INLINE_APPEND_TTL_MS_MIN = 5_000;
+/**
+ * Fraction of the log's reserve that entries held back for a follower may occupy. If all disks fill
+ * up, the follower must still have space for them to reach the deletions that follow.
+ */
+export const HELD_ENTRIES_RESERVE_FRACTION: number = 1 / 16;
+/**
+ * Under sustained writes, a member that the quorum does not need lags by this much, so that it
+ * receives entries in larger batches. Capped at half a heartbeat.
+ */
+export const REPLICATION_BATCH_DELAY_MS = 8;
+
+// Event loop
+
+/**
+ * Maximum number of frames, and of calls, per iteration. The rest wait for the next one, which
+ * keeps iterations short.
+ */
+export const ITERATION_INPUTS_MAX = 10_000;
+/**
+ * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is
+ * replaced instead.
+ */
+export const TIMER_POSTPONE_MS_MIN = 20;
+/** Records visited per slice of memory maintenance between entries. */
+export const MAINTENANCE_SLICE_RECORDS = 1_000;
+
+// Startup and shutdown
+
+/** Interval between progress messages while a node opens. A faster open logs nothing. */
+export const OPEN_PROGRESS_INTERVAL_MS = 1_000;
+/**
+ * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
+ * must be replayed.
+ */
+export const OPEN_LOG_TAIL_BYTES_MAX: number = 512 << 10;
+/** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
+export const STATE_CLOSE_MS_MAX = 2_000;
+
+// History
+
+/** Number of revision samples per retention period. History outlives the period by at most one sampling interval. */
+export const HISTORY_SAMPLES_PER_PERIOD = 60;
+/** Maximum number of revision samples kept: one retention period and a small margin. */
+export const HISTORY_SAMPLES_MAX: number = HISTORY_SAMPLES_PER_PERIOD + 4;
+/** Minimum interval between revision samples, for very short retention periods. */
+export const HISTORY_SAMPLE_INTERVAL_MS_MIN = 10;
+/**
+ * Backups and scans may retain as much compacted history as the current data size, and at least
+ * this much. The quota does not count it.
+ */
+export const PINNED_HISTORY_BYTES_MIN: number = 256 << 20;
+/**
+ * Interval between checks of pinned history. It gives the last aborted reader's history time to be
+ * freed, so that the next is not aborted prematurely.
+ */
+export const PINNED_HISTORY_CHECK_MS = 1_000;
+
+// Backups and hashes
+
+/** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
+export const MAINTENANCE_CATCH_UP_MS_MAX = 5_000;
+/** Maximum number of concurrent backups per node, each of which pins a revision. Further ones are rejected. */
+export const BACKUPS_MAX = 4;
+/**
+ * A backup is aborted if its next chunk is not requested within this time, because its pinned
+ * revision costs memory.
+ */
+export const BACKUP_IDLE_MS = 300_000;
+/** Maximum number of queued and running hashes. Further ones are rejected. */
+export const HASHES_MAX = 64;
+/**
+ * Size of the backup chunk read per iteration, a few tenths of a millisecond of work. Each chunk
+ * crosses two threads, at a fixed cost equivalent to a few tens of kilobytes.
+ */
+export const BACKUP_CHUNK_BYTES: number = 128 << 10;
+/** Records hashed per iteration for an operator's request, so that writes continue meanwhile. */
+export const HASH_SLICE_RECORDS = 1_000;
+/**
+ * Under write load, a backup pauses this many milliseconds per millisecond spent on a chunk, which
+ * limits it to a tenth of the thread's time.
+ */
+export const BACKUP_PAUSE_FACTOR = 9;
+/** Maximum pause between two backup chunks under write load. */
+export const BACKUP_PAUSE_MS_MAX = 5;
+/** Backups are throttled if the node applied an entry this recently. */
+export const BACKUP_BUSY_WINDOW_MS = 100;
+
+// Reads
+
+/**
+ * Write results are sent complete until a thread has this many unread bytes. Beyond that, the
+ * caller fetches their long values itself.
+ */
+export const PUSHED_VALUE_BYTES_MAX: number = 3 << 20;
+/** Recheck interval for reads held back by backpressure, which do not time out meanwhile. */
+export const READ_BACKPRESSURE_RECHECK_MS = 1_000;
+/** Records read from one range before moving on to the next, so that concurrent ranges share an iteration. */
+export const RANGE_SLICE_RECORDS = 500;
+/** Records read for all ranges in one iteration, so that they do not prolong it. */
+export const RANGE_ITERATION_RECORDS_MAX = 10_000;
+/** Time budget for all ranges in one iteration. The record limit also applies. */
+export const RANGE_ITERATION_MS_MAX = 4;
+/** Minimum response budget for point reads, however little of its budget the thread has left. */
+export const POINT_READ_BYTES_MIN = 65_536;
+/** One read of the values that a write's result omitted stops after this many bytes. */
+export const OMITTED_VALUES_READ_BYTES_MAX: number = 1 << 20;
+/**
+ * Maximum number of pins for omitted values. Further results get none, but older pins retain their
+ * history too for as long as they last.
+ */
+export const VALUE_PINS_MAX = 4_096;
+/**
+ * Idle time after which a scan loses its pin, so that an abandoned scan does not retain history. It
+ * ends with COMPACTED if its revision is then freed.
+ */
+export const SCAN_PIN_IDLE_MS = 60_000;
+
+// Watches
+
+/**
+ * Budget for watch interval keys per allowed watch. Ordinary keys never reach it, but
+ * maximum-length keys would otherwise use many times a watch's expected memory.
+ */
+export const WATCH_KEY_BYTES_PER_WATCH = 1_024;
+/** Minimum total budget for watch interval keys, however few watches are allowed. */
+export const WATCH_KEY_BYTES_MIN: number = 1 << 20;
+/** Records that the watch hub may examine in one iteration. */
+export const WATCH_ITERATION_RECORDS_MAX = 2_000;
+/** Progress notifications may be this late, so that thousands of watches are checked infrequently. */
+export const WATCH_PROGRESS_GRANULARITY_MS = 20;
+
+// Leases
+
+/** Keys of a lease read per slice, so that a large lease does not prolong an iteration. */
+export const LEASE_QUERY_SLICE_RECORDS = 500;
+/** Comparisons per slice of listing leases, which take under a millisecond. */
+export const LEASE_LIST_SLICE_COMPARISONS = 20_000;
+/** Time budget for lease queries in one iteration. */
+export const LEASE_QUERY_ITERATION_MS_MAX = 2;
+
+// Disaster recovery
+
+/**
+ * A recovered cluster resumes this far above the surviving member's revision and index, so that
+ * fencing tokens and lease IDs are not reused unless the lost members were a billion writes ahead.
+ */
+export const RECOVERY_REVISION_BUMP = 1_000_000_000;
+/** Records applied per slice of replaying the log, about a millisecond of work. */
+export const RECOVERY_SLICE_RECORDS = 1_000;
+/** Bytes of log read at a time while replaying it. */
+export const RECOVERY_READ_BYTES_MAX: number = 1 << 20;
+
+// Membership
+
+/**
+ * Maximum length of an advertised client address in UTF-8 bytes. Addresses are stored in the
+ * replicated configuration.
+ */
+export const CLIENT_ADDRESS_BYTES_MAX = 256;
+/** Maximum length of the reason with which a leader rejects a membership change. Longer ones are truncated. */
+export const CHANGE_REJECTION_LENGTH_MAX = 1_000;
+/**
+ * How long a peer's claim that this member was removed stays valid. Must exceed the transport's 5 s
+ * backoff after a rejection, when the peer rejects again.
+ */
+export const PEER_REJECTION_VALID_MS: number = REJECTED_PEER_BACKOFF_MS + 1_000;
+/** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
+export const UNKNOWN_PEERS_MAX = 64;
+/**
+ * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest
+ * that tolerate a failure.
+ */
+export const AUTOPILOT_VOTERS_MIN = 3;
+/**
+ * How long a peer's rejection for an unsupported feature level stays valid. Must exceed the
+ * transport's 5 s backoff after a rejection.
+ */
+export const LEVEL_REJECTION_VALID_MS: number = REJECTED_PEER_BACKOFF_MS + 1_000;
+/** A learner is reported as lagging if it lacks entries that were committed this long ago. */
+export const LEARNER_LAG_MS = 60_000;
+/**
+ * How long a member's disk counts as lost after the member connects with a different one. A running
+ * member redials within 5 s.
+ */
+export const LOST_DISK_VALID_MS: number = 3 * REJECTED_PEER_BACKOFF_MS;
+/** Maximum number of pending membership changes from local callers. */
+export const MEMBER_CHANGES_MAX = 64;
+/** Maximum lag of a learner being promoted. Writes would otherwise wait for it. */
+export const PROMOTION_LAG_ENTRIES_MAX = 1_000;
+/** Retry delay after a change that the node requested for itself is rejected, since the cause may be temporary. */
+export const INTERNAL_CHANGE_RETRY_MS = 5_000;
+/** Learners are promoted automatically up to this many voters. More would increase write latency. */
+export const AUTO_PROMOTE_VOTERS_MAX = 5;
+
+// Leadership
+
+/** Highest leadership priority. Priorities start at 0 and are sent as one byte. */
+export const LEADER_PRIORITY_MAX = 100;
+/** Interval, in election timeouts, at which a follower reports its priority. A report is valid for twice as long. */
+export const PRIORITY_REPORT_TIMEOUTS = 1;
+/**
+ * Election timeouts for which a member must have reported its priority without interruption before
+ * leadership moves to it.
+ */
+export const PRIORITY_STEADY_TIMEOUTS = 10;
+/**
+ * Initial backoff, in election timeouts, after a transfer by priority, because the target may
+ * transfer leadership back.
+ */
+export const PRIORITY_BACKOFF_TIMEOUTS_MIN = 20;
+/** Maximum backoff, in election timeouts, between transfers by priority. A stable period this long resets it. */
+export const PRIORITY_BACKOFF_TIMEOUTS_MAX = 1_280;
+/** Maximum number of pending leadership transfer requests from local callers. */
+export const LEADER_TRANSFERS_MAX = 64;
+/** Maximum lag of a transfer target, because the leader accepts no writes until the target has caught up. */
+export const LEADER_TRANSFER_LAG_ENTRIES_MAX = 1_000;
+/** Election timeouts to wait for a started transfer to become visible. Raft aborts it after one. */
+export const LEADER_TRANSFER_WAIT_TIMEOUTS = 2;
+/**
+ * Initial backoff, in election timeouts, after a leader with a slow or full disk transfers
+ * leadership, because the other disks may be no better.
+ */
+export const SLOW_DISK_BACKOFF_TIMEOUTS_MIN = 2;
+/**
+ * Maximum backoff, in election timeouts, between transfers caused by a slow or full disk. A healthy
+ * period this long resets it.
+ */
+export const SLOW_DISK_BACKOFF_TIMEOUTS_MAX = 64;
+
+// Bootstrap and joining
+
+/** Maximum length of a string in a bootstrap or join message, which may come from an unknown peer. */
+export const JOIN_TEXT_LENGTH_MAX = 1_000;
+/** Maximum number of initial members, the same as the maximum size of a configuration. */
+export const INITIAL_MEMBERS_MAX: number = MEMBERS_MAX;
+/** A bootstrap list is truncated to this length in messages, which must fit the string limit of bootstrap frames. */
+export const BOOTSTRAP_LIST_TEXT_LENGTH_MAX = 400;
+/** Interval at which a bootstrapping member logs the members that it is waiting for. */
+export const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
+/** Maximum number of warnings about mismatched bootstrap lists: two per possible initial member. */
+export const BOOTSTRAP_WARNINGS_MAX: number = 2 * INITIAL_MEMBERS_MAX;
+/** Initial delay between polls of another initial member. Any change resets the backoff to this value. */
+export const BOOTSTRAP_POLL_MS_MIN = 20;
+/** Maximum delay between polls of another initial member. */
+export const BOOTSTRAP_POLL_MS_MAX = 1_000;
+/**
+ * Election timeouts for which a peer must keep reporting a leader before its rejection alone
+ * counts. A leader that lost quorum steps down after one, and its followers wait for up to two
+ * more.
+ */
+export const BOOTSTRAP_LEADER_PROOF_TIMEOUTS = 4;
+/**
+ * The leader drops a join request that is not repeated within this time, and reserves a new
+ * member's address for as long.
+ */
+export const JOIN_REQUEST_TTL_MS = 10_000;
+/** Retry delay after a join request gets no response. */
+export const JOIN_RETRY_MS = 500;
+/**
+ * Retry delay after a join request is rejected. A joining node also waits this long before logging
+ * that there is no leader.
+ */
+export const JOIN_REJECTED_RETRY_MS: number = REJECTED_PEER_BACKOFF_MS;
+
+// Peer messages
+
+/** Maximum length of a name or address in a peer's snapshot metadata. Valid ones are much shorter. */
+export const MEMBER_FIELD_LENGTH_MAX = 1_024;
+/** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
+export const PEER_JSON_BYTES_MAX: number = 1 << 20;
+/**
+ * The bulk lane must fit the largest entry, a full batch that ends with the largest command.
+ * Otherwise that entry would block everything behind it. The limit is the same on all members.
+ */
+export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + (8 << 20);
+
+// Corruption check
+
+/** Default interval at which the leader has all members compare hashes of their data. */
+export const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
+/** Fraction of the interval after which a new leader starts its first round. */
+export const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
+/** Records hashed per slice, a few tenths of a millisecond of work. */
+export const CORRUPTION_CHECK_SLICE_RECORDS = 1_000;
+/**
+ * Each slice is followed by a pause this many times as long, which limits the check to a tenth of
+ * the thread's time.
+ */
+export const CORRUPTION_CHECK_PAUSE_FACTOR = 9;
+/** Maximum pause between two slices. */
+export const CORRUPTION_CHECK_PAUSE_MS_MAX = 5;
+/** A check is aborted if the history that it retains exceeds both this and the total data size. */
+export const CORRUPTION_CHECK_PINNED_BYTES_MAX: number = 256 << 20;
+/**
+ * Election timeouts for which a diverged member keeps requesting the leader's state. Bounded
+ * because it applies nothing meanwhile, while its log grows.
+ */
+export const REPAIR_REQUEST_TIMEOUTS = 30;
+
+// Full disks
+
+/** Interval at which a member that is out of space notifies the others. */
+export const FULL_DISK_REPORT_INTERVAL_MS = 500;
+/**
+ * A report of a full disk expires after this time, four reporting intervals, because the message
+ * that space is available again may be lost.
+ */
+export const FULL_DISK_REPORT_VALID_MS = 2_000;
+/**
+ * Interval at which a node with a full disk probes for space. Also the initial backoff between
+ * attempts to reclaim files.
+ */
+export const FULL_DISK_PROBE_INTERVAL_MS = 1_000;
+/**
+ * Maximum time for which probing is suspended while files are being reclaimed, which uses part of
+ * the log's reserve.
+ */
+export const FULL_DISK_RECLAIM_MS_MAX = 10_000;
+/** Maximum backoff between attempts to reclaim files. */
+export const FULL_DISK_RECLAIM_BACKOFF_MS_MAX = 64_000;
+/** On a full disk, history is compacted if it exceeds this fraction of the files' size. */
+export const FULL_DISK_HISTORY_FRACTION: number = 1 / 64;
+/** Timeout of the compaction that a node with a full disk proposes. */
+export const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
+
+// Peer problems
+
+/** A connection problem is logged only after this delay, so that short ones, such as a member restarting, are not. */
+export const PEER_PROBLEM_LOG_DELAY_MS = 3_000;
+/** Maximum number of problems logged per member until it reconnects. */
+export const PEER_PROBLEMS_LOGGED_MAX = 4;
+
+// Quota
+
+/** Fraction of a limit below which growth is allowed again. The hysteresis prevents flapping. */
+export const QUOTA_RESUME_FRACTION = 0.95;
+/** Fraction of the quota above which a leader compacts history early, before rejecting any write. */
+export const QUOTA_COMPACT_ABOVE_FRACTION = 0.9;
+/** Fraction of the quota that early compaction aims for. */
+export const QUOTA_COMPACT_TARGET_FRACTION = 0.8;
+/** Early compaction is skipped if it would free less than this fraction of the quota. */
+export const QUOTA_COMPACT_FRACTION_MIN: number = 1 / 64;
+
+// Snapshots
+
+/** Snapshots up to this size finish too quickly to need throttling. */
+export const SNAPSHOT_UNTHROTTLED_BYTES: number = 64 << 20;
+/**
+ * Rate at which a large snapshot is sent while clients are writing, so 1 GB takes half a minute.
+ * Unthrottled, it would take two thirds of a small machine.
+ */
+export const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
+/**
+ * Snapshots are throttled for this long after the log last grew. Also caps the credit that a
+ * stalled stream accumulates.
+ */
+export const SNAPSHOT_BUSY_WINDOW_MS = 100;
+/** Maximum unacknowledged bytes of a snapshot in flight, which bounds the memory of both sender and receiver. */
+export const SNAPSHOT_WINDOW_BYTES: number = 2 << 20;
+/**
+ * Log size that triggers the next snapshot. Only `store: "memory"` and custom state machines take
+ * snapshots; without a directory, the log is compacted sooner.
+ */
+export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
+/** Retry delay after a snapshot could not be written, for example on a full disk. */
+export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
+
+// Record store
+
+/**
+ * Maximum size of the log after the last checkpoint of a record store. A restart reads all of it,
+ * although it applies only the end.
+ */
+export const CHECKPOINT_LOG_BYTES_MAX: number = 64 << 20;
+/** A batch is written to the record store once the log has grown by this much since the last one. */
+export const STORE_BATCH_LOG_BYTES: number = 4 << 20;
+/** If the checkpoint threshold is small, batches start sooner, so that about this many are written per checkpoint. */
+export const STORE_BATCHES_PER_CHECKPOINT = 16;
+/**
+ * Every batch reads the entire preamble, so a batch starts only after the log has grown by this
+ * many times the preamble's size.
+ */
+export const STORE_PREAMBLE_COST_FACTOR = 4;
+/** Bytes of the preamble read before yielding to the node's other work. */
+export const STORE_PREAMBLE_SLICE_BYTES: number = 256 << 10;
+/** Records examined per iteration, whether or not they are written. */
+export const STORE_ITERATION_RECORDS_MAX = 4_096;
+/** Preamble pages compared per iteration, whether or not they are written. */
+export const STORE_ITERATION_PAGES_MAX = 64;
+
+// Threads
+
+/**
+ * Largest write or response passed through the shared-memory mailbox. Above this size, two copies
+ * cost more than transferring the buffer.
+ */
+export const MAILBOX_BYTES_MAX = 2_048;
+
+// Custom state machines
+
+/** Maximum number of commands per batch. Every member ignores any beyond it. */
+export const OPAQUE_COMMANDS_MAX = 65_536;
+/** Maximum total size of one batch's results. A result that does not fit is omitted, and its caller gets an error. */
+export const OPAQUE_RESULTS_BYTES_MAX: number = 64 << 20;
+/** Initial size of a command buffer, which doubles as needed. */
+export const OPAQUE_BATCH_INITIAL_BYTES = 4_096;
+/** Calls to a custom state machine that take longer than this are logged, because they block the node. */
+export const STATE_MACHINE_SLOW_MS = 100;
+/** Minimum interval between warnings about slow calls. */
+export const STATE_MACHINE_SLOW_LOG_INTERVAL_MS = 10_000;
+/** After this long, reading a snapshot returns what it has so far, to yield to the node's other work. */
+export const USER_SNAPSHOT_SLICE_MS_MAX = 2;
+/** Maximum number of commands per apply() call, as documented on StateMachine. */
+export const APPLY_COMMANDS_MAX = 256;
+/** Approximate time budget for queries in one iteration. */
+export const QUERY_ITERATION_MS_MAX = 4;
+/** Retry delay after the machine fails to produce a snapshot. The log is retained meanwhile. */
+export const USER_SNAPSHOT_RETRY_MS = 10_000;
+/** A snapshot is aborted if the machine produces no slice for this long. */
+export const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
