@@ -11,7 +11,7 @@ try {
   await engine.delete({ prefix: "" });
 } catch (error) {
   if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
-  console.log("refused:", error.details.argument);
+  console.log("rejected:", error.details.argument);
 }
 
 try {

@@ -14,7 +14,7 @@ const LAYERS = {
   "core/kv": "core",
   core: "core/raft",
   host: "errors.ts core",
-  rpc: "errors.ts host",
+  rpc: "errors.ts core host",
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   protocol: "errors.ts core core/raft core/kv host storage transport",

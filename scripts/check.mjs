@@ -65,10 +65,10 @@ export async function check(names) {
   }
   let passed = 0;
   let failed = 0;
-  for (const [name, carryOut] of Object.entries(checks)) {
+  for (const [name, runCheck] of Object.entries(checks)) {
     if (names.length > 0 && !names.some((each) => name.includes(each))) continue;
     const started = performance.now();
-    const result = await carryOut();
+    const result = await runCheck();
     const took = `(${((performance.now() - started) / 1000).toFixed(1)} s)`;
     if (result.passed) {
       passed += 1;

@@ -1,6 +1,6 @@
 /**
  * Prints an index of the source files: each file's path, the first paragraph of its header comment
- * and, in brackets, its exported functions and classes and its limits and timeouts.
+ * and, in brackets, its exported functions, classes and numeric constants.
  *
  *   npm run files              all files
  *   npm run files -- lease     files whose path or description contains the word

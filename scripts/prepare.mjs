@@ -56,7 +56,7 @@ async function step(label, work) {
 }
 
 /** Runs a command in the repository root. Resolves to its output on failure and to undefined on success. */
-function problemOf(command, args, options = {}) {
+function runCommand(command, args, options = {}) {
   const child = spawn(command, args, { cwd: root, stdio: ["ignore", "pipe", "pipe"], ...options });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes) => (output += bytes));
@@ -75,7 +75,7 @@ export async function install() {
   const keepWaiting = () => {};
   process.on("SIGINT", keepWaiting);
   const isDone = await step("Installing dependencies", () =>
-    problemOf(command, [...args, "ci", "--include=dev", "--dry-run=false", "--ignore-scripts", "--no-audit", "--no-fund"], {
+    runCommand(command, [...args, "ci", "--include=dev", "--dry-run=false", "--ignore-scripts", "--no-audit", "--no-fund"], {
       shell: npm === undefined && process.platform === "win32",
     }),
   );
@@ -149,11 +149,11 @@ export async function build() {
   else if (last.stamp === buildStamp()) return true;
   const startedMs = Date.now();
   removeStale();
-  const tsc = (...args) => problemOf(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
+  const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
   // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
     (await step("Compiling", () => tsc("-b", "src"))) &&
-    (await step("Bundling", () => problemOf(process.execPath, ["scripts/bundle.mjs"]))) &&
+    (await step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]))) &&
     (await step("Compiling tests and examples", () => tsc("-p", "test")));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
   writeFileSync(STAMP_FILE, JSON.stringify({ stamp: isBuilt ? buildStamp() : undefined, startedMs, endedMs: Date.now() }));
@@ -161,7 +161,7 @@ export async function build() {
 }
 
 /** npm forwards SIGTERM only to the script's shell, and Debian's shell exits without forwarding it. */
-export function onNpmGone(stop) {
+export function onNpmExit(stop) {
   if (process.env.npm_lifecycle_event === undefined) return;
   const parent = process.ppid;
   const timer = setInterval(() => {
@@ -177,7 +177,7 @@ export function runNode(file, args) {
   // A terminal sends SIGINT to the whole process group, so forwarding it would deliver it twice.
   process.on("SIGINT", () => process.stdin.isTTY || child.kill("SIGINT"));
   for (const signal of ["SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));
-  onNpmGone(() => child.kill("SIGTERM"));
+  onNpmExit(() => child.kill("SIGTERM"));
   return new Promise((resolve) => {
     child.on("error", (error) => {
       say(String(error));

@@ -8,16 +8,16 @@ import { TIERS } from "./tiers.mjs";
 
 const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 
-  start [OPTIONS]       a server of its own, its data in ./data: d-engine serve
-  demo                  three nodes as processes; the leader is killed; nothing is missing
+  start [OPTIONS]       runs d-engine serve, with its data in ./data
+  demo                  runs three nodes, kills the leader, and shows that no write is lost
   build                 compiles into build/ and bundles the package into dist/
   test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop or all
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
-  bench:rpc [N] [S]     the benchmark of the gRPC layer beside grpc-js and node:http2: N rounds of S seconds
-  bench:etcd [ARGUMENTS] the server beside a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
+  bench:rpc [N] [S]     the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
+  bench:etcd [ARGUMENTS] the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
   trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
   nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
 `;

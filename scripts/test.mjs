@@ -6,7 +6,7 @@ import { availableParallelism, tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
-import { onNpmGone, root } from "./prepare.mjs";
+import { onNpmExit, root } from "./prepare.mjs";
 import { MARKER } from "./test-reporter.mjs";
 import { TIERS, peerEnvironment, testFiles } from "./tiers.mjs";
 
@@ -49,12 +49,12 @@ function print(text) {
 const cleanups = new Set();
 
 /**
- * Runs one file. Resolves to its counts and failures, with `isCut` set if the deadline stopped it.
+ * Runs one file. Resolves to its counts and failures, with `isOutOfTime` set if the deadline stopped it.
  * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
  * other files.
  */
 async function runFile(file, { name, verbose, deadlineMs, environment }) {
-  const result = { file, passed: 0, skipped: [], failures: [], isCut: false, seconds: 0 };
+  const result = { file, passed: 0, skipped: [], failures: [], isOutOfTime: false, seconds: 0 };
   const startedMs = performance.now();
   const directory = mkdtempSync(path.join(tmpdir(), "test-"));
   // Some tests run a program as another user.
@@ -114,8 +114,8 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
   const { fileMinutesMax } = TIERS[file.tier];
   const timeout = setTimeout(
     () => {
-      result.isCut = deadlineMs < startedMs + fileMinutesMax * 60_000;
-      if (!result.isCut) fail(`not finished after ${fileMinutesMax} minutes`, `The last test that started: ${running}`);
+      result.isOutOfTime = deadlineMs < startedMs + fileMinutesMax * 60_000;
+      if (!result.isOutOfTime) fail(`not finished after ${fileMinutesMax} minutes`, `The last test that started: ${running}`);
       kill();
     },
     Math.min(fileMinutesMax * 60_000, deadlineMs - startedMs),
@@ -129,7 +129,7 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
   const status = await new Promise((resolve) => child.on("close", (code, signal) => resolve(code ?? signal)));
   clearTimeout(timeout);
   if (result.failures.length > 0 && output !== "") print(`Output of ${file.source}:\n${output.trimEnd()}\n`);
-  if (result.failures.length === 0 && !result.isCut && (status !== 0 || !isFinished)) {
+  if (result.failures.length === 0 && !result.isOutOfTime && (status !== 0 || !isFinished)) {
     const how = status === 0 ? "without finishing its tests" : `with ${status}`;
     fail(`the process exited ${how}`, `The last test that started: ${running}\n${output}`);
   }
@@ -167,7 +167,7 @@ async function runTier(tier, files, options) {
   clearInterval(ticker);
   drawStatus = undefined;
 
-  const finished = results.filter(({ isCut }) => !isCut);
+  const finished = results.filter(({ isOutOfTime }) => !isOutOfTime);
   const slowest = finished.toSorted((a, b) => b.seconds - a.seconds).slice(0, options.verbose ? undefined : SLOWEST_SHOWN);
   if (slowest.length > 1)
     print(
@@ -213,7 +213,7 @@ export async function test(tiers, args) {
     process.exit(130);
   };
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, interrupt);
-  onNpmGone(interrupt);
+  onNpmExit(interrupt);
   const matching = testFiles(options.words);
   const results = [];
   const failOutsideTests = (what, rerun) => results.push({ passed: 0, skipped: [], failures: [{ what, rerun }] });

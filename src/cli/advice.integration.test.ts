@@ -4,7 +4,7 @@
  *
  * Advice that needs a cluster or a failure is followed beside its subject: --if-wiped in
  * serve.corrections, `recover` and --force-new-cluster in recover.cluster, `auth recover` in
- * auth-recover, `certs authority` in certs, the note of `member add` in serve.member-add, --port of
+ * auth-recover, `certs ca` in certs, the note of `member add` in serve.member-add, --port of
  * `dev` in main, and the peer port warning in peer-port and production.
  */
 import assert from "node:assert/strict";
@@ -63,64 +63,64 @@ test("the advice about settings leads to a valid configuration", async (context)
     [
       [
         "--listen-client-urls http://0.0.0.0:2379",
-        /Use https, or give insecure/,
+        /Use https, or set insecure/,
         "+--insecure",
         tls.replace("127.0.0.1", "0.0.0.0"),
       ],
-      [https, /needs cert-file and key-file, or auto-tls/, tls, "+--auto-tls"],
-      [`${https} --${cert}`, /key-file is needed too/, tls],
-      [`${tls} --client-cert-auth`, /trusted-ca-file is needed too/, `+--${ca}`],
-      [`${tls} --client-cert-user dns`, /trusted-ca-file is needed too/, `+--${ca}`],
-      [`--${cert} --${key}`, /no URL of listen-client-urls says https/, tls],
-      [securePeer, /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/, `+${peerTls}`],
-      [`${securePeer},http://127.0.0.1:2381 ${peerTls}`, /use https for all/, `${securePeer},https://127.0.0.1:2381 ${peerTls}`],
-      [`${peer} --peer-cert-allowed-cn n1`, /https is needed too/, `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`],
+      [https, /requires cert-file and key-file, or auto-tls/, tls, "+--auto-tls"],
+      [`${https} --${cert}`, /requires key-file/, tls],
+      [`${tls} --client-cert-auth`, /requires trusted-ca-file/, `+--${ca}`],
+      [`${tls} --client-cert-user dns`, /requires trusted-ca-file/, `+--${ca}`],
+      [`--${cert} --${key}`, /listen-client-urls has no https URL/, tls],
+      [securePeer, /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/, `+${peerTls}`],
+      [`${securePeer},http://127.0.0.1:2381 ${peerTls}`, /cannot mix https/, `${securePeer},https://127.0.0.1:2381 ${peerTls}`],
+      [`${peer} --peer-cert-allowed-cn n1`, /requires peer-cert-file and https/, `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`],
       [
         `${securePeer} --peer-auto-tls --peer-${ca}`,
-        /leave peer-trusted-ca-file out, or give peer-cert-file and peer-key-file/,
+        /remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file/,
         `${securePeer} --peer-auto-tls`,
         `+--peer-${cert} --peer-${key}`,
       ],
       [`${securePeer} --peer-auto-tls`, /d-engine certs create/, `${securePeer} ${peerTls}`],
       [
         `${tls} --${ca} ${securePeer} ${peerTls} --peer-client-${cert} --peer-client-${key}`,
-        /Give peer-cert-allowed-cn/,
+        /Set peer-cert-allowed-cn/,
         "+--peer-cert-allowed-cn n1",
       ],
-      [`${securePeer} ${peerTls} --join-key-file @/join.key`, /give only one/, `${securePeer} --join-key-file @/join.key`],
+      [`${securePeer} ${peerTls} --join-key-file @/join.key`, /mutually exclusive/, `${securePeer} --join-key-file @/join.key`],
       [
         "--listen-peer-urls http://0.0.0.0:2380 --join 10.0.0.2:2380",
-        /initial-advertise-peer-urls: others cannot reach a wildcard/,
+        /initial-advertise-peer-urls: peers cannot connect to a wildcard/,
         "+--initial-advertise-peer-urls http://10.0.0.1:2380",
       ],
       [
         `--name n1 ${list} --listen-peer-urls http://10.0.0.9:2380`,
-        /listen there, or say initial-advertise-peer-urls=http:..10.0.0.1:2380/,
+        /listen on that address, or set initial-advertise-peer-urls=http:..10.0.0.1:2380/,
         "+--initial-advertise-peer-urls=http://10.0.0.1:2380",
         `--name n1 ${list} --listen-peer-urls http://10.0.0.1:2380`,
       ],
       [
         `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.9:2380`,
-        /not where initial-cluster says .* make both the same/,
+        /does not match .* which initial-cluster lists .* make them the same/,
         `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.1:2380`,
       ],
-      [`--name n1 ${list}`, /listen-peer-urls is needed/, "+--listen-peer-urls http://10.0.0.1:2380"],
-      [`${list} --listen-peer-urls http://10.0.0.1:2380`, /does not name this member/, "+--name n1"],
+      [`--name n1 ${list}`, /listen-peer-urls is required/, "+--listen-peer-urls http://10.0.0.1:2380"],
+      [`${list} --listen-peer-urls http://10.0.0.1:2380`, /does not include this member/, "+--name n1"],
       ["--join 10.0.0.2:2380", /listen-peer-urls/, `+${peer}`],
       [`${peer} --initial-cluster-state existing`, /neither join nor initial-cluster/, "+--join 10.0.0.2:2380"],
-      ["--data-dir @/etcd", /give it a directory of its own/, "--data-dir @/own"],
+      ["--data-dir @/etcd", /use a separate data directory/, "--data-dir @/own"],
       ["--heartbeat-interval 1000", /election-timeout: .* three times heartbeat-interval/, "+--election-timeout 3000"],
-      ["--audit-omit user=a", /audit-log is needed too/, "+--audit-log stdout"],
+      ["--audit-omit user=a", /require audit-log/, "+--audit-log stdout"],
       [
         "--auth-token jwt,sign-method=ES256",
         /needs priv-key or pub-key/,
         "--auth-token jwt,sign-method=ES256,priv-key=@/n1/key.pem",
       ],
-      ["--oidc-issuer https://login.test", /needs both oidc-issuer and oidc-audience/, "+--oidc-audience a"],
-      [oidc, /oidc-allow-http permits http/, "+--oidc-allow-http"],
+      ["--oidc-issuer https://login.test", /requires both oidc-issuer and oidc-audience/, "+--oidc-audience a"],
+      [oidc, /set oidc-allow-http to permit http/, "+--oidc-allow-http"],
       [
         `${oidc} --oidc-jwks-file @/join.key --oidc-jwks-url https://k`,
-        /remove oidc-jwks-url/,
+        /cannot be combined with oidc-jwks-url/,
         `${oidc} --oidc-jwks-file @/join.key`,
       ],
     ],
@@ -139,25 +139,25 @@ test("the advice of client commands leads to success", async (context) => {
   const root = "--user root:secret";
   await followAdvice(
     [
-      ["get", /--all means every key/, "+--all"],
-      ["get  --prefix", /say --all/, "get --all"],
-      ["put n --x", /begin with - after --/, "put n -- --x"],
+      ["get", /use --all to match every key/, "+--all"],
+      ["get  --prefix", /use --all instead/, "get --all"],
+      ["put n --x", /start with - after --/, "put n -- --x"],
       ["stauts", /did you mean status/, "status"],
-      ["get k --nothing", /get --help tells more/, "get --help"],
-      ["history k --limit 1", /--limit 0 shows all/, "history k --limit 0"],
-      ["watch k --rev 2 --count 1", /before revision 3 is gone: begin with that revision/, "watch k --rev 3 --count 1"],
+      ["get k --nothing", /get --help for usage/, "get --help"],
+      ["history k --limit 1", /--limit 0 to show all/, "history k --limit 0"],
+      ["watch k --rev 2 --count 1", /before revision 3 has been compacted: start from that revision/, "watch k --rev 3 --count 1"],
       [
         "limit set prefix k",
-        /give --bytes, --keys, --watches or --operations/,
+        /specify --bytes, --keys, --watches or --operations/,
         ...["bytes", "keys", "watches", "operations"].map((name) => `+--${name} 100000`),
       ],
-      ["role grant-permission app read other", /role list shows the roles, and role add makes one/, "role add app; role list; +"],
-      ["user grant-role ann app", /user list shows the users, and user add makes one/, "user add ann:secret; user list; +"],
-      ["role revoke-permission app k", /a prefix needs --prefix/, "role grant-permission app read k --prefix; +--prefix"],
-      ["auth enable", /add it first, with d-engine user add root/, "user add root --no-password"],
-      ["auth enable", /give one a password/, "user passwd root --new-user-password secret; +"],
-      ["get k", /log in with --user, or give --token/, `+${root}`],
-      ["get k --password secret", /--password needs --user/, "+--user root"],
+      ["role grant-permission app read other", /with role list, or create one with role add/, "role add app; role list; +"],
+      ["user grant-role ann app", /with user list, or create one with user add/, "user add ann:secret; user list; +"],
+      ["role revoke-permission app k", /use --prefix for a prefix/, "role grant-permission app read k --prefix; +--prefix"],
+      ["auth enable", /create it with d-engine user add root/, "user add root --no-password"],
+      ["auth enable", /set a password for one/, "user passwd root --new-user-password secret; +"],
+      ["get k", /specify --user or --token/, `+${root}`],
+      ["get k --password secret", /--password requires --user/, "+--user root"],
     ],
     (line) => run(line.trimEnd().split(" "), { environment }),
   );
@@ -168,7 +168,7 @@ test("locks finds a lock beyond its limit of keys when it is given the prefix th
   for (let i = 0; i < 1_000; i++)
     await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
   await engine.lock("jobs/mail", { ttlMs: 600_000 });
-  await followAdvice([["locks", /give a PREFIX/, "+jobs/"]], (line) =>
+  await followAdvice([["locks", /specify a PREFIX/, "+jobs/"]], (line) =>
     run([...line.split(" "), "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } }),
   );
 });
@@ -190,16 +190,16 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   assert.match((await execute(`check perf --prefix other/ --seconds 1 --clients 1 ${client}`)).stdout, /writes per second/);
   await followAdvice(
     [
-      ["status", /--cacert says who signs/, `+${client}`],
+      ["status", /use --cacert to specify the CA/, `+${client}`],
       ["status --cacert @/app/ca.pem", /\(--cert, --key\)/, `status ${client}`],
       [
         `endpoint health --cluster ${client}`,
-        /name the servers with --endpoints/,
+        /specify the servers with --endpoints/,
         `endpoint health ${client} --endpoints ${environment.D_ENGINE_ENDPOINTS}`,
       ],
       ["certs create app --dir @", /renew it/, "certs renew --all --dir @"],
-      ["certs authority use --dir @", /add one first/, "certs authority add --dir @"],
-      ["certs authority add --dir @", /use or drop one/, "certs authority use --dir @; certs authority drop --dir @"],
+      ["certs ca use --dir @", /add one first/, "certs ca add --dir @"],
+      ["certs ca add --dir @", /use or drop one/, "certs ca use --dir @; certs ca drop --dir @"],
     ],
     execute,
   );
@@ -207,8 +207,8 @@ test("the advice about TLS, endpoints and missing arguments leads to success", a
   await engine.close();
   await followAdvice(
     [
-      ["recover", /--from-survivor is missing, or --inspect/, "+--inspect @/data"],
-      ["recover --from-survivor @/data", /say --yes/, "+--yes"],
+      ["recover", /either --from-survivor or --inspect is required/, "+--inspect @/data"],
+      ["recover --from-survivor @/data", /pass --yes/, "+--yes"],
     ],
     execute,
   );

@@ -46,7 +46,7 @@ test("lock tries another server if the first goes down without responding", SOON
 test("watch tries another server if the first goes down before the watch starts", SOON, async (context) => {
   const { code, stdout, stderr } = await run(["watch", "k", "--rev", "1", "--count", "1", ...(await startFailover(context))]);
   assert.deepEqual([code, stdout], [EXIT.ok, "PUT\nk\nv\n"]);
-  assert.match(stderr, /the watch goes on at revision 1 when a server answers/);
+  assert.match(stderr, /the watch will resume at revision 1 once a server responds/);
 });
 
 test("a holder exits when its key is deleted, and a waiter when it has had no server for its TTL", SOON, async (context) => {
@@ -63,5 +63,5 @@ test("a holder exits when its key is deleted, and a waiter when it has had no se
   await until(async () => !waiter.isRunning() || (await engine.count({ prefix: "b/" })) === 2);
   await server.close({ timeoutMs: 0 });
   const { code, stderr } = await waiter.exited;
-  assert.deepEqual([code, stderr], [EXIT.rejected, "d-engine: b was lost: its lease could not be renewed in time\n"]);
+  assert.deepEqual([code, stderr], [EXIT.rejected, "d-engine: b was lost: lease could not be renewed in time\n"]);
 });

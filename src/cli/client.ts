@@ -17,7 +17,7 @@ const OUTAGE_MS_MAX = 30_000;
 /** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
 const CONNECT_TIMEOUT_MS = { min: 10, max: 5_000 };
 /** A server that is slow or was shutting down is retried until --timeout. Any other connection error is reported at once. */
-const TRANSIENT_CONNECT_ERROR = /within \d+ ms|deadline|\blost\b|too many requests/i;
+const TRANSIENT_CONNECT_ERROR = /(within|timed out after) \d+ ms|deadline|\blost\b|too many requests/i;
 
 export interface CommandClient {
   readonly client: Client;

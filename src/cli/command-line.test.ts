@@ -73,15 +73,15 @@ test("an enum value can be uppercase", () => {
 
 test("an invalid command line is rejected with a suggestion of a similar option", () => {
   assertRejected(["a", "--prefx"], /unknown option --prefx; did you mean --prefix\?/);
-  assertRejected(["a", "--secrt"], /unknown option --secrt; write words that begin with - after --$/);
+  assertRejected(["a", "--secrt"], /unknown option --secrt; put arguments that start with - after --$/);
   assertRejected(["a", "-x"], /unknown option -x/);
-  assertRejected(["a", "--limit"], /--limit needs a value/);
-  assertRejected(["a", "--limit", "ten"], /--limit needs a whole number, not "ten"/);
+  assertRejected(["a", "--limit"], /--limit requires a value/);
+  assertRejected(["a", "--limit", "ten"], /--limit requires an integer, not "ten"/);
   assertRejected(["a", "--limit", "99999999999999999999"], /too large/);
   assertRejected(["a", "--order", "left"], /--order must be one of up, down, not "left"/);
-  assertRejected([], /KEY is missing/);
-  assertRejected(["a", "b", "c"], /"c" is one word too many/);
-  assertRejected(["a\uFFFD"], /is not UTF-8/);
+  assertRejected([], /missing argument KEY/);
+  assertRejected(["a", "b", "c"], /unexpected argument "c"/);
+  assertRejected(["a\uFFFD"], /is not valid UTF-8/);
 });
 
 test("a child command keeps its own options, with or without --", () => {
@@ -89,7 +89,7 @@ test("a child command keeps its own options, with or without --", () => {
   assert.deepEqual([line.number("ttl"), line.positional("name"), line.rest], [3, "n", ["ls", "-l", "--ttl", "x"]]);
   assert.deepEqual(parseCommandLine(RUN, ["n", "--ttl", "3", "--", "ls", "--", "-l"]).rest, ["ls", "--", "-l"]);
   assert.deepEqual(parseCommandLine(RUN, ["n"]).rest, []);
-  assertRejected(["--", "ls"], /NAME is missing/, RUN);
+  assertRejected(["--", "ls"], /missing argument NAME/, RUN);
 });
 
 test("nearest() returns a similar name, if there is one", () => {

@@ -27,9 +27,9 @@ test("flags override variables, ours override etcdctl's, and NAME:PASSWORD is sp
   assert.deepEqual(parseLogin(["--user", "a:b", "--password", "c"]), { name: "a:b", password: "c" });
   assert.deepEqual(parseLogin(["--auth-jwt-token", "t"], inherited), { token: "t" });
   assert.deepEqual(parseLogin(["--user", "a"], { D_ENGINE_TOKEN: "t" }), { name: "a", password: undefined });
-  assert.throws(() => parseLogin(["--user", "a", "--token", "t"]), { message: "a user and a token exclude each other" });
-  assert.throws(() => parseLogin(["--password", "p"]), { message: "--password needs --user" });
-  assert.throws(() => parseLogin(["--token", "se\ncret"]), { message: "a token is a text of printable ASCII" });
+  assert.throws(() => parseLogin(["--user", "a", "--token", "t"]), { message: "a user and a token are mutually exclusive" });
+  assert.throws(() => parseLogin(["--password", "p"]), { message: "--password requires --user" });
+  assert.throws(() => parseLogin(["--token", "se\ncret"]), { message: "token must consist of printable ASCII characters" });
 });
 
 test("every command that contacts a server accepts credentials", () => {
@@ -54,9 +54,9 @@ test("a password is one line of standard input, and the rest is left for the com
   assert.equal(await readPassword(world, "password"), "first one");
   assert.equal(await readPassword(world, "password"), "second");
   assert.equal(await text(world.stdin), "the rest\n");
-  await assert.rejects(readPassword(world, "password"), { code: EXIT.usage, message: /has no line with the password/ });
+  await assert.rejects(readPassword(world, "password"), { code: EXIT.usage, message: /expected the password on standard input/ });
   assert.equal(await readPassword(createWorld(streamOf("no end of line")), "password"), "no end of line");
-  await assert.rejects(readPassword(createWorld(streamOf("x".repeat(5_000))), "password"), { message: /longer than 4096 bytes/ });
+  await assert.rejects(readPassword(createWorld(streamOf("x".repeat(5_000))), "password"), { message: /exceeds 4096 bytes/ });
 });
 
 test("the password prompt supports erasing and canceling", async () => {

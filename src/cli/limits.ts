@@ -1,8 +1,5 @@
 /** Limits and timeouts of src/cli. */
-
-// Units
-
-export const DAY_MS = 86_400_000;
+import { DAY_MS } from "../host/time-units.ts";
 
 // Certificates
 

@@ -25,7 +25,7 @@ test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1",
   });
   if (process.platform === "linux") {
     assert.equal(full.status, EXIT.rejected);
-    assert.match(full.stderr, /the output cannot be written: ENOSPC/);
+    assert.match(full.stderr, /failed to write output: ENOSPC/);
   }
 });
 
@@ -88,13 +88,13 @@ test(
     await dev.waitForOutput(/revision 3\n/);
     type(`start ${leader}`);
     type(`start ${leader}`);
-    await dev.waitForOutput(/runs already/);
+    await dev.waitForOutput(/is already running/);
     for (const [line, expected] of [
-      ["nonsense", /no command "nonsense"; help lists them/],
-      ["put", /KEY is missing/],
-      ["put in", /the prompt uses standard input/],
-      ["stop n9", /stop needs one of n1, n2, n3/],
-      ["serve", /no command "serve"/],
+      ["nonsense", /unknown command "nonsense"; type help for a list/],
+      ["put", /missing argument KEY/],
+      ["put in", /standard input is in use by the prompt/],
+      ["stop n9", /stop requires a node name: one of n1, n2, n3/],
+      ["serve", /unknown command "serve"/],
       ["help", /check perf\n/],
       ['get "unclosed', /./],
     ] as const) {
@@ -131,5 +131,5 @@ test("dev listens on consecutive ports from --port, and reports one that is in u
   assert.match(second.stderr, new RegExp(`cannot listen on 127\\.0\\.0\\.1:${port}: .*--port 0`));
   const outOfRange = new CliProcess(context, ["dev", "--port", "65531"]);
   assert.equal(await outOfRange.exited, EXIT.usage);
-  assert.match(outOfRange.stderr, /--port must be from 0 to 65530/);
+  assert.match(outOfRange.stderr, /--port must be between 0 and 65530/);
 });

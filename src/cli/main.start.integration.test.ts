@@ -74,7 +74,7 @@ for (const signal of ["SIGINT", "SIGTERM"] as const) {
       const { pid, exited } = await start(context, "npm", ["start", "--"]);
       process.kill(-pid, signal);
       const { stderr } = await exited;
-      assert.match(stderr, /closing: calls under way end, then leadership is handed over/);
+      assert.match(stderr, /shutting down: draining in-flight requests, then transferring leadership/);
       assert.match(stderr, /info +closed/);
     },
   );

@@ -25,26 +25,26 @@ for (const program of PROGRAMS) {
     const alice = createCliClient(address, "alice:wonder land");
 
     await context.test("they can be added, shown and changed while auth is disabled, when credentials are harmless", async () => {
-      await anonymous.expectOutput("auth status", /^auth is off, at revision \d+\n$/);
-      await anonymous.expectFailure("auth enable", EXIT.rejected, /there is no user root: add it first/);
-      await anonymous.expectOutput("user add root:top", "user root is added\n");
-      await root.expectOutput("user add alice", "user alice is added\n", { stdin: "wonder land\n" });
+      await anonymous.expectOutput("auth status", /^authentication is disabled \(auth revision \d+\)\n$/);
+      await anonymous.expectFailure("auth enable", EXIT.rejected, /user root does not exist: create it/);
+      await anonymous.expectOutput("user add root:top", "user root created\n");
+      await root.expectOutput("user add alice", "user alice created\n", { stdin: "wonder land\n" });
       await root.expectOutput("user add a:b --no-password -o json", '{"user":"a:b"}\n');
       await root.expectFailure("user add alice:x", EXIT.rejected, /user name already exists/);
-      await root.expectFailure("user add bob:", EXIT.usage, /the password is empty/);
-      await root.expectFailure("user add bob", EXIT.usage, /standard input has no line with the new password of bob/);
-      await root.expectFailure("user add bob", EXIT.usage, /the two passwords differ/, { stdin: "a\rb\r", isTty: true });
+      await root.expectFailure("user add bob:", EXIT.usage, /password must not be empty/);
+      await root.expectFailure("user add bob", EXIT.usage, /expected the new password for bob on standard input/);
+      await root.expectFailure("user add bob", EXIT.usage, /passwords do not match/, { stdin: "a\rb\r", isTty: true });
       await root.expectOutput("user list", "a:b\nalice\nroot\n");
-      await root.expectOutput("user delete a:b", "user a:b is deleted\n");
-      await root.expectFailure("user delete a:b", EXIT.negative, /there is no user a:b/);
-      await root.expectOutput("role add app", "role app is added\n");
+      await root.expectOutput("user delete a:b", "user a:b deleted\n");
+      await root.expectFailure("user delete a:b", EXIT.negative, /user a:b not found/);
+      await root.expectOutput("role add app", "role app created\n");
       await root.expectOutput(
         "role grant-permission app readwrite app/ --prefix",
-        "role app may read and write the prefix app/\n",
+        "granted readwrite on prefix app/ to role app\n",
       );
-      await root.expectOutput("role grant-permission app READ b d", "role app may read the keys from b to before d\n");
-      await root.expectOutput("role grant-permission app write w", "role app may write the key w\n");
-      await root.expectOutput("role grant-permission app read x --from-key", "role app may read the keys from x on\n");
+      await root.expectOutput("role grant-permission app READ b d", "granted read on range [b, d) to role app\n");
+      await root.expectOutput("role grant-permission app write w", "granted write on key w to role app\n");
+      await root.expectOutput("role grant-permission app read x --from-key", "granted read on keys from x to role app\n");
       await root.expectOutput(
         "role grant-permission app read --all -o json",
         '{"role":"app","access":"read","target":{"all":true}}\n',
@@ -53,23 +53,23 @@ for (const program of PROGRAMS) {
       await root.expectFailure(
         "role grant-permission app read d b",
         EXIT.rejected,
-        /invalid auth management \(END must come after KEY/,
+        /invalid auth management \(END must be greater than KEY/,
       );
       for (const keys of ["--all", "x --from-key", "b d"])
-        await root.expectOutput(`role revoke-permission app ${keys}`, /no longer/);
-      await root.expectFailure("role revoke-permission app app/", EXIT.rejected, /permission is not granted.*needs --prefix/);
-      await root.expectOutput("role get app", "readwrite  the prefix app/\nwrite      the key w\n");
-      await root.expectFailure("role get none", EXIT.negative, /there is no role none/);
-      await root.expectOutput("user grant-role alice app", "user alice has the role app\n");
+        await root.expectOutput(`role revoke-permission app ${keys}`, /revoked permission/);
+      await root.expectFailure("role revoke-permission app app/", EXIT.rejected, /permission is not granted.*use --prefix/);
+      await root.expectOutput("role get app", "readwrite  prefix app/\nwrite      key w\n");
+      await root.expectFailure("role get none", EXIT.negative, /role none not found/);
+      await root.expectOutput("user grant-role alice app", "granted role app to user alice\n");
       await root.expectOutput("user get alice", "app\n");
       const permissions = '[{"access":"readwrite","target":{"prefix":"app/"}},{"access":"write","target":"w"}]';
       await root.expectOutput(
         "user get alice --detail -o json",
         `{"user":"alice","roles":[{"role":"app","permissions":${permissions}}]}\n`,
       );
-      await root.expectFailure("user grant-role app alice", EXIT.rejected, /user name not found \(user list shows/);
-      await anonymous.expectOutput("auth enable", "auth is on\n");
-      await root.expectFailure("user delete root", EXIT.rejected, /while auth is on, the user root and its role root must stay/);
+      await root.expectFailure("user grant-role app alice", EXIT.rejected, /user name not found \(list users with user list/);
+      await anonymous.expectOutput("auth enable", "authentication enabled\n");
+      await root.expectFailure("user delete root", EXIT.rejected, /user root and its role root cannot be removed while authentication is enabled/);
       await root.expectOutput("user get root --detail", "root\n  readwrite  all keys\n");
       await root.expectOutput("role list -o json", '["app","root"]\n');
     });
@@ -83,7 +83,7 @@ for (const program of PROGRAMS) {
       await alice.expectFailure("elect other --listen", EXIT.rejected, /permission denied\n$/);
       await alice.expectFailure("user list", EXIT.rejected, /permission denied\n$/);
       for (const command of ["get app/k", "watch app/k", "lock app/l"])
-        await anonymous.expectFailure(command, EXIT.rejected, /auth is on: log in with --user/);
+        await anonymous.expectFailure(command, EXIT.rejected, /authentication is enabled: specify --user/);
       await anonymous.expectFailure(
         "put app/k v --user nobody:x",
         EXIT.rejected,
@@ -98,10 +98,10 @@ for (const program of PROGRAMS) {
 
     await context.test("operator commands work", async () => {
       for (const client of [anonymous, alice, root]) await client.expectOutput("endpoint health", /is healthy/);
-      await alice.expectOutput("status", /keys +this user may not count them/);
+      await alice.expectOutput("status", /keys +unknown \(permission denied\)/);
       await root.expectOutput("status", /keys +1\n/);
       await alice.expectOutput("endpoint status --cluster", /leader/);
-      await root.expectOutput(`snapshot save ${path.join(temporaryDirectory(context), "backup")}`, /saved at/);
+      await root.expectOutput(`snapshot save ${path.join(temporaryDirectory(context), "backup")}`, /saved .+ to /);
       assert.match((await alice.exec("check perf --seconds 1 --clients 2 --prefix app/perf/")).stdout, /; 0 failed\n$/);
     });
 
@@ -109,7 +109,7 @@ for (const program of PROGRAMS) {
       const main = CLI;
       const command = `"${process.execPath}" "${main}" get app/k --user alice --endpoints ${address}`;
       const typed = new CliProcess(context, ["-qec", command, "/dev/null"], { command: ["script"] });
-      await typed.waitForOutput(/password of alice:/);
+      await typed.waitForOutput(/password for alice:/);
       typed.child.stdin?.write("wonder land\r");
       assert.equal(await typed.exited, EXIT.ok);
       assert.equal(typed.stdout.replaceAll("\r", ""), "password of alice:\napp/k\nthe value\n");
@@ -131,14 +131,14 @@ for (const program of PROGRAMS) {
         const lock = startCommand(context, alice, "lock app/l --ttl 2");
         await lock.waitForOutput(/app\/l\//);
         // Setting a password invalidates the user's tokens, even if the password is unchanged.
-        await root.expectOutput("user passwd alice", "user alice has a new password\n", { stdin: "wonder land" });
+        await root.expectOutput("user passwd alice", "password updated for user alice\n", { stdin: "wonder land" });
         const [, lease = ""] = /app\/l\/([0-9a-f]+)/.exec(lock.stdout()) ?? [];
         const keepAlive = startCommand(context, alice, `lease keep-alive ${lease}`);
         await keepAlive.waitForOutput(/renewed/);
-        await root.expectOutput("user passwd alice", /new password/, { stdin: "wonder land" });
+        await root.expectOutput("user passwd alice", /password updated/, { stdin: "wonder land" });
         await keepAlive.waitForOutput(/(renewed.*\n){3}/);
         assert.equal(lock.isRunning(), true);
-        await root.expectOutput("user revoke-role alice app", "user alice no longer has the role app\n");
+        await root.expectOutput("user revoke-role alice app", "revoked role app from user alice\n");
         const [lost, denied] = await Promise.all([lock.exited, keepAlive.exited]);
         assert.deepEqual([lost.code, denied.code], [EXIT.rejected, EXIT.rejected]);
         assert.match(lost.stderr, /app\/l was lost: its lease may not be renewed: etcdserver: permission denied/);
@@ -149,11 +149,11 @@ for (const program of PROGRAMS) {
     // In etcd, a stream keeps the permissions that it started with.
     if (program === "ours") {
       await context.test("a watch and an election observer stop when their permission is revoked", async () => {
-        await root.expectOutput("user grant-role alice app", /has the role/);
+        await root.expectOutput("user grant-role alice app", /granted role/);
         const leader = startCommand(context, root, "elect app/e first");
         const followers = ["watch app/k --rev 1", "elect app/e --listen"].map((line) => startCommand(context, alice, line));
         await Promise.all([leader, ...followers].map((command) => command.waitForOutput(/\n/)));
-        await root.expectOutput("role revoke-permission app app/ --prefix", /no longer/);
+        await root.expectOutput("role revoke-permission app app/ --prefix", /revoked permission/);
         for (const { code, stderr } of await Promise.all(followers.map(({ exited }) => exited))) {
           assert.equal(code, EXIT.rejected);
           assert.match(stderr, /permission denied\n$/);
@@ -162,7 +162,7 @@ for (const program of PROGRAMS) {
     }
 
     await context.test("auth can be disabled again", async () => {
-      await root.expectOutput("role delete app", "role app is deleted\n");
+      await root.expectOutput("role delete app", "role app deleted\n");
       await root.expectOutput("auth disable -o json", '{"enabled":false}\n');
       await anonymous.expectOutput("get app/k --raw", "the value");
     });
@@ -173,8 +173,8 @@ test("a watch, a lock and an observer continue when token expiry closes their st
   const flags = [...QUICK_AUTH, "--auth-token-ttl", "1", "--auth-token-ends-streams"];
   const [address = ""] = (await Servers.start(context, "ours", 1, { flags: () => flags })).addresses;
   const root = createCliClient(address, "root:top");
-  await root.expectOutput("user add root:top", /added/);
-  await root.expectOutput("auth enable", /on/);
+  await root.expectOutput("user add root:top", /created/);
+  await root.expectOutput("auth enable", /enabled/);
   const leader = startCommand(context, root, "elect e first");
   await leader.waitForOutput(/first/);
   const [watch, listener, waiting] = ["watch k", "elect e --listen", "lock e"].map((line) => startCommand(context, root, line));
@@ -190,5 +190,5 @@ test("the dev prompt also authenticates", { timeout: 60_000 }, async () => {
   const typed = ["user add root:top", "auth enable", "put k refused", "put k v --user root:top", "history k --user root:top"];
   const { stdout, stderr } = await run(["dev", "--nodes", "1", "--port", "0"], { stdin: `${typed.join("\n")}\n` });
   assert.match(stdout, /value\n2 +put +root +v\n$/);
-  assert.match(stderr, /auth is on: log in with --user/);
+  assert.match(stderr, /authentication is enabled: specify --user/);
 });

@@ -119,7 +119,7 @@ test("get reads ranges with an order, a limit, a count or a past revision", asyn
   await expectOutput(["get", "none/", "--prefix", "--count-only"], "0\n");
   await expectOutput(["get", "r/1", "--consistency", "s"], "r/1\nz\n");
   const limited = await runCli(["get", "r/", "--prefix", "--limit", "1"]);
-  assert.deepEqual([limited.stdout, limited.stderr], ["r/1\nz\n", "1 of 3 are shown\n"]);
+  assert.deepEqual([limited.stdout, limited.stderr], ["r/1\nz\n", "showing 1 of 3 keys\n"]);
   const future = await runCli(["get", "r/1", "--rev", "999999"]);
   assert.deepEqual([future.code, future.stdout], [EXIT.rejected, ""]);
   assert.match(future.stderr, /future revision/);
@@ -171,14 +171,14 @@ test("leases can be granted, listed, shown, renewed and revoked, and a missing l
   await expectOutput(["put", "l/a", "v", "--lease", id as string], /^revision/);
   assert.equal((await json(["get", "l/a"])).kvs[0].lease, id);
   assert.deepEqual((await json(["lease", "timetolive", id as string, "--keys"])).keys, ["l/a"]);
-  await expectOutput(["lease", "timetolive", id as string, "--keys"], /^\d+ of 60 seconds left\nl\/a\n$/);
+  await expectOutput(["lease", "timetolive", id as string, "--keys"], /^\d+ of 60 seconds remaining\nl\/a\n$/);
   assert.deepEqual((await json(["lease", "list"])).toSorted(), ["0000000000000abc", id].toSorted());
   await expectOutput(["lease", "keep-alive", "abc", "--once"], "renewed for 60 seconds\n");
   await expectOutput(["lease", "revoke", id as string], /^revision \d+\n$/);
   await expectOutput(["get", "l/a"], "", EXIT.negative);
   for (const command of ["timetolive", "revoke"]) {
     const missing = await runCli(["lease", command, id as string]);
-    assert.deepEqual([missing.code, missing.stdout, missing.stderr], [EXIT.negative, "", `there is no lease ${id}\n`]);
+    assert.deepEqual([missing.code, missing.stdout, missing.stderr], [EXIT.negative, "", `lease ${id} not found\n`]);
   }
   await expectOutput(["lease", "keep-alive", id as string, "--once"], "", EXIT.negative);
   await expectOutput(["lease", "revoke", "abc"], /^revision/);
@@ -221,7 +221,7 @@ test("watch prints past and new changes as text and JSON, and can run a command 
   const failing = await runCli([...watchArgs, "--count", "1", "--", "sh", "-c", "exit 3"], {
     environment: { PATH: process.env["PATH"] ?? "" },
   });
-  assert.deepEqual([failing.code, failing.stderr], [EXIT.ok, "sh ended with code 3\n"]);
+  assert.deepEqual([failing.code, failing.stderr], [EXIT.ok, "sh exited with status 3\n"]);
   const absent = await runCli([...watchArgs, "--count", "1", "--", "no-such-command"], {
     environment: { PATH: process.env["PATH"] ?? "" },
   });
@@ -257,7 +257,7 @@ test("watch rejects a compacted revision and exits cleanly on a signal", async (
   await expectOutput(["watch", "z", "a"], "", EXIT.rejected);
   const past = await runCli(["watch", "w/c", "--rev", "1"]);
   assert.equal(past.code, EXIT.rejected);
-  assert.match(past.stderr, new RegExp(`history before revision ${compactRevision} is gone`));
+  assert.match(past.stderr, new RegExp(`history before revision ${compactRevision} has been compacted`));
   const old = await runCli(["get", "w/c", "--rev", "1"]);
   assert.deepEqual([old.code, old.stdout], [EXIT.rejected, ""]);
   const controller = new AbortController();
@@ -281,7 +281,7 @@ test("tree and locks list existing keys and locks", async () => {
   await expectOutput(["put", "none/0", "the id of no lease"], /./);
   const [lock] = await json(["locks", "locks/"]);
   assert.deepEqual([lock.name, lock.lease, lock.value, lock.waiting], ["locks/x", id, "me", 0]);
-  await expectOutput(["locks", "locks/"], /^name +held by lease +token +waiting +value\nlocks\/x /);
+  await expectOutput(["locks", "locks/"], /^name +holder lease +token +waiting +value\nlocks\/x /);
   await expectOutput(["locks", "none/"], "", EXIT.negative);
   await runCli(["lease", "revoke", id as string]);
 });
@@ -300,7 +300,7 @@ test("the member, endpoint and status commands show a single member as leader", 
   assert.deepEqual(member.clientUrls, [`http://${server.address}`]);
   await expectOutput(
     ["member", "list"],
-    /^id +name +role +members reach it at +clients reach it at\n[0-9a-f]{16} +default +voter /,
+    /^id +name +role +peer urls +client urls\n[0-9a-f]{16} +default +voter /,
   );
   const [status] = await json(["endpoint", "status"]);
   assert.deepEqual(
@@ -310,7 +310,7 @@ test("the member, endpoint and status commands show a single member as leader", 
   await expectOutput(["endpoint", "status", "--cluster"], /^endpoint +id +version +data +role[\s\S]*leader/);
   const [health] = await json(["endpoint", "health"]);
   assert.equal(health.healthy, true);
-  await expectOutput(["endpoint", "health", "--cluster"], /is healthy: answered in [\d.]+ ms\n$/);
+  await expectOutput(["endpoint", "health", "--cluster"], /is healthy: responded in [\d.]+ ms\n$/);
   const clusterStatus = await json(["status"]);
   assert.deepEqual([clusterStatus.members, clusterStatus.role], [[{ id: member.id, name: "default" }], "leader"]);
   await expectOutput(
@@ -325,7 +325,7 @@ test("the member, endpoint and status commands show a single member as leader", 
     assert.equal((await runCli(args)).code, EXIT.usage, args.join(" "));
   await expectOutput(["move-leader", member.id as string], `${member.id} leads\n`);
   await expectOutput(["member", "repair", member.id as string], /^id +name .*\n[0-9a-f]{16} +default +voter /);
-  await expectOutput(["upgrade", "finish"], "the cluster has feature level 1\n");
+  await expectOutput(["upgrade", "finish"], "cluster is at feature level 1\n");
   assert.deepEqual(clusterStatus.featureLevels, { cluster: 1, newest: 1, heldBackBy: [] });
 });
 
@@ -348,7 +348,7 @@ test("member list --watch reprints the list when a member changes", { timeout: 3
 test("snapshot save writes a complete file or none", async (context) => {
   const directory = temporaryDirectory(context);
   const file = path.join(directory, "backup");
-  await expectOutput(["snapshot", "save", file], /^\S+ (Ki|Mi)?B saved at /);
+  await expectOutput(["snapshot", "save", file], /^saved \S+ (Ki|Mi)?B to /);
   assert.deepEqual(readdirSync(directory), ["backup"]);
   const report = await json(["snapshot", "status", file]);
   const expected = [await revision(), (await json(["get", "--all", "--count-only"])).count, statSync(file).size];
@@ -458,7 +458,7 @@ test("a command exits with status 3 if no server responds", async (context) => {
     assert.deepEqual([code, stdout], [EXIT.unavailable, ""], args.join(" "));
     assert.match(stderr, /127\.0\.0\.1:1/);
   }
-  await expectOutput(["endpoint", "health", "--endpoints", "127.0.0.1:1"], /is not healthy/, EXIT.negative);
+  await expectOutput(["endpoint", "health", "--endpoints", "127.0.0.1:1"], /is unhealthy/, EXIT.negative);
   const hung = net.createServer(() => {});
   context.after(() => hung.close());
   await new Promise<void>((resolve) => void hung.listen(0, "127.0.0.1", () => resolve()));
@@ -483,7 +483,7 @@ test("if a server accepts a call but never responds, a write exits with status 5
   const args = ["--endpoints", `127.0.0.1:${port}`, "--timeout", "300ms"];
   const write = await runCli(["put", "a", "b", ...args]);
   assert.deepEqual([write.code, write.stdout], [EXIT.mayHaveApplied, ""]);
-  assert.match(write.stderr, /it may have been done/);
+  assert.match(write.stderr, /the change may have been applied/);
   assert.equal((await runCli(["get", "a", ...args])).code, EXIT.unavailable);
   aborts = true;
   const long = ["--endpoints", `127.0.0.1:${port}`, "--timeout", "1h"];

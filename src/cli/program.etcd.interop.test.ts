@@ -32,7 +32,7 @@ test(
     await expectOutput(["watch", "a", "--rev", "2", "--count", "2"], "PUT\na\n1\nPUT\na\n2\n");
     await expectOutput(["lease", "grant", "60", "--id", "abc"], "0000000000000abc\n");
     await expectOutput(["lease", "keep-alive", "abc", "--once"], "renewed for 60 seconds\n");
-    await expectOutput(["lease", "timetolive", "abc"], /^\d+ of 60 seconds left\n$/);
+    await expectOutput(["lease", "timetolive", "abc"], /^\d+ of 60 seconds remaining\n$/);
     await expectOutput(["lease", "revoke", "abc"], /^revision/);
     assert.equal((await runCli(["lease", "revoke", "abc"])).code, EXIT.negative);
     await expectOutput(["del", "a"], "1\n");
@@ -42,7 +42,7 @@ test(
     await expectOutput(["endpoint", "hashkv"], /hash/);
     await expectOutput(["status"], /leader +n1/);
     const backup = path.join(directory, "backup");
-    await expectOutput(["snapshot", "save", backup], /saved at/);
+    await expectOutput(["snapshot", "save", backup], /saved .+ to /);
     assert.equal(
       (await runCli(["snapshot", "status", backup])).code,
       EXIT.rejected,

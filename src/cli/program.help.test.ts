@@ -122,15 +122,15 @@ test("help is printed for --help or -h in any position, for help COMMAND, and fo
 test("a missing or unknown command prints nothing to stdout, and the error suggests a similar one", async () => {
   assert.deepEqual(await run([]).then(({ code, stdout }) => [code, stdout]), [EXIT.usage, ""]);
   for (const [args, message] of [
-    [["pot"], /no command "pot"; did you mean put\?/],
+    [["pot"], /unknown command "pot"; did you mean put\?/],
     [["help", "pot"], /did you mean put\?/],
-    [["lease"], /lease needs another word: lease grant, lease revoke/],
-    [["lease", "--help"], /lease needs another word/],
-    [["lease", "grunt"], /no command lease grunt: lease grant/],
-    [["put", "a", "b", "--leese", "1"], /unknown option --leese; did you mean --lease\?\nd-engine put --help tells more/],
-    [["put", "a", "b", "-w", "json"], /unknown option -w; here it is --output/],
-    [["compaction", "5"], /no command "compaction": here it is compact/],
-    [["get"], /KEY is missing; --all means every key/],
+    [["lease"], /lease requires a subcommand; available: lease grant, lease revoke/],
+    [["lease", "--help"], /lease requires a subcommand/],
+    [["lease", "grunt"], /unknown command lease grunt; available: lease grant/],
+    [["put", "a", "b", "--leese", "1"], /unknown option --leese; did you mean --lease\?\nrun d-engine put --help for usage/],
+    [["put", "a", "b", "-w", "json"], /unknown option -w; use --output instead/],
+    [["compaction", "5"], /unknown command "compaction": use compact instead/],
+    [["get"], /missing argument KEY; use --all to match every key/],
   ] as const) {
     const { code, stdout, stderr } = await run(args);
     assert.deepEqual([code, stdout], [EXIT.usage, ""], args.join(" "));

@@ -26,16 +26,16 @@ test("an auth recover request is honored once, and only if the file is fresh and
     execFileSync("mkfifo", ["-m", "600", file]);
   };
   const flaws: [() => void, RegExp][] = [
-    [() => chmodSync(file, 0o620), /others than its owner/],
-    [() => utimesSync(file, 0, Date.now() / 1_000 - 3_700), /older than an hour/],
-    [() => writeFileSync(file, '{"hash":"plain"}'), /no hash/],
-    [() => writeFileSync(file, " ".repeat(2_000)), /no small, plain file/],
-    [() => linkSync(file, elsewhere()), /no small, plain file/],
-    [replaceWithFifo, /no small, plain file/],
+    [() => chmodSync(file, 0o620), /accessible to group or others/],
+    [() => utimesSync(file, 0, Date.now() / 1_000 - 3_700), /more than an hour old/],
+    [() => writeFileSync(file, '{"hash":"plain"}'), /no password hash/],
+    [() => writeFileSync(file, " ".repeat(2_000)), /not a small regular file/],
+    [() => linkSync(file, elsewhere()), /not a small regular file/],
+    [replaceWithFifo, /not a small regular file/],
     [moveAndLink, /ELOOP/],
   ];
   // Only the OS root user can change a file's owner.
-  if (process.geteuid?.() === 0) flaws.push([() => chownSync(file, 1, 1), /belongs to the user 1/]);
+  if (process.geteuid?.() === 0) flaws.push([() => chownSync(file, 1, 1), /owned by uid 1/]);
   for (const [tamper, reason] of flaws) {
     await writeRecoveryRequest(directory, { hash });
     tamper();

@@ -12,7 +12,7 @@
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. New
  * command operations need no check, because `operationMax` covers them. A client call that needs a
- * level confirms it first with `withFeatureLevel()`. testing/test/next-version.ts is a worked example.
+ * level confirms it first with `withFeatureLevel()`. mutants/next-version.ts is a worked example.
  */
 export interface FeatureLevel {
   /** The first version of this package that supports the level. */

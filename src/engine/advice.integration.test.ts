@@ -41,17 +41,17 @@ test("the advice of Engine.open() about its options leads to an open engine", as
     followAdvice(open, ...args);
   await check(
     { peer: wildcard },
-    /needs tls, a joinKey, or insecure: true/,
+    /requires tls, a joinKey, or insecure: true/,
     ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((extra) => ({
       peer: { ...wildcard, ...extra },
     })),
   );
-  await check({ peer: { listen: wildcard.listen, insecure: true } }, /peer.advertise.*say where/, {
+  await check({ peer: { listen: wildcard.listen, insecure: true } }, /peer.advertise.*specify the address/, {
     peer: { ...wildcard, insecure: true },
   });
   const unverified = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
-  await check({ peer: unverified }, /needs insecure: true/, { peer: { ...unverified, insecure: true } });
-  await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /give only one/, { peer: { listen, joinKey: JOIN_KEY } });
+  await check({ peer: unverified }, /requires insecure: true/, { peer: { ...unverified, insecure: true } });
+  await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /specify only one/, { peer: { listen, joinKey: JOIN_KEY } });
   await check({ peer: { listen, joinKey: "short" } }, /openssl rand -hex 32/, { peer: { listen, joinKey: `${JOIN_KEY}\n` } });
   await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
 });
@@ -65,12 +65,12 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
   const check = (...args: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
     followAdvice(open, ...args);
   const [bootstrap, peer] = [{ a, b }, { listen: a }];
-  await check({ join: [b] }, /needs peer.listen/, { peer });
-  await check({ bootstrap, name: "a" }, /needs peer.listen/, { peer });
-  await check({ bootstrap, peer }, /name says which of a, b/, { name: "a" });
+  await check({ join: [b] }, /peer.listen is required/, { peer });
+  await check({ bootstrap, name: "a" }, /peer.listen is required/, { peer });
+  await check({ bootstrap, peer }, /name: must be one of the members in `bootstrap`: a, b/, { name: "a" });
   await check(
     { bootstrap, name: "a", peer: { listen: c } },
-    /listen there, or say peer.advertise.*leave bootstrap out/,
+    /listen on that address, or set peer.advertise.*omit `bootstrap`/,
     { peer },
     { peer: { listen: c, advertise: a } },
     { bootstrap: undefined },
@@ -80,7 +80,7 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
   await (await open({ dataDir, name: "a" })).close();
   await check(
     { dataDir, name: "b" },
-    /under its own name, or give b a directory/,
+    /under its own name, or give b a separate directory/,
     { name: "a" },
     { dataDir: `${directory}/own` },
   );
@@ -104,7 +104,7 @@ test("the advice about the directory of another cluster leads to an open engine"
   await followAdvice<Partial<EngineOptions>>(
     open,
     { bootstrap: { a, c } },
-    /another cluster.*its own list or with none, or choose another directory/,
+    /different cluster.*its own list or none, or choose another directory/,
     { bootstrap: { a, b } },
     { bootstrap: undefined },
     { dataDir: `${directory}/new` },
@@ -149,7 +149,7 @@ test("a node that joins under the name of a wiped member is told of ifWiped, and
   let logged = "";
   const join = [bootstrap["a"]!];
   const rejected = await open("c", { join, log: (record) => void (logged += JSON.stringify(record)) });
-  await until(() => /if its disk is gone, say ifWiped/.test(logged), 60_000);
+  await until(() => /if its disk is lost, set ifWiped/.test(logged), 60_000);
   await rejected.close();
   const replacement = await open("c", { join, ifWiped: "replace" });
   await replacement.put("k", "v");
@@ -161,18 +161,18 @@ test("the advice of serve(), connect() and RaftNode.open() leads to success", as
   const { ca, cert, key } = MEMBER_TLS as Record<"ca" | "cert" | "key", string>;
   const check = (...args: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
     followAdvice<ServeOptions>((options) => serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, ...options }), ...args);
-  await check({ listen: "0.0.0.0:0" }, /needs tls or insecure: true/, { tls: { cert, key } }, { insecure: true });
-  await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: requireClientCert needs it/, {
+  await check({ listen: "0.0.0.0:0" }, /set tls, or insecure: true/, { tls: { cert, key } }, { insecure: true });
+  await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: required with requireClientCert/, {
     tls: { ca, cert, key, requireClientCert: true },
   });
-  await check({ tls: { ca, cert, key, certNames: ["a"] } }, /requireClientCert: it must be true/, {
+  await check({ tls: { ca, cert, key, certNames: ["a"] } }, /requireClientCert: must be true/, {
     tls: { ca, cert, key, certNames: ["a"], requireClientCert: true },
   });
 
   await using server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
-  await assert.rejects(connect(server.addresses as never), /write \{ endpoints: \[...\] \}/);
+  await assert.rejects(connect(server.addresses as never), /use \{ endpoints: \[...\] \}/);
   const options = { endpoints: [`http://ann:secret@${server.addresses[0]}`], connectTimeoutMs: 30_000 };
-  await assert.rejects(connect(options), /give them in an option/);
+  await assert.rejects(connect(options), /pass credentials as options/);
   await (await connect({ ...options, endpoints: server.addresses, auth: { username: "ann", password: "secret" } })).close();
 
   const empty = new Uint8Array(0);
@@ -204,8 +204,8 @@ test("the advice of calls leads to success", async () => {
   for await (const _ of engine.scan({ prefix: "large/" })) scanned++;
   assert.equal(scanned, 33);
 
-  await assert.rejects(engine.count({} as never), /everything is \{ all: true \}/);
-  await assert.rejects(engine.count({ start: "a", end: undefined } as never), /leave it out/);
+  await assert.rejects(engine.count({} as never), /use \{ all: true \} to select all keys/);
+  await assert.rejects(engine.count({ start: "a", end: undefined } as never), /omit it/);
   assert.equal(await engine.count({ all: true }), await engine.count({ start: "a" }));
 
   await engine.put("lists/a", JSON.stringify([{ n: 1, newer: true }]));

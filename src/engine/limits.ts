@@ -1,9 +1,5 @@
 /** Limits and timeouts of src/engine. */
-
-// Units
-
-export const HOUR_MS = 3_600_000;
-export const DAY_MS: number = 24 * HOUR_MS;
+import { DAY_MS } from "../host/time-units.ts";
 
 // Audit log
 

@@ -128,7 +128,7 @@ describe("Engine.recover", () => {
       log: ({ fields }) => messages.push(String(fields?.["peerReason"])),
     });
     await until(() =>
-      messages.some((text) => /^this is a member of the cluster [0-9a-f]{16}, .* last disk of a lost one\. Join it$/.test(text)),
+      messages.some((text) => /^this member belongs to cluster [0-9a-f]{16}, .* surviving member of a lost cluster\. Join it$/.test(text)),
     );
     await two.close();
     await engine.close();
@@ -157,10 +157,10 @@ describe("Engine.recover", () => {
     const engine = await open(from);
     await assert.rejects(Engine.recover({ from }), hasCode("IN_USE", /in use by this process/));
     await engine.close();
-    await assert.rejects(Engine.recover({ from: newDirectory() }), hasCode("INVALID_ARGUMENT", /there is no directory/));
+    await assert.rejects(Engine.recover({ from: newDirectory() }), hasCode("INVALID_ARGUMENT", /directory .* does not exist/));
     await assert.rejects(
       Engine.recover({ from: mkdtempSync(join(root, "empty-")) }),
-      hasCode("INVALID_ARGUMENT", /holds no member/),
+      hasCode("INVALID_ARGUMENT", /contains no member/),
     );
     const dataDir = mkdtempSync(join(root, "full-"));
     writeFileSync(join(dataDir, "file"), "");
@@ -188,11 +188,11 @@ describe("Engine.recover", () => {
     const fileSystem = createNodeFileSystem();
     saveIdentity(fileSystem, from, encodeIdentity({ ...readMemberIdentity(from)!, isDiverged: true }));
     const diverged = await inspectRecoveryCandidate(from);
-    assert.match(diverged.warning!, /differ from those of the majority/);
+    assert.match(diverged.warning!, /diverged from the majority/);
     assert.equal(compareRecoveryCandidates([diverged, reports[0]]).best.directory, behind);
     const other = newDirectory();
     await createMember(other);
     const foreign = await inspectRecoveryCandidate(other);
-    assert.throws(() => compareRecoveryCandidates([...reports, foreign]), hasCode("INVALID_ARGUMENT", /is of the cluster/));
+    assert.throws(() => compareRecoveryCandidates([...reports, foreign]), hasCode("INVALID_ARGUMENT", /belong to different clusters/));
   });
 });

@@ -99,5 +99,5 @@ export const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 
 // Code cache
 
-/** Larger cache files are ignored. The largest script's cached data is about 1 MB. */
-export const CODE_CACHE_FILE_BYTES_MAX: number = 4 << 20;
+/** Maximum size of a certificate, key or revocation list file. It fits any CA bundle. */
+export const PEM_FILE_BYTES_MAX: number = 4 << 20;

@@ -1,7 +1,7 @@
 /** Reads certificates, keys and revocation lists that are given as PEM or as a path. */
 import { readFileSync, statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../errors.ts";
-import { CODE_CACHE_FILE_BYTES_MAX } from "./limits.ts";
+import { PEM_FILE_BYTES_MAX } from "./limits.ts";
 
 /** The first byte of a DER file. */
 const DER_SEQUENCE = 0x30;
@@ -19,7 +19,7 @@ export function readPem(source: string | Uint8Array, argument: string): string {
   if (typeof source !== "string" || isPem(text)) return text;
   try {
     const found = statSync(text);
-    if (found.size > CODE_CACHE_FILE_BYTES_MAX) throw new RangeError(`${text} is larger than 4 MiB`);
+    if (found.size > PEM_FILE_BYTES_MAX) throw new RangeError(`${text} is larger than ${PEM_FILE_BYTES_MAX >> 20} MiB`);
     const bytes = readFileSync(text);
     return argument.endsWith(".crl") ? crlToPem(bytes) : bytes.toString("utf8");
   } catch (cause) {

@@ -16,7 +16,7 @@ import { decodeIdentity, encodeIdentity } from "./membership/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
 /** The code that a call gets depends on how long its node has been without a quorum. */
-const NO_MAJORITY = { code: /^(TIMEOUT|UNAVAILABLE)$/, message: /no (leader|majority)/ };
+const NO_MAJORITY = { code: /^(TIMEOUT|UNAVAILABLE)$/, message: /no (response from a )?(leader|quorum)/ };
 
 const names = ["n1", "n2", "n3"];
 
@@ -224,7 +224,7 @@ test("a new cluster with the same list rejects a member's directory from an earl
     for (const name of ["n1", "n2"]) rmSync(cluster.dataDir(name), { recursive: true });
     records.length = 0;
     const engines = await openAll();
-    assert.equal(records.filter(({ message }) => message === "a new cluster was founded: it is empty").length, 3);
+    assert.equal(records.filter(({ message }) => message === "bootstrapped a new cluster: empty").length, 3);
     assert.equal(await engines[0]!.get("a"), undefined);
     assert.ok(
       idsOf(engines).every((id) => !old.includes(id)),
@@ -237,16 +237,16 @@ test("a new cluster with the same list rejects a member's directory from an earl
     const third = await cluster.open("n3", { log });
     const reportsFrom = (name: string): string =>
       records
-        .filter(({ message, fields }) => message === "a member of another cluster was met" && fields["name"] === name)
+        .filter(({ message, fields }) => message === "peer belongs to a different cluster" && fields["name"] === name)
         .map(({ fields }) => String(fields["peerReason"]))
         .join(" ");
     const { clusterId } = engines[0]!;
     const expectedReport = new RegExp(
-      `member of the cluster ${clusterId}, founded as .*perhaps an earlier one of the same members`,
+      `member belongs to cluster ${clusterId}, bootstrapped with .*possibly an earlier cluster with the same members`,
     );
     while (reportsFrom("n1") === "" || !expectedReport.test(reportsFrom("n3")))
       await new Promise((resolve) => setTimeout(resolve, 20));
-    assert.match(reportsFrom("n1"), new RegExp(`member of the cluster ${old[0]}`));
+    assert.match(reportsFrom("n1"), new RegExp(`member of cluster ${old[0]}`));
     await engines[0]!.put("b", "2");
     await assert.rejects(third.get("a", { timeoutMs: 500 }), NO_MAJORITY);
     assert.equal(third.state.kind, "noQuorum");
@@ -257,7 +257,7 @@ test("a new cluster with the same list rejects a member's directory from an earl
 
 test("no member fails when an impostor at a dead member's address rejects the others", async () => {
   const cluster = await LocalCluster.create(names);
-  const rejection = encodeFrame("control", [encodeRejection("incarnation: the cluster knows you with another data directory")]);
+  const rejection = encodeFrame("control", [encodeRejection("incarnation: the cluster has recorded a different data directory for you")]);
   let rejections = 0;
   const impostor = createServer((socket) => {
     socket.on("error", () => {});
@@ -328,7 +328,7 @@ test("a member logs that its machine's address has changed", async (context) => 
   const engine = await Engine.open({ dataDir, thread: "inline", peer, log: (record) => records.push(record) });
   await engine.put("a", "1");
   await engine.close();
-  const warning = records.find(({ message }) => message.startsWith("this machine does not have the address any more"));
+  const warning = records.find(({ message }) => message.startsWith("this member's advertised peer address no longer belongs"));
   assert.equal(warning?.fields["peerAddress"], "10.9.9.9:2380");
   assert.match(String(warning.fields["has"]), /127\.0\.0\.1/);
   await using moved = await Engine.open({ dataDir, thread: "inline", peer: { ...peer, advertise: peer.listen } });

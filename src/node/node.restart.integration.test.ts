@@ -82,7 +82,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
     const peer = { listen: cluster.bootstrap["n3"]! };
     if (file === "identity") {
       const nameless = Engine.open({ dataDir, peer, join: [cluster.bootstrap["n1"]!], ifWiped: "replace" });
-      await assert.rejects(nameless, { code: "CORRUPT", message: /give this member's `name`/ });
+      await assert.rejects(nameless, { code: "CORRUPT", message: /set this member's `name`/ });
     }
     const bootstrap = file === "identity" ? cluster.bootstrap : undefined;
     await using engine = await Engine.open({

@@ -23,8 +23,8 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     name: "a signal aborts too late",
     violates: "signal",
     file: "protocol/leases/lease-deadline.ts",
-    find: "sent.now + ttlMs - leaseMarginMs(ttlMs)",
-    replace: "sent.now + 2 * ttlMs",
+    find: "sentAt.now + ttlMs - leaseMarginMs(ttlMs)",
+    replace: "sentAt.now + 2 * ttlMs",
   },
   {
     name: "a token repeats",

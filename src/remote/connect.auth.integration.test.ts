@@ -131,7 +131,7 @@ test("the lease renewal thread reauthenticates while the application is blocked"
   blockThread(4_500);
   assert.ok(lease.remainingMs() > 0);
   await client.put("k", "v", { lease });
-  assert.ok(messages.includes("the connection is lost"), "the stream must close when its token expires");
+  assert.ok(messages.includes("connection lost"), "the stream must close when its token expires");
 });
 
 for (const protocol of ["auto", "etcd"] as const) {

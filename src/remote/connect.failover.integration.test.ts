@@ -26,7 +26,7 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   blockThread(4_600);
   assert.deepEqual([renewed.remainingMs() > 0, inline.remainingMs(), lagLimited.remainingMs()], [true, 0, 0]);
   await client.put("k", "v", { lease: renewed });
-  assert.ok(!messages.includes("the connection is lost"), "a blocked client must not mistake its own stall for a silent server");
+  assert.ok(!messages.includes("connection lost"), "a blocked client must not mistake its own stall for a silent server");
 });
 
 test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {
@@ -53,7 +53,7 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
   assert.doesNotMatch(
     output,
-    /src\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js)|dist\/.*worker/,
+    /src\/(server\/|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js)|dist\/.*worker/,
   );
-  assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|api|remote\/(?!connect\.js))/);
+  assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|wire|server|remote\/(?!connect\.js))/);
 });

@@ -77,7 +77,7 @@ test("connect() skips dead and hung endpoints, and names each if none responds",
   const expectedError = {
     code: "UNAVAILABLE",
     details: { reason: "noEndpoint" },
-    message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/,
+    message: /(?=.*ECONNREFUSED)(?=.*timed out after 200 ms)/,
   };
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), expectedError);
   await assert.rejects(connect(endpoints as never), { code: "INVALID_ARGUMENT", message: /endpoints: \[/ });
@@ -231,7 +231,7 @@ test("another cluster at a discovered address is not used", async (context) => {
   const client = await connectForTest(context, address);
   await server.close();
   await until(async () =>
-    /another cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))),
+    /a different cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))),
   );
   assert.equal(await otherCluster.engine.get("k"), undefined);
 });

@@ -125,6 +125,6 @@ test("connect() can dial every URL that the server advertises", async (context) 
   await connectForTest(context, `HTTP://${address}/v3/`);
   for (const url of ["ftp://store:2379", "https://ann:secret@store"])
     await assert.rejects(serve(engine, { listen: "127.0.0.1:0", advertise: [url] }), {
-      message: /^(?!.*secret).*could not dial/,
+      message: /^(?!.*secret).*not a dialable endpoint/,
     });
 });

@@ -56,7 +56,7 @@ async function connectThroughProxy(
   options: Partial<ConnectOptions> = {},
 ): Promise<[Client, () => number]> {
   let disconnects = 0;
-  const log = ({ message }: { message: string }): void => void (disconnects += Number(message === "the connection is lost"));
+  const log = ({ message }: { message: string }): void => void (disconnects += Number(message === "connection lost"));
   return [
     await connectForTest(context, { endpoints: [`127.0.0.1:${port}`], ...LONG_TIMEOUTS, log, ...options }),
     () => disconnects,

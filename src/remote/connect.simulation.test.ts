@@ -51,7 +51,7 @@ const MUTANTS = {
   },
   "a watch that is resumed at the present": {
     file: "remote/routing/resumable-watch.ts",
-    find: "fromRevision: this.#next,",
+    find: "fromRevision: this.#nextRevision,",
     replace: "",
     expectedFailure: /each watch sees each change once/,
   },

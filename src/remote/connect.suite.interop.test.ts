@@ -12,7 +12,7 @@ const UNSUPPORTED_CASES: Readonly<Record<string, string>> = {
   "status() returns": "maintenance.status",
   "the hash of a revision": "maintenance.hash",
   "a backup has everything": "maintenance.backup",
-  "a key with a time to live": "ttlMs of a key",
+  "a key with a time to live": "ttlMs on a key",
 };
 /** Debian's etcd 3.4.23 lacks more, because its responses to progress requests are unreliable. */
 const UNSUPPORTED_CASES_3_4 = {

@@ -27,7 +27,7 @@ test("a handler can respond synchronously or asynchronously, and its errors reac
   const call = (name: string): Promise<Uint8Array> => client.unary(rawMethod(name, "unary"), EMPTY);
   await assert.rejects(call("Throws"), { name: "RpcError", code: GrpcStatus.NOT_FOUND, message: "gone: ünïcode" });
   await assert.rejects(call("Rejects"), { code: GrpcStatus.ABORTED, message: "later" });
-  await assert.rejects(call("Breaks"), { code: GrpcStatus.UNKNOWN, message: "the handler failed" });
+  await assert.rejects(call("Breaks"), { code: GrpcStatus.UNKNOWN, message: "internal error in handler" });
   await assert.rejects(call("Ok"), { code: GrpcStatus.UNKNOWN });
   assert.equal(seen.failures.length, 1);
   assert.equal(server.runningCalls, 0);

@@ -24,7 +24,7 @@ test("an encoder that returns no bytes fails its call", async (context) => {
   for (const path of ["/test.Raw/Now", "/test.Raw/Later"]) {
     await assert.rejects(client.unary({ ...Echo, path }, EMPTY), {
       code: GrpcStatus.INTERNAL,
-      message: "the response message cannot be encoded",
+      message: "failed to encode response message",
     });
   }
   await assert.rejects(client.unary({ ...Echo, encodeRequest: encodeNothing }, EMPTY), {
@@ -32,7 +32,7 @@ test("an encoder that returns no bytes fails its call", async (context) => {
     mayHaveRun: false,
   });
   const call = client.stream({ ...Count, encodeRequest: encodeNothing });
-  assert.throws(() => call.send(EMPTY), { name: "TypeError", message: "an encoder must return a Uint8Array" });
+  assert.throws(() => call.send(EMPTY), { name: "TypeError", message: "encoder must return a Uint8Array" });
   call.cancel();
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
 });

@@ -10,7 +10,8 @@
  */
 import { setImmediate } from "node:timers/promises";
 import { etcdError, toWireError } from "./grpc/etcd-errors.ts";
-import { REQUIRES_USER, type Backend } from "./api-index.ts";
+import { REQUIRES_USER } from "../core/kv/auth/authorizer.ts";
+import type { Backend } from "./grpc/backend.ts";
 import type { CallCredentials, Authenticator } from "./auth/authenticator.ts";
 import { FairQueue } from "../client/auth/fair-queue.ts";
 import { EngineError } from "../errors.ts";

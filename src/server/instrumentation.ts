@@ -4,7 +4,7 @@
  * same event-loop tick.
  */
 import { nextTick } from "node:process";
-import type { ServedMethod } from "./api-index.ts";
+import type { ServedMethod } from "./grpc/handlers.ts";
 import { DeferredResponse, RpcError, type DeferredResponseListener } from "../rpc/index.ts";
 import type { CallCounters } from "./call-counters.ts";
 

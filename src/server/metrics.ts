@@ -4,7 +4,8 @@
  */
 import { readdirSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import type { Backend, ServedMethod } from "./api-index.ts";
+import type { Backend } from "./grpc/backend.ts";
+import type { ServedMethod } from "./grpc/handlers.ts";
 import { counter, gauge, histogram, infoGauge, metric, METRICS_CONTENT_TYPE } from "../engine/metrics/prometheus-format.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import type { CallCounters } from "./call-counters.ts";

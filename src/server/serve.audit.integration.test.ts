@@ -184,7 +184,7 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
   }
 
   const status = await client.call("etcdserverpb.Maintenance", "Status", {}, asRoot);
-  assert.match(status.warnings.join(), /peer port checks no certificates/);
+  assert.match(status.warnings.join(), /peer port does not verify certificates/);
   let monitoringOutput = inspect(status, { depth: 9 });
   for (const host of [address, `127.0.0.1:${metricsPort}`]) {
     assert.deepEqual([(await fetch(`http://${host}/metrics`)).status, (await fetch(`http://${host}/readyz`)).status], [401, 200]);
@@ -196,7 +196,7 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
 
   program.child.kill("SIGTERM");
   assert.equal(await program.exited, 0);
-  assert.match(program.stderr, /peer port checks no certificates/);
+  assert.match(program.stderr, /peer port does not verify certificates/);
   assert.equal(summarizeAuditLog(program.stdout).filter((line) => /^root@net Put NAMEDprefix\/1 \d+ ok$/.test(line)).length, 12);
   const everything = [program.stdout, program.stderr, monitoringOutput, ...errors].join("\n");
   for (const secret of ["SECRET", hash.slice(7), "$2a$", "$2b$", ...tokens])
@@ -234,7 +234,7 @@ for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]
       program.child.kill("SIGTERM");
       assert.equal(await exited, 0);
       program.child.stdout!.destroy();
-      await program.waitForOutput(/the audit log is not complete/);
+      await program.waitForOutput(/audit log is incomplete/);
     },
   );
 }

@@ -126,8 +126,8 @@ async function checkUsers(s: AuthScenario): Promise<void> {
   await s.expect("root", add("too long", "p".repeat(73)), "UNKNOWN bcrypt: password length exceeds 72 bytes");
   const rejectedWith = (reason: string): string =>
     s.differs("A user must have either a password or `no_password`", { etcd: OK, ours: invalid(reason) });
-  await s.expect("root", add("empty", ""), rejectedWith("password is empty: give one, or say no_password"));
-  await s.expect("root", add("both", "p", withoutPassword), rejectedWith("password is given for a user with no_password"));
+  await s.expect("root", add("empty", ""), rejectedWith("password is empty: provide one, or set no_password"));
+  await s.expect("root", add("both", "p", withoutPassword), rejectedWith("password is not allowed with no_password"));
   await s.expect("root", add("moved", "", { hashedPassword: HASH }), OK);
   await s.expect(
     "nobody",
@@ -139,7 +139,7 @@ async function checkUsers(s: AuthScenario): Promise<void> {
     add("no hash", "", { hashedPassword: "x" }),
     s.differs("`hashedPassword` is accepted", {
       etcd: OK,
-      ours: invalid("hashedPassword must be a hash of bcrypt, and come without a password"),
+      ours: invalid("hashedPassword must be a bcrypt hash and cannot be combined with password"),
     }),
   );
 

@@ -205,7 +205,7 @@ async function checkGrpcHeaders(s: AuthScenario, token: string): Promise<void> {
     [BAD_TOKEN, "authorization", `bearer ${token}`],
     [BAD_TOKEN, "authorization", `Basic ${token}`],
     [
-      s.differs("A gRPC header with a trailing space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }),
+      s.differs("A gRPC header with a trailing space", { etcd: BAD_TOKEN, ours: "INTERNAL stream reset by peer" }),
       "token",
       `${token} `,
     ],

@@ -29,14 +29,14 @@ for (const { name, file, find, replace, error } of [
   {
     name: "a rejection without a handler",
     file: "server/services/lease.ts",
-    find: "renewed.catch(() => {});",
+    find: "renewal.catch(() => {});",
     replace: "",
     error: /too many requests|server stopped/,
   },
   {
     name: "a watch that outlives its call",
     file: "server/services/call-watches.ts",
-    find: "if (this.#ended !== undefined) return Promise.reject(this.#ended);",
+    find: "if (this.#abortReason !== undefined) return Promise.reject(this.#abortReason);",
     replace: "",
     error: /watches are left/,
   },

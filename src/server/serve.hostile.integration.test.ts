@@ -34,7 +34,7 @@ void test("no random request to any method crashes a handler or the server", { t
   const recordFailure = (path: string, error: unknown): void => {
     if (!RpcError.is(error)) throw error;
     // The RPC layer responds with these messages when a handler throws an unexpected error.
-    if (error.message.includes("the handler failed") || error.message.includes("cannot be encoded"))
+    if (error.message.includes("internal error in handler") || error.message.includes("failed to encode"))
       failures.push(`${path}: ${error.message}`);
   };
   for (const [service, name, [kind, request]] of methodRows()) {

@@ -112,7 +112,7 @@ async function overWebSocket(path: string, message: string): Promise<string> {
 }
 
 function isOpen({ service, method }: Call): boolean {
-  return (RULES[service] as Readonly<Record<string, { readonly judging: string }>>)[method]!.judging === "open";
+  return (RULES[service] as Readonly<Record<string, { readonly mode: string }>>)[method]!.mode === "open";
 }
 
 function getBytesMax(isOpenCall: boolean): number {

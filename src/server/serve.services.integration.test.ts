@@ -177,7 +177,7 @@ void test("a watch above the limit is rejected, and the others on its stream con
   );
   await put(client, "b", "1");
   assert.equal((await take(responses, 1))[0]!.watch_id, id(1));
-  assert.deepEqual(warnings, ["this thread is near its limit of watches", "this node is near its limit of watches"]);
+  assert.deepEqual(warnings, ["watch count on this thread is approaching its limit", "approaching the watch limit"]);
   call.cancel();
 });
 

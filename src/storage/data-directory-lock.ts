@@ -26,8 +26,8 @@ import {
   DIRECTORY_LOCK_CANDIDATE_POLL_MS,
   DIRECTORY_LOCK_HOLDER_POLL_MS,
   DIRECTORY_LOCK_RESPONSE_BYTES_MAX,
-  SOCKET_PATH_BYTES_MAX,
 } from "./limits.ts";
+import { SOCKET_PATH_BYTES_MAX } from "../host/limits.ts";
 
 export interface DataDirectoryLock {
   /** Unlocks the directory. Idempotent. */

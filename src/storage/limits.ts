@@ -17,8 +17,6 @@ export const IDENTITY_BYTES_MAX: number = 64 * 1024;
 
 // Addresses
 
-/** Longest Unix socket path that every operating system accepts. */
-export const SOCKET_PATH_BYTES_MAX = 103;
 
 // Log appends
 

@@ -72,7 +72,7 @@ class MemoryStorage implements Storage {
     if (this.#base === undefined || !(from >= this.#firstIndex && from <= through && through <= this.lastIndex)) {
       throw invalidArgument(
         "range",
-        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
+        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.lastIndex})`,
       );
     }
     const entries: Entry[] = [];

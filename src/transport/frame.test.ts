@@ -92,8 +92,8 @@ test("a body with another lane's header is rejected", () => {
 
 test("other protocols are rejected immediately", () => {
   const http = new TextEncoder().encode("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
-  assert.match(readAll([http]).problem ?? "", /not frames of this protocol/);
-  assert.match(readAll([new Uint8Array(64)]).problem ?? "", /not frames|empty/);
+  assert.match(readAll([http]).problem ?? "", /not the d-engine peer protocol/);
+  assert.match(readAll([new Uint8Array(64)]).problem ?? "", /invalid frame header|empty/);
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 12, maxLength: 400 }), (bytes) => {
       assert.equal(readAll([bytes]).frames.length, 0);

@@ -39,7 +39,7 @@ test("no connection is established without the join key, whichever side dials", 
     );
     assert.deepEqual([...member.reports, ...outsider.reports], []);
     assert.equal(member.transport.connections.accepted + outsider.transport.connections.accepted, 0);
-    assert.equal(member.rejectedCallers[0]?.problem, "it has not shown the join key");
+    assert.equal(member.rejectedCallers[0]?.problem, "the peer did not present the join key");
     if (other !== undefined && "joinKeys" in other) assert.match(failure(member, outsider), /join key/);
   }
 });

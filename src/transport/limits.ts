@@ -53,25 +53,6 @@ export interface TransportLimits {
   readonly idleIntervalsMax: number;
 }
 
-/** The default limits. */
-export const TRANSPORT_LIMITS: TransportLimits = {
-  frameBytesMax: 32 << 20,
-  urgentBytesMax: 1 << 20,
-  bulkBytesMax: 16 << 20,
-  snapshotBytesMax: 4 << 20,
-  socketBytesMax: 256 << 10,
-  handshakeFrameBytesMax: 64 << 10,
-  handshakeTimeoutMs: 5000,
-  handshakesMax: 64,
-  acceptedMax: 256,
-  backoffMinMs: 50,
-  backoffMaxMs: 2000,
-  backoffRejectedMs: REJECTED_PEER_BACKOFF_MS,
-  pingIntervalMs: 2000,
-  silentIntervalsMax: 5,
-  snapshotSilentIntervalsMax: 15,
-  idleIntervalsMax: 30,
-};
 
 // Handshake
 
@@ -150,3 +131,25 @@ export const SEND_CHUNK_BYTES_MAX: number = 16 << 10;
 export const CONTROL_LANE_BYTES_MAX = 1024;
 /** Overhead charged per queued frame, so that a very large number of small frames also reaches the lane's limit. */
 export const QUEUED_FRAME_OVERHEAD_BYTES = 64;
+
+// Defaults of TransportLimits
+
+/** The default limits. */
+export const TRANSPORT_LIMITS: TransportLimits = {
+  frameBytesMax: 32 << 20,
+  urgentBytesMax: 1 << 20,
+  bulkBytesMax: 16 << 20,
+  snapshotBytesMax: 4 << 20,
+  socketBytesMax: 256 << 10,
+  handshakeFrameBytesMax: 64 << 10,
+  handshakeTimeoutMs: 5000,
+  handshakesMax: 64,
+  acceptedMax: 256,
+  backoffMinMs: 50,
+  backoffMaxMs: 2000,
+  backoffRejectedMs: REJECTED_PEER_BACKOFF_MS,
+  pingIntervalMs: 2000,
+  silentIntervalsMax: 5,
+  snapshotSilentIntervalsMax: 15,
+  idleIntervalsMax: 30,
+};

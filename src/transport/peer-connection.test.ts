@@ -58,7 +58,7 @@ test("a connection is closed if the peer reads nothing for several beats, even i
     await eventually(() => received.length === beat);
     connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
   }
-  assert.deepEqual(closed, ["the other side does not read"]);
+  assert.deepEqual(closed, ["peer is not reading"]);
   assert.equal(written, offered);
   connection.close("again");
   assert.equal(closed.length, 1);
@@ -95,5 +95,5 @@ test("a connection is closed if the peer sends nothing for several beats", TEST_
     connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
   assert.deepEqual(closed, []);
   connection.beat(true, TRANSPORT_LIMITS.silentIntervalsMax);
-  assert.deepEqual(closed, ["the other side sent nothing for too long"]);
+  assert.deepEqual(closed, ["keepalive timed out"]);
 });

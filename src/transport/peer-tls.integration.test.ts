@@ -91,8 +91,8 @@ test("members are admitted by the URI in their certificate, which needs no host 
     a.transport.setPeers([b.address, other.address]);
     other.transport.setPeers([a.address]);
     await eventually(() => failure(a, other) !== "" && failure(other, a) !== "");
-    assert.match(failure(a, other), /no URI that is allowed/);
-    assert.match(a.rejectedCallers.at(-1)!.problem, /no URI that is allowed/);
+    assert.match(failure(a, other), /does not match any allowed URI/);
+    assert.match(a.rejectedCallers.at(-1)!.problem, /does not match any allowed URI/);
     assert.deepEqual(other.reports, []);
   }
 });
@@ -106,8 +106,8 @@ test("a certificate from another CA is rejected, whichever side dials", TEST_TIM
   untrusted.transport.setPeers([a.address]);
   impostor.transport.setPeers([a.address]);
   await eventually(() => failure(a, untrusted) !== "" && failure(untrusted, a) !== "" && failure(impostor, a) !== "");
-  assert.match(failure(a, untrusted), /^its certificate is not from an authority that this member trusts \([A-Z_]+\)$/);
-  assert.match(failure(impostor, a), /alert|closed|broke|RESET/i);
+  assert.match(failure(a, untrusted), /^the peer's certificate is not signed by a trusted CA \([A-Z_]+\)$/);
+  assert.match(failure(impostor, a), /alert|closed|lost|RESET/i);
   for (const member of [a, untrusted, impostor]) assert.deepEqual(member.reports, []);
   assert.equal(a.transport.connections.accepted, 0);
   await eventually(() => a.transport.connections.handshaking === 0);
@@ -131,9 +131,9 @@ test("a caller rejected by TLS is reported with the reason, and one that merely 
   await eventually(() => a.transport.connections.handshaking === 0);
   assert.equal(a.rejectedCallers.length, 0);
   const cases = [
-    [{ ...UNTRUSTED_TLS, ca }, /^CN=/, /not from an authority that this member trusts/],
-    [issue(-1_000), /^CN=n$/, /its certificate has expired/],
-    [undefined, undefined, /it does not use TLS/],
+    [{ ...UNTRUSTED_TLS, ca }, /^CN=/, /not signed by a trusted CA/],
+    [issue(-1_000), /^CN=n$/, /the peer's certificate has expired/],
+    [undefined, undefined, /the peer does not use TLS/],
   ] as const;
   for (const [i, [tls, certificate, problem]] of cases.entries()) {
     const caller = await open(t, i + 2, tls === undefined ? {} : { tls });
@@ -151,7 +151,7 @@ test("the dialing side rejects a certificate for another host unless it expects 
   const b = await open(t, 2, { tls: MEMBER_TLS });
   b.transport.setPeers([elsewhere.address]);
   await eventually(() => failure(b, elsewhere) !== "");
-  assert.equal(failure(b, elsewhere), "its certificate is not for 127.0.0.1 (ERR_TLS_CERT_ALTNAME_INVALID)");
+  assert.equal(failure(b, elsewhere), "the peer's certificate is not valid for 127.0.0.1 (ERR_TLS_CERT_ALTNAME_INVALID)");
   const c = await open(t, 3, { tls: { ...MEMBER_TLS, serverName: "elsewhere.test" } });
   c.transport.setPeers([elsewhere.address]);
   await c.waitForReport(`up ${elsewhere.id}`);
@@ -204,7 +204,7 @@ test("a client certificate is rejected for a member, even from the same CA", TES
   client.transport.setPeers([a.address]);
   await b.waitForReport(`up ${a.id}`);
   await eventually(() => failure(client, a) !== "");
-  assert.match(failure(client, a), /^the other side closed the connection.*: it may refuse the certificate of this member$/);
+  assert.match(failure(client, a), /^the peer closed the connection.*: it may have rejected this member's certificate$/);
   await eventually(() => a.transport.connections.handshaking === 0);
   assert.equal(a.transport.connections.accepted, 1);
   assert.deepEqual(client.reports, []);
@@ -243,9 +243,9 @@ test("members accept only unrevoked certificates with allowed names, whichever s
   const revoked = new Set([new X509Certificate(other.cert).serialNumber]);
   const none = { names: undefined, hosts: undefined, revoked: new Set<string>() };
   const cases = [
-    [{ ...none, names: ["x", "member"] }, /the common name of its certificate is not allowed/],
-    [{ ...none, hosts: ["a.members.test"] }, /its certificate names no host that is allowed/],
-    [{ ...none, revoked }, /its certificate is revoked: serial number [0-9A-F]+$/],
+    [{ ...none, names: ["x", "member"] }, /certificate common name is not allowed/],
+    [{ ...none, hosts: ["a.members.test"] }, /certificate does not match any allowed host/],
+    [{ ...none, revoked }, /certificate is revoked: serial number [0-9A-F]+$/],
   ] as const;
   for (const [i, [rules, rejection]] of cases.entries()) {
     const strict = await open(t, 10 * i + 1, { tls: { ...allowed, rules } });

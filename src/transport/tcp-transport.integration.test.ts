@@ -398,7 +398,7 @@ test(
       return dials === 4;
     });
     reasons.delete("");
-    assert.deepEqual([...reasons], ["nobody listens there (ECONNREFUSED)"]);
+    assert.deepEqual([...reasons], ["connection refused (ECONNREFUSED)"]);
   },
 );
 
@@ -411,7 +411,7 @@ test(
     a.admit = () => "wiped: see the manual";
     a.transport.setPeers([b.address]);
     await b.waitForReport(`refused ${a.id}: wiped: see the manual`);
-    assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
+    assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /rejected by this member: wiped/);
     await eventually(() => b.transport.connections.accepted === 0);
     // Otherwise, `a` would wait seconds before redialing.
     a.admit = () => undefined;
@@ -462,14 +462,14 @@ test(
     const a = await open(t, 1, {}, { protocolMin: 2, protocolMax: 3 });
     const b = await open(t, 2, {}, { protocolMin: 1, protocolMax: 1 });
     a.transport.setPeers([b.address]);
-    await a.waitForReport(/^refused .*: no common protocol version: n2 speaks 1 to 1, n1 2 to 3$/);
+    await a.waitForReport(/^refused .*: no common protocol version: n2 supports 1 to 1, n1 supports 2 to 3$/);
     const c = await open(t, 3);
     const d = await open(t, 4);
     c.transport.setPeers([{ id: "f".repeat(16), address: d.address.address }]);
-    await c.waitForReport(/^refused f{16}: member 0{15}4 \(n4\) answers at the address of member f{16}$/);
+    await c.waitForReport(/^refused f{16}: found member 0{15}4 \(n4\) at the address of member f{16}$/);
     const twin = await open(t, 4);
     twin.transport.setPeers([{ id: "e".repeat(16), address: d.address.address }]);
-    await twin.waitForReport(/^refused e{16}: a process with the same member id has dialled n4$/);
+    await twin.waitForReport(/^refused e{16}: a process with the same member ID dialed n4$/);
   },
 );
 
@@ -485,7 +485,7 @@ test("a dial that reaches the wrong member does not disturb the connections to t
   await b.waitUntil(() => b.texts(a).includes("still there"));
   assert.deepEqual(a.reports, [
     `up ${b.id}`,
-    `refused ${absentId}: member ${b.id} (n2) answers at the address of member ${absentId}`,
+    `refused ${absentId}: found member ${b.id} (n2) at the address of member ${absentId}`,
   ]);
 });
 
@@ -496,7 +496,7 @@ test("a member that does not know the caller does not respond on behalf of anoth
   const absentId = "f".repeat(16);
   a.transport.setPeers([b.address, { id: absentId, address: b.address.address }]);
   await a.waitForReport(`refused ${b.id}: unknown: n1 is not a member`);
-  await a.waitForReport(`refused ${absentId}: member ${b.id} (n2) answers at the address of member ${absentId}`);
+  await a.waitForReport(`refused ${absentId}: found member ${b.id} (n2) at the address of member ${absentId}`);
 });
 
 test("members with overlapping protocol versions can communicate", TEST_TIMEOUT, async (t) => {
@@ -568,7 +568,7 @@ test("a silent connection to a vanished peer is closed", TEST_TIMEOUT, async (t)
   assert.equal(a.reports.length, 2);
   clock.advance(2000);
   assert.deepEqual(a.reports.slice(2), [`down ${b.id}`]);
-  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /sent nothing for too long/);
+  assert.match(a.transport.connectionStatus(b.id)?.lastFailure ?? "", /keepalive timed out/);
   // The accepting side closes the connection later, on its own.
   assert.equal(b.transport.connections.accepted, 1);
   for (let beat = 0; beat < 12; beat += 1) {
@@ -627,7 +627,7 @@ test("an unanswered dial ends after the handshake timeout", TEST_TIMEOUT, async 
   clock.advance(4999);
   assert.equal(a.transport.connectionStatus(b)?.lastFailure, undefined);
   clock.advance(1);
-  assert.match(a.transport.connectionStatus(b)?.lastFailure ?? "", /no handshake within 5000 ms/);
+  assert.match(a.transport.connectionStatus(b)?.lastFailure ?? "", /handshake timed out after 5000 ms/);
 });
 
 test("a connection is closed if its first frame is not a handshake", TEST_TIMEOUT, async (t) => {
@@ -682,7 +682,7 @@ test("a port in use fails with IN_USE, and an invalid or non-local address with 
   });
   await assert.rejects(new TestMember(2).open({ listen: "192.0.2.1:2380" }), {
     message:
-      /^peer\.listen: cannot listen on 192\.0\.2\.1:2380: this machine does not have that address, but .*127\.0\.0\.1.*; if the member has moved/,
+      /^peer\.listen: cannot listen on 192\.0\.2\.1:2380: not an address of this machine \(available: .*127\.0\.0\.1.*\); if the member has moved/,
   });
   for (const listen of ["nonsense", "127.0.0.1"]) {
     await assert.rejects(new TestMember(2).open({ listen }), (error) => EngineError.is(error, "INVALID_ARGUMENT"), listen);
@@ -700,7 +700,7 @@ test("a member can listen on a host name, on IPv6, or not at all", TEST_TIMEOUT,
   dialOnly.send(named, "urgent", "by name");
   await named.waitUntil(() => named.received.length === 1);
   named.transport.setPeers([{ id: dialOnly.id, address: "" }]);
-  assert.match(named.transport.connectionStatus(dialOnly.id)?.lastFailure ?? "", /cannot be dialled/);
+  assert.match(named.transport.connectionStatus(dialOnly.id)?.lastFailure ?? "", /cannot dial address/);
   let ipv6: TestMember;
   try {
     ipv6 = await open(t, 6, { listen: "[::1]:0" });

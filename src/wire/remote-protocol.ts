@@ -57,7 +57,7 @@ export function packRemoteResponse(response: RemoteResponse, revision: number): 
   if (response.kind === "leases") Object.assign(fields, { idHigh: [...response.idHigh], idLow: [...response.idLow] });
   if (response.kind === "lease" && response.info !== undefined) {
     packed.push(response.info.keys);
-    fields["found"] = { ...response.info, keys: undefined };
+    fields["info"] = { ...response.info, keys: undefined };
   }
   return { revision, fields: JSON.stringify(fields), packed };
 }

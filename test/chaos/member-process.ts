@@ -22,9 +22,9 @@ import type {
 
 /** Log messages that report snapshot progress. */
 const SNAPSHOT_LOG_MESSAGES: Readonly<Record<string, SnapshotNotification>> = {
-  "receives a snapshot": { snapshot: "begun" },
-  "has installed a snapshot": { snapshot: "installed" },
-  "has given up a snapshot": { snapshot: "givenUp" },
+  "receiving snapshot": { snapshot: "begun" },
+  "installed snapshot": { snapshot: "installed" },
+  "aborted snapshot transfer": { snapshot: "givenUp" },
 };
 
 const { engine: options, listen, logFile, faulty } = JSON.parse(process.argv[2] ?? "{}") as MemberOptions;
@@ -47,7 +47,7 @@ async function open(): Promise<Engine> {
 
 async function change({ kind, name }: ChangeCommand): Promise<true> {
   const member = (await engine.members()).members.find((candidate) => candidate.name === name);
-  if (member === undefined) throw new EngineError("NOT_FOUND", `there is no member ${name}`, { what: "member", id: name });
+  if (member === undefined) throw new EngineError("NOT_FOUND", `member ${name} not found`, { what: "member", id: name });
   await engine.cluster[kind](member.id);
   return true;
 }

@@ -154,7 +154,7 @@ test("commands are decoded and applied with the documented results", () => {
 });
 
 test("rejection codes match the documentation", () => {
-  const listed = /^Refusals: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
+  const listed = /^Rejections: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
   assert.deepEqual(
     listed,
     REJECTION_CODES.map((code, at) => `${at + 1} ${code}`),
@@ -162,7 +162,7 @@ test("rejection codes match the documentation", () => {
 });
 
 test("read results and watch events are decoded", () => {
-  const results = new PointResultReader(example("answers"));
+  const results = new PointResultReader(example("read results"));
   assert.equal(results.revision, 2);
   const first = results.next();
   assert.ok(typeof first === "object" && Buffer.from(first.value).toString() === "v");
@@ -253,14 +253,14 @@ test("identities and pre-bootstrap requests match the documentation", () => {
     member: { id: MEMBER_B, name: "n1", peerAddress: "a:1", clientAddresses: [], incarnation: MEMBER_A, promotable: false },
     list: listDigest({ n2: "b:1", n1: "a:1" }, undefined),
     featureLevel: 1,
-    waitsFor: "a cluster founded as n1=a:1, n2=b:1",
+    waitsFor: "a cluster bootstrapped with n1=a:1, n2=b:1",
     holds: MEMBER_A,
   };
-  const requestText = blocks("text").get("founding question")!.trimEnd();
+  const requestText = blocks("text").get("bootstrap request")!.trimEnd();
   assert.equal(new TextDecoder().decode(encodeBootstrapRequest(request)), requestText);
   assert.deepEqual(decodeBootstrapRequest(utf8.encode(requestText)), { ...request, backup: undefined });
   const response = { kind: "active", clusterId: MEMBER_A } as const;
-  const responseText = blocks("text").get("founding answer")!.trimEnd();
+  const responseText = blocks("text").get("bootstrap response")!.trimEnd();
   assert.equal(new TextDecoder().decode(encodeBootstrapResponse(response)), responseText);
   assert.deepEqual(decodeBootstrapResponse(utf8.encode(responseText)), response);
   assert.equal(implicitLeaseId(8, 1), "0000000000080001");
@@ -286,7 +286,7 @@ test("frames and peer connection messages are decoded", () => {
       electionTimeoutMs: 1000,
     },
   });
-  assert.deepEqual(decodeControl(example("refusal")), { kind: "refusal", reason: "no" });
+  assert.deepEqual(decodeControl(example("rejection")), { kind: "rejection", reason: "no" });
   assert.deepEqual(decodeControl(example("ping")), { kind: "ping" });
   assert.deepEqual(decodeControl(example("pong")), { kind: "pong" });
 });
@@ -307,7 +307,7 @@ test("node frames are decoded", () => {
   assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
   assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
   const response = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
-  assert.deepEqual(decodeMoveLeaderResponse(example("move leader answer")), response);
+  assert.deepEqual(decodeMoveLeaderResponse(example("move leader response")), response);
   assert.deepEqual(decodeFullDisk(example("full disk")), { shortage: "disk", usedBytes: 65_536 });
   const begin = decodeSnapshotBegin(example("snapshot begin"));
   assert.deepEqual([begin?.term, begin?.transfer, begin?.meta.lastIncludedIndex], [3, 1, snapshotMeta.lastIncludedIndex]);
@@ -349,7 +349,7 @@ test("commands, results and snapshots of user state machines are decoded", () =>
     [1, 2, 3, 4].map(() => text(commands.next())),
     ["one", "", "two", undefined],
   );
-  const packed = example("user answers");
+  const packed = example("user results");
   assert.equal(OpaqueResultReader.indexOf(packed), 8);
   const results = new OpaqueResultReader(packed, 8);
   const decoded = [1, 2, 3].map(() => results.next());

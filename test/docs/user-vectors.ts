@@ -25,6 +25,6 @@ const stream = await new UserSnapshotSource([utf8.encode("sta"), utf8.encode("te
 /** The examples, keyed by their names in docs/formats.md. */
 export const userVectors: readonly (readonly [string, Uint8Array])[] = [
   ["user commands", commands()],
-  ["user answers", results()],
+  ["user results", results()],
   ["user snapshot stream", stream ?? new Uint8Array(0)],
 ];

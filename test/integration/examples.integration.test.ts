@@ -20,9 +20,9 @@ const expectedOutput: Readonly<Record<string, RegExp>> = {
   "single-node.js": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
   "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
   "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
-  "counter.js": /^raised by 20\n$/,
-  "bank.js": /^opened \d+ and \d+\nthe leader is closed\nfive transfers, one refused\nin all 150\n$/,
-  "errors.js": /^refused: prefix\nin use: dataDir\nAbortError did not happen\n$/,
+  "counter.js": /^incremented by 20\n$/,
+  "bank.js": /^opened \d+ and \d+\nthe leader is closed\nfive transfers, one rejected\ntotal 150\n$/,
+  "errors.js": /^rejected: prefix\nin use: dataDir\nAbortError did not happen\n$/,
 };
 
 test("this file lists every example", () => {
@@ -58,7 +58,7 @@ test("the service sells each seat once even though one of its three replicas is 
   const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, ROOT);
   assert.deepEqual(output.trimEnd().split("\n"), [
     "before the flag is set: the sale is not open",
-    ...["sold", "sold", "sold", "too many requests"].map((response) => `ann asks: ${response}`),
+    ...["sold", "sold", "sold", "too many requests"].map((response) => `ann requests a ticket: ${response}`),
     "the front desk was killed, and one of 2 replicas has taken over",
     "4 of 10 guests got the last 4 seats",
     "report: 5 sold, 5 delivered",
@@ -95,15 +95,15 @@ test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
     /ok, revision 2\n/,
     /a = 1 +\(revision 2, version 1\)\n/,
     /swapped\n/,
-    /refused: the value is another\n/,
+    /rejected: the value does not match\n/,
     /watch on n\d: put b\/x = y/,
     /2 keys, as of revision 4\n/,
     /deleted, revision 5\n/,
     /\(no such key\)\n/,
     /, leader\n/,
-    /n\d is dead; n\d and n\d still run\n/,
-    /its watch has ended with it: watch again/,
-    /n\d leads, in term \d+\n/,
+    /killed n\d; n\d and n\d are still running\n/,
+    /its watch was closed: run watch again/,
+    /n\d is the leader in term \d+\n/,
     /c = after/,
     /unknown command nonsense/,
     /usage: put KEY VALUE/,

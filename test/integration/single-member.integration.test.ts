@@ -45,7 +45,7 @@ test("single keys are readable during a stalled sync, and everything is readable
     assert.equal(first, before?.modRevision, "the read returns first, without unsynced data");
     await writing;
   }
-  assert.equal(logged.filter((message) => message === "a sync of the log was slow").length, 2);
+  assert.equal(logged.filter((message) => message === "slow log sync").length, 2);
 });
 
 test("probes respond during a stalled sync", async (context) => {

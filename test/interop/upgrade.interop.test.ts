@@ -195,7 +195,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
           (error) =>
             error instanceof NodeCommandError &&
             error.code === "REJECTED" &&
-            error.message.endsWith(`runs on ${older.join(", ")}`),
+            error.message.endsWith(`still running on ${older.join(", ")}`),
         );
       },
     });
@@ -209,7 +209,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
     await assert.rejects(
       n3.start(CURRENT),
       new RegExp(
-        `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
+        `level ${NEXT_LEVEL}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}; use that version`,
       ),
     );
     await n3.start(next);
@@ -220,7 +220,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
     renameSync(`${directory}-before`, directory);
     await n3.start(CURRENT);
     await upgrade.waitForLog(
-      /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
+      /a majority of members rejected this member: the cluster is at feature level \d+, which requires d-engine 99\.0\.0 or later/,
     );
     await n3.kill();
 
@@ -239,7 +239,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
     });
     try {
       await n4.start();
-      await upgrade.waitForLog(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
+      await upgrade.waitForLog(/has not joined its cluster yet .*requires d-engine 99\.0\.0 or later/);
     } finally {
       await n4.kill();
     }
@@ -256,7 +256,7 @@ test(
           if (node.name !== "n3") assert.equal((await featureLevels(node)).cluster, FEATURE_LEVEL);
         },
       });
-      await upgrade.waitForLog(/the feature level has risen/);
+      await upgrade.waitForLog(/raised cluster feature level/);
       await sleep(300);
       assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
     };

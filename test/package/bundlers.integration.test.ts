@@ -68,7 +68,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   cpSync(path.join(directory, "whole"), path.join(isolatedDir, "whole"), { recursive: true });
   const { status, output } = run(isolatedDir, process.execPath, ["whole/application.mjs"]);
   assert.equal(status, 1);
-  assert.match(output, /worker\.mjs is missing.* looks like a bundle/);
+  assert.match(output, /worker\.mjs not found.* appears to be bundled/);
   copyWorkerFiles(directory, path.join(isolatedDir, "whole"));
   assert.equal(runNode(isolatedDir, "whole/application.mjs"), EXPECTED_OUTPUT);
 });

@@ -256,7 +256,7 @@ test("a bundle with missing or mismatched worker files fails with an actionable 
   };
   assert.match(
     runExpectingFailure(),
-    /worker\.mjs is missing.* looks like a bundle .*external: \["d-engine"\].*dist\/\*worker\.mjs/,
+    /worker\.mjs not found.* appears to be bundled .*external: \["d-engine"\].*dist\/\*worker\.mjs/,
   );
   copyWorkerFiles(path.dirname(file));
   for (const name of ["disk-worker.mjs", "worker.mjs"]) {
@@ -265,7 +265,7 @@ test("a bundle with missing or mismatched worker files fails with an actionable 
     const older = text.replaceAll(`"${VERSION}"`, '"0.0.1"');
     assert.notEqual(older, text);
     writeFileSync(workerFile, older);
-    assert.match(runExpectingFailure(), /is that of d-engine 0\.0\.1, and the application has d-engine \d.*anew with each build/);
+    assert.match(runExpectingFailure(), /is from d-engine 0\.0\.1, but the application uses d-engine \d.*again on every build/);
   }
 });
 

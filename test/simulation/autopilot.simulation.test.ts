@@ -62,7 +62,7 @@ class AutopilotFixture {
 
   get logMessages(): readonly string[] {
     return this.records.flatMap(({ message, fields }) =>
-      / (is|are) gone: /.test(message) ? [`${message} (${String(fields["gone"])})`] : [],
+      /^(replacing|demoting|removing) (an )?unreachable /.test(message) ? [`${message} (${String(fields["unreachable"])})`] : [],
     );
   }
 }
@@ -81,8 +81,8 @@ test("a learner replaces an unreachable voter, which is removed later", async ()
   assert.equal(fixture.roles(), `${rest}, ${unreachable.name} learns`);
   await fixture.waitUntil(() => fixture.roles() === rest, 10_000);
   assert.deepEqual(fixture.logMessages, [
-    `a voter is gone: a learner takes over its vote (${unreachable.name})`,
-    `a learner is gone: it is removed (${unreachable.name})`,
+    `replacing an unreachable voter with a learner (${unreachable.name})`,
+    `removing an unreachable learner (${unreachable.name})`,
   ]);
 });
 

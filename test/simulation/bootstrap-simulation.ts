@@ -309,7 +309,7 @@ class BootstrapSimulation {
       if (state?.kind === "ready" && this.#isRejected(node))
         throw new CheckFailure("founding", `${node.name} is serving although it lost its disk`);
       const error = node.openError;
-      const isUnfinished = EngineError.is(error, "CORRUPT") && error.message.includes("a restore that was not finished");
+      const isUnfinished = EngineError.is(error, "CORRUPT") && error.message.includes("a restore that is unfinished");
       if (error !== undefined && !isUnfinished) throw error;
     }
   }

@@ -215,8 +215,8 @@ const MUTANTS: readonly {
     edits: [
       {
         file: "node/membership/bootstrap.ts",
-        find: "said.every(({ holds }) => holds === clusterId)",
-        replace: "said.filter(({ holds }) => holds !== clusterId).length < 2",
+        find: "requests.every(({ holds }) => holds === clusterId)",
+        replace: "requests.filter(({ holds }) => holds !== clusterId).length < 2",
       },
     ],
     options: {},
@@ -228,7 +228,7 @@ const MUTANTS: readonly {
       {
         file: "node/membership/bootstrap.ts",
         find: "clusterId: randomId(this.#options.random),",
-        replace: "clusterId: said.find(({ holds }) => holds !== undefined)?.holds ?? randomId(this.#options.random),",
+        replace: "clusterId: requests.find(({ holds }) => holds !== undefined)?.holds ?? randomId(this.#options.random),",
       },
     ],
     options: {},

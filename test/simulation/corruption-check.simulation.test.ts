@@ -170,7 +170,7 @@ test("members that are repeatedly repaired while others fail lose nothing and up
   const { simulate, close } = await buildSimulator([
     {
       file: "node/membership/corruption-check.ts",
-      find: "this.#options.onChecked(own === right);",
+      find: "this.#options.onChecked(localHash === majorityHash);",
       replace: `if (this.#round.round > 20) this.#options.onChecked(true);
       else if (this.#round.round % 4 === 0 && raft.configuration.members[(this.#round.round / 4) % 3]?.id === raft.id) {
         this.#options.onChecked(false);
@@ -178,7 +178,7 @@ test("members that are repeatedly repaired while others fail lose nothing and up
       }`,
     },
     {
-      file: "test/simulation/simulation.ts",
+      file: "../test/simulation/simulation.ts",
       find: 'if (state?.kind === "corrupt") throw',
       replace: "if (Date.now() === 0) throw",
     },

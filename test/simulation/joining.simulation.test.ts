@@ -13,7 +13,7 @@ test("a member logs which peers it is waiting for every five seconds until the c
   const records: LogRecord[] = [];
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { log: (record) => records.push(record) } });
   const waits = (): readonly string[] =>
-    records.filter(({ message }) => message.startsWith("waits for its cluster")).map(({ fields }) => String(fields["waitsFor"]));
+    records.filter(({ message }) => message.startsWith("waiting for all initial members")).map(({ fields }) => String(fields["waitsFor"]));
   const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
   cluster.start(n2);
   await cluster.scheduler.advance(11_000);
@@ -21,7 +21,7 @@ test("a member logs which peers it is waiting for every five seconds until the c
     waits(),
     Array.from({ length: 2 }, () => "n1 at n1:7000: no answer, n3 at n3:7000: no answer"),
   );
-  assert.equal(records.find(({ message }) => message.startsWith("waits"))?.level, "info");
+  assert.equal(records.find(({ message }) => message.startsWith("waiting"))?.level, "info");
   cluster.start(n1);
   await cluster.scheduler.advance(6_000);
   // Now n1 and n2 both wait only for n3.
@@ -144,14 +144,14 @@ for (const joiners of [0, 2]) {
     await cluster.scheduler.advance(30_000);
     assert.deepEqual([...warnings.keys()].toSorted(), ["n1", "n2", "n3"]);
     for (const text of warnings.values())
-      assert.match(text, /begin a new cluster with the best disk that is left \(`d-engine recover`\) or with a backup/);
+      assert.match(text, /start a new cluster from the most up-to-date remaining disk \(`d-engine recover`\) or from a backup/);
   });
 }
 
 test("a learner that does not catch up is reported once, and stays removed after its removal", async () => {
   const warnings: string[] = [];
   const log = ({ message, fields }: LogRecord): void => {
-    if (message === "a learner does not catch up") warnings.push(String(fields["learner"]));
+    if (message === "learner is not catching up") warnings.push(String(fields["learner"]));
   };
   const cluster = new ObservedCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
   const { scheduler } = cluster;
@@ -164,7 +164,7 @@ test("a learner that does not catch up is reported once, and stays removed after
   cluster.kill(learner);
   await settle(voter.engine!.put("k", "v"), 250_000);
   assert.deepEqual(warnings, ["n2"]);
-  assert.ok((await settle(voter.engine!.maintenance.status())).warnings.includes("the learner n2 does not catch up"));
+  assert.ok((await settle(voter.engine!.maintenance.status())).warnings.includes("learner n2 is not catching up"));
 
   await settle(voter.engine!.cluster.remove(memberId));
   // The second time, no member is available to tell it.

@@ -165,7 +165,7 @@ test("every member rejects a transfer to a member that is unknown, a learner, si
   await cluster.scheduler.advance(2_000);
   assert.deepEqual(
     await rejectionReasons(absent.memberId),
-    Array.from({ length: 2 }, () => `member ${absent.memberId} does not answer`),
+    Array.from({ length: 2 }, () => `member ${absent.memberId} is unreachable`),
   );
 
   // The member lacks these entries when it returns, and its disk hangs while writing them.

@@ -251,7 +251,7 @@ class RaftSimulation {
         high: i + 1,
       })),
       // A read that counts N commands is positioned between commands N and N + 1.
-      ...this.#reads.map(({ calledAt, endedAt, count }) => ({ called: calledAt, ended: endedAt, low: count + 0.5, high: count })),
+      ...this.#reads.map(({ calledAt, endedAt, count }) => ({ called: calledAt, endedAt, low: count + 0.5, high: count })),
     ].sort((a, b) => a.called - b.called);
     const byEnd = events.toSorted((a, b) => a.endedAt - b.endedAt);
     let next = 0;

@@ -39,7 +39,7 @@ const editSessionTable = (find: string, replace: string): Edit => ({ file: "core
 const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[]; readonly profile: SwarmProfile }[] = [
   {
     name: "a retried command is applied again",
-    edits: [editSessionTable("return what[at] === 0 ? SESSION_APPLY : SESSION_DUPLICATE;", "return SESSION_APPLY;")],
+    edits: [editSessionTable("return outcomes[at] === 0 ? SESSION_APPLY : SESSION_DUPLICATE;", "return SESSION_APPLY;")],
     profile: ELECTIONS,
   },
   {
@@ -47,10 +47,10 @@ const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[]
     edits: [
       {
         file: "core/kv/snapshots/session-records.ts",
-        find: "if (what[at] === 0) continue;",
+        find: "if (outcomes[at] === 0) continue;",
         replace: "if (acked >= 0) continue;",
       },
-      editSessionTable("for (let answer = this.#oldest; answer !== undefined; answer = answer.newer) answers.push(answer);", ""),
+      editSessionTable("for (let result = this.#oldest; result !== undefined; result = result.newer) results.push(result);", ""),
     ],
     profile: SNAPSHOTS,
   },
@@ -58,8 +58,8 @@ const MUTANTS: readonly { readonly name: string; readonly edits: readonly Edit[]
     name: "a late duplicate of an acknowledged command is applied again",
     edits: [
       editSessionTable(
-        "if (place < 1 || place > session.window) return SESSION_OUTSIDE_WINDOW;",
-        "if (place > session.window) return SESSION_OUTSIDE_WINDOW;",
+        "if (position < 1 || position > session.window) return SESSION_OUTSIDE_WINDOW;",
+        "if (position > session.window) return SESSION_OUTSIDE_WINDOW;",
       ),
     ],
     profile: LOSSY,
@@ -88,7 +88,7 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
     {
       file: "node/consensus/proposals.ts",
       find: "        batch.mayHaveApplied = true;\n",
-      replace: "        batch.stamp = undefined;\n",
+      replace: "        batch.sequenceRange = undefined;\n",
     },
   ];
   const { simulate: simulateMutant, close } = await buildSimulator(edits);

@@ -15,11 +15,11 @@ const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   {
     file: "node/membership/bootstrap.ts",
-    find: "const commonLevel = Math.min(FEATURE_LEVEL, ...said.map(({ featureLevel }) => featureLevel));",
+    find: "const commonLevel = Math.min(FEATURE_LEVEL, ...requests.map(({ featureLevel }) => featureLevel));",
     replace: "const commonLevel = 1;",
   },
   {
-    file: "engine/options/engine-options.ts",
+    file: "engine/limits.ts",
     find: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;",
     replace: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 1_000;",
   },

@@ -36,7 +36,7 @@ export async function recordCall(
     if (!(error instanceof NodeCommandError)) throw error;
     operation.error = error.message;
     if (!error.mayHaveApplied) {
-      operation.outcome = "refused";
+      operation.outcome = "rejected";
       operation.end = now();
     }
   }

@@ -11,8 +11,8 @@ const local = createCliClient("127.0.0.1:1");
 const leftoverFiles = (directory: string): readonly string[] => readdirSync(directory).filter((name) => name.startsWith("auth-"));
 
 async function lockOut(address: string): Promise<void> {
-  await createCliClient(address).expectOutput("user add root:forgotten", /added/);
-  await createCliClient(address).expectOutput("auth enable", /on/);
+  await createCliClient(address).expectOutput("user add root:forgotten", /created/);
+  await createCliClient(address).expectOutput("auth enable", /enabled/);
 }
 
 describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
@@ -22,17 +22,17 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     const [member] = servers.programs();
     const recover = `auth recover --data-dir ${directories[0]}`;
     await lockOut(addresses[0]!);
-    await local.expectOutput(recover, "user root has the new password, and the role root\n", { stdin: "planted secret\n" });
+    await local.expectOutput(recover, "user root: password reset and role root granted\n", { stdin: "planted secret\n" });
     for (const address of addresses) await createCliClient(address, "root:planted secret").expectOutput("user list", "root\n");
     await createCliClient(addresses[1]!, "root:forgotten").expectFailure("user list", EXIT.rejected, /authentication failed/);
-    await member!.waitForOutput(/auth recover: somebody with access to the data directory/);
+    await member!.waitForOutput(/root password was reset by auth recover through the data directory/);
     assert.doesNotMatch(member!.stdout + member!.stderr, /planted secret|\$2[aby]\$/);
 
     await Promise.all([servers.stop(1, "SIGKILL"), servers.stop(2, "SIGKILL")]);
-    await member!.waitForOutput(/ready to serve[\s\S]*no (leader|majority)/);
+    await member!.waitForOutput(/ready to serve[\s\S]*no (leader|majority|quorum)/);
     // An earlier election can match the pattern above.
     await member!.waitForOutput(/state noQuorum(?![\s\S]*state ready)/);
-    await local.expectFailure(`${recover} --new-user-password x --timeout 1100ms`, EXIT.unavailable, /has no majority/);
+    await local.expectFailure(`${recover} --new-user-password x --timeout 1100ms`, EXIT.unavailable, /has no quorum/);
     assert.deepEqual(leftoverFiles(directories[0]!), []);
   });
 
@@ -41,7 +41,7 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     const [[address = ""], [directory = ""]] = [servers.addresses, servers.directories];
     await lockOut(address);
     await servers.stop(0, "SIGKILL");
-    await local.expectFailure(`auth recover --data-dir ${temporaryDirectory(context)}`, EXIT.rejected, /has no data of a member/);
+    await local.expectFailure(`auth recover --data-dir ${temporaryDirectory(context)}`, EXIT.rejected, /contains no member data/);
     await local.expectOutput(`auth recover --data-dir ${directory} -o json`, '{"user":"root","applied":false}\n', {
       stdin: "new",
     });

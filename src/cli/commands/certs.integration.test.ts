@@ -66,7 +66,7 @@ test(
     await cluster.servers.start(2);
     const health = await cluster.call("endpoint", "health");
     assert.equal(health.code, EXIT.ok, health.stderr);
-    for (const { stderr } of cluster.servers.programs()) assert.doesNotMatch(stderr, /certificates stay|need attention/);
+    for (const { stderr } of cluster.servers.programs()) assert.doesNotMatch(stderr, /failed to reload certificates|need attention/);
   },
 );
 
@@ -80,14 +80,14 @@ test("the log, the status and a metric report a certificate that is about to exp
     ...["--listen-client-urls", "https://127.0.0.1:0", "--cert-file", cert, "--key-file", key],
     ...["--listen-metrics-urls", "http://127.0.0.1:0", "--log-format", "text"],
   ]);
-  await program.waitForOutput(/warn +certificates need attention use=clients reason="it expires within two hours"/);
+  await program.waitForOutput(/warn +certificates need attention use=clients reason="certificate expires within two hours"/);
   const [, metrics = ""] = await program.waitForOutput(/metrics +(http:\S+)/);
   const exposition = await (await fetch(`${metrics}/metrics`)).text();
   assert.match(exposition, /^d_engine_certificate_warning\{use="clients"\} 1$/m);
   const expires = Number(/^d_engine_certificate_expiration_timestamp_seconds\{use="clients"\} (\d+)$/m.exec(exposition)?.[1]);
   assert.ok(Math.abs(expires - Date.now() / 1000) < 61);
   const status = await run(["status", "--endpoints", `https://${address}`, "--cacert", cert]);
-  assert.match(status.stdout, /warning +certificate for clients: it expires within two hours/);
+  assert.match(status.stdout, /warning +certificate for clients: certificate expires within two hours/);
 });
 
 test("certificates are created, listed and renewed, and keys stay unchanged and readable only by their owner", async (context) => {
@@ -115,21 +115,21 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
     if (process.platform !== "win32") assert.equal(statSync(file(key)).mode & 0o777, 0o600, key);
 
   const [key, cert] = ["n1/key.pem", "n1/cert.pem"].map((name) => readFileSync(file(name), "utf8"));
-  assert.match((await certs("renew")).stderr, /no certificate is due/);
+  assert.match((await certs("renew")).stderr, /no certificates are due/);
   assert.equal(readFileSync(file("n1/cert.pem"), "utf8"), cert);
   assert.match((await certs("renew", "--all")).stdout, /n1 +server +\d{4}-\d\d-\d\d +fd00::1,db-1\.example/);
   assert.notEqual(readFileSync(file("n1/cert.pem"), "utf8"), cert);
   assert.equal(readFileSync(file("n1/key.pem"), "utf8"), key);
 
   const rejected: readonly (readonly [args: readonly string[], code: number, message: RegExp])[] = [
-    [["create"], EXIT.usage, /name members and clients/],
-    [["create", "n2=10.0.0.1", "n1=10.0.0.1"], EXIT.rejected, /n1 has a certificate: renew it/],
-    [["create", "n2=10.0.0.1", "n2"], EXIT.usage, /n2 is named twice/],
-    [["create", "../n2"], EXIT.usage, /neither NAME=HOST/],
-    [["create", "n2=a b"], EXIT.usage, /neither a host's name nor an address/],
-    [["create", "n2", "--days", "0"], EXIT.usage, /--days must be from 1/],
+    [["create"], EXIT.usage, /specify members and clients/],
+    [["create", "n2=10.0.0.1", "n1=10.0.0.1"], EXIT.rejected, /n1 already has a certificate: renew it/],
+    [["create", "n2=10.0.0.1", "n2"], EXIT.usage, /duplicate name n2/],
+    [["create", "../n2"], EXIT.usage, /expected NAME=HOST/],
+    [["create", "n2=a b"], EXIT.usage, /invalid host name or address/],
+    [["create", "n2", "--days", "0"], EXIT.usage, /--days must be between 1/],
     [["ca", "use"], EXIT.rejected, /add one first/],
-    [["ca", "drop"], EXIT.rejected, /there is one authority/],
+    [["ca", "drop"], EXIT.rejected, /cannot drop the only CA/],
     [["ca", "change"], EXIT.usage, /STEP must be one of add, use, drop/],
   ];
   for (const [args, code, message] of rejected) {

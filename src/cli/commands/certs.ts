@@ -6,8 +6,8 @@ import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
 import { CERTIFICATE_DAYS_MAX, CERTIFICATE_VALIDITY_DAYS_DEFAULT } from "../limits.ts";
+import { DAY_MS } from "../../host/time-units.ts";
 
-const DAY_MS = 86_400_000;
 const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];

@@ -34,7 +34,7 @@ test("history shows each version of a key and its author to users who may read t
   const oldest = '{"revision":2,"kind":"put","value":"one","author":"app"},{"revision":4,"kind":"delete","author":"root"}';
   await app.expectOutput("history app/k --order ascend --limit 2 -o json", `{"versions":[${oldest}],"more":true}\n`);
   await app.expectFailure("history other", EXIT.rejected, /permission denied/);
-  await createCliClient(address).expectFailure("history app/k", EXIT.rejected, /log in with --user/);
+  await createCliClient(address).expectFailure("history app/k", EXIT.rejected, /specify --user/);
 
   await root.expectOutput("compact 7", /7/);
   await app.expectOutput("history app/k", /value\n7 +put +app +0xff\n$/);

@@ -116,7 +116,7 @@ export function limitRows(statuses: readonly LimitStatus[]): string[][] {
 
 export function limitsJson(statuses: readonly LimitStatus[]): unknown {
   return statuses.map(({ target, ...rest }) => ({
-    of: "user" in target || typeof target.prefix === "string" ? target : { prefix: jsonBytes(target.prefix) },
+    target: "user" in target || typeof target.prefix === "string" ? target : { prefix: jsonBytes(target.prefix) },
     ...rest,
   }));
 }

@@ -94,7 +94,7 @@ test(
     const [exitCode] = await Promise.all([stubborn.exited, plain.exited]);
     assert.deepEqual([exitCode, await plain.exited], [EXIT.rejected, EXIT.rejected]);
     assert.match(stubborn.stdout, /^held\ntold\n/);
-    assert.match(stubborn.stderr, /n was lost: its lease could not be renewed in time/);
+    assert.match(stubborn.stderr, /n was lost: lease could not be renewed in time/);
     const pid = Number(readFileSync(file, "utf8"));
     assert.throws(() => process.kill(pid, 0), { code: "ESRCH" }, "the command has exited");
   },

@@ -25,14 +25,14 @@ test("the CLI changes membership, reports the result and explains rejections", {
   };
   await expectOutput(["status"], /has not joined its cluster yet/, EXIT.unavailable);
 
-  await assert.rejects(open("a", { ifWiped: "replace" }), /nobody to ask/);
+  await assert.rejects(open("a", { ifWiped: "replace" }), /no member to contact/);
   const a = await open("a");
   context.after(() => a.close());
   await b.waitReady({ timeoutMs: 30_000 });
-  await expectOutput(["status"], /members +a, b \(learner\).*feature level 1.*only one disk counts/s);
+  await expectOutput(["status"], /members +a, b \(learner\).*feature level 1.*durability depends on a single disk/s);
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
   await expectOutput(["member", "remove", a.memberId], /is the only voter/, EXIT.rejected);
-  await expectOutput(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);
+  await expectOutput(["member", "promote", "nobody"], /no member has the ID or name "nobody"; the members are a, b/, EXIT.usage);
   // These names are also valid hex IDs.
   await expectOutput(["member", "promote", "b"], / b +voter/);
   await expectOutput(["member", "lead", b.memberId], / b +voter/);

@@ -77,7 +77,7 @@ test(
     await Promise.all(writers);
 
     const inspected = await run(["recover", "--inspect", dataDirOf(2), oldDisk]);
-    assert.match(inspected.stdout, /is the best\.\nThis is a majority of the voters: start them/, inspected.stderr);
+    assert.match(inspected.stdout, /is the best to recover from\.\nThese members form a quorum: start them/, inspected.stderr);
     const alone = await run(["recover", "--inspect", dataDirOf(2), "--output", "json"]);
     const { survivors, missing } = JSON.parse(alone.stdout) as {
       readonly survivors: readonly { readonly clusterId: string; readonly revision: number }[];
@@ -90,10 +90,10 @@ test(
     assert.ok(survivors[0]!.revision >= revision, `${survivors[0]!.revision} after ${revision}`);
     const unconfirmed = await run(["recover", "--from-survivor", dataDirOf(2)]);
     assert.equal(unconfirmed.code, EXIT.usage);
-    assert.match(unconfirmed.stderr, /no terminal to ask at/);
+    assert.match(unconfirmed.stderr, /cannot prompt for confirmation without a terminal/);
     const recovered = await run(["recover", "--from-survivor", dataDirOf(2), "--yes"]);
     assert.equal(recovered.code, EXIT.ok, recovered.stderr);
-    assert.match(recovered.stderr, /These voters are not here: n1, n2\./);
+    assert.match(recovered.stderr, /Missing voters: n1, n2\./);
 
     // The survivor's configuration needs no change.
     const survivor = start(2, list);
@@ -115,18 +115,18 @@ test(
 
     await stop(joined[1]!, "SIGKILL");
     const returned = start(1, list, { data: oldDisk });
-    await returned.waitForOutput(/whose majority was lost\. This one has taken its place: join it with an empty data directory/);
+    await returned.waitForOutput(/which lost its quorum and was replaced by this one: join with an empty data directory/);
     assert.equal(await put(clients[1]!, "from the past", "1"), undefined);
     assert.equal(await voters(), 3);
     await stop(returned, "SIGKILL");
 
     const forced = start(1, ["--force-new-cluster"], { data: oldDisk, peer: `http://127.0.0.1:${ports[6]}` });
-    await forced.waitForOutput(/force-new-cluster has made a new cluster of this member alone/);
+    await forced.waitForOutput(/force-new-cluster created a new single-member cluster/);
     await forced.waitForOutput(READY);
     const putRevision = await put(clients[1]!, "forced", "1");
     await stop(forced, "SIGKILL");
     const restarted = start(1, ["--force-new-cluster"], { data: oldDisk, peer: `http://127.0.0.1:${ports[6]}` });
-    await restarted.waitForOutput(/force-new-cluster changes nothing/);
+    await restarted.waitForOutput(/force-new-cluster is ignored/);
     await restarted.waitForOutput(READY);
     assert.equal(await put(clients[1]!, "forced", "2"), putRevision! + 1);
   },

@@ -17,14 +17,14 @@ test("a new cluster is created only if the operator confirms at the terminal", a
   for (const stdin of ["", "\n", "no\nyes\n", "y"]) {
     const declined = await run(["recover", "--from-survivor", directory], { stdin, isTty: true });
     assert.equal(declined.code, EXIT.negative);
-    assert.match(declined.stderr, /n1 \([0-9a-f]{16}\)[^]*Type yes:\nnothing was changed/);
+    assert.match(declined.stderr, /n1 \([0-9a-f]{16}\)[^]*Type yes to confirm:\naborted: nothing was changed/);
     assert.ok(!hasRecovered());
   }
   const confirmed = await run(["recover", "--from-survivor", directory], { stdin: "Yes\n", isTty: true });
   assert.equal(confirmed.code, EXIT.ok, confirmed.stderr);
   assert.match(
     confirmed.stdout,
-    /^a new cluster [0-9a-f]{16} of one member, with 1 keys at revision 1000000002, in .*\nthe old member is kept in .*before-/,
+    /^created single-member cluster [0-9a-f]{16} with 1 keys at revision 1000000002 in .*\nthe old member's data is preserved in .*before-/,
   );
   assert.ok(hasRecovered());
 });
@@ -32,11 +32,11 @@ test("a new cluster is created only if the operator confirms at the terminal", a
 test("an incomplete command line changes nothing", async (context) => {
   const directory = temporaryDirectory(context);
   for (const [args, message] of [
-    [[directory], /--from-survivor is missing, or --inspect/],
-    [["--inspect"], /DIRECTORY is missing/],
-    [["--from-survivor", directory, directory, "--yes"], /is one word too many/],
-    [["--inspect", directory], /holds no member that has taken part in a cluster/],
-    [["--inspect", path.join(directory, "none")], /there is no directory/],
+    [[directory], /either --from-survivor or --inspect is required/],
+    [["--inspect"], /missing argument DIRECTORY/],
+    [["--from-survivor", directory, directory, "--yes"], /unexpected argument/],
+    [["--inspect", directory], /contains no member that has been active in a cluster/],
+    [["--inspect", path.join(directory, "none")], /directory .* does not exist/],
   ] as const) {
     const { code, stderr } = await run(["recover", ...args]);
     assert.equal(code, EXIT.usage);

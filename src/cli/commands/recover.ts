@@ -118,7 +118,7 @@ function reportToJson(survivors: readonly RecoveryCandidate[], { best, missing, 
   return {
     survivors: survivors.map(({ directory, identity, last, stored, lastEntryAt, revision, keys, warning }) => {
       const { memberId, name, clusterId } = identity;
-      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, doubt: warning };
+      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, warning };
     }),
     best: best.directory,
     missing: missing.map(({ id, name }) => ({ id, name })),

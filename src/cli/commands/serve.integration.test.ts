@@ -29,12 +29,12 @@ test(
     const data = path.join(directory, "data");
     assert.match(
       program.stderr,
-      /^.*info +opened[^\n]*\nd-engine \d+\.\d+\.\d+, with etcd's API of version 3\.\d+\.\d+: member n1 \([0-9a-f]{16}\) of cluster [0-9a-f]{16}\n/,
+      /^.*info +opened[^\n]*\nd-engine \d+\.\d+\.\d+ \(etcd API 3\.\d+\.\d+\): member n1 \([0-9a-f]{16}\) of cluster [0-9a-f]{16}\n/,
     );
-    assert.ok(program.stderr.includes(`  data     ${data} (a small write is synced in `), program.stderr);
+    assert.ok(program.stderr.includes(`  data     ${data} (fsync latency `), program.stderr);
     assert.match(
       program.stderr,
-      /\(a small write is synced in [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry, in another terminal:\n/,
+      /\(fsync latency [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry, in another terminal:\n/,
     );
     assert.equal(program.stdout, "", "only results are written to standard output, and a server has none");
     const suggestions = /try, in another terminal:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
@@ -67,7 +67,7 @@ test(
       const watching = runAt(address, "watch", "k", "--rev", "1");
       program.child.kill(signal);
       assert.equal(await program.exited, EXIT.ok);
-      assert.match(program.stderr, /closing: calls under way end, then leadership is handed over/);
+      assert.match(program.stderr, /shutting down: draining in-flight requests, then transferring leadership/);
       assert.match(program.stderr, /"closed"/);
       void watching;
     }
@@ -82,7 +82,7 @@ test(
     const program = new CliProcess(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], {
       cwd,
     });
-    await program.waitForOutput(/"data":"memory: nothing is kept"/);
+    await program.waitForOutput(/"data":"memory: not persisted"/);
     await program.waitForOutput(/ready to serve client requests/);
     assert.deepEqual(readdirSync(cwd), []);
   },
@@ -112,7 +112,7 @@ test("initial-cluster is ignored if the directory already holds this member's da
     const restarted = serve([...peer(secondPort), "--initial-cluster", list]);
     assert.equal((await restarted.waitForOutput(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
     await restarted.waitForOutput(/ready to serve client requests/);
-    assert.match(restarted.stderr, /and changes nothing: this member was founded with /);
+    assert.match(restarted.stderr, /is ignored: .* this member was bootstrapped with /);
     await stop(restarted);
   }
   const same = serve([
@@ -123,7 +123,7 @@ test("initial-cluster is ignored if the directory already holds this member's da
     "another",
   ]);
   await same.waitForOutput(/ready to serve client requests/);
-  assert.doesNotMatch(same.stderr, /founded with/);
+  assert.doesNotMatch(same.stderr, /bootstrapped with/);
   await stop(same);
   const other = new CliProcess(context, [
     "serve",
@@ -135,7 +135,7 @@ test("initial-cluster is ignored if the directory already holds this member's da
     "http://127.0.0.1:0",
   ]);
   assert.equal(await other.exited, EXIT.rejected);
-  assert.match(other.stderr, /belongs to the member n1/);
+  assert.match(other.stderr, /belongs to member n1/);
 });
 
 test("a backup restored for a single member can be served with any initial-cluster", { timeout: 60_000 }, async (context) => {
@@ -168,7 +168,7 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
     const data = path.join(directory, setting);
     const program = new CliProcess(context, ["serve", "--data-dir", data, ...args]);
     assert.equal(await program.exited, EXIT.rejected, program.stderr);
-    assert.ok(program.stderr.includes(`${setting}: another process listens on ${address}`), program.stderr);
+    assert.ok(program.stderr.includes(`${setting}: ${address} is already in use by another process`), program.stderr);
     assert.equal(existsSync(data), false);
   }
   const twice = [`http://127.0.0.1:${peer}`, `http://127.0.0.1:${peer}`];
@@ -177,7 +177,7 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
     ...["serve", "--data-dir", data, "--listen-client-urls", twice[0] ?? "", "--listen-metrics-urls", twice[1] ?? ""],
   ]);
   assert.equal(await program.exited, EXIT.usage, program.stderr);
-  assert.match(program.stderr, /is in listen-client-urls already/);
+  assert.match(program.stderr, /is already used by listen-client-urls/);
   assert.equal(existsSync(data), false);
 });
 
@@ -202,7 +202,7 @@ test("a second signal terminates the server immediately", { timeout: 60_000 }, a
     )
   );
   program.child.kill("SIGTERM");
-  await program.waitForOutput(/closing/);
+  await program.waitForOutput(/shutting down/);
   program.child.kill("SIGTERM");
   assert.equal(await program.exited, 143);
   assert.doesNotMatch(program.stderr, /ready to serve client requests/, "the server is not ready without a quorum");
@@ -228,13 +228,13 @@ test(
     assert.equal(await impatient.exited, EXIT.rejected);
     assert.match(impatient.stderr, /data is in use by process/);
     const stopped = start("1m");
-    await stopped.waitForOutput(/waiting until it is free/);
+    await stopped.waitForOutput(/waiting for it to be released/);
     stopped.child.kill("SIGTERM");
     assert.equal(await stopped.exited, EXIT.ok);
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const next = start("1m");
       // oxlint-disable-next-line no-await-in-loop -- one process after the other
-      await next.waitForOutput(/waiting until it is free/);
+      await next.waitForOutput(/waiting for it to be released/);
       // oxlint-disable-next-line no-await-in-loop -- the same
       assert.equal((await runAt(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.ok);
       serving.child.kill(signal);
@@ -269,7 +269,7 @@ test(
       `http://${address}`,
     ]);
     assert.equal(taken, EXIT.rejected);
-    assert.match(takenError, /another process listens on/);
+    assert.match(takenError, /is already in use by another process/);
     assert.deepEqual((await runToExit(["--nmae", "x"]))[0], EXIT.usage);
     assert.match((await runToExit(["--heartbeat-interval", "900", "--data-dir", path.join(directory, "third")]))[1], /heartbeat/);
     const [joined, joinError] = await runToExit([
@@ -279,7 +279,7 @@ test(
       path.join(directory, "fourth"),
     ]);
     assert.equal(joined, EXIT.rejected);
-    assert.match(joinError, /neither join nor initial-cluster names another member to join/);
+    assert.match(joinError, /neither join nor initial-cluster lists another member to join/);
   },
 );
 
@@ -294,7 +294,7 @@ test(
     const program = new CliProcess(context, ["--config-file", file, "--name", "of-the-flag"], { environment });
     await program.waitForOutput(/ready to serve client requests/);
     assert.match(program.stderr, /"name":"of-the-flag"/);
-    assert.match(program.stderr, /snapshot-count \(ETCD_SNAPSHOT_COUNT\) changes nothing/);
+    assert.match(program.stderr, /snapshot-count \(ETCD_SNAPSHOT_COUNT\) is ignored/);
     assert.ok(readdirSync(path.join(directory, "data")).length > 0);
   },
 );
@@ -322,7 +322,7 @@ test("every line of a JSON log is JSON, even if startup fails", { timeout: 60_00
       ["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "",
       program.stderr,
     );
-  assert.match(String(lines[0]?.["msg"]), /^snapshot-count \(flag\) changes nothing/);
+  assert.match(String(lines[0]?.["msg"]), /^snapshot-count \(flag\) is ignored/);
   assert.ok(lines.some(({ msg, clients }) => msg === "serving" && clients === `http://${address}`));
   for (const args of [
     ["--nmae", "x"],
@@ -496,7 +496,7 @@ test("the server notifies systemd only once it is ready", { timeout: 60_000, ski
   const program = new CliProcess(context, args, { environment: { NOTIFY_SOCKET: socket } });
   assert.equal((await lines.next()).value, "READY=1");
   assert.match(program.stderr, /ready to serve client requests/);
-  await program.waitForOutput(/systemd was told that this server is ready/);
+  await program.waitForOutput(/notified systemd of readiness/);
 });
 
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "openssl is not installed";
@@ -520,7 +520,7 @@ test(
     const first = await fetchFingerprint(address);
     writeFileSync(cert, "nonsense");
     program.child.kill("SIGHUP");
-    await program.waitForOutput(/certificates stay as they were/);
+    await program.waitForOutput(/failed to reload certificates; keeping the current ones/);
     assert.equal(await fetchFingerprint(address), first);
     const generated = spawnSync("openssl", [
       ...["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2"],
@@ -528,7 +528,7 @@ test(
     ]);
     assert.equal(generated.status, 0, String(generated.stderr));
     program.child.kill("SIGHUP");
-    await program.waitForOutput(/certificates were reread/);
+    await program.waitForOutput(/reloaded certificates/);
     assert.notEqual(await fetchFingerprint(address), first);
     program.child.kill("SIGTERM");
     assert.equal(await program.exited, EXIT.ok);
@@ -538,7 +538,7 @@ test(
 test("SIGHUP is a no-op without certificates", { timeout: 60_000 }, async (context) => {
   const { address, program } = await startServer(context);
   program.child.kill("SIGHUP");
-  await program.waitForOutput(/there are no certificates to reread/);
+  await program.waitForOutput(/no certificates to reload/);
   assert.equal((await runAt(address, "put", "a", "b")).code, EXIT.ok);
 });
 
@@ -592,7 +592,7 @@ test(
     assert.equal(health.stdout.match(/is healthy/g)?.length, 3);
     // Only members that have published their client URLs are checked. The output lists the others.
     const cluster = await runAt(all, "endpoint", "health", "--cluster");
-    const [, silent = ""] = /not asked, .*: (.*)\n/.exec(cluster.stderr) ?? [];
+    const [, silent = ""] = /skipping members .*: (.*)\n/.exec(cluster.stderr) ?? [];
     assert.equal((cluster.stdout.match(/is healthy/g)?.length ?? 0) + silent.split(", ").filter((name) => name !== "").length, 3);
 
     const statuses = JSON.parse((await runAt(all, "endpoint", "status", "-o", "json")).stdout) as readonly {

@@ -78,7 +78,7 @@ void test(
     assert.equal((await run(0, "member", "list")).match(/https:/g)?.length, 3);
     // The port now requires TLS.
     await stop(2);
-    await start(2).waitForOutput(/there is no connection to another member/);
+    await start(2).waitForOutput(/cannot connect to peer/);
   },
 );
 
@@ -87,7 +87,7 @@ void test("members whose certificates have only a SPIFFE ID form a cluster", OPT
   const files = certificate({ hosts: [], uris: ["spiffe://example.org/store/n"] });
   await startAll([...files, "--peer-cert-allowed-uri", "spiffe://example.org/store/*"], "https");
   await run(0, "put", "k", "v");
-  assert.doesNotMatch(running[0]!.stderr, /does not name/);
+  assert.doesNotMatch(running[0]!.stderr, /is not valid for host/);
 });
 
 void test(
@@ -103,7 +103,7 @@ void test(
       const member = start(i, ["--initial-cluster-token", "new"]);
       if (i < 2)
         await Promise.all([
-          member.waitForOutput(/runs with another initial-cluster-token/),
+          member.waitForOutput(/uses a different initial-cluster-token/),
           member.waitForOutput(/a majority is not enough/),
         ]);
     }

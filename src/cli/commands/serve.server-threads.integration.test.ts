@@ -17,7 +17,7 @@ test(
       ...["--listen-client-urls", `http://127.0.0.1:0,unix://${socket}`],
       ...["--server-threads", "3", "--log-format", "text"],
     ]);
-    await program.waitForOutput(canSharePort() ? /threads +3 front ends\n/ : /threads +only one front end runs: /);
+    await program.waitForOutput(canSharePort() ? /threads +3 server threads\n/ : /threads +running a single server thread: /);
     await program.waitForOutput(new RegExp(`clients +http://127\\.0\\.0\\.1:\\d+, unix:${socket}\\n`));
     const put = new CliProcess(context, ["put", "--endpoints", address, "a", "1"]);
     assert.equal(await put.exited, EXIT.ok);

@@ -32,7 +32,7 @@ test("a backup file can be inspected and restored, and a server can start from i
   const dataDir = path.join(directory, "data");
   assert.equal((await run(["snapshot", "restore", file])).code, EXIT.usage);
   const restored = await run(["snapshot", "restore", file, "--data-dir", dataDir, "--name", "n1", "--bump-revision", "10"]);
-  assert.deepEqual([restored.code, restored.stdout], [EXIT.ok, `2 keys at revision 13 restored in ${dataDir}\n`]);
+  assert.deepEqual([restored.code, restored.stdout], [EXIT.ok, `restored 2 keys at revision 13 to ${dataDir}\n`]);
   const engine = await Engine.open({ dataDir, name: "n1", thread: "inline" });
   assert.equal((await engine.get("b"))?.text(), "2");
   await engine.close();

@@ -42,7 +42,7 @@ test("single-quoted text is one word without escapes, and an apostrophe inside a
   ]);
   assert.throws(
     () => parseTxn("\n\nput a 'b c"),
-    (error: unknown) => error instanceof ExitError && /line 3.*quotation mark is missing/.test(error.message),
+    (error: unknown) => error instanceof ExitError && /line 3.*unterminated quoted string/.test(error.message),
   );
 });
 
@@ -67,24 +67,24 @@ put "--prefix" ""`);
 
 test("an invalid line is rejected with its line number", () => {
   for (const [text, message] of [
-    ["value(a)", /line 1: "value\(a\)" is not a comparison/],
-    ["size(a) = 1", /is not a comparison/],
-    ["ver(a) = x", /line 1: ver\(\) is compared with a whole number, not "x"/],
-    ["ver(a) = -1", /whole number/],
-    ["value() = 1", /the key is missing/],
-    ["value(a) = 1 2", /more than one word/],
-    ["value(a b) = 1", /more than one word/],
-    ["lease(a) = xyz", /lease's ID/],
-    ["\nput a", /line 2: put needs a key and a value/],
-    ["\nput", /the key is missing/],
-    ["\nput a b c", /a word too many/],
-    ["\nget a b c", /a word too many/],
-    ["\nget --prefix a b", /a word too many/],
-    ["\nput --prefix a b", /put has no option --prefix/],
-    ["\nget --limit a", /get has no option --limit/],
-    ["\nfly a", /"fly" is not put, get or del/],
-    ['\nput "a b', /a quotation mark is missing at the end/],
-    ["x\n".repeat(10_001), /at most 10000 lines/],
+    ["value(a)", /line 1: invalid comparison "value\(a\)"/],
+    ["size(a) = 1", /invalid comparison/],
+    ["ver(a) = x", /line 1: ver\(\) must be compared with an integer, not "x"/],
+    ["ver(a) = -1", /an integer/],
+    ["value() = 1", /missing key/],
+    ["value(a) = 1 2", /contains whitespace/],
+    ["value(a b) = 1", /contains whitespace/],
+    ["lease(a) = xyz", /lease ID must be/],
+    ["\nput a", /line 2: put requires a key and a value/],
+    ["\nput", /missing key/],
+    ["\nput a b c", /too many arguments/],
+    ["\nget a b c", /too many arguments/],
+    ["\nget --prefix a b", /too many arguments/],
+    ["\nput --prefix a b", /unknown option --prefix for put/],
+    ["\nget --limit a", /unknown option --limit for get/],
+    ["\nfly a", /unknown operation "fly"; expected put, get or del/],
+    ['\nput "a b', /unterminated quoted string/],
+    ["x\n".repeat(10_001), /exceeds 10000 lines/],
   ] as const)
     assert.throws(
       () => parseTxn(text),

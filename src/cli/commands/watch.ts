@@ -69,7 +69,7 @@ export const watch: CliCommand = {
       return EXIT.ok;
     };
     const onConnectionLost = (reason: string): void =>
-      io.printStderr(`${reason}: the watch ${next === 0 ? "begins" : `goes on at revision ${next}`} when a server answers`);
+      io.printStderr(`${reason}: the watch will ${next === 0 ? "start" : `resume at revision ${next}`} once a server responds`);
     return withClient(line, io, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, io));
   },
 };
@@ -79,7 +79,7 @@ function explained(error: unknown): unknown {
     const { compactRevision } = error.details;
     return new ExitError(
       EXIT.rejected,
-      `history before revision ${compactRevision} is gone: begin with that revision, or without --rev`,
+      `history before revision ${compactRevision} has been compacted: start from that revision, or omit --rev`,
     );
   }
   if (!EngineError.is(error, "PERMISSION_DENIED")) return error;

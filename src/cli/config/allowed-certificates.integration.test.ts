@@ -101,7 +101,7 @@ test("client-crl-file rejects revoked clients and is reloaded", TIMEOUT, async (
   assert.deepEqual([await probe(clients.good), await probe(clients.bad)], [200, 200]);
   issuer.write("crl.der", revocationList([clients.bad.cert], issuer.pair));
   program.child.kill("SIGHUP");
-  await program.waitForOutput(/certificates were reread/);
+  await program.waitForOutput(/reloaded certificates/);
   // The other server thread reloads the file slightly later.
   await sleep(500);
   const assertCrlEnforced = async (): Promise<void> => {
@@ -111,7 +111,7 @@ test("client-crl-file rejects revoked clients and is reloaded", TIMEOUT, async (
   await assertCrlEnforced();
   issuer.write("crl.der", "nonsense");
   program.child.kill("SIGHUP");
-  await program.waitForOutput(/client-crl-file: .*certificates stay as they were/);
+  await program.waitForOutput(/client-crl-file: .*failed to reload certificates; keeping the current ones/);
   await assertCrlEnforced();
 });
 
@@ -144,10 +144,10 @@ test("peers reject a member with a revoked certificate until it is removed from 
   const revoke = async (revoked: readonly string[], times: number): Promise<void> => {
     issuer.write("crl.der", revocationList(revoked, issuer.pair));
     for (const { child, stderr } of others) {
-      assert.equal(stderr.split("certificates were reread").length, times);
+      assert.equal(stderr.split("reloaded certificates").length, times);
       child.kill("SIGHUP");
     }
-    while (others.some(({ stderr }) => stderr.split("certificates were reread").length <= times)) await sleep(20);
+    while (others.some(({ stderr }) => stderr.split("reloaded certificates").length <= times)) await sleep(20);
   };
   await revoke([certificates[2]!.cert], 1);
   const ready = servers.start(2);

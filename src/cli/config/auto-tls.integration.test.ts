@@ -43,7 +43,7 @@ test(
   async (context) => {
     const servers = await Servers.start(context, "ours", 3, { tls: "members", flags: () => ["--peer-auto-tls"] });
     for (const { stderr } of servers.programs())
-      assert.match(stderr, /peer-auto-tls encrypts links, but every machine that reaches/);
+      assert.match(stderr, /peer-auto-tls encrypts peer connections but does not authenticate peers/);
   },
 );
 
@@ -55,7 +55,7 @@ test("a setting combined with auto-tls either takes effect or is rejected", asyn
   assert.equal(both.code, EXIT.ok, both.stderr);
   const withCa = await check("--auto-tls", "--peer-auto-tls", "--peer-trusted-ca-file", "ca.pem");
   assert.equal(withCa.code, EXIT.usage);
-  assert.match(withCa.stderr, /leave peer-trusted-ca-file out/);
+  assert.match(withCa.stderr, /remove peer-trusted-ca-file/);
   const missing = await check("--auto-tls");
-  assert.match(missing.stderr, /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/);
+  assert.match(missing.stderr, /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/);
 });

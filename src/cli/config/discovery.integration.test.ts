@@ -43,7 +43,7 @@ test("three members bootstrap from a domain name alone, and a member restarts wi
   const READY = /ready to serve client requests/;
   const members = ports.map(start);
   await Promise.all(members.map((member) => member.waitForOutput(READY)));
-  assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
+  assert.match(members[0]!.stderr, /discovered 3 members in _etcd-server-blue\._tcp\.example\.com: http:\/\/localhost:\d+, /);
   members[0]!.child.kill("SIGKILL");
   await members[0]!.exited;
   delete records["_etcd-server-blue._tcp.example.com"];
@@ -66,20 +66,20 @@ test("members are named after their hosts, and errors identify missing DNS recor
   const advertiseFlags = ["--initial-advertise-peer-urls", "http://infra0.example.com:2380"];
   const [code, stderr] = await check("--name", "first", ...advertiseFlags);
   assert.equal(code, EXIT.ok, stderr);
-  assert.match(stderr, /names 2 members: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
-  assert.match(stderr, /this member is called infra0, after its host in the DNS, and not first/);
+  assert.match(stderr, /discovered 2 members in \S+: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
+  assert.match(stderr, /using member name infra0 from DNS instead of the configured name first/);
   for (const [args, expected, message] of [
     [
       ["--initial-advertise-peer-urls", "http://infra7.example.com:2380"],
       EXIT.usage,
-      /does not name this member: none of http:\/\/infra0/,
+      /this member is not listed in \S+: none of http:\/\/infra0/,
     ],
     [
       [...advertiseFlags, "--discovery-srv", "example.org"],
       EXIT.unavailable,
-      /the SRV records of _etcd-server\._tcp\.example\.org cannot be read: ENOTFOUND/,
+      /failed to resolve SRV records of _etcd-server\._tcp\.example\.org: ENOTFOUND/,
     ],
-    [[...advertiseFlags, "--initial-cluster", "a=http://a:1"], EXIT.usage, /initial-cluster and discovery-srv are given/],
+    [[...advertiseFlags, "--initial-cluster", "a=http://a:1"], EXIT.usage, /initial-cluster and discovery-srv are mutually exclusive/],
   ] as const) {
     // oxlint-disable-next-line no-await-in-loop -- one process after the other
     const [exitCode, errorText] = await check(...args);

@@ -81,24 +81,24 @@ test("an unknown key in a file is rejected, but an unknown variable only warns b
     ETCD_UNSUPPORTED_ARCH: "arm",
   };
   assert.deepEqual(load([], { ...others, ETCD_NMAE: "n" }).notices, [
-    { level: "warn", text: "the environment's ETCD_NMAE is not a setting; did you mean ETCD_NAME?" },
+    { level: "warn", text: "unrecognized environment variable ETCD_NMAE; did you mean ETCD_NAME?" },
   ]);
   assert.deepEqual(load([], { ...others, D_ENGINE_DATA_DIRR: "x" }).notices, [
-    { level: "warn", text: "the environment's D_ENGINE_DATA_DIRR is not a setting; did you mean D_ENGINE_DATA_DIR?" },
+    { level: "warn", text: "unrecognized environment variable D_ENGINE_DATA_DIRR; did you mean D_ENGINE_DATA_DIR?" },
   ]);
 });
 
 test("a missing or invalid file is rejected with its name in the error", () => {
-  assertRejected(["--config-file", path.join(directory, "absent.yml")], /absent\.yml cannot be read: ENOENT/);
+  assertRejected(["--config-file", path.join(directory, "absent.yml")], /failed to read .*absent\.yml: ENOENT/);
   assertRejected(["--config-file", writeConfigFile("yml", "a: b: c\n")], /c\d+\.yml/);
-  assertRejected(["--config-file", writeConfigFile("yml", "- a\n- b\n")], /settings are needed/);
+  assertRejected(["--config-file", writeConfigFile("yml", "- a\n- b\n")], /expected a mapping of settings/);
   assertRejected(["--config-file", writeConfigFile("toml", "name = \n")], /c\d+\.toml/);
-  assertRejected(["--config-file", writeConfigFile("yml", "name: {a: 1}\n")], /name: .* makes no sense/);
+  assertRejected(["--config-file", writeConfigFile("yml", "name: {a: 1}\n")], /name: invalid value/);
   assertRejected(
     ["--config-file", writeConfigFile("yml", "client-cert-auth: maybe\n")],
     /client-cert-auth must be true or false, not "maybe"/,
   );
-  assertRejected(["--config-file", writeConfigFile("yml", `# ${"x".repeat(1 << 20)}\n`)], /larger than 1 MiB/);
+  assertRejected(["--config-file", writeConfigFile("yml", `# ${"x".repeat(1 << 20)}\n`)], /exceeds 1 MiB/);
   assert.equal(
     load(["--config-file", writeConfigFile("yml", "")]).config.get("name")?.value,
     "default",
@@ -127,7 +127,7 @@ test("durations use Go syntax", () => {
     [300, 5_000, 5_400_000, 5_400_000, 0, 0.25, 0.25, 0.5, 1_500],
   );
   for (const text of ["", "5", "5x", "-5s", "5 s", "s", "99999999999999999999h"])
-    assert.throws(() => parseDurationMs(text, "x"), /x needs a time such as/, text);
+    assert.throws(() => parseDurationMs(text, "x"), /x must be a duration such as/, text);
 });
 
 /** The settings and values in etcd's sample configuration file (etcd.conf.yml.sample from 3.7). */
@@ -201,10 +201,10 @@ test("a unitless duration means nanoseconds in a file, as in etcd, and is reject
   assert.deepEqual(["5000000000", "5s", "5000ms", "0"].map(progressMs), [5_000, 5_000, 5_000, undefined]);
   assertRejected(
     ["--config-file", writeConfigFile("yml", 'watch-progress-notify-interval: "5000000000"\n')],
-    /needs a time such as/,
+    /must be a duration such as/,
   );
-  assertRejected(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval needs a time such as 300ms/);
-  assertRejected([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL needs a time/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
+  assertRejected(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval must be a duration such as 300ms/);
+  assertRejected([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL must be a duration/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
   // etcd's heartbeat interval and election timeout are in milliseconds in every source.
   assert.equal(node(["--config-file", writeConfigFile("yml", "election-timeout: 2000\n")]).engine.electionTimeoutMs, 2_000);
 });
@@ -229,8 +229,8 @@ test("allowed certificate names can be set as in etcd's configuration files", ()
 test("Unix sockets use etcd's URL syntax, and only unixs requires certificates", () => {
   const urls = "unix:///run/d.sock,unix://d.sock:1,http://127.0.0.1:1";
   assert.deepEqual(node(["--listen-client-urls", urls]).serve.listen, urls.split(","));
-  assertRejected(["--listen-client-urls", "unixs:///run/d.sock"], /unixs:\/\/\/run\/d.sock needs cert-file and key-file/);
-  assertRejected(["--listen-client-urls", "unix://"], /listen-client-urls: "unix:\/\/" needs a path/);
+  assertRejected(["--listen-client-urls", "unixs:///run/d.sock"], /unixs:\/\/\/run\/d.sock requires cert-file and key-file/);
+  assertRejected(["--listen-client-urls", "unix://"], /listen-client-urls: "unix:\/\/" has no socket path/);
   assert.deepEqual(node(["--advertise-client-urls", "unix:///run/d.sock"]).serve.advertise, ["unix:///run/d.sock"]);
 });
 
@@ -238,9 +238,9 @@ test("an unsupported etcd setting is rejected rather than ignored", () => {
   for (const [line, message] of [
     [
       "discovery: https://discovery.etcd.io/x",
-      /discovery: .* is not possible here: this program does not ask a discovery service/,
+      /discovery: .* is not supported: d-engine does not use a discovery service/,
     ],
-    ["wal-dir: /fast", /wal-dir: "\/fast" is not possible here/],
+    ["wal-dir: /fast", /wal-dir: "\/fast" is not supported/],
   ] as const)
     assertRejected(["--config-file", writeConfigFile("yml", `${line}\n`)], message);
 });
@@ -551,12 +551,12 @@ for (const setting of SETTINGS.filter((candidate) => !WITH_DNS.has(candidate.nam
         assert.deepEqual(load([], { [variable]: value }).notices, [], `${value} matches this server's behavior`);
       const other = kind === "flag" ? String(!equivalentValues.includes("true")) : "5";
       if (isStrict === true) {
-        assertRejected([`--${name}=${other}`], /is not possible here/);
-        assertRejected([], /is not possible here/, { [variable]: other });
-        return assertRejected(["--config-file", writeConfigFile("yml", `${name}: ${other}\n`)], /is not possible here/);
+        assertRejected([`--${name}=${other}`], /is not supported/);
+        assertRejected([], /is not supported/, { [variable]: other });
+        return assertRejected(["--config-file", writeConfigFile("yml", `${name}: ${other}\n`)], /is not supported/);
       }
       const { config, notices } = load([], { [variable]: other });
-      assert.deepEqual(notices, [{ level: "info", text: `${name} (${variable}) changes nothing: ${ignoredReason}` }]);
+      assert.deepEqual(notices, [{ level: "info", text: `${name} (${variable}) is ignored: ${ignoredReason}` }]);
       assert.deepEqual(buildNodeConfig(config), node([]));
     });
   }
@@ -616,52 +616,52 @@ test("all defaults match etcd's, apart from the listed exceptions", () => {
 });
 
 test("contradictory settings are rejected", () => {
-  assertRejected(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
-  assertRejected(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
-  assertRejected(["--cert-file", "c"], /cert-file is given: key-file is needed too/);
-  assertRejected(["--client-cert-auth"], /trusted-ca-file is needed too/);
-  assertRejected(["--client-cert-auth", "--trusted-ca-file", "t"], /no URL of listen-client-urls says https/);
-  assertRejected(["--client-cert-allowed-hostname", "a"], /client-cert-allowed-hostname is given: trusted-ca-file is needed too/);
+  assertRejected(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 requires cert-file and key-file/);
+  assertRejected(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 requires cert-file and key-file/);
+  assertRejected(["--cert-file", "c"], /cert-file requires key-file/);
+  assertRejected(["--client-cert-auth"], /requires trusted-ca-file/);
+  assertRejected(["--client-cert-auth", "--trusted-ca-file", "t"], /requires an https URL in listen-client-urls/);
+  assertRejected(["--client-cert-allowed-hostname", "a"], /client-cert-allowed-hostname requires trusted-ca-file/);
   assertRejected(
     ["--client-crl-file", "r", "--trusted-ca-file", "t"],
-    /client-crl-file is given, and no URL of listen-client-urls says https/,
+    /client-crl-file requires an https URL in listen-client-urls/,
   );
   assertRejected(
     ["--peer-cert-allowed-cn", "a", "--listen-peer-urls", "http://a:1"],
-    /peer-cert-allowed-cn is given: listen-peer-urls with https/,
+    /peer-cert-allowed-cn requires peer-cert-file and https in listen-peer-urls/,
   );
   assertRejected(
     ["--peer-crl-file", "r", "--listen-peer-urls", "https://a:1", "--peer-auto-tls"],
-    /peer-crl-file is given: .* and peer-cert-file/,
+    /peer-crl-file requires peer-cert-file and https/,
   );
   assertRejected(
     ["--peer-cert-allowed-cn", "a", "--peer-cert-allowed-hostname", "b", "--listen-peer-urls", "https://a:1"],
-    /only one of them/,
+    /are mutually exclusive/,
   );
-  assertRejected(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /peer-client-key-file is needed too/);
+  assertRejected(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /requires peer-client-key-file/);
   assertRejected(
     ["--listen-peer-urls", "https://a:1", "--peer-auto-tls", "--peer-client-cert-file", "c", "--peer-client-key-file", "k"],
-    /peer-client-cert-file is given: peer-cert-file is needed too/,
+    /peer-client-cert-file requires peer-cert-file/,
   );
-  assertRejected(["--listen-client-urls", "127.0.0.1:1"], /is not a URL such as/);
-  assertRejected(["--listen-client-urls", "http://127.0.0.1"], /needs a host and a port/);
-  assertRejected(["--listen-client-urls", "http://127.0.0.1:1/path"], /nothing after them/);
-  assertRejected(["--listen-client-urls", ","], /at least one URL is needed/);
+  assertRejected(["--listen-client-urls", "127.0.0.1:1"], /invalid URL .*; expected a form such as/);
+  assertRejected(["--listen-client-urls", "http://127.0.0.1"], /must have a host and a port/);
+  assertRejected(["--listen-client-urls", "http://127.0.0.1:1/path"], /and no path/);
+  assertRejected(["--listen-client-urls", ","], /at least one URL is required/);
   assertRejected(
     ["--listen-peer-urls", "https://127.0.0.1:2"],
-    /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/,
+    /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/,
   );
-  assertRejected(["--listen-peer-urls", "http://127.0.0.1:2,https://127.0.0.1:3"], /use https for all of them, or for none/);
-  assertRejected(["--initial-cluster", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /listen-peer-urls is needed/);
-  assertRejected(["--initial-cluster", "n1=http://a:1", "--name", "n2"], /does not name this member, n2/);
-  assertRejected(["--initial-cluster", "n1"], /is not NAME=URL/);
-  assertRejected(["--auto-compaction-retention", "soon"], /needs a time/);
-  assertRejected(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /needs a count of revisions/);
+  assertRejected(["--listen-peer-urls", "http://127.0.0.1:2,https://127.0.0.1:3"], /cannot mix https with other schemes/);
+  assertRejected(["--initial-cluster", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /listen-peer-urls is required/);
+  assertRejected(["--initial-cluster", "n1=http://a:1", "--name", "n2"], /does not include this member, n2/);
+  assertRejected(["--initial-cluster", "n1"], /expected NAME=URL/);
+  assertRejected(["--auto-compaction-retention", "soon"], /must be a duration/);
+  assertRejected(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /must be a number of revisions/);
   assertRejected(["--initial-cluster-state", "old"], /must be one of new, existing/);
   assertRejected(["--server-threads", "0"], /server-threads must be at least 1, not 0/);
   assertRejected(
     ["--cipher-suites", "TLS_RSA", "--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:1"],
-    /"TLS_RSA" is not a cipher/,
+    /"TLS_RSA" is not supported by this version of Node\.js/,
   );
 });
 
@@ -680,7 +680,7 @@ test("limits above the supported maximum are clamped with a warning", () => {
   ] as const)
     assert.equal(
       remarksOf(`--${name}`, requested),
-      `warn ${name} is ${requested}, which is more than this server can do: it uses ${used}`,
+      `warn ${name} ${requested} exceeds the maximum; using ${used}`,
     );
   assert.equal(
     node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax,
@@ -692,11 +692,11 @@ test("limits above the supported maximum are clamped with a warning", () => {
 test("a remotely reachable listener without TLS is served with a warning", () => {
   assert.match(
     remarksOf("--listen-client-urls", "http://0.0.0.0:1,http://127.0.0.1:2"),
-    /^warn listen-client-urls is http:\/\/0.0.0.0:1, without TLS: every/,
+    /^warn listen-client-urls exposes http:\/\/0.0.0.0:1 without TLS: any/,
   );
   assert.match(
     remarksOf("--listen-peer-urls", "http://10.0.0.1:2"),
-    /^warn listen-peer-urls is http:\/\/10.0.0.1:2, without TLS/,
+    /^warn listen-peer-urls exposes http:\/\/10.0.0.1:2 without TLS/,
   );
   assert.equal(remarksOf("--listen-client-urls", "http://localhost:1,unix:///run/d"), "");
 });
@@ -704,10 +704,10 @@ test("a remotely reachable listener without TLS is served with a warning", () =>
 test("an unused certificate causes a warning", () => {
   assert.match(
     remarksOf("--cert-file", "c", "--key-file", "k"),
-    /^warn cert-file changes nothing: no URL of listen-client-urls says https$/,
+    /^warn cert-file is ignored because listen-client-urls has no https URL$/,
   );
   const peer = ["--listen-peer-urls", "http://127.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k"];
-  assert.match(remarksOf(...peer), /^warn peer-cert-file protects nothing yet/);
+  assert.match(remarksOf(...peer), /^warn peer-cert-file is not enforced yet/);
 });
 
 test("dialing peers with client certificates causes a warning if clients share the same CA", () => {
@@ -725,7 +725,7 @@ test("dialing peers with client certificates causes a warning if clients share t
   const clients = ["--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:2"];
   assert.match(
     remarksOf(...args, "members.pem", ...clients),
-    /^warn peer-client-cert-file lets in everybody who has a certificate for clients/,
+    /^warn with peer-client-cert-file, any client certificate from this CA is accepted as a peer/,
   );
   assert.equal(remarksOf(...args, "clients.pem", ...clients), "");
   assert.equal(remarksOf(...args, "members.pem", ...clients, "--peer-cert-allowed-cn", "n1"), "");
@@ -790,11 +790,11 @@ test("config check prints ok or the error", async () => {
   assert.deepEqual(await run(["config", "check"]).then(({ code, stdout }) => [code, stdout]), [EXIT.ok, "ok\n"]);
   const invalid = await run(["config", "check", "--cert-file", "c"]);
   assert.equal(invalid.code, EXIT.usage);
-  assert.match(invalid.stderr, /^d-engine: cert-file is given: key-file is needed too\n/);
+  assert.match(invalid.stderr, /^d-engine: cert-file requires key-file\n/);
   const ignored = await run(["config", "check", "--snapshot-count", "5"]);
   assert.match(
     ignored.stderr,
-    /snapshot-count \(flag\) changes nothing: the log is part of the data directory, and its size decides when it is cut/,
+    /snapshot-count \(flag\) is ignored: the WAL is stored in the data directory and truncated based on its size/,
   );
 });
 

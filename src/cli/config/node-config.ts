@@ -23,6 +23,7 @@ import {
 } from "./peer-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
 import { GRPC_OVERHEAD_BYTES } from "../limits.ts";
+import { HOUR_MS } from "../../host/time-units.ts";
 
 export interface NodeConfig {
   readonly engine: EngineOptions;
@@ -48,7 +49,6 @@ export interface NodeConfig {
   readonly notices: readonly Notice[];
 }
 
-const HOUR_MS = 3_600_000;
 
 /**
  * Throws ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already

@@ -11,8 +11,8 @@ import { run } from "../test/run-cli.ts";
 
 test("errors name CLI settings instead of engine options", () => {
   assert.equal(
-    translateOptionNames("a `bootstrap` list cannot change who is in it"),
-    "a initial-cluster cannot change who is in it",
+    translateOptionNames("a `bootstrap` list cannot change its membership"),
+    "a initial-cluster cannot change its membership",
   );
   assert.equal(
     translateOptionNames("electionTimeoutMs: at least three times heartbeatMs"),
@@ -23,13 +23,13 @@ test("errors name CLI settings instead of engine options", () => {
 test("a startup error does not claim that something may have been applied", () => {
   const failed = new EngineError(
     "DISK_FAILED",
-    "the disk failed: x",
+    "disk failure: x",
     { operation: "write", path: "x", errno: "EIO" },
     { mayHaveApplied: true },
   );
   const reported = toStartupError(failed);
   assert.ok(reported instanceof ExitError);
-  assert.deepEqual([reported.code, reported.message], [EXIT.rejected, "the disk failed: x"]);
+  assert.deepEqual([reported.code, reported.message], [EXIT.rejected, "disk failure: x"]);
   const other = new Error("no engine's");
   assert.equal(toStartupError(other), other);
 });
@@ -41,7 +41,7 @@ test("a server with an invalid certificate does not bootstrap a cluster", async 
     ...["--cert-file", "/nowhere/cert.pem", "--key-file", "/nowhere/key.pem"],
   ]);
   assert.equal(code, EXIT.usage);
-  assert.match(stderr, /cert-file: neither PEM nor a file that can be read/);
+  assert.match(stderr, /cert-file: not PEM data or a readable file/);
   assert.equal(existsSync(dataDir), false);
 });
 
@@ -50,7 +50,7 @@ test("an etcd data directory is rejected and left untouched", async (context) =>
   mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
   const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.rejected);
-  assert.match(stderr, /holds the data of an etcd/);
+  assert.match(stderr, /contains etcd data/);
   assert.deepEqual(readdirSync(dataDir), ["member"]);
 });
 
@@ -60,5 +60,5 @@ test("a data directory that is a file is rejected, with its path in the error", 
   const { code, stderr } = await run(["serve", "--data-dir", file, "--listen-client-urls", "http://127.0.0.1:0"]);
   assert.equal(code, EXIT.usage);
   assert.ok(stderr.includes(file), stderr);
-  assert.doesNotMatch(stderr, /sync-time|may have been done/);
+  assert.doesNotMatch(stderr, /sync-time|may have been applied/);
 });

@@ -3,8 +3,8 @@ import { EngineError } from "../../errors.ts";
 import { EXIT, ExitError, toExitError } from "../exit.ts";
 
 const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[] = [
-  [/`bootstrap`( list)?/g, "initial-cluster"],
-  [/(?<=\b(?:with|where|leave) )bootstrap\b|^bootstrap(?=:)/g, "initial-cluster"],
+  [/`bootstrap`( list\b)?/g, "initial-cluster"],
+  [/^bootstrap(?=:)/g, "initial-cluster"],
   [/`join`/g, "join"],
   [/`name`/g, "name"],
   [/`peer`|\bpeer\.listen\b|^peer(?=:)/g, "listen-peer-urls"],
@@ -31,7 +31,7 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
   [/\bauth\.signedTokens\.algorithm\b/g, "sign-method of auth-token"],
   [/\bauth\.signedTokens\.privateKey\b/g, "priv-key of auth-token"],
   [/\bauth\.signedTokens\.publicKey\b/g, "pub-key of auth-token"],
-  [/\bauth\.signedTokens: it needs privateKey or publicKey/g, "auth-token: it needs priv-key or pub-key"],
+  [/\bauth\.signedTokens: privateKey or publicKey is required/g, "auth-token: priv-key or pub-key is required"],
   [/\bauth\.tokenTtlMs\b/g, "ttl of auth-token, in milliseconds"],
   [/\bauth\.oidc\.issuer\b/g, "oidc-issuer"],
   [/\bauth\.oidc\.ca\b/g, "oidc-ca-file"],

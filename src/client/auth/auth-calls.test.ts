@@ -78,13 +78,13 @@ test("invalid arguments are rejected, and no error reveals a password", async (t
 
 test("enabling auth requires a root user, who must remain while it is enabled", async (t) => {
   const { auth } = await open(t);
-  await assert.rejects(auth.enable(), { code: "REJECTED", message: /no user "root"/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /user "root" does not exist/ });
   await auth.addUser({ name: "root" });
-  await assert.rejects(auth.enable(), { code: "REJECTED", message: /does not have the role/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /role is not granted/ });
   await auth.grantRole("root", "root");
   await auth.enable();
   for (const call of [() => auth.deleteUser("root"), () => auth.deleteRole("root"), () => auth.revokeRole("root", "root")])
-    await assert.rejects(call, { code: "REJECTED", message: /must stay/ });
+    await assert.rejects(call, { code: "REJECTED", message: /cannot remove the "root" user or its "root" role/ });
   assert.deepEqual(await auth.status(), { enabled: true, revision: 3 });
   await auth.disable();
   await auth.deleteUser("root");

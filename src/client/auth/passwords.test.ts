@@ -54,7 +54,7 @@ test("a missing file or a crashed thread fails one call, and the next call succe
   t.after(() => rmSync(directory, { recursive: true }));
   const entry = pathToFileURL(path.join(directory, "password-worker.mjs"));
   const threads = new PasswordPool({ entry });
-  await assert.rejects(threads.hash("secret", 4), { code: "INVALID_ARGUMENT", message: /is missing.*bundle/ });
+  await assert.rejects(threads.hash("secret", 4), { code: "INVALID_ARGUMENT", message: /not found.*bundle/ });
   writeFileSync(entry, "throw new Error('broken');");
   await assert.rejects(threads.hash("secret", 4), { code: "INTERNAL", message: /broken/ });
   writeFileSync(entry, `import ${JSON.stringify(passwordThreadFile())};`);

@@ -137,8 +137,8 @@ test("a change that risks quorum loss is rejected and has no effect", async (con
   await c.close();
   await until(() => a.leader() !== undefined && b.leader() !== undefined && a.leader()!.id !== c.memberId);
   await setTimeout(600);
-  const rejected = { code: "REJECTED", details: { reason: "only 1 of the 2 voters that would remain can be reached" } };
-  const problem = `c at ${addresses.c}: nobody listens there (ECONNREFUSED)`;
+  const rejected = { code: "REJECTED", details: { reason: "only 1 of the 2 resulting voters are reachable" } };
+  const problem = `c at ${addresses.c}: connection refused (ECONNREFUSED)`;
   await until(async () => (await a.maintenance.status()).peerProblems[0] === problem);
   assert.deepEqual(a.health(), { live: true, ready: true, reasons: [problem] });
   await assert.rejects(a.cluster.remove(b.memberId), rejected);
@@ -160,19 +160,19 @@ test("a change that risks quorum loss is rejected and has no effect", async (con
     name: "a",
     log: ({ message, fields }) => records.push(`${message} ${fields["problem"]}`),
   });
-  const lost = `b at ${addresses.b}: nobody listens there (ECONNREFUSED)`;
-  const message = (prefix: string): RegExp =>
-    new RegExp(`^${prefix} \\d+ ms.*\\. There is no connection to b at ${addresses.b}: nobody listens`);
-  const timedOut = (prefix: string): object => ({ code: "TIMEOUT", message: message(`${prefix} within`) });
+  const lost = `b at ${addresses.b}: connection refused (ECONNREFUSED)`;
+  const message = (summary: string): RegExp =>
+    new RegExp(`^${summary}.*\\. Cannot connect to b at ${addresses.b}: connection refused`);
+  const timedOut = (summary: string): object => ({ code: "TIMEOUT", message: message(summary) });
   await Promise.all([
-    assert.rejects(alone.waitReady({ timeoutMs: 2_000 }), timedOut("no leader was ready")),
-    assert.rejects(alone.put("k", "v", { timeoutMs: 2_000 }), timedOut("no leader took the write")),
-    assert.rejects(alone.get("k", { timeoutMs: 2_000 }), timedOut("no (leader|majority) answered")),
+    assert.rejects(alone.waitReady({ timeoutMs: 2_000 }), timedOut("timed out after \\d+ ms waiting for a leader")),
+    assert.rejects(alone.put("k", "v", { timeoutMs: 2_000 }), timedOut("no leader accepted the write within \\d+ ms")),
+    assert.rejects(alone.get("k", { timeoutMs: 2_000 }), timedOut("no response from a (leader|quorum) within \\d+ ms")),
   ]);
   assert.deepEqual(alone.health().reasons, ["noQuorum", lost]);
-  const unavailable = { code: "UNAVAILABLE", message: message("there has been no majority for") };
+  const unavailable = { code: "UNAVAILABLE", message: message("no quorum for \\d+ ms") };
   await assert.rejects(alone.get("k", { timeoutMs: 300 }), unavailable);
-  await until(() => records.includes("there is no connection to another member nobody listens there (ECONNREFUSED)"));
+  await until(() => records.includes("cannot connect to peer connection refused (ECONNREFUSED)"));
 });
 
 test("TLS failures on the peer port are logged, but not every time", async (context) => {
@@ -189,7 +189,7 @@ test("TLS failures on the peer port are logged, but not every time", async (cont
   await setTimeout(100);
   assert.deepEqual(
     records.map(({ fields }) => fields),
-    [{ ip: "127.0.0.1", problem: "it does not use TLS (ERR_SSL_WRONG_VERSION_NUMBER)", times: 1 }],
+    [{ ip: "127.0.0.1", problem: "the peer does not use TLS (ERR_SSL_WRONG_VERSION_NUMBER)", times: 1 }],
   );
 });
 
@@ -203,7 +203,7 @@ test("a node whose name is taken fails to join and reports why", async (context)
     join: [`127.0.0.1:${p1}`],
     log: ({ fields }) => records.push(String(fields["reason"])),
   });
-  await until(() => records.some((reason) => reason.startsWith("there is a member same at 127.0.0.1")));
+  await until(() => records.some((reason) => reason.startsWith("member same already exists at 127.0.0.1")));
   assert.equal(second.state.kind, "starting");
   await assert.rejects(Engine.open({ dataDir: "memory:", join: ["127.0.0.1:1"] }), { code: "INVALID_ARGUMENT" });
 });
@@ -297,7 +297,7 @@ test("an added member is claimed by the first node to join from its address, and
     { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true },
   );
   assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call is idempotent");
-  const taken = { code: "REJECTED", details: { reason: `there is a member ${added.id} at ${peerAddress}` } };
+  const taken = { code: "REJECTED", details: { reason: `member ${added.id} already exists at ${peerAddress}` } };
   await assert.rejects(first.cluster.add({ peerAddress, role: "learner" }), taken);
   await assert.rejects(first.cluster.add({ peerAddress: `127.0.0.1:${p1}` }), { code: "REJECTED" });
   await assert.rejects(first.cluster.promote(added.id), { code: "REJECTED" });
@@ -341,7 +341,7 @@ test("a member that moves announces its new address, and an operator can also up
 
   await assert.rejects(a.cluster.updateAddress(b.memberId, `127.0.0.1:${ports[4]},127.0.0.1:1`), {
     code: "REJECTED",
-    details: { reason: `there is a member c at 127.0.0.1:${ports[4]}` },
+    details: { reason: `member c already exists at 127.0.0.1:${ports[4]}` },
   });
   await assert.rejects(a.cluster.updateAddress(b.memberId, "nowhere"), { code: "INVALID_ARGUMENT" });
   // The member has not moved there yet, and must remain reachable until it does.

@@ -37,7 +37,7 @@ const captureWarnings = (statuses: readonly NodeStatus[]): readonly string[] =>
 test("a leadership transfer warns only if its election fails, but a lost leader warns immediately", () => {
   const electing = createStatus("noQuorum", 2);
   assert.deepEqual(captureWarnings([electing, electing, createStatus("ready", 2, "b")]), []);
-  assert.deepEqual(captureWarnings([electing, electing]), ["warn no other leader was elected"]);
+  assert.deepEqual(captureWarnings([electing, electing]), ["warn no new leader was elected"]);
   assert.deepEqual(captureWarnings([createStatus("noQuorum", 1), createStatus("noQuorum", 1)]), ["warn state noQuorum"]);
 });
 

@@ -415,7 +415,7 @@ test("members do not bootstrap together unless all of them restored the same bac
       await cluster.open("n2");
     })();
   });
-  assert.match(await warned, /another member/);
+  assert.match(await warned, /peer has a different bootstrap list or backup/);
   for (const engine of cluster.engines.values()) assert.equal(engine.state.kind, "starting");
   await cluster.destroy();
 });

@@ -248,7 +248,7 @@ test("events that arrived before the engine closed can still be read, followed b
   const all = Array.from({ length: 600 }, () => watches.watch("a"));
   const [put] = putMessages(["a"]) as [Watched];
   watches.onMessage(put);
-  watches.close(new EngineError("CLOSED", "the engine is closed", {}));
+  watches.close(new EngineError("CLOSED", "engine is closed", {}));
   const last = all.at(-1)![Symbol.asyncIterator]();
   assert.equal((await last.next()).done, false);
   await assert.rejects(last.next(), { code: "CLOSED" });

@@ -34,14 +34,14 @@ test("changing a member's addresses changes nothing else", () => {
 
 test("invalid addresses are rejected with a reason", () => {
   const current = createConfiguration({ voters: "ABC" });
-  assert.match(String(changeAddresses(current, memberIdOf("D"), { clientAddresses: URLS })), /not a member/);
+  assert.match(String(changeAddresses(current, memberIdOf("D"), { clientAddresses: URLS })), /member \w+ not found/);
   assert.match(
     String(changeAddresses(current, memberIdOf("A"), { clientAddresses: Array.from({ length: 17 }, () => "x") })),
     /malformed/,
   );
   assert.match(String(changeAddresses(current, memberIdOf("A"), { peerAddress: "x".repeat(2_000) })), /too long/);
   const joint = createConfiguration({ voters: "AB", outgoing: "ABC" });
-  assert.equal(changeAddresses(joint, memberIdOf("A"), { clientAddresses: URLS }), "a change of membership is under way");
+  assert.equal(changeAddresses(joint, memberIdOf("A"), { clientAddresses: URLS }), "a membership change is already in progress");
 });
 
 test("new addresses are committed as one entry and reach every member's log", () => {
@@ -51,7 +51,7 @@ test("new addresses are committed as one entry and reach every member's log", ()
   assert.equal(a.raft.proposeAddresses(memberIdOf("B"), { clientAddresses: URLS }), undefined);
   assert.match(
     a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "",
-    /under way/,
+    /membership change is already in progress/,
     "only one change at a time is allowed",
   );
   a.endIteration();
@@ -67,10 +67,10 @@ test("an address change is rejected during a voter change, and does not restore 
   assert.equal(a.raft.proposeConfiguration(changeTo("ABD")), undefined);
   assert.ok(isJoint(a.raft.configuration));
   // This caller knows only the old configuration.
-  assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /under way/);
+  assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /membership change is already in progress/);
   a.endIteration();
   cluster.settle();
-  assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /not a member/);
+  assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /member \w+ not found/);
   assert.equal(a.raft.proposeAddresses(memberIdOf("B"), { clientAddresses: URLS }), undefined);
   a.endIteration();
   cluster.settle();

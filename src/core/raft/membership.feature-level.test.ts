@@ -40,11 +40,11 @@ test("the feature level survives membership changes and never decreases", () => 
   assert.equal(a.raft.proposeFeatureLevel(3), undefined);
   a.endIteration();
   cluster.settle();
-  assert.match(a.raft.proposeFeatureLevel(2) ?? "", /cannot follow 3/);
-  assert.match(a.raft.proposeFeatureLevel(65_536) ?? "", /cannot follow 3/);
+  assert.match(a.raft.proposeFeatureLevel(2) ?? "", /cannot raise the feature level from 3/);
+  assert.match(a.raft.proposeFeatureLevel(65_536) ?? "", /cannot raise the feature level from 3/);
   assert.equal(a.raft.proposeConfiguration(changeTo("ABD")), undefined);
   assert.ok(isJoint(a.raft.configuration));
-  assert.match(a.raft.proposeFeatureLevel(4) ?? "", /under way/);
+  assert.match(a.raft.proposeFeatureLevel(4) ?? "", /membership change is already in progress/);
   a.endIteration();
   cluster.settle();
   assert.deepEqual([isJoint(a.raft.configuration), a.raft.configuration.featureLevel], [false, 3]);

@@ -89,8 +89,8 @@ test("invalid changes are rejected with a reason", () => {
     return next;
   };
   assert.match(rejectionReason(changeTo("")), /at least one voter/);
-  assert.match(rejectionReason(changeTo("ABB")), /twice/);
-  assert.match(rejectionReason(changeTo("AB", "B")), /twice/);
+  assert.match(rejectionReason(changeTo("ABB")), /duplicate member ID/);
+  assert.match(rejectionReason(changeTo("AB", "B")), /duplicate member ID/);
   assert.match(rejectionReason({ ...changeTo("AB"), members: [] }), /exactly one record/);
   assert.match(rejectionReason({ ...changeTo("AB"), voters: ["x", memberIdOf("B")] }), /hex/);
   assert.match(rejectionReason({ ...changeTo("AB"), members: [memberRecord("A", "2"), memberRecord("B")] }), /incarnation/);
@@ -101,7 +101,7 @@ test("invalid changes are rejected with a reason", () => {
   }));
   assert.match(rejectionReason({ voters: many.map(({ id }) => id), learners: [], members: many }), /more than/);
   const joint = createConfiguration({ voters: "AB", outgoing: "ABC" });
-  assert.equal(changeConfiguration(joint, changeTo("A")), "a change of membership is under way");
+  assert.equal(changeConfiguration(joint, changeTo("A")), "a membership change is already in progress");
 });
 
 test("a learner without an incarnation is assigned one once, and cannot vote until then", () => {
@@ -116,7 +116,7 @@ test("a learner without an incarnation is assigned one once, and cannot vote unt
   assert.ok(typeof next !== "string");
   assert.deepEqual(next.members, started.members);
   const reassigned = { ...started, members: [memberRecord("A"), { ...added, incarnation: "3" }] };
-  assert.equal(changeConfiguration(next, reassigned), `member ${memberIdOf("B")} was recorded with another incarnation`);
+  assert.equal(changeConfiguration(next, reassigned), `member ${memberIdOf("B")} is registered with a different incarnation`);
 });
 
 test("the history returns the effective configuration at every index, even after truncating and discarding", () => {

@@ -38,8 +38,8 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a vote is granted before it is persisted",
     file: "state.js",
-    find: "(waits ?",
-    replacement: `(waits && message.kind !== "RequestVoteReply" ?`,
+    find: "(waitsForDisk ?",
+    replacement: `(waitsForDisk && message.kind !== "RequestVoteReply" ?`,
     scenario: stories.voteSurvivesCrash,
   },
   {
@@ -58,14 +58,14 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "an entry of an earlier term is committed by counting",
     file: "commit.js",
-    find: "state.log.termAt(agreed) === state.term",
+    find: "state.log.termAt(quorumIndex) === state.term",
     replacement: "true",
     scenario: stories.figure8,
   },
   {
     bug: "commitment ignores one half of a joint configuration",
     file: "quorum.js",
-    find: "return Math.min(incoming, majorityValue(configuration.outgoing, valueOf));",
+    find: "return Math.min(incoming, majorityValue(configuration.outgoing, getValue));",
     replacement: "return incoming;",
   },
   {
@@ -97,7 +97,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a suspend is not detected",
     file: "leader-lease.js",
-    find: "if (known !== undefined)\n        dropLease(state);",
+    find: "if (previousOffset !== undefined)\n        dropLease(state);",
     replacement: "",
     scenario: stories.suspensionEndsLease,
   },
@@ -165,7 +165,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "the snapshot carries a configuration newer than its index",
     file: "membership.js",
-    find: "if (held.index <= index)",
+    find: "if (item.index <= index)",
     replacement: "if (true)",
     scenario: stories.snapshotConfiguration,
   },

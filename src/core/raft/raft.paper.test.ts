@@ -482,13 +482,13 @@ test("6: one change at a time, and none before an entry of the current term is c
   const cluster = threeVoters();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABC", "D")), undefined);
-  assert.match(a.raft.proposeConfiguration(changeTo("ABC")) ?? "", /under way/);
+  assert.match(a.raft.proposeConfiguration(changeTo("ABC")) ?? "", /membership change is already in progress/);
   const fresh = threeVoters();
   for (const member of fresh.members.values()) member.now += T;
   fresh.member("A").advance(T);
   fresh.settle((message) => message.kind === "AppendEntriesReply");
   assert.equal(fresh.member("A").raft.role, "leader");
-  assert.match(fresh.member("A").raft.proposeConfiguration(changeTo("AB")) ?? "", /own term/);
+  assert.match(fresh.member("A").raft.proposeConfiguration(changeTo("AB")) ?? "", /entry in its term/);
 });
 
 test("6: a learner receives the log but does not count toward a quorum", () => {
@@ -775,7 +775,7 @@ test("thesis 3.10: leadership can be transferred only to another voter", () => {
   const cluster = new TestCluster({ letters: "ABD", configuration: createConfiguration({ voters: "AB", learners: "D" }) });
   const a = cluster.elect("A");
   assert.match(a.raft.transferLeadership(memberIdOf("D")) ?? "", /not a voter/);
-  assert.match(a.raft.transferLeadership(memberIdOf("Z")) ?? "", /not a member/);
+  assert.match(a.raft.transferLeadership(memberIdOf("Z")) ?? "", /member \w+ not found/);
   assert.match(a.raft.transferLeadership(a.id) ?? "", /already/);
   assert.match(cluster.member("B").raft.transferLeadership(undefined) ?? "", /not the leader/);
 });

@@ -140,14 +140,14 @@ test(
     fs.symlinkSync("/dev/full", file);
     for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
     await until(() => warnings.length > 0);
-    assert.match(warnings[0]!, /cannot be written.*ENOSPC/);
+    assert.match(warnings[0]!, /failed to write audit log.*ENOSPC/);
     fs.unlinkSync(file);
     await until(() => readLines(file).at(-1)?.droppedLines !== undefined);
     const lines = readLines(file);
     assert.ok(fs.statSync(file).size < 66_000);
     assert.equal(lines.length - 1 + lines.at(-1)!.droppedLines!, 2_000);
     assert.equal(log.droppedLines, lines.at(-1)!.droppedLines);
-    assert.match(warnings[1]!, /has dropped lines/);
+    assert.match(warnings[1]!, /dropped audit log lines/);
   },
 );
 
@@ -176,5 +176,5 @@ test("an unread pipe loses no lines within the limit, and a closed one does not 
   log.record(put("last"));
   await until(() => warnings.length > 0);
   await log.close(50);
-  assert.match(warnings.join("\n"), /EPIPE.*\n.*not complete.*"unwrittenLines":1/);
+  assert.match(warnings.join("\n"), /EPIPE.*\n.*is incomplete.*"unwrittenLines":1/);
 });

@@ -83,7 +83,7 @@ const REQUEST_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   inspect: "Status",
   hash: "HashKV",
   backup: "Snapshot",
-  accounts: "UserList",
+  authInfo: "UserList",
   authors: "History",
 };
 

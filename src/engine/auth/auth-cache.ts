@@ -91,7 +91,7 @@ export class AuthCache {
         AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
         () => ({ kind: "subscribeAuth", call }),
         false,
-        RESERVED_CALLS.gate,
+        RESERVED_CALLS.authCache,
       ).reply;
     const opened = subscribe().then(
       () => {},
@@ -216,7 +216,7 @@ export class AuthCache {
     if (this.#staleness === undefined) await this.open();
     const [at, wallAt] = [clock.now(), clock.wallNow()];
     const createRequest = (call: CallId): ToNode => ({ kind: "members", call, timeoutMs });
-    const { reply } = calls.requestWithId<"members">(calls.newId(), timeoutMs, createRequest, false, RESERVED_CALLS.gate);
+    const { reply } = calls.requestWithId<"members">(calls.newId(), timeoutMs, createRequest, false, RESERVED_CALLS.authCache);
     calls.flush();
     const { members } = await reply;
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);

@@ -96,7 +96,7 @@ test(
       );
       for (const { expiresAtMs } of certificates) assert.ok(expiresAtMs > expireAtMs + 60_000);
     }
-    const renewals = logged.filter(({ message }) => message === "certificates were reread");
+    const renewals = logged.filter(({ message }) => message === "reloaded certificates");
     assert.deepEqual(
       renewals.map(({ name }) => name).toSorted(),
       NAMES.flatMap((name) => [name, name]),

@@ -2,13 +2,20 @@
 import type { ToNode } from "../../protocol/messages.ts";
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
-import type { EngineSettings } from "../options/engine-options.ts";
 import { CertificateManager } from "./certificate-manager.ts";
 import { toPeerTlsConfig, type PeerCertificateConfig } from "./peer-certificate.ts";
+import type { PeerAdmission } from "./peer-port-warning.ts";
+
+export interface CertificateSettings {
+  /** The peer certificate. The thread that opened the node watches its files. */
+  readonly peerCertificate: PeerCertificateConfig | undefined;
+  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
+  readonly peerAdmission?: PeerAdmission | undefined;
+}
 
 /** Watches the peer certificates, if there are any, and sends renewed ones to the node. */
 export function watchCertificates(
-  settings: EngineSettings,
+  settings: CertificateSettings,
   { calls, clock }: ClientContext,
   status: StatusTracker,
 ): CertificateManager {

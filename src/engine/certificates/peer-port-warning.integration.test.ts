@@ -12,9 +12,9 @@ const OTHER_CA = certificateFor("other", "ca");
 const MEMBER = { ...certificateFor("member", "server", PEER_CA), ca: PEER_CA.cert };
 
 const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefined, RegExp | undefined])[] = [
-  ["plaintext", {}, undefined, /checks no certificates/],
-  ["TLS without verification", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /checks no/],
-  ["the client CA", { tls: MEMBER }, PEER_CA.cert, /authority of clients/],
+  ["plaintext", {}, undefined, /does not verify certificates/],
+  ["TLS without verification", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /does not verify/],
+  ["the client CA", { tls: MEMBER }, PEER_CA.cert, /trusts the client CA/],
   ["the client CA and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, PEER_CA.cert, undefined],
   ["its own CA", { tls: MEMBER }, OTHER_CA.cert, undefined],
   ["a join key", { joinKey: "0123456789abcdef".repeat(2) }, PEER_CA.cert, undefined],
@@ -45,5 +45,5 @@ for (const [name, peer, clientCa, expected] of CASES) {
 
 test("an intermediate of the peer CA counts as the peer CA", () => {
   const clients = OTHER_CA.cert + certificateFor("below", "ca", PEER_CA).cert;
-  assert.match(getPeerPortWarning("ca", { members: PEER_CA.cert, clients })!, /authority of clients/);
+  assert.match(getPeerPortWarning("ca", { members: PEER_CA.cert, clients })!, /trusts the client CA/);
 });

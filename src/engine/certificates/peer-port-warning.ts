@@ -8,8 +8,8 @@ import { parseCertificates } from "./certificate.ts";
 /**
  * Who is admitted on the peer port:
  *
- *   - "anybody": there is no check.
- *   - "authority": any holder of a certificate from the peer CA.
+ *   - "anyone": there is no check.
+ *   - "ca": any holder of a certificate from the peer CA.
  *   - "members": only holders of an allowed name or the join key. Also used for a node without a
  *     peer port.
  */

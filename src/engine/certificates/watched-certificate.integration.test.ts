@@ -89,15 +89,15 @@ test("while new certificate files are corrupt or incomplete, the old certificate
   const first = issueMemberCert(ca);
   const next = issueMemberCert(ca);
   const cases: readonly (readonly [broken: Parameters<CertificateFiles["write"]>[0], reason: RegExp])[] = [
-    [{ cert: next.cert }, /peer\.tls\.key: it does not belong to the certificate/],
-    [{ ...next, cert: next.cert.slice(0, 300) }, /peer\.tls\.cert: a certificate in it is cut off/],
-    [{ ...next, cert: "" }, /peer\.tls\.cert: there is no certificate in it/],
+    [{ cert: next.cert }, /peer\.tls\.key: private key does not match the certificate/],
+    [{ ...next, cert: next.cert.slice(0, 300) }, /peer\.tls\.cert: certificate is truncated/],
+    [{ ...next, cert: "" }, /peer\.tls\.cert: no certificate found/],
     [
       { ...next, cert: next.cert.replace(/\n.{20}/, "\nAAAAAAAAAAAAAAAAAAAA") },
-      /peer\.tls\.cert: certificate 1 in it cannot be read/,
+      /peer\.tls\.cert: cannot parse certificate 1/,
     ],
-    [{ ...next, key: next.key.slice(0, 100) }, /peer\.tls\.key: it cannot be read/],
-    [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: a certificate in it is cut off/],
+    [{ ...next, key: next.key.slice(0, 100) }, /peer\.tls\.key: cannot parse private key/],
+    [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: certificate is truncated/],
   ];
   for (const [broken, reason] of cases) {
     const files = new CertificateFiles(context, first, ca.cert);
@@ -114,7 +114,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
   }
   const files = new CertificateFiles(context, first, ca.cert);
   files.remove("key");
-  assert.match(files.settle() ?? "", /peer\.tls\.key: neither PEM nor a file that can be read: ENOENT/);
+  assert.match(files.settle() ?? "", /peer\.tls\.key: not PEM data or a readable file: ENOENT/);
   files.write(next);
   assert.equal(files.settle(), undefined);
   assert.deepEqual(files.renewed.length, 1);
@@ -123,9 +123,9 @@ test("while new certificate files are corrupt or incomplete, the old certificate
 test("a certificate that peers would reject does not replace one that they accept", (context) => {
   const [ca, other] = [createCa("ca"), createCa("other")];
   const unacceptable: readonly (readonly [next: KeyPair, reason: RegExp])[] = [
-    [issueMemberCert(other), /no authority in peer\.tls\.ca has signed it/],
-    [issueMemberCert(ca, DAY_MS, "db-2.test"), /it does not name db-1\.test/],
-    [issueMemberCert(ca, -1000), /it has expired/],
+    [issueMemberCert(other), /not signed by a CA in peer\.tls\.ca/],
+    [issueMemberCert(ca, DAY_MS, "db-2.test"), /not valid for host db-1\.test/],
+    [issueMemberCert(ca, -1000), /certificate has expired/],
   ];
   for (const [next, reason] of unacceptable) {
     const files = new CertificateFiles(context, issueMemberCert(ca), ca.cert);
@@ -147,7 +147,7 @@ test("a CA can be rotated in three steps, with each step's files arriving in any
   assert.equal(files.settle(), undefined);
   const next = issueMemberCert(after);
   files.write({ ca: after.cert });
-  assert.match(files.settle() ?? "", /no authority in peer\.tls\.ca has signed it/, "it is too early to trust only the new CA");
+  assert.match(files.settle() ?? "", /not signed by a CA in peer\.tls\.ca/, "it is too early to trust only the new CA");
   assert.equal(files.renewed.length, 1);
   files.write(next);
   assert.equal(files.settle(), undefined);
@@ -159,14 +159,14 @@ test("warnings start three weeks before a certificate or its CA expires, or in t
   const now = Date.now();
   const year = new CertificateFiles(context, issueMemberCert(ca, 365 * DAY_MS), ca.cert).watched;
   assert.equal(year.status(now + 343 * DAY_MS).warning, undefined);
-  assert.match(year.status(now + 345.5 * DAY_MS).warning ?? "", /^it expires in 19 days$/);
-  assert.match(year.status(now + 364.9 * DAY_MS).warning ?? "", /^it expires in 2 hours$/);
-  assert.match(year.status(now + 366 * DAY_MS).warning ?? "", /^others refuse it: it has expired$/);
+  assert.match(year.status(now + 345.5 * DAY_MS).warning ?? "", /^certificate expires in 19 days$/);
+  assert.match(year.status(now + 364.9 * DAY_MS).warning ?? "", /^certificate expires in 2 hours$/);
+  assert.match(year.status(now + 366 * DAY_MS).warning ?? "", /^connections will be rejected: certificate has expired$/);
   const day = new CertificateFiles(context, issueMemberCert(ca, DAY_MS), ca.cert).watched;
   assert.equal(day.status(now + DAY_MS / 2).warning, undefined);
-  assert.match(day.status(now + 0.8 * DAY_MS).warning ?? "", /^it expires in 4 hours$/);
+  assert.match(day.status(now + 0.8 * DAY_MS).warning ?? "", /^certificate expires in 4 hours$/);
   const long = new CertificateFiles(context, issueMemberCert(ca, 2000 * DAY_MS), ca.cert).watched;
-  assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^it expires in 9 days$/);
+  assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^certificate expires in 9 days$/);
 });
 
 test("certificates are reloaded when a directory symlink is swapped, as Kubernetes does with secrets", (context) => {

@@ -40,18 +40,18 @@ function resolveWithAddress(listen: string, advertise: string | undefined, boots
 test("a member whose address differs from its bootstrap entry is rejected, and the error says what to change", () => {
   assert.throws(
     resolveWithAddress("10.0.0.1:2381", undefined, list.n1),
-    isInvalid("peer.listen", /10\.0\.0\.1:2381 is not where .* n1 is found, 10\.0\.0\.1:2380/),
+    isInvalid("peer.listen", /10\.0\.0\.1:2381 does not match 10\.0\.0\.1:2380, which `bootstrap` lists for n1/),
   );
   assert.throws(
     resolveWithAddress("10.0.0.9:2380", undefined, list.n1),
     isInvalid("peer.listen", /peer\.advertise: "10\.0\.0\.1:2380"/),
   );
-  assert.throws(resolveWithAddress("127.0.0.1:2380", undefined, list.n1), isInvalid("peer.listen", /listen there/));
-  assert.throws(resolveWithAddress("10.0.0.1:0", undefined, list.n1), isInvalid("peer.listen", /listen there/));
-  assert.throws(resolveWithAddress("0.0.0.0:2380", "10.0.0.9:2380", list.n1), isInvalid("peer.advertise", /make both the same/));
+  assert.throws(resolveWithAddress("127.0.0.1:2380", undefined, list.n1), isInvalid("peer.listen", /listen on that address/));
+  assert.throws(resolveWithAddress("10.0.0.1:0", undefined, list.n1), isInvalid("peer.listen", /listen on that address/));
+  assert.throws(resolveWithAddress("0.0.0.0:2380", "10.0.0.9:2380", list.n1), isInvalid("peer.advertise", /make them the same/));
   assert.throws(
     resolveWithAddress("0.0.0.0:2380", "other.example:2380", "db.example:2380"),
-    isInvalid("peer.advertise", /make both the same/),
+    isInvalid("peer.advertise", /make them the same/),
   );
 });
 
@@ -67,14 +67,14 @@ test("an error for an option of the wrong type describes the value", () => {
   const resolveWith = (options: object) => () => resolveOptions({ dataDir: "memory:", ...options } as EngineOptions);
   assert.throws(
     resolveWith({ bootstrap: ["10.0.0.1:2380"] }),
-    isInvalid("bootstrap", /it must be \{ name: "host:port", \.\.\. \}, not an array/),
+    isInvalid("bootstrap", /must be \{ name: "host:port", \.\.\. \}, got an array/),
   );
-  assert.throws(resolveWith({ bootstrap: "n1" }), isInvalid("bootstrap", /not "n1"/));
+  assert.throws(resolveWith({ bootstrap: "n1" }), isInvalid("bootstrap", /got "n1"/));
   assert.throws(
     resolveWith({ name: "n1", bootstrap: { n1: {} } }),
-    isInvalid("bootstrap", /the address of n1 must be "host:port", not an object/),
+    isInvalid("bootstrap", /address of n1 must be "host:port", got an object/),
   );
-  assert.throws(resolveWith({ name: [] }), isInvalid("name", /not an array/));
+  assert.throws(resolveWith({ name: [] }), isInvalid("name", /got an array/));
 });
 
 test("a dataDir that is a file is rejected", async () => {
@@ -82,19 +82,19 @@ test("a dataDir that is a file is rejected", async () => {
   writeFileSync(file, "");
   for (const dataDir of [file, pathToFileURL(file)]) {
     for (const thread of ["worker", "inline"] as const)
-      await assert.rejects(openEngine({ dataDir, thread }), isInvalid("dataDir", /is a file: it must be a directory/));
+      await assert.rejects(openEngine({ dataDir, thread }), isInvalid("dataDir", /is a file, not a directory/));
   }
-  await assert.rejects(openEngine({ dataDir: join(file, "below") }), isInvalid("dataDir", /lies below a file/));
+  await assert.rejects(openEngine({ dataDir: join(file, "below") }), isInvalid("dataDir", /one of its parents is a file/));
 });
 
 test("the error for an invalid ttlMs includes the value", async () => {
   const engine = await openEngine({ dataDir: "memory:", thread: "inline" });
   await assert.rejects(
     engine.put("a", "1", { ttlMs: 0 }),
-    isInvalid("ttlMs", /it must be an integer from 1 to \d+, not number 0/),
+    isInvalid("ttlMs", /must be an integer from 1 to \d+, got number 0/),
   );
-  await assert.rejects(engine.put("a", "1", { ttlMs: 1.5 }), isInvalid("ttlMs", /not number 1\.5/));
-  await assert.rejects(engine.compareAndSwap("a", undefined, "1", { ttlMs: -1 }), isInvalid("ttlMs", /not number -1/));
+  await assert.rejects(engine.put("a", "1", { ttlMs: 1.5 }), isInvalid("ttlMs", /got number 1\.5/));
+  await assert.rejects(engine.compareAndSwap("a", undefined, "1", { ttlMs: -1 }), isInvalid("ttlMs", /got number -1/));
   await engine.close();
 });
 
@@ -104,7 +104,7 @@ test("a read that times out waiting for a revision reports that revision and the
   for (const consistency of ["linearizable", "eventual"] as const) {
     await assert.rejects(engine.get("a", { minRevision: 99, consistency, timeoutMs: 50 }), (error) => {
       assert.ok(EngineError.is(error, "TIMEOUT"), String(error));
-      assert.match(error.message, new RegExp(`not come to revision 99 .* it is at revision ${revision}`));
+      assert.match(error.message, new RegExp(`did not reach revision 99 .* it is at revision ${revision}`));
       assert.equal(error.details.waitedFor, "queue");
       return true;
     });
@@ -135,7 +135,7 @@ test("a member that listens for peers warns once when it bootstraps a single-mem
   const engine = await open();
   await engine.put("a", "1");
   const warnings = (): readonly LogRecord[] =>
-    records.filter(({ message }) => message.startsWith("a new cluster of this node alone"));
+    records.filter(({ message }) => message.startsWith("bootstrapped a single-node cluster"));
   assert.equal(warnings().length, 1);
   assert.equal(warnings()[0]?.level, "warn");
   await engine.close();
@@ -149,9 +149,9 @@ test("members with different bootstrap lists both warn and print both lists", as
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { n1, n2, n3 } = cluster.bootstrap as { n1: string; n2: string; n3: string };
   const isMismatch = (record: LogRecord): boolean =>
-    record.message === "another member was given another founding list or another backup";
-  const firstLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("founded as"));
-  const secondLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("founded as"));
+    record.message === "peer has a different bootstrap list or backup";
+  const firstLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"));
+  const secondLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"));
   try {
     await cluster.open("n1", { bootstrap: { n1, n2 }, log: firstLog.log });
     await cluster.open("n2", { bootstrap: { n1, n2, n3 }, log: secondLog.log });
@@ -159,9 +159,9 @@ test("members with different bootstrap lists both warn and print both lists", as
     assert.equal(first.level, "warn");
     assert.deepEqual([first.fields["name"], first.fields["other"]], ["n1", "n2"]);
     assert.equal(first.fields["members"], `n1=${n1}, n2=${n2}`);
-    assert.match(String(first.fields["peerReason"]), new RegExp(`founded as n1=${n1}, n2=${n2}, n3=${n3}`));
+    assert.match(String(first.fields["peerReason"]), new RegExp(`bootstrapped with n1=${n1}, n2=${n2}, n3=${n3}`));
     assert.deepEqual([second.fields["name"], second.fields["other"]], ["n2", "n1"]);
-    assert.match(String(second.fields["peerReason"]), new RegExp(`founded as n1=${n1}, n2=${n2}$`));
+    assert.match(String(second.fields["peerReason"]), new RegExp(`bootstrapped with n1=${n1}, n2=${n2}$`));
   } finally {
     await cluster.destroy();
   }

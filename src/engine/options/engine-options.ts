@@ -60,6 +60,7 @@ import {
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
+import type { CertificateSettings } from "../certificates/certificate-watcher.ts";
 
 export interface PeerOptions {
   /**
@@ -175,7 +176,7 @@ export interface EngineOptions {
   /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
   readonly role?: "voter" | "learner" | undefined;
   /**
-   * What a member does when it restarts with an empty directory. With "refuse" (the default), it
+   * What a member does when it restarts with an empty directory. With "fail" (the default), it
    * does not participate. With "replace", it joins as a new member and takes over the lost member's
    * vote, so containers need no volumes as long as a majority of members still have their disks.
    * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
@@ -233,13 +234,9 @@ export interface EngineOptions {
 }
 
 /** The settings for the caller's thread. */
-export interface EngineSettings extends ClientSettings {
-  /** The peer certificate. The thread that opened the node watches its files. */
-  readonly peerCertificate: PeerCertificateConfig | undefined;
+export interface EngineSettings extends ClientSettings, CertificateSettings {
   /** Whether peer connections use TLS. */
   readonly hasPeerTls: boolean;
-  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
-  readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
   /** On an attached thread, the member's shared usage counters (auth/usage-meters.ts). */
   readonly meterMemory?: SharedArrayBuffer | undefined;

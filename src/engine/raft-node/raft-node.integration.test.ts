@@ -88,7 +88,7 @@ for (const [mode, open] of Object.entries(modes)) {
         ["throw", "text", "count"].map((item) => node.read(bytes(item))),
       );
       assert.ok(thrown?.status === "rejected" && EngineError.is(thrown.reason, "INVALID_ARGUMENT"));
-      assert.match(thrown.reason.message, /the state machine threw: Error: no such query/);
+      assert.match(thrown.reason.message, /state machine threw an error: Error: no such query/);
       assert.ok(nonBytes?.status === "rejected" && EngineError.is(nonBytes.reason, "INVALID_ARGUMENT"));
       assert.ok(valid?.status === "fulfilled" && text(valid.value) === "0");
       assert.equal(node.state.kind, "ready");
@@ -96,10 +96,10 @@ for (const [mode, open] of Object.entries(modes)) {
     });
 
     for (const [command, invariant] of [
-      ["throw", /the state machine .* applies entry \d+ without throwing/],
-      ["answer too little", /the state machine .* answers each command of entry \d+ with bytes/],
-      ["answer text", /the state machine .* answers each command of entry \d+ with bytes/],
-      ["answer later", /the state machine .* answers each command of entry \d+ with bytes/],
+      ["throw", /the state machine .* must apply entry \d+ without throwing/],
+      ["answer too little", /the state machine .* must return bytes for each command of entry \d+/],
+      ["answer text", /the state machine .* must return bytes for each command of entry \d+/],
+      ["answer later", /the state machine .* must return bytes for each command of entry \d+/],
     ] as const) {
       test(`a state machine that violates its contract stops its node but not the process: ${command}`, async () => {
         const logged: LogRecord[] = [];
@@ -121,7 +121,7 @@ for (const [mode, open] of Object.entries(modes)) {
       const logged: LogRecord[] = [];
       const node = await open({ dataDir: "memory:", log: (record) => logged.push(record) });
       await node.propose(bytes("spin 120"));
-      const warning = logged.find(({ message }) => message === "the state machine is slow and delays its node");
+      const warning = logged.find(({ message }) => message === "slow state machine call blocked the node");
       assert.equal(warning?.level, "warn");
       assert.equal(warning?.fields["call"], "apply");
       await node.close();
@@ -154,7 +154,7 @@ test("options, commands and queries are validated before anything is sent", asyn
     const throwing = { module: new URL("data:text/javascript,export default () => { throw new Error('not today') }") };
     await assert.rejects(openRaftNode({ dataDir, thread, stateMachine: throwing }), /not today/);
     const noFunction = { module: new URL("data:text/javascript,export default 1") };
-    await assert.rejects(openRaftNode({ dataDir, thread, stateMachine: noFunction }), /no function as its default export/);
+    await assert.rejects(openRaftNode({ dataDir, thread, stateMachine: noFunction }), /default export of .* is not a function/);
   }
   const node = await openRaftNode({
     dataDir,
@@ -189,12 +189,12 @@ test("a key-value directory cannot be opened with a user state machine, and vice
   const stateMachine = { module };
   const node = await openRaftNode({ dataDir: machine, stateMachine });
   await node.close();
-  await assert.rejects(openEngine({ dataDir: machine }), { code: "INCOMPATIBLE", message: /\(d-engine.raft\): open it as that/ });
+  await assert.rejects(openEngine({ dataDir: machine }), { code: "INCOMPATIBLE", message: /\(d-engine.raft\): open it with that API/ });
   const engine = await openEngine({ dataDir: data });
   await engine.close();
   await assert.rejects(openRaftNode({ dataDir: data, stateMachine }), {
     code: "INCOMPATIBLE",
-    message: /\(Engine.open\): open it as that/,
+    message: /\(Engine.open\): open it with that API/,
   });
   await (await openEngine({ dataDir: data })).close();
   await (await openRaftNode({ dataDir: machine, stateMachine })).close();

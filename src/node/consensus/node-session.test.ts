@@ -103,10 +103,10 @@ class Member {
   }
 
   /**
-   * If `isTold` is false, entries are applied as if they had arrived in a snapshot, so the
+   * If `deliversResults` is false, entries are applied as if they had arrived in a snapshot, so the
    * proposals do not see their results.
    */
-  apply({ isTold: deliversResults = true, clockMs = this.now } = {}): void {
+  apply({ deliversResults = true, clockMs = this.now } = {}): void {
     for (const entry of this.raft.entries(this.kv.appliedIndex + 1, this.raft.commitIndex, 1 << 30)) {
       const payload = entryPayload(entry);
       const header = entry.kind === "command" ? readBatchHeader(payload) : undefined;

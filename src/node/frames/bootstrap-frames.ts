@@ -35,7 +35,7 @@ export type BootstrapResponse =
   | { readonly kind: "active"; readonly clusterId: string }
   /**
    * The responder's cluster knows the requester with a different data directory, or no longer knows
-   * it. `isLed` means that the cluster has a leader, and thus a quorum of its current members.
+   * it. `hasLeader` means that the cluster has a leader, and thus a quorum of its current members.
    */
   | { readonly kind: "lost"; readonly reason: string; readonly hasLeader: boolean }
   /** The responder belongs to, or is waiting for, a different cluster. */
@@ -59,7 +59,7 @@ export function encodeBootstrapResponse(response: BootstrapResponse): Uint8Array
 }
 
 export function decodeBootstrapResponse(bytes: Uint8Array): BootstrapResponse | undefined {
-  const { kind, clusterId, founding: initialBase, reason, isLed: hasLeader } = decodeFields(bytes);
+  const { kind, clusterId, initialBase, reason, hasLeader } = decodeFields(bytes);
   if (kind === "wait") return { kind };
   if (kind === "lost") return isText(reason) ? { kind, reason, hasLeader: hasLeader === true } : undefined;
   if (kind === "other") return isText(reason) ? { kind, reason } : undefined;

@@ -29,7 +29,7 @@ export interface JoinRequest {
 
 export type JoinResponse =
   /**
-   * The node is a member as of the configuration at `index`, and its log starts from `founding`.
+   * The node is a member as of the configuration at `index`, and its log starts from `initialBase`.
    * `id` differs from the one that the node generated if an operator added the member beforehand.
    */
   | {
@@ -79,7 +79,7 @@ export function encodeJoinResponse(response: JoinResponse): Uint8Array {
 }
 
 export function decodeJoinResponse(bytes: Uint8Array): JoinResponse | undefined {
-  const { kind, clusterId, id, index, founding: initialBase, address, reason, lost } = decodeFields(bytes);
+  const { kind, clusterId, id, index, initialBase, address, reason, lost } = decodeFields(bytes);
   if (kind === "lost") return isIncarnationList(lost) ? { kind, lost } : undefined;
   if (kind === "wait") return isText(reason) ? { kind, reason } : { kind };
   if (kind === "redirect") return isText(address) ? { kind, address } : undefined;

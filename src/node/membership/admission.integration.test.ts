@@ -69,6 +69,6 @@ test(
     peer.transport.send(n2!.id, "bulk", encodeSnapshotBegin({ term: 1, transfer: 1, meta }));
     await sleep(200);
     for (const engine of cluster.engines.values()) await engine.put("k", "v");
-    await eventually(() => logged.filter((message) => message.includes("too new")).length === 2);
+    await eventually(() => logged.filter((message) => message.includes("unsupported feature level")).length === 2);
   },
 );

@@ -54,7 +54,7 @@ class Member {
           to: name,
           request: decodeBootstrapRequest(request)!,
           respond: (respond) =>
-            onAnswer(respond === undefined ? undefined : encodeBootstrapResponse(respond), "nobody listens there"),
+            onAnswer(respond === undefined ? undefined : encodeBootstrapResponse(respond), "connection refused"),
         }),
       save: (next) =>
         new Promise((resolve) =>
@@ -259,22 +259,22 @@ test("members with a different list, state machine or backup reject each other a
   const [a] = openAll();
   const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 1 };
   const others: readonly (readonly [Identity, string])[] = [
-    [createIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster founded as a=a:1, b=b:1"],
+    [createIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster bootstrapped with a=a:1, b=b:1"],
     [
       createIdentity({ name: "b", bootstrap, state: "user" }, random),
-      "a cluster founded as a=a:1, b=b:1, c=c:1, for a state machine of its own",
+      "a cluster bootstrapped with a=a:1, b=b:1, c=c:1, with a custom state machine",
     ],
     [
       createIdentity({ name: "b", bootstrap, restored }, random),
-      "a cluster founded as a=a:1, b=b:1, c=c:1, with the data of the backup 0123456789abcdef and a revision raised by 7",
+      "a cluster bootstrapped with a=a:1, b=b:1, c=c:1, restored from backup 0123456789abcdef with the revision bumped by 7",
     ],
   ];
   for (const [identity, waitsFor] of others) {
     const { request } = new Member(identity).pending[0]!;
     assert.deepEqual(a.bootstrapper.handleRequest(request), {
       kind: "other",
-      reason: "it waits for a cluster founded as a=a:1, b=b:1, c=c:1",
+      reason: "it is waiting for a cluster bootstrapped with a=a:1, b=b:1, c=c:1",
     });
-    assert.equal(a.reports.pop(), `b: it waits for ${waitsFor}`);
+    assert.equal(a.reports.pop(), `b: it is waiting for ${waitsFor}`);
   }
 });

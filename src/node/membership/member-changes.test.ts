@@ -9,7 +9,7 @@ test("a new leader does not count its dead predecessor when asked to remove a vo
   await cluster.crash((await cluster.leader()).name);
   const leader = await cluster.leader();
   const other = cluster.engines.find((engine) => engine !== leader)!;
-  await assert.rejects(leader.cluster.remove(other.memberId), { code: "REJECTED", message: /only 1 of the 2 voters/ });
+  await assert.rejects(leader.cluster.remove(other.memberId), { code: "REJECTED", message: /only 1 of the 2 resulting voters/ });
   await leader.put("k", "v");
 });
 
@@ -20,7 +20,7 @@ test("a voter is not removed right after another one loses power", async (t) => 
   await leader.put("k", "before");
   const [dead, other] = cluster.engines.filter((engine) => engine !== leader);
   await cluster.crash(dead!.name);
-  await assert.rejects(leader.cluster.remove(other!.memberId), { code: "REJECTED", message: /only 1 of the 2 voters/ });
+  await assert.rejects(leader.cluster.remove(other!.memberId), { code: "REJECTED", message: /only 1 of the 2 resulting voters/ });
   await leader.put("k", "after");
 });
 

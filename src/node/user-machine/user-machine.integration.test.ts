@@ -98,7 +98,7 @@ for (const snapshot of ["throws", "throws later", "gives text"] as const) {
     const first = await open(dataDir, { snapshot });
     await fill(first.node, 200);
     assert.equal(first.node.state.kind, "ready");
-    const errors = first.logRecords.filter(({ message }) => message === "the state machine gave no snapshot");
+    const errors = first.logRecords.filter(({ message }) => message === "failed to snapshot the state machine");
     assert.equal(errors.length, 1, "the error is logged once, and the snapshot is not repeated at once");
     assert.equal(errors[0]?.level, "error");
     await first.node.close();

@@ -65,10 +65,10 @@ test("a stream that is truncated, corrupted or of another kind is rejected", asy
     const restorer = new UserRestorer();
     assert.notEqual(restorer.write(corrupted) ?? restorer.finish(), undefined);
   }
-  assert.match(decodeInChunks(new Uint8Array(20), []).problem ?? "", /no snapshot of a user's state machine/);
+  assert.match(decodeInChunks(new Uint8Array(20), []).problem ?? "", /not a snapshot of a custom state machine/);
   const newer = bytes.slice();
   newer[4] = 2;
-  assert.match(decodeInChunks(newer, []).problem ?? "", /version is 2/);
+  assert.match(decodeInChunks(newer, []).problem ?? "", /unsupported snapshot version 2/);
 });
 
 test("the first chunk is requested immediately, so that a generator copies its state in time", async () => {
@@ -90,7 +90,7 @@ test("a slow source returns the bytes that it has so far", async () => {
 });
 
 test("a snapshot of the wrong type is an error, and canceling a source closes its generator", async () => {
-  assert.throws(() => new UserSnapshotSource(undefined as never, frozenClock), /nothing that can be iterated/);
+  assert.throws(() => new UserSnapshotSource(undefined as never, frozenClock), /did not return an iterable/);
   await assert.rejects(new UserSnapshotSource(["text"] as never, frozenClock).read(100), /not a Uint8Array/);
   let closeCount = 0;
   function* snapshot(): Generator<Uint8Array> {

@@ -12,7 +12,7 @@ test("detects the mutant: a view skips a revision", async (context) => {
   const edit = {
     file: "recipes/data/range-cache.ts",
     find: "this.#apply(change);",
-    replace: "if (++this.steps !== 9) this.#apply(change);",
+    replace: "if (++this.generation !== 9) this.#apply(change);",
   };
   const built = await buildSimulator<typeof simulate>([edit], "src/recipes/data/test/view-simulation.ts");
   context.after(built.close);

@@ -63,7 +63,7 @@ test("unchanged array elements keep their unknown fields, and a changed one is r
   );
   await assertAmbiguous(
     applyUpdate([a, { ...b, id: 1 }], schema, (list) => list.slice(1)),
-    /differ only in such fields/,
+    /differ only in unknown fields/,
   );
 });
 

@@ -126,7 +126,7 @@ test("function errors, a clock far behind the last occurrence, and a foreign rec
   await sim.wait(sim.engines[0].put("job/last-run", "null"));
   sim.setWallClocks("2025-03-02T03:00Z");
   await sim.advance(1_500);
-  assert.match(events.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not the record of a schedule/);
+  assert.match(events.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not a schedule record/);
   await sim.wait(sim.engines[0].delete("job/last-run"));
   await sim.advance(120_000);
   assert.match(events.at(-1)!, /its own/, "the advice to delete the key lets the job run again");

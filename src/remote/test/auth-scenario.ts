@@ -5,7 +5,7 @@ import { APP_CREDENTIALS } from "./users.ts";
 
 /** Calls every `client.auth` method. The client has root's password, and auth starts out disabled. */
 export async function runAuthScenario({ auth }: Client, endpoints: readonly string[]): Promise<void> {
-  await assert.rejects(auth.enable(), { code: "REJECTED", message: /no user "root"/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /user "root" does not exist/ });
   await auth.addRole({ name: "root" });
   await auth.addUser({ name: "root", password: "right", roles: ["root"] });
   await auth.enable();

@@ -245,7 +245,7 @@ test("a server's reason for closing a connection appears in its calls' errors", 
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), {
     code: GrpcStatus.UNAVAILABLE,
-    message: 'the peer said ENHANCE_YOUR_CALM "slower, please"',
+    message: 'received GOAWAY ENHANCE_YOUR_CALM "slower, please"',
     mayHaveRun: true,
   });
 });

@@ -43,7 +43,7 @@ test("a Later completes or fails its call, whether it settles before or after be
   waiting[1]!.reject(new TypeError("a secret"));
   waiting[0]!.resolve(Uint8Array.of(7));
   assert.deepEqual(await calls[0], Uint8Array.of(7));
-  await assert.rejects(calls[1]!, { code: GrpcStatus.UNKNOWN, message: "the handler failed" });
+  await assert.rejects(calls[1]!, { code: GrpcStatus.UNKNOWN, message: "internal error in handler" });
   assert.equal(seen.failures.length, 1);
   // If the call has already ended, the Later only finishes the handler.
   await assert.rejects(call(5, 20), { code: GrpcStatus.DEADLINE_EXCEEDED });

@@ -141,17 +141,17 @@ for (const [name, blocks] of [
 
 for (const [name, hex, error] of [
   ["index 0", "80", /index 0/],
-  ["an index beyond the table", "be", /beyond the table/],
-  ["a name index beyond the table", "7e0161", /beyond the table/],
-  ["a truncated integer", "ff", /cut off/],
-  ["an integer of too many bytes", "ffffffffffff7f", /too large/],
-  ["a string that is longer than the block", "00056162", /cut off/],
-  ["a name without a value", "000161", /cut off/],
+  ["an index beyond the table", "be", /table index out of range/],
+  ["a name index beyond the table", "7e0161", /table index out of range/],
+  ["a truncated integer", "ff", /truncated/],
+  ["an integer of too many bytes", "ffffffffffff7f", /integer overflow/],
+  ["a string that is longer than the block", "00056162", /truncated/],
+  ["a name without a value", "000161", /truncated/],
   ["a Huffman string that contains EOS", "0084ffffffff0161", /Huffman/],
   ["Huffman padding of zeros", "0081180161", /Huffman/],
   ["Huffman padding of eight bits", "0082 1fff 0161", /Huffman/],
-  ["a table size update above the limit", "3fe21f", /above the limit/],
-  ["a table size update after a field", "8220", /after a field/],
+  ["a table size update above the limit", "3fe21f", /exceeds the limit/],
+  ["a table size update after a field", "8220", /after a header field/],
 ] as const) {
   test(`the decoder rejects ${name}`, () => {
     const decoder = createDecoder();

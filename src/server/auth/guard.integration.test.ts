@@ -12,7 +12,7 @@ import type { Method } from "../../rpc/index.ts";
 import { until } from "../../host/test/until.ts";
 import { startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { bytes, methodOf } from "../test/wire.ts";
-import { prefixRange } from "../api-index.ts";
+import { prefixRange } from "../grpc/range-pages.ts";
 import { DENIED, outcomeOf } from "./test/auth-server.ts";
 
 const TIMEOUT = { timeout: 60_000 };

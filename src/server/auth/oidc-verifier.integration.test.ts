@@ -159,17 +159,17 @@ test("new issuer keys are discovered, withdrawn keys are dropped, and cached key
     WAIT_MS,
   );
   const outages: readonly (readonly [RequestListener, RegExp])[] = [
-    [(_, response) => response.end(" ".repeat(262_145)), /more than 262144 bytes/],
+    [(_, response) => response.end(" ".repeat(262_145)), /exceeds 262144 bytes/],
     [
       (_, response) => response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(" ".repeat(262_145))),
-      /more than 262144/,
+      /exceeds 262144/,
     ],
-    [(_, response) => response.writeHead(302, { location: "/" }).end(), /more than 5 redirects/],
+    [(_, response) => response.writeHead(302, { location: "/" }).end(), /stopped after 5 redirects/],
     [(_, response) => response.writeHead(302, { location: "http://127.0.0.1:1/" }).end(), /does not use https/],
     [(_, response) => response.writeHead(503).end(), /GET https:.*realm.keys: HTTP status 503/],
     [(_, response) => response.writeHead(101, { connection: "upgrade", upgrade: "h2c" }).end(), /HTTP status 101/],
-    [(_, response) => response.end("<html>"), /not JSON/],
-    [(_, response) => response.end("null"), /list of at most 100 keys/],
+    [(_, response) => response.end("<html>"), /not valid JSON/],
+    [(_, response) => response.end("null"), /array of at most 100 keys/],
     [(request) => request.destroy(), /hang up/],
   ];
   for (const [handler, warning] of outages) {
@@ -203,7 +203,7 @@ test("the log gives the reason for each rejected token, and forged tokens cannot
   const { oidc, sign } = await startIssuer(t);
   const reasons: string[] = [];
   const log = ({ message, fields }: LogRecord): void =>
-    void (/token was rejected/.test(message) && reasons.push(String(fields["reason"])));
+    void (/rejected OpenID Connect token/.test(message) && reasons.push(String(fields["reason"])));
   const { client } = await startServed(t, { auth: { bcryptCost: 4, oidc: { ...oidc, rolesClaim: "groups" } } }, { log });
   await setUpAuth(client);
   const expectReason = async (token: string, reason: RegExp): Promise<void> => {
@@ -211,17 +211,17 @@ test("the log gives the reason for each rejected token, and forged tokens cannot
     await until(() => reasons.some((logged) => reason.test(logged)), WAIT_MS);
     assert.ok(!reasons.join().includes(token.split(".")[2]!));
   };
-  await expectReason(await sign({ iss: "https://other.test" }), /its issuer is "https:..other.test", not "https:..127/);
-  await expectReason(await sign({}, "two"), /no key .* \(kid "two", alg "ES256"\)/);
+  await expectReason(await sign({ iss: "https://other.test" }), /issuer is "https:..other.test", expected "https:..127/);
+  await expectReason(await sign({}, "two"), /does not match any key .* \(kid "two", alg "ES256"\)/);
   await expectReason("an.opaque.access.token", /not a signed JWT/);
-  await expectReason("a.b.".padEnd(TOKEN_LENGTH_MAX + 1, "c"), /more than 15360 characters/);
+  await expectReason("a.b.".padEnd(TOKEN_LENGTH_MAX + 1, "c"), /exceeds 15360 characters/);
   for (let i = 0; i < 40; i++) await readWith(client, await sign({ iss: `https://${i}.test` }));
   assert.ok(reasons.length <= 32);
-  await expectReason(await sign({ aud: "account" }), /its audience is "account", not "store"/);
+  await expectReason(await sign({ aud: "account" }), /audience is "account", expected "store"/);
   await expectReason(await sign({ exp: 1 }), /expired/);
   await expectReason(await sign({ nbf: Date.now() / 1_000 + 6_000 }), /not valid yet/);
-  await expectReason(await sign({ sub: "" }), /its claim "sub" is not a user name/);
-  await expectReason(await sign({ _claim_names: { groups: "src1" } }), /left out its claim "groups"/);
+  await expectReason(await sign({ sub: "" }), /claim "sub" is not a valid user name/);
+  await expectReason(await sign({ _claim_names: { groups: "src1" } }), /omitted claim "groups"/);
 });
 
 test("tokens in the shapes of Cognito, Google, Entra, Zitadel, Keycloak and Kubernetes are accepted", async (t) => {
@@ -320,8 +320,8 @@ test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and 
 });
 
 test("an issuer requires HTTPS and a trusted certificate", async (t) => {
-  assert.throws(() => resolveAuthOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /with https/);
+  assert.throws(() => resolveAuthOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /must be an https URL/);
   const { oidc, sign } = await startIssuer(t);
   const { client } = await startWithAuth(t, { oidc: { ...oidc, ca: undefined } });
-  assert.equal(await readWith(client, await sign({})), "14 etcdserver: the issuer of the token does not answer");
+  assert.equal(await readWith(client, await sign({})), "14 etcdserver: token issuer is unavailable");
 });

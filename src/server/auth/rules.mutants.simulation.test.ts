@@ -16,25 +16,25 @@ const permissionsEdit = (find: string, replace: string): Edit => ({
 });
 
 const MUTANTS: Readonly<Record<string, Edit>> = {
-  "the untaken branch is not authorized": permissionsEdit("for (const op of txn.failure) addOpPermissions(op, needs);", ""),
-  "a nested transaction is not authorized": permissionsEdit("return txnPermissions(op.txn, needs);", "return needs;"),
-  "a previous value requires no read permission": permissionsEdit("if (isRead) needs.push(", "if (false) needs.push("),
+  "the untaken branch is not authorized": permissionsEdit("for (const op of txn.failure) addOpPermissions(op, required);", ""),
+  "a nested transaction is not authorized": permissionsEdit("return txnPermissions(op.txn, required);", "return required;"),
+  "a previous value requires no read permission": permissionsEdit("if (isRead) required.push(", "if (false) required.push("),
   "a permission for one key covers the longer keys": authStoreEdit("key-range-set.ts", "`${key}\\0`", "`${key}\\xff`"),
   "an unbounded interval ignores keys from byte 255 on": authStoreEdit(
     "authorizer.ts",
     "const { end } = interval;",
     "const { end = Uint8Array.of(255) } = interval;",
   ),
-  "an empty interval is allowed": authStoreEdit("authorizer.ts", "if (isAtEnd(reached)) return false;", ""),
+  "an empty interval is allowed": authStoreEdit("authorizer.ts", "if (isAtEnd(coveredUntil)) return false;", ""),
   "a token outlives its password": authStoreEdit("authorizer.ts", "revision < user.since || ", ""),
   "users keep a role that is deleted": authStoreEdit(
-    "accounts.ts",
+    "auth-store.ts",
     "if (user.roles.includes(role.name)) this.#revoke(",
     "if (false) this.#revoke(",
   ),
   "a cached lease decision survives an auth change": authStoreEdit(
     "lease-writer-cache.ts",
-    "this.#version === this.#accounts.version ?",
+    "this.#version === this.#authStore.version ?",
     "true ?",
   ),
   "a cached lease decision survives attaching a key": authStoreEdit(

@@ -107,9 +107,9 @@ test("a removed key expires after one token TTL, and corrupt key files are ignor
   const expiries = (tokenKeys = keys) =>
     tokenKeys.accepted.map(({ key, expiresAtMs }) => [key.equals(next.publicKey) ? "next" : "first", expiresAtMs]);
   writeKeyFile("key", pem(next.privateKey));
-  assert.throws(() => keys.reload(1), /none of its keys belongs/);
+  assert.throws(() => keys.reload(1), /no public key matches/);
   writeKeyFile("key.pub", pem(EC.publicKey) + pem(next.publicKey).slice(0, 90));
-  assert.throws(() => keys.reload(2), /whole keys/);
+  assert.throws(() => keys.reload(2), /complete PEM-encoded keys/);
   assert.ok(keys.signing!.equals(EC.privateKey));
   writeKeyFile("key.pub", pem(EC.publicKey) + pem(next.publicKey));
   keys.reload(3);
@@ -129,7 +129,7 @@ test("mismatched or weak keys are rejected at startup", () => {
     [{ algorithm: "ES384", privateKey: pem(EC.privateKey) }, /secp384r1, not prime256v1/],
     [{ algorithm: "RS256", privateKey: pem(generateKeyPairSync("rsa", { modulusLength: 1024 }).privateKey) }, /2048 bits/],
     [{ algorithm: "HS256", privateKey: bytes("short") }, /at least 32 bytes/],
-    [{ algorithm: "HS256", privateKey: "a secret in place of a path" }, /: its file cannot be read: ENOENT$/],
+    [{ algorithm: "HS256", privateKey: "a secret in place of a path" }, /: failed to read key file: ENOENT$/],
   ];
   for (const [signedTokens, message] of rejected)
     assert.throws(() => resolveAuthOptions({ signedTokens } as never), { code: "INVALID_ARGUMENT", message });

@@ -107,7 +107,7 @@ function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: 
   const signing = privateKey && parseKey(algorithm, "privateKey", () => createPrivateKey(Buffer.from(privateKey.bytes)));
   const derivedPublicKey = signing && createPublicKey(signing);
   if (publicKey === undefined) {
-    if (derivedPublicKey === undefined) throw invalidArgument(OPTION, "it needs privateKey or publicKey");
+    if (derivedPublicKey === undefined) throw invalidArgument(OPTION, "privateKey or publicKey is required");
     return { signing, accepted: [derivedPublicKey] };
   }
   const text = Buffer.from(publicKey.bytes).toString("latin1");

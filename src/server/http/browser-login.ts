@@ -3,7 +3,7 @@
  * which the browser then sends with every same-origin request, event stream and WebSocket.
  */
 import { parseJson } from "../../wire/codec/json-codec.ts";
-import type { ServedMethod } from "../api-index.ts";
+import type { ServedMethod } from "../grpc/handlers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";

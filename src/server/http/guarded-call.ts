@@ -1,5 +1,5 @@
 /** A plain HTTP request, as seen by the guard and by method handlers. */
-import type { Caller } from "../api-index.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
 import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
 import { HttpCredentials } from "./credentials.ts";
 import type { HttpCall } from "./http-call.ts";

@@ -6,7 +6,7 @@ import type { Duplex } from "node:stream";
 import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
 import type { WebSocket } from "ws";
-import type { ServedMethod } from "../api-index.ts";
+import type { ServedMethod } from "../grpc/handlers.ts";
 import {
   getCallPeer,
   RpcError,

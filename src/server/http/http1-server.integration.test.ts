@@ -103,7 +103,7 @@ void test("an invalid request gets an error, but never in place of another reque
   const second = await sendRaw(address, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\nNONSENSE\r\n\r\n");
   assert.doesNotMatch(second, / 400 /);
   const duplicateHosts = "GET /version HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\n\r\n";
-  assert.match(await sendRaw(address, duplicateHosts), /^HTTP\/1\.1 400 [^]*there must be only one Host header/);
+  assert.match(await sendRaw(address, duplicateHosts), /^HTTP\/1\.1 400 [^]*multiple Host headers/);
   assert.match(
     await sendRaw(address, "GET /readyz HTTP/1.0\r\n\r\n"),
     /^HTTP\/1\.1 200 /,
@@ -157,7 +157,7 @@ void test(
       address,
       `POST /v3/watch ${VERSION_AND_HOST}Content-Length: ${watch.length}\r\n\r\n${watch}`,
     );
-    assert.match(watched, /closed its sending side/);
+    assert.match(watched, /half-closed the connection/);
   },
 );
 
@@ -238,10 +238,10 @@ void test("the gateway rejects invalid enum names, truncated base64, and text be
     assert.match(await post("/v3/kv/range", JSON.stringify({ key, sort_order: name })), /^400 sort_order/);
   for (const truncated of ["a", "YQ=", "YWJjZ"])
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal(await post("/v3/kv/range", JSON.stringify({ key: truncated })), "400 key: it must be base64");
+    assert.equal(await post("/v3/kv/range", JSON.stringify({ key: truncated })), "400 key: expected a base64 string");
   for (const body of ["}{", 'x{"ID":"1"}', '{"ID":"1"},{"ID":"2"}', '{"ID":"1"}y'])
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    assert.equal(await post("/v3/lease/keepalive", body), "400 the body is not JSON", body);
+    assert.equal(await post("/v3/lease/keepalive", body), "400 body is not valid JSON", body);
 });
 
 void test("an oversized response has a different status from too many requests", () => {
@@ -250,7 +250,7 @@ void test("an oversized response has a different status from too many requests",
   const range = new EngineError("OVERLOADED", "any", { limit: "rangeBytes", max: 67_108_864, retryAfterMs: 0 });
   assert.equal(
     (toWireError(range) as Error).message,
-    "etcdserver: the answer exceeds 67108864 bytes: set a limit, or use RangeStream",
+    "etcdserver: response exceeds 67108864 bytes: set a limit, or use RangeStream",
     "docs/compatibility.md quotes this message",
   );
 });

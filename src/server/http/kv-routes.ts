@@ -11,7 +11,10 @@ import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { Consistency, KeyValue, ReadOptions, Target } from "../../client/kv.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { prefixRange, unpackRange, type Backend, type ConcurrencyLimiter, type RequiredPermission } from "../api-index.ts";
+import { prefixRange, unpackRange } from "../grpc/range-pages.ts";
+import type { Backend } from "../grpc/backend.ts";
+import type { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
+import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { HTTP_LIST_KEYS_MAX, HTTP_WATCH_PROGRESS_MS } from "../limits.ts";
 

@@ -68,7 +68,7 @@ test("every route enforces its rule for every kind of user", TEST_TIMEOUT, async
   assert.equal(await fetchStatus(address, "GET /metrics", users.at(-1)), 401);
   const token = await fetchAuthToken(address, "root");
   assert.equal(await fetchStatus(address, `GET /kv/a/1?token=${token}&access_token=${token}`), 401);
-  assert.match(await (await fetch(`http://${address}/kv/a/1`)).text(), /auth is on: get a token from/);
+  assert.match(await (await fetch(`http://${address}/kv/a/1`)).text(), /auth is enabled: get a token from/);
 });
 
 test("the gateway reads tokens from etcd's headers and rejects requests as etcd does", TEST_TIMEOUT, async (context) => {
@@ -120,7 +120,7 @@ test(
       body: "{}".repeat(1_000_000),
     });
     assert.equal(flood.status, 400);
-    assert.match(await flood.text(), /at most 1000 requests/);
+    assert.match(await flood.text(), /more than 1000 requests/);
     const socket = new WebSocket(`ws://${address}/v3/lease/keepalive`, ["Bearer", await fetchAuthToken(address, "ann")]);
     context.after(() => socket.terminate());
     await once(socket, "open");

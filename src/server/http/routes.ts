@@ -3,17 +3,13 @@
  * is enforced by the same guard as for gRPC methods. JSON gateway paths map to those methods, whose
  * rules are in server/auth/rules.ts.
  */
-import {
-  ConcurrencyLimiter,
-  Guard,
-  REQUIRES_ADMIN,
-  REQUIRES_NOTHING,
-  REQUIRES_USER,
-  type Backend,
-  type Caller,
-  type Rule,
-  type ServedMethod,
-} from "../api-index.ts";
+import { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
+import { Guard } from "../auth/guard.ts";
+import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER } from "../../core/kv/auth/authorizer.ts";
+import type { Backend } from "../grpc/backend.ts";
+import type { Caller } from "../../core/kv/auth/caller.ts";
+import type { Rule } from "../auth/rule.ts";
+import type { ServedMethod } from "../grpc/handlers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { Metrics } from "../metrics.ts";

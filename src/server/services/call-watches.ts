@@ -35,7 +35,7 @@ export class CallWatches {
   /**
    * Watches the intervals until `onEvents` returns "stop". Also resolves if the history was
    * compacted, in which case the caller must read the data again. Rejects when the call ends. If
-   * `onEvents` returns "go on", it must call `acknowledge` after consuming the events, and receives no
+   * `onEvents` returns "continue", it must call `acknowledge` after consuming the events, and receives no
    * more until then.
    */
   watchUntil(

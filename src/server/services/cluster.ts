@@ -102,10 +102,10 @@ async function changeMembership(
 export function toMembershipError(error: unknown): unknown {
   if (!EngineError.is(error, "REJECTED")) return toWireError(error);
   const { reason } = error.details;
-  if (reason.startsWith("there is no member ")) return etcdError("memberNotFound");
-  if (reason.startsWith("there is a member ")) return etcdError("peerUrlExists");
+  if (/^member \S+ not found$/.test(reason)) return etcdError("memberNotFound");
+  if (/^member .+ already exists at /s.test(reason)) return etcdError("peerUrlExists");
   if (reason.endsWith("has not caught up")) return etcdError("learnerNotReady");
-  if (reason.endsWith("can be reached")) return etcdError("unhealthy");
+  if (reason.endsWith("voters are reachable")) return etcdError("unhealthy");
   return reason.endsWith("is the only voter") ? etcdError("notEnoughMembers") : toWireError(error);
 }
 

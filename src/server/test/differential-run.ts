@@ -150,7 +150,7 @@ class Comparison {
 }
 
 function firstDifference(received: unknown, other: unknown): object {
-  if (!Array.isArray(received) || !Array.isArray(other)) return { told: received };
+  if (!Array.isArray(received) || !Array.isArray(other)) return { received };
   const from = received.findIndex((item, i) => !isDeepStrictEqual(item, other[i]));
   return from < 0
     ? { receivedCount: received.length }

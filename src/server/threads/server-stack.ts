@@ -4,8 +4,9 @@
  * worker threads (server-worker-pool.ts), which share its ports and counters.
  */
 import type { Server as HttpServer } from "node:http";
-import type { Api } from "../grpc-api.ts";
-import { createApi, createBackend, type ServedMethod } from "../api-index.ts";
+import { type Api, createApi } from "../grpc-api.ts";
+import { createBackend } from "../grpc/backend.ts";
+import type { ServedMethod } from "../grpc/handlers.ts";
 import { Authenticator } from "../auth/authenticator.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";

@@ -176,7 +176,7 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       entry,
       log: (_level, message) => {
         if (message === "a line of a thread") lines++;
-        if (!message.startsWith("a front end has ended")) return;
+        if (!message.startsWith("server thread exited;")) return;
         exits++;
         onExit();
       },

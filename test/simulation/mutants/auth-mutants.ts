@@ -17,7 +17,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     edits: [
       {
         file: "core/kv/commands/command-permissions.ts",
-        find: "for (const op of txn.failure) addOpPermissions(op, needs);",
+        find: "for (const op of txn.failure) addOpPermissions(op, required);",
         replace: "",
       },
     ],
@@ -26,13 +26,13 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
   },
   {
     name: "a watch outlives its permission",
-    edits: [authCache("if (!HARMLESS.has(change.kind)) this.#scheduleReauthorize();", "")],
+    edits: [authCache("if (!NON_REVOKING_CHANGES.has(change.kind)) this.#scheduleReauthorize();", "")],
     profile: CALM_PERMISSIONS,
     seedsMax: 2,
   },
   {
     name: "a watch outlives a permission whose revocation arrived in a snapshot",
-    edits: [authCache("this.#doubt ??= news.doubt;\n      this.#scheduleReauthorize();", "this.#doubt ??= news.doubt;")],
+    edits: [authCache("this.#staleness ??= update.staleness;\n      this.#scheduleReauthorize();", "this.#staleness ??= update.staleness;")],
     profile: { ...PERMISSION_CHANGES, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
     seedsMax: 10,
@@ -42,10 +42,10 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     edits: [
       {
         file: "core/kv/auth/authorizer.ts",
-        find: "if (!isMet(accounts, need, roles, user?.name)) return",
+        find: "if (!hasPermission(authStore, permission, roles, user?.name)) return",
         replace: `const met = user === undefined ? new Set() : (user.met ??= new Set());
-          const text = need.kind + String(need.where?.start ?? need.where);
-          if (met.has(text) || (isMet(accounts, need, roles, user?.name) && met.add(text))) continue;
+          const text = permission.kind + String(permission.where?.start ?? permission.where);
+          if (met.has(text) || (hasPermission(authStore, permission, roles, user?.name) && met.add(text))) continue;
           return`,
       },
     ],
@@ -57,17 +57,17 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     edits: [
       userCalls(
         "export class UserCalls",
-        `import { commandPermissions as needsAtDoor } from "../../../src/core/kv/commands/command-permissions.ts";
-          import { CommandReader as DoorReader } from "../../../src/core/kv/commands/command.ts";
+        `import { commandPermissions as admissionPermissions } from "../../core/kv/commands/command-permissions.ts";
+          import { CommandReader as AdmissionReader } from "../../core/kv/commands/command.ts";
           export class UserCalls`,
       ),
       userCalls(
-        "return this.#calls.wrote(waiter, this.caller);",
+        "return this.#calls.finishWrite(waiter, this.caller);",
         `{
-            const reader = new DoorReader();
+            const reader = new AdmissionReader();
             reader.open(batch.lastCommand(), 2);
             reader.next();
-            return this.#calls.wrote(waiter, this.allows(needsAtDoor(reader)) ? undefined : this.caller);
+            return this.#calls.finishWrite(waiter, this.allows(admissionPermissions(reader)) ? undefined : this.caller);
           }`,
       ),
     ],
@@ -77,8 +77,8 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
   {
     name: "a read is authorized only on admission",
     edits: [
-      userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
-      userCalls("if (denied === undefined) return answer;", "return answer;"),
+      userCalls("if (denial === undefined) waiter.onResult(kv, revision);", "if (true) waiter.onResult(kv, revision);"),
+      userCalls("if (error === undefined) return response;", "return response;"),
     ],
     profile: PERMISSION_CHANGES,
     firstSeed: 2,
@@ -88,7 +88,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
     name: "a member denies a permission that it has not learned of yet",
     edits: [
       authCache(
-        "if (mustCatchUp || !this.allows(caller, needs)) await",
+        "if (mustCatchUp || !this.allows(caller, required)) await",
         "if (mustCatchUp || this.#ageMs() > AUTH_CACHE_STALE_MS_MAX) await",
       ),
     ],
@@ -97,14 +97,14 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
   },
   {
     name: "a member without a quorum keeps serving reads",
-    edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
+    edits: [authCache("this.#ageMs() <= AUTH_CACHE_STALE_MS_MAX && authorize(", "this.#ageMs() < Infinity && authorize(")],
     profile: STALE_PERMISSIONS,
     firstSeed: 3,
     seedsMax: 10,
   },
   {
     name: "a member without a quorum keeps its watches open",
-    edits: [authCache("if (remainingMs() <= 0) this.#cancelTracked(", "if (false) this.#cancelTracked(")],
+    edits: [authCache("if (remainingMs() <= 0)\n          this.#cancelTracked(", "if (false) this.#cancelTracked(")],
     profile: STALE_PERMISSIONS,
     firstSeed: 3,
     seedsMax: 10,

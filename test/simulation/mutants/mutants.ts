@@ -57,8 +57,8 @@ const countedInElections = (ids: string): readonly Edit[] => [
   raft("election.ts", "!isVoter(state.configuration, from) || ", ""),
   raft(
     "election.ts",
-    "tally(state.configuration, ",
-    `tally({ ...state.configuration, incoming: [...state.configuration.incoming, ...${ids}] }, `,
+    "tallyVotes(state.configuration, ",
+    `tallyVotes({ ...state.configuration, incoming: [...state.configuration.incoming, ...${ids}] }, `,
   ),
 ];
 
@@ -82,7 +82,10 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       ),
       raft(
         "state.ts",
-        `assert(term > this.term || this.votedFor === undefined || votedFor === this.votedFor, "one vote a term");`,
+        `assert(
+      term > this.term || this.votedFor === undefined || votedFor === this.votedFor,
+      "a member must vote at most once per term",
+    );`,
         "",
       ),
     ],
@@ -92,7 +95,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a member votes for a candidate whose log is behind",
-    edits: [raft("election.ts", "const granted = upToDate && !sticky && free;", "const granted = !sticky && free;")],
+    edits: [raft("election.ts", "const granted = upToDate && !sticky && canVote;", "const granted = !sticky && canVote;")],
     profile: ELECTIONS,
     seedsMax: 40,
   },
@@ -101,8 +104,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       raft(
         "commit.ts",
-        "if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term)",
-        "if (agreed > state.commitIndex)",
+        "if (quorumIndex > state.commitIndex && state.log.termAt(quorumIndex) === state.term)",
+        "if (quorumIndex > state.commitIndex)",
       ),
     ],
     profile: DISKS,
@@ -111,7 +114,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a commit needs only the new half of a joint configuration",
-    edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, valueOf));", "return incoming;")],
+    edits: [raft("quorum.ts", "return Math.min(incoming, majorityValue(configuration.outgoing, getValue));", "return incoming;")],
     profile: MEMBERSHIP,
     seedsMax: 20,
     likelySeed: 4,
@@ -158,7 +161,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
-    edits: [{ file: "node/status-reporter.ts", find: "raft === undefined || this.#replaces", replace: "raft === undefined" }],
+    edits: [{ file: "node/status-reporter.ts", find: "raft === undefined || this.#isReplacing", replace: "raft === undefined" }],
     // A disk is lost as soon as all members report ready.
     profile: {
       ...LOST_DISKS,
@@ -174,8 +177,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/proposals.ts",
-        find: "this.#fail(sequence, space!.error());\n      return false;",
-        replace: "this.#options.fail(batch.call, space!.error());\n      return true;",
+        find: "this.#fail(sequence, quota!.error());\n      return false;",
+        replace: "this.#options.fail(batch.call, quota!.error());\n      return true;",
       },
     ],
     profile: FULL_DISKS,
@@ -186,8 +189,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/membership/full-members.ts",
-        find: 'tally(raft.configuration, hasRoom) === "won" ? undefined : first?.usedBytes;',
-        replace: "hasRoom(raft.id) ? undefined : first?.usedBytes;",
+        find: 'tallyVotes(raft.configuration, hasSpace) === "won" ? undefined : first?.usedBytes;',
+        replace: "hasSpace(raft.id) ? undefined : first?.usedBytes;",
       },
     ],
     profile: FULL_MAJORITIES,
@@ -198,8 +201,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       raft(
         "quorum.ts",
-        `const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, voteOf);`,
-        `const outgoing: Tally = "won";`,
+        `const outgoing = configuration.outgoing.length === 0 ? "won" : tallyMajority(configuration.outgoing, getVote);`,
+        `const outgoing: VoteResult = "won";`,
       ),
     ],
     profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
@@ -223,8 +226,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       raft(
         "quorum.ts",
-        "majorityValue(configuration.incoming, valueOf)",
-        "majorityValue([...configuration.incoming, ...configuration.learners], valueOf)",
+        "majorityValue(configuration.incoming, getValue)",
+        "majorityValue([...configuration.incoming, ...configuration.learners], getValue)",
       ),
     ],
     profile: MEMBERSHIP,
@@ -258,13 +261,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a store mistakes part of a batch for the whole batch",
     edits: [
       {
-        file: "storage/records/store-format.ts",
+        file: "storage/limits.ts",
         find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
         replace: "BATCH_PART_BYTES_MAX: number = 200;",
       },
       {
         file: "node/persistence/store-writer.ts",
-        find: "await store.write(batch.parts.take(), { last: whole });",
+        find: "await store.write(batch.parts.take(), { last: isLast });",
         replace: "await store.write(batch.parts.take(), { last: true });",
       },
     ],
@@ -306,8 +309,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/persistence/store-writer.ts",
-        find: "kv.table.seekEvent(compactRevision + 1),\n          before.revision,\n        );",
-        replace: "kv.table.seekEvent(revision + 1), before.revision);",
+        find: "kv.table.seekEvent(compactRevision + 1),\n          previous.revision,\n        );",
+        replace: "kv.table.seekEvent(revision + 1), previous.revision);",
       },
     ],
     profile: STORES,
@@ -348,8 +351,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "storage/log/segment-log.ts",
-        find: "const began = this.#options.now();\n    file.dataSync();",
-        replace: "const began = this.#options.now();",
+        find: "const startedAt = this.#options.now();\n    file.dataSync();",
+        replace: "const startedAt = this.#options.now();",
       },
     ],
     profile: DISKS,
@@ -375,13 +378,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a lone member acknowledges an inline append without syncing it",
-    edits: [{ file: "storage/log/inline-appender.ts", find: "loan.file.dataSync();", replace: "" }],
+    edits: [{ file: "storage/log/inline-appender.ts", find: "active.file.dataSync();", replace: "" }],
     profile: { ...SINGLE_MEMBER, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
     seedsMax: 5,
   },
   {
     name: "a leader reads as if it were alone",
-    edits: [{ file: "node/data/kv-state.ts", find: "raft.isAlone ? 1 : 0", replace: "raft.ready ? 1 : 0" }],
+    edits: [{ file: "node/data/kv-state.ts", find: "raft.isSoleMember ? 1 : 0", replace: "raft.ready ? 1 : 0" }],
     profile: { ...STRANDED, workload: { ...STRANDED.workload!, leaseReadShare: 0 } },
     seedsMax: 20,
   },
@@ -390,8 +393,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       raft(
         "follower.ts",
-        "    refuse(state, message);\n    return;",
-        "    accept(state, to, prevLogIndex + entries.length);\n    return;",
+        "    rejectAppend(state, message);\n    return;",
+        "    acknowledgeAppend(state, to, prevLogIndex + entries.length);\n    return;",
       ),
     ],
     profile: LOSSY,
@@ -467,8 +470,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       raft(
         "leader-lease.ts",
-        "if (known !== undefined && Math.abs(offset - known) <= SUSPENSION_MS) return;",
-        "if (known !== undefined) return;",
+        "if (previousOffset !== undefined && Math.abs(offset - previousOffset) <= SUSPENSION_MS) return;",
+        "if (previousOffset !== undefined) return;",
       ),
     ],
     profile: STRANDED,
@@ -488,8 +491,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         find: "#runIteration = (): void => {",
         replace: "#runIteration = (early: number, earlyWall: number): void => {",
       },
-      { file: "node/node.ts", find: "      this.#turn();\n", replace: "      this.#turn(early, earlyWall);\n" },
-      { file: "node/node.ts", find: "  #turn(): void {", replace: "  #turn(now: number, wallNow: number): void {" },
+      { file: "node/node.ts", find: "      this.#iterate();\n", replace: "      this.#iterate(early, earlyWall);\n" },
+      { file: "node/node.ts", find: "  #iterate(): void {", replace: "  #iterate(now: number, wallNow: number): void {" },
       {
         file: "node/node.ts",
         find: "    const now = this.#environment.clock.now();\n    this.#iterationNow = now;",
@@ -520,7 +523,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         file: "node/membership/bootstrap.ts",
         find: 'if (holds === clusterId) return { kind: "active", clusterId };',
         replace:
-          'if (holds === clusterId) return { kind: "active", clusterId };\n  if (identity.founding) return { kind: "propose", clusterId, founding: identity.founding };',
+          'if (holds === clusterId) return { kind: "active", clusterId };\n  if (identity.initialBase) return { kind: "propose", clusterId, initialBase: identity.initialBase };',
       },
     ],
     profile: BOOTSTRAPS,
@@ -531,8 +534,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/membership/bootstrap.ts",
-        find: "if (isLed || 2 * lost > this.#others.length + 1) ",
-        replace: "if (lost > 0) ",
+        find: "if (hasLeader || 2 * rejections > this.#peers.length + 1) ",
+        replace: "if (rejections > 0) ",
       },
     ],
     profile: { ...IMPOSTORS, hasEarlyFaults: true },
@@ -543,11 +546,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/forwarded-writes.ts",
-        find: "if (forward.ordinal !== inflow.next) {",
-        replace: "if (forward.ordinal > inflow.next) {",
+        find: "if (forward.ordinal !== stream.nextOrdinal) {",
+        replace: "if (forward.ordinal > stream.nextOrdinal) {",
       },
       // Without this edit, session deduplication would hide the bug.
-      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#number(batch, session, now);", replace: "" },
+      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#assignSequences(batch, session, now);", replace: "" },
     ],
     profile: LOSSY,
     seedsMax: 5,
@@ -569,7 +572,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/state/mvcc-store.ts",
-        find: "    if (before !== 0) this.leave(before);\n    if (lease",
+        find: "    if (previous !== 0) this.detachFromLease(previous);\n    if (lease",
         replace: "    if (lease",
       },
     ],
@@ -578,13 +581,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a watch misses its start revision",
-    edits: [kv("watches/cohort.ts", "if (member.next > this.#underWay ||", "if (member.next >= this.#underWay ||")],
+    edits: [kv("watches/cohort.ts", "if (member.next > this.#activeRevision ||", "if (member.next >= this.#activeRevision ||")],
     profile: { ...LOSSY, workload: { ...CROWDED, watchesPerNode: 3 } },
     seedsMax: 5,
   },
   {
     name: "a watch misses the revision at which it fell behind",
-    edits: [kv("watches/cohort.ts", "member.next = this.#underWay;", "member.next = this.boundary;")],
+    edits: [kv("watches/cohort.ts", "member.next = this.#activeRevision;", "member.next = this.boundary;")],
     profile: WATCHES,
     seedsMax: 5,
   },
@@ -605,8 +608,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       kv(
         "watches/cohort.ts",
-        "this.#outlet.tell(member, {",
-        "if (!more || member.from <= this.#activeRevisionStart) this.#outlet.tell(member, {",
+        "this.#sink.send(member, {",
+        "if (!more || member.from <= this.#activeRevisionStart) this.#sink.send(member, {",
       ),
     ],
     profile: SPLIT_WATCH_BATCHES,
@@ -637,7 +640,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       // Without this edit, the feed would hide the bug.
       {
         file: "client/watches/feed.ts",
-        find: 'if (what === "events" && entry.revision <= told) {',
+        find: 'if (type === "events" && entry.revision <= deliveredRevision) {',
         replace: "if (entry.revision < 0) {",
       },
     ],
@@ -647,8 +650,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   {
     name: "a lagging watch is sent progress that it has not made",
     edits: [
-      kv("watches/hub.ts", "if (watcher.cohort === this.#front) this.#progress.add(watcher);", "this.#progress.add(watcher);"),
-      kv("watches/hub.ts", "if (watcher.cohort !== front) {", "if (watcher.progressAt < 0) {"),
+      kv("watches/hub.ts", "if (watcher.cohort === this.#synced) this.#progress.add(watcher);", "this.#progress.add(watcher);"),
+      kv("watches/hub.ts", "if (watcher.cohort !== synced) {", "if (watcher.progressAt < 0) {"),
     ],
     profile: WATCHES,
     seedsMax: 10,
@@ -683,13 +686,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/raft/lease-clock.ts",
-        find: "mark.origin !== here.origin || ",
+        find: "mark.origin !== localTime.origin || ",
         replace: "",
       },
       {
         file: "core/raft/lease-clock.ts",
-        find: "Math.min(here.now - mark.now, here.wallNow - mark.wallNow)",
-        replace: "here.now - mark.now",
+        find: "Math.min(localTime.now - mark.now, localTime.wallNow - mark.wallNow)",
+        replace: "localTime.now - mark.now",
       },
     ],
     profile: { ...LEASE_HOLDERS, faults: { crashAll: 3, kill: 1 } },
@@ -737,8 +740,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "protocol/leases/lease-keep-alive.ts",
-        find: "kept.slot.raise(sent, ttlMs);",
-        replace: "kept.slot.raise(readClocks(this.#options.clock), ttlMs);",
+        find: "keepAlive.slot.extend(sentAt, ttlMs);",
+        replace: "keepAlive.slot.extend(readClocks(this.#options.clock), ttlMs);",
       },
     ],
     profile: LATE_RESPONSES,
@@ -759,7 +762,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         find: "readonly #options: ApplierOptions;",
         replace: "static #made = 0; readonly #known = 1 + (Applier.#made++ % 2); readonly #options: ApplierOptions;",
       },
-      { file: "node/consensus/applier.ts", find: "begin(asked,", replace: "begin({ ...asked, featureLevel: this.#known }," },
+      { file: "node/consensus/applier.ts", find: "begin(stateEntry,", replace: "begin({ ...stateEntry, featureLevel: this.#known }," },
     ],
     profile: RESTARTS,
     seedsMax: 5,

@@ -11,7 +11,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
         find: "if (batch.term === 0 || batch.term >= term) continue;",
         replace: "if (batch.term === 0) continue;",
       },
-      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#number(batch, session, now);", replace: "" },
+      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#assignSequences(batch, session, now);", replace: "" },
     ],
     profile: TRANSACTIONS,
     seedsMax: 20,
@@ -34,9 +34,9 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/entry-applier.ts",
-        find: "    if (!run.isDone) return budget;\n    this.#txn = undefined;\n",
+        find: "    if (!executor.isDone) return budget;\n    this.#txn = undefined;\n",
         replace:
-          "    if (!run.isDone) {\n      context.revision = run.revision;\n      return budget;\n    }\n    this.#txn = undefined;\n",
+          "    if (!executor.isDone) {\n      context.revision = executor.revision;\n      return budget;\n    }\n    this.#txn = undefined;\n",
       },
     ],
     profile: TRANSACTIONS,
@@ -46,13 +46,13 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     name: "a store has only part of a transaction after a crash",
     edits: [
       {
-        file: "storage/records/store-format.ts",
+        file: "storage/limits.ts",
         find: "BATCH_PART_BYTES_MAX: number = 256 * 1024;",
         replace: "BATCH_PART_BYTES_MAX: number = 100;",
       },
       {
         file: "node/persistence/store-writer.ts",
-        find: "await store.write(batch.parts.take(), { last: whole });",
+        find: "await store.write(batch.parts.take(), { last: isLast });",
         replace: "await store.write(batch.parts.take(), { last: true });",
       },
     ],
@@ -64,8 +64,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/machine.ts",
-        find: "return this.table.compact(this.#freed, Math.max(1, recordsMax));",
-        replace: "return this.table.compact(Math.min(this.#freed + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
+        find: "return this.table.compact(this.#freedRevision, Math.max(1, recordsMax));",
+        replace: "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
       },
     ],
     profile: HISTORICAL_READS,
@@ -76,7 +76,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/machine.ts",
-        find: "if (revision >= this.readableFrom || (pinned && this.#pins.holds(revision))) return undefined;",
+        find: "if (revision >= this.readableFrom || (pinned && this.#pins.isPinned(revision))) return undefined;",
         replace: "if (revision > 0) return undefined;",
       },
     ],
@@ -88,8 +88,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/data/auto-compaction.ts",
-        find: "if (sample.clockMs <= clockMs - ms) old = sample.revision;",
-        replace: "if (sample.clockMs <= clockMs - ms / 4) old = sample.revision;",
+        find: "if (sample.clockMs <= clockMs - ageMs) expiredRevision = sample.revision;",
+        replace: "if (sample.clockMs <= clockMs - ageMs / 4) expiredRevision = sample.revision;",
       },
     ],
     profile: HISTORICAL_READS,
@@ -100,8 +100,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/reads.ts",
-        find: "return now - this.#fresh.at <= stalenessMsMax && this.#options.wallNow() - this.#fresh.wallAt <= stalenessMsMax;",
-        replace: "return now - this.#fresh.at <= 4 * stalenessMsMax;",
+        find: "return now - this.#freshness.at <= stalenessMsMax && this.#options.wallNow() - this.#freshness.wallAt <= stalenessMsMax;",
+        replace: "return now - this.#freshness.at <= 4 * stalenessMsMax;",
       },
     ],
     profile: STALE,
@@ -112,8 +112,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/consensus/reads.ts",
-        find: "return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;",
-        replace: "return stalenessMsMax === ANY_STALENESS ? 0 : Math.min(0, this.#fresh.index);",
+        find: "return stalenessMsMax === ANY_STALENESS ? 0 : this.#freshness.index;",
+        replace: "return stalenessMsMax === ANY_STALENESS ? 0 : Math.min(0, this.#freshness.index);",
       },
     ],
     profile: {
@@ -166,7 +166,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       {
         file: "core/kv/machine/txn.ts",
         find: "const revision = request.revision ?? this.revision;",
-        replace: "const revision = request.revision ?? this.#ground.revision;",
+        replace: "const revision = request.revision ?? this.#context.revision;",
       },
     ],
     profile: TRANSACTIONS,
@@ -177,8 +177,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/kv/machine/machine.ts",
-        find: `return { refused: "compacted", revision: this.readableFrom };`,
-        replace: `return { refused: "compacted", revision: this.#context.revision };`,
+        find: `return { rejected: "compacted", revision: this.readableFrom };`,
+        replace: `return { rejected: "compacted", revision: this.#context.revision };`,
       },
     ],
     profile: HISTORICAL_READS,
@@ -211,7 +211,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "client/data/reads.ts",
-        find: "{ revision: behind.first.revision }",
+        find: "{ revision: cursor.first.revision }",
         replace: "{}",
       },
     ],

@@ -82,7 +82,7 @@ export function isForeignSession({ data, caller }: CommandContext, { high, low }
   return (low & 0xffff) === CLIENT_SESSION_POSITION && data.sessions.ownerOf(high, low) !== sessionOwnerOf(caller);
 }
 
-export function grantLease(context: CommandContext): void {
+export function applyLeaseGrant(context: CommandContext): void {
   const { data, commands } = context;
   const { ttlMs } = commands;
   const id = commands.lease!;

@@ -40,7 +40,7 @@ import {
   closeSession,
   compact,
   freeHistory,
-  grantLease,
+  applyLeaseGrant,
   isForeignSession,
   limitHistory,
   openSession,
@@ -266,7 +266,7 @@ export class EntryApplier {
       case OP_HISTORY_LIMITS:
         return limitHistory(context);
       case OP_LEASE_GRANT:
-        return grantLease(context);
+        return applyLeaseGrant(context);
       case OP_LEASE_RENEW:
         return this.#beginRenewal();
       case OP_LEASE_REVOKE:

@@ -257,10 +257,10 @@ test("out-of-order entries and a mid-entry snapshot violate an invariant", () =>
   apply(machine, put("a"));
   assert.throws(
     () => machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: undefined, count: 0 }, false),
-    /broken invariant/,
+    /invariant violated/,
   );
   begin(machine, put("b"));
-  assert.throws(() => readSnapshot(machine), /broken invariant/);
+  assert.throws(() => readSnapshot(machine), /invariant violated/);
 });
 
 test("an empty state machine can start at a later log index", () => {

@@ -82,7 +82,7 @@ class Pair {
     const batch = new ReadBatch();
     batch.get(bytesOf(key));
     const result = new PointResultReader(this.responder.read(batch.finish(), 1)).next();
-    assert(result !== "leftOut");
+    assert(result !== "omitted");
     return result === undefined ? undefined : textOf(result.value);
   }
 }

@@ -111,14 +111,14 @@ export class PointResultReader {
 
   /**
    * Returns the next result as views into the buffer, or undefined if the key is absent. Returns
-   * "leftOut" if earlier results reached the batch's size limit, in which case the caller must
+   * "omitted" if earlier results reached the batch's size limit, in which case the caller must
    * request the key again.
    */
-  next(): UnpackedKv | "leftOut" | undefined {
+  next(): UnpackedKv | "omitted" | undefined {
     const flag = this.#bytes[this.#at];
     if (flag === undefined || flag === READ_OMITTED) {
       this.#at++;
-      return "leftOut";
+      return "omitted";
     }
     if (flag === READ_ABSENT) {
       this.#at++;
@@ -137,7 +137,7 @@ export function omittedReads(reads: Uint8Array, count: number, results: Uint8Arr
   const retryBatch = new ReadBatch();
   for (let i = 0; i < count; i++) {
     const key = readDecoder.next();
-    if (resultReader.next() === "leftOut" && key !== undefined) retryBatch.get(key);
+    if (resultReader.next() === "omitted" && key !== undefined) retryBatch.get(key);
   }
   return retryBatch.count === 0 ? undefined : retryBatch.finish();
 }

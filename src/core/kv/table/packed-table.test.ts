@@ -258,7 +258,7 @@ describe("the packed table", () => {
 
   test("fails an invariant when misused", () => {
     const table = create();
-    const invariantError = /broken invariant/;
+    const invariantError = /invariant violated/;
     assert.throws(
       () => table.put({ key: filledBytes(0, 0), value: filledBytes(1, 1), revision: 2, lease: undefined }),
       invariantError,

@@ -120,7 +120,7 @@ describe("a reader of a shared table", () => {
     table.setShared(14, -(2 ** 52) - 1);
     table.publish(2 ** 33 + 5);
     assert.deepEqual([reader.shared(0), reader.shared(14), reader.published()], [1234.5678, -(2 ** 52) - 1, 2 ** 33 + 5]);
-    assert.throws(() => table.setShared(15, 1), /broken invariant/);
+    assert.throws(() => table.setShared(15, 1), /invariant violated/);
   });
 
   test("neither throws nor loops on corrupt memory", () => {

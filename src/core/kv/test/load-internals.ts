@@ -9,8 +9,14 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { repoPath } from "../../../../test/support/paths.ts";
 
-/** These files have public members with clashing names, and no mutant patches them. */
-const UNMODIFIED_FILES = /\/table\/(?:key-index|packed-table|shared-control)\.ts$/;
+/** Removes the `#` from private members, except where the class has a public member of the same name. */
+function exposePrivateMembers(source: string): string {
+  return source.replaceAll(/^(?:export )?(?:abstract )?class .*?^}/gms, (body) => {
+    const declarations = body.matchAll(/^ {2}(?:(?:static|override|readonly|async|get|set) )*\*?(#?\w+)/gm);
+    const declared = new Set(Array.from(declarations, ([, name]) => name));
+    return body.replaceAll(/#([a-z]\w*)/g, (member, name: string) => (declared.has(name) ? member : name));
+  });
+}
 
 export async function loadKvInternals(): Promise<typeof import("./internals.ts")> {
   // Write the bundle next to this file so that it can resolve the project's packages.
@@ -30,8 +36,7 @@ export async function loadKvInternals(): Promise<typeof import("./internals.ts")
           name: "expose private members",
           setup: ({ onLoad }) => {
             onLoad({ filter: /\/core\/kv\/.*\.ts$/ }, async ({ path: file }) => {
-              if (UNMODIFIED_FILES.test(file)) return undefined;
-              return { contents: (await readFile(file, "utf8")).replaceAll(/#(?=[a-z]\w*)/g, ""), loader: "ts" };
+              return { contents: exposePrivateMembers(await readFile(file, "utf8")), loader: "ts" };
             });
           },
         },

@@ -300,7 +300,7 @@ export class ModelHarness {
     assert.equal(results.revision, revision);
     for (const key of keys) {
       const result = results.next();
-      assert(result !== "leftOut");
+      assert(result !== "omitted");
       assert.deepEqual(result === undefined ? undefined : toModelKv(result), this.model.states[revision]!.get(key), "point read");
     }
     const reader = this.machine.range(fullRange(undefined));

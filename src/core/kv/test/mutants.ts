@@ -58,18 +58,18 @@ function contextOf(machine: KvMachine): CommandContext {
   return field(machine, "context");
 }
 
-interface Front {
-  readonly underWay: number;
+interface SyncedCohort {
+  readonly activeRevision: number;
   readonly nextRevision: number;
 }
 
-function frontCohort(machine: KvMachine): Front {
-  return field<Front>(getHub(machine), "front");
+function syncedCohort(machine: KvMachine): SyncedCohort {
+  return field<SyncedCohort>(getHub(machine), "synced");
 }
 
-function moveBoundary(machine: KvMachine, boundary: (front: Front) => number): void {
-  const front = frontCohort(machine);
-  Object.defineProperty(front, "boundary", { get: () => boundary(front) });
+function moveBoundary(machine: KvMachine, boundary: (synced: SyncedCohort) => number): void {
+  const synced = syncedCohort(machine);
+  Object.defineProperty(synced, "boundary", { get: () => boundary(synced) });
 }
 
 function applyAll(commands: readonly ModelCommand[]): Action {
@@ -112,13 +112,13 @@ interface LatePlan {
   nested: LatePlan[];
 }
 
-/** Makes nested transactions evaluate their comparisons when they are reached, instead of up front. */
+/** Makes nested transactions evaluate their comparisons when they are reached, instead of up synced. */
 function evaluateComparesLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
-    const { ground, phase } = run as { readonly ground: { readonly data: { readonly table: Table } }; readonly phase: string };
+    const { context, phase } = run as { readonly context: { readonly data: { readonly table: Table } }; readonly phase: string };
     if (phase === "run") {
-      const planner = new TxnPlanner(ground.data.table, plan.nested[nested]!.txn, {
+      const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, {
         revision: (run as { readonly revision: number }).revision,
         isExclusive: true,
       });
@@ -131,7 +131,7 @@ function evaluateComparesLate(run: object): void {
 
 /** Applies `mutate` to the hub's current and future cohorts. */
 function onCohorts(machine: KvMachine, mutate: (cohort: object) => void): void {
-  mutate(frontCohort(machine));
+  mutate(syncedCohort(machine));
   replace(getHub(machine), "cohortAt", (original) => (...args) => {
     const cohort = original(...args) as object;
     mutate(cohort);
@@ -180,17 +180,17 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
     name: "some parts of a revision are lost",
     mutate: (machine) => {
       let sent = 0;
-      const amid = field<Set<unknown>>(getHub(machine), "amid");
-      replace(field(getHub(machine), "outlet"), "tell", (original) => (watcher, output) => {
+      const midRevision = field<Set<unknown>>(getHub(machine), "midRevision");
+      replace(field(getHub(machine), "sink"), "send", (original) => (watcher, output) => {
         const { more } = output as { readonly more: boolean };
-        const isLost = more && amid.has(watcher) && ++sent % 2 === 0;
+        const isLost = more && midRevision.has(watcher) && ++sent % 2 === 0;
         if (!isLost) original(watcher, output);
       });
     },
   },
   {
     name: "progress is sent between two parts",
-    mutate: (machine) => replace(field(getHub(machine), "amid"), "has", () => () => false),
+    mutate: (machine) => replace(field(getHub(machine), "midRevision"), "has", () => () => false),
     actions: [...WATCHED_KEYS, { do: "progress", watch: 0 }, ...HALF_SENT],
   },
   {
@@ -275,7 +275,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   { name: "a historical read sees the current state", createTable: () => new LatestOnlyTable() },
   {
     name: "an overwrite does not clear the TTL",
-    mutate: (machine) => replace(field(machine, "data"), "leave", () => () => undefined),
+    mutate: (machine) => replace(field(machine, "data"), "detachFromLease", () => () => undefined),
   },
   {
     name: "deleting a missing key adds a revision",
@@ -314,17 +314,17 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   {
     name: "a watcher that falls behind skips an event",
     mutate: (machine) => {
-      const front = frontCohort(machine);
-      replace(front, "leave", (original) => (member) => {
-        const { underWay } = front;
+      const synced = syncedCohort(machine);
+      replace(synced, "leave", (original) => (member) => {
+        const { activeRevision } = synced;
         original(member);
-        if (underWay > 0) (member as { next: number }).next = underWay + 1;
+        if (activeRevision > 0) (member as { next: number }).next = activeRevision + 1;
       });
     },
   },
   {
-    name: "a watcher joins the front a revision early",
-    mutate: (machine) => moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision - 1)),
+    name: "a watcher joins the synced cohort a revision early",
+    mutate: (machine) => moveBoundary(machine, ({ activeRevision, nextRevision }) => (activeRevision > 0 ? activeRevision : nextRevision - 1)),
   },
   {
     name: "watchers receive events before their revision is complete",
@@ -335,7 +335,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   },
   {
     name: "progress reports a revision whose events have not been read yet",
-    mutate: (machine) => replace(frontCohort(machine), "nextOf", () => () => machine.revision + 1),
+    mutate: (machine) => replace(syncedCohort(machine), "nextOf", () => () => machine.revision + 1),
   },
   {
     name: "a watcher misses the revision after a reset",
@@ -352,26 +352,26 @@ export const KV_MUTANTS: readonly KvMutant[] = [
       replace(getHub(machine), "onGap", () => (watcher) => {
         (watcher as { gap: boolean }).gap = false;
         (watcher as { next: number }).next = machine.freedRevision + 1;
-        method(getHub(machine), "place")(watcher);
+        method(getHub(machine), "assign")(watcher);
       }),
   },
   {
     name: "watchers continue without an error when history is freed before they have read it",
     mutate: (machine) =>
-      replace(getHub(machine), "loseTrack", () => (cohort) => {
+      replace(getHub(machine), "handleFreedHistory", () => (cohort) => {
         const { frontier } = cohort as { readonly frontier: number };
         if (frontier <= machine.freedRevision) method(cohort, "moveTo")(machine.freedRevision + 1);
       }),
   },
   {
     name: "a watcher that catches up misses the first event",
-    mutate: (machine) => replace(getHub(machine), "begin", (original) => (revision) => original((revision as number) + 1)),
+    mutate: (machine) => replace(getHub(machine), "startCohort", (original) => (revision) => original((revision as number) + 1)),
   },
   {
     name: "a watcher receives old events again after a snapshot is installed",
     mutate: (machine) =>
       replace(getHub(machine), "rebase", (original) => (restored) => {
-        replace(frontCohort(machine), "leave", (leave) => (member) => {
+        replace(syncedCohort(machine), "leave", (leave) => (member) => {
           leave(member);
           (member as { next: number }).next--;
         });
@@ -420,7 +420,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   {
     name: "a revocation deletes its keys at several revisions",
     mutate: (machine) =>
-      replace(applierOf(machine), "endLease", (original) => (budget) => {
+      replace(applierOf(machine), "removeLease", (original) => (budget) => {
         const changes = field<{ deleted: number; cause: string }>(applierOf(machine), "leaseChanges");
         const before = changes.deleted;
         const remaining = original(Math.min(budget as number, 2));
@@ -466,7 +466,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
         replace(run, "check", () => () => undefined);
         replace(run, "run", (original) => (op) => {
           check(op);
-          if ((run as { refusal: unknown }).refusal === undefined) original(op);
+          if ((run as { rejection: unknown }).rejection === undefined) original(op);
         });
       }),
   },
@@ -475,7 +475,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     mutate: (machine) =>
       replace(applierOf(machine), "runTxn", (original) => (run, budget) => {
         const remaining = original(run, budget);
-        if ((run as { refusal: unknown }).refusal !== undefined) contextOf(machine).revision++;
+        if ((run as { rejection: unknown }).rejection !== undefined) contextOf(machine).revision++;
         return remaining;
       }),
   },
@@ -483,9 +483,9 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     name: "a transaction does not see its own writes",
     mutate: (machine) =>
       onTxn(machine, (run) => {
-        const { ground } = run as { readonly ground: { readonly revision: number } };
+        const { context } = run as { readonly context: { readonly revision: number } };
         replace(run, "get", (original) => (key) => {
-          Object.defineProperty(run, "revision", { value: ground.revision, configurable: true });
+          Object.defineProperty(run, "revision", { value: context.revision, configurable: true });
           original(key);
           delete (run as { revision?: number }).revision;
         });
@@ -496,9 +496,9 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     mutate: (machine) =>
       onTxn(machine, (run) => {
         let written = 0;
-        const { ground } = run as { readonly ground: { readonly revision: number } };
+        const { context } = run as { readonly context: { readonly revision: number } };
         replace(run, "write", (original) => (op) => {
-          if (written++ > 0) (ground as { revision: number }).revision++;
+          if (written++ > 0) (context as { revision: number }).revision++;
           return original(op);
         });
       }),
@@ -521,7 +521,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   },
   {
     name: "a lease ends in the middle of the transaction that removes its last key",
-    mutate: (machine) => onTxn(machine, (run) => replace(run, "keepLease", () => () => undefined)),
+    mutate: (machine) => onTxn(machine, (run) => replace(run, "reinstateLease", () => () => undefined)),
     actions: [
       applyOne({ op: "put", key: "a", value: "1", ttlMs: 40 }),
       applyOne({
@@ -543,7 +543,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     mutate: (machine) =>
       replace(sessionTable(machine), "copy", (original) => () => {
         const { sessions } = original() as { readonly sessions: readonly { readonly acked: number }[] };
-        return { sessions: sessions.map((session) => ({ ...session, highest: session.acked })), answers: [] };
+        return { sessions: sessions.map((session) => ({ ...session, highest: session.acked })), results: [] };
       }),
   },
   {
@@ -583,8 +583,8 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   {
     name: "a rejection is not cached",
     mutate: (machine) =>
-      replace(sessionTable(machine), "remember", (original) => (op, refusal, ...rest) => {
-        if (refusal === 0) original(op, refusal, ...rest);
+      replace(sessionTable(machine), "cacheResult", (original) => (op, rejection, ...rest) => {
+        if (rejection === 0) original(op, rejection, ...rest);
       }),
   },
   {
@@ -605,5 +605,5 @@ export const KV_MUTANTS: readonly KvMutant[] = [
  * detect it.
  */
 export function allowMidRevisionJoin(machine: KvMachine): void {
-  moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision));
+  moveBoundary(machine, ({ activeRevision, nextRevision }) => (activeRevision > 0 ? activeRevision : nextRevision));
 }

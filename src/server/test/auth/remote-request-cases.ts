@@ -45,7 +45,7 @@ const OP_OFFSET = 4;
 const UNKNOWN_MEMBER_ID = idOf(5);
 const reveals = { reveals: true };
 const revealsAndChanges = { ...reveals, ...reseed };
-const onlyMembers = { served: /^INVALID_ARGUMENT .*only members/ };
+const onlyMembers = { served: /^INVALID_ARGUMENT .*only d-engine supports/ };
 const noMember = { served: /^(REJECTED|NOT_FOUND)/ };
 
 const packedTxn = (txn: Partial<TxnCommand>): Uint8Array =>
@@ -129,7 +129,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_SESSION_CLOSE: [
     ["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_POSITION })), { served: "sessionNotFound" }],
   ],
-  OP_ACCOUNTS: [
+  OP_AUTH: [
     [
       "root",
       write((batch) => batch.changeAuth({ kind: "grantRole", user: "plain", role: "root" })),

@@ -1,0 +1,4 @@
+/** Units for durations, which are always in milliseconds. */
+
+export const HOUR_MS = 3_600_000;
+export const DAY_MS = 86_400_000;
