@@ -37,6 +37,6 @@ export async function startEngine(options: {
   const { mode, keys, home = import.meta.url, ...rest } = options;
   const cluster = await createMembers({ ...rest, engine: modes(home)[mode] }, home);
   await cluster.start();
-  if (keys > 0) await (await cluster.leader()).ask({ kind: "fill", keys });
+  if (keys > 0) await (await cluster.leader()).request({ kind: "fill", keys });
   return cluster;
 }

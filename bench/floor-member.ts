@@ -14,7 +14,7 @@ import fs from "node:fs";
 import net from "node:net";
 import path from "node:path";
 import { crc32 } from "node:zlib";
-import { serveOrders } from "../test/support/process-cluster.ts";
+import { serveCommands } from "../test/support/process-cluster.ts";
 import { APPEND, countFrame, onFrames, ROUND } from "./floor-frame.ts";
 import { keyIndex, createKeys, runLoad } from "./load.ts";
 import { cpuUs, VALUE_BYTES, type Request } from "./protocol.ts";
@@ -87,7 +87,7 @@ async function follow(): Promise<void> {
     });
   });
   const listen = (): Promise<unknown> => once(server.listen(0, "127.0.0.1"), "listening");
-  await serveOrders(listen, async (request: Request) => {
+  await serveCommands(listen, async (request: Request) => {
     if (request.kind === "port") return (server.address() as net.AddressInfo).port;
     return request.kind === "cpu" ? { cpuUs: cpuUs() } : { isLeader: false };
   });
@@ -229,7 +229,7 @@ async function lead(ports: readonly number[]): Promise<void> {
         return {};
     }
   };
-  await serveOrders(async () => {}, handleRequest);
+  await serveCommands(async () => {}, handleRequest);
 }
 
 if (isFollower) await follow();

@@ -19,8 +19,8 @@ export async function startFloor(directory: string, keys: number): Promise<Floor
     return member;
   };
   const followers = [await start("f1", "follower"), await start("f2", "follower")];
-  const ports = await Promise.all(followers.map((follower) => follower.ask<number>({ kind: "port" })));
+  const ports = await Promise.all(followers.map((follower) => follower.request<number>({ kind: "port" })));
   const leader = await start("f3", "leader", ...ports.map(String));
-  await leader.ask({ kind: "fill", keys });
+  await leader.request({ kind: "fill", keys });
   return { nodes: [leader, ...followers], ports };
 }

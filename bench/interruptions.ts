@@ -35,13 +35,15 @@ export async function measureFailover({ directoryPrefix, quick, print, goals }: 
   for (let trial = 0; trial < kills; trial += 1) {
     const leader = await cluster.leader();
     const others = await cluster.followers();
-    await Promise.all(others.map((member) => member.ask({ kind: "firstWrite" })));
+    await Promise.all(others.map((member) => member.request({ kind: "firstWrite" })));
     const killedAtMs = Number(process.hrtime.bigint() / 1000n) / 1000;
     await leader.kill();
-    const { atMs } = await Promise.race(others.map((member) => member.ask<{ readonly atMs: number }>({ kind: "firstWrite" })));
+    const { atMs } = await Promise.race(
+      others.map((member) => member.request<{ readonly atMs: number }>({ kind: "firstWrite" })),
+    );
     times.push(atMs - killedAtMs);
     await leader.start();
-    await leader.ask({ kind: "firstWrite" });
+    await leader.request({ kind: "firstWrite" });
   }
   await cluster.close();
   print(`\nFailover after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
@@ -58,7 +60,7 @@ async function restart(cluster: Members, member: Member): Promise<{ readonly pau
   const write = (seconds: number): Promise<readonly LoadResult[]> =>
     Promise.all(
       others.map((other) =>
-        other.ask<LoadResult>({ kind: "load", operation: "put", clients: CLIENTS / others.length, seconds, keys: KEYS }),
+        other.request<LoadResult>({ kind: "load", operation: "put", clients: CLIENTS / others.length, seconds, keys: KEYS }),
       ),
     );
   // JIT warm-up.
@@ -72,7 +74,7 @@ async function restart(cluster: Members, member: Member): Promise<{ readonly pau
   await sleep(LEAD_IN_MS);
   await member.close();
   await member.start();
-  await member.ask({ kind: "leader" });
+  await member.request({ kind: "leader" });
   isBack = true;
   await writing;
   return {
@@ -124,10 +126,10 @@ export async function measureJoin({ directoryPrefix, quick, goals }: BenchContex
     const cluster = await createMembers({ directoryPrefix, nodes: 3, isGrowing: true });
     const [first, ...others] = cluster.nodes;
     await first!.start();
-    await first!.ask({ kind: "fill", keys });
+    await first!.request({ kind: "fill", keys });
     const startedAt = performance.now();
     await Promise.all(others.map((other) => other.start()));
-    while ((await first!.ask<number>({ kind: "voters" })) < 3) await sleep(POLL_MS);
+    while ((await first!.request<number>({ kind: "voters" })) < 3) await sleep(POLL_MS);
     times.push(performance.now() - startedAt);
     await cluster.close();
   }
@@ -149,11 +151,11 @@ export async function measureSnapshotTransfer({ directoryPrefix, quick, print, g
   });
   await cluster.start();
   const leader = await cluster.leader();
-  await leader.ask({ kind: "fill", keys: (megabytes * 1e6) / valueBytes, valueBytes });
+  await leader.request({ kind: "fill", keys: (megabytes * 1e6) / valueBytes, valueBytes });
   // Overwrites a few keys so that the data size stays constant.
   const write = async (): Promise<number> => {
     const load = { kind: "load", operation: "put", clients: CLIENTS, keys: KEYS, seconds: quick ? 1 : 3 } as const;
-    const { operations, seconds } = await leader.ask<LoadResult>(load);
+    const { operations, seconds } = await leader.request<LoadResult>(load);
     return operations / seconds;
   };
   await write();
@@ -166,7 +168,7 @@ export async function measureSnapshotTransfer({ directoryPrefix, quick, print, g
   let elapsedMs = Number.NaN;
   const catchingUp = (async () => {
     await follower!.start();
-    await follower!.ask({ kind: "leader" });
+    await follower!.request({ kind: "leader" });
     elapsedMs = performance.now() - startedAt;
   })();
   while (Number.isNaN(elapsedMs)) duringTransfer.push(await write());

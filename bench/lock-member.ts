@@ -4,7 +4,7 @@
  *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { serveOrders, type CommonCommand } from "../test/support/process-cluster.ts";
+import { serveCommands, type CommonCommand } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runLoad } from "./load.ts";
 
@@ -26,7 +26,7 @@ export interface LockHold {
 const IDLE_MS = 5;
 
 const nowMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000;
-const engine = await serveOrders(() => Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions), handleRequest);
+const engine = await serveCommands(() => Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions), handleRequest);
 
 async function handleRequest(request: LockRequest): Promise<unknown> {
   switch (request.kind) {

@@ -43,7 +43,7 @@ async function measureUncontended({ quick, print, goals, directoryPrefix }: Benc
     const ours: number[] = [];
     const theirs: number[] = [];
     for (let trial = 0; trial < (quick ? 5 : 7); trial++) {
-      ours.push(throughputOf(await leader.ask<LoadResult>({ kind: "ownLocks", ...load })));
+      ours.push(throughputOf(await leader.request<LoadResult>({ kind: "ownLocks", ...load })));
       if (etcd !== undefined)
         theirs.push(throughputOf(await runLoad(load, async (index) => (await etcd.lock(`own-${index}`).acquire()).release())));
     }
@@ -79,7 +79,7 @@ async function measureHandoffs({ quick, print, goals }: BenchContext, name: stri
   const rounds: { readonly handoffMs: number; readonly writeMs: number }[] = [];
   for (let trial = 0; trial <= (quick ? 3 : 5); trial++) {
     const holdsByMember = await Promise.all(
-      pair.map((member) => member.ask<LockHold[]>({ kind: "takeTurns", turns: quick ? 30 : 100 })),
+      pair.map((member) => member.request<LockHold[]>({ kind: "takeTurns", turns: quick ? 30 : 100 })),
     );
     const holds = holdsByMember.flat().toSorted((a, b) => a.acquiredAtMs - b.acquiredAtMs);
     const handoffs = holds.slice(1).map((to, index) => ({ from: holds[index]!, to }));

@@ -383,7 +383,7 @@ async function measureBackups(): Promise<void> {
 
 /** Returns the memory usage of a member process, in MB. */
 async function getMemoryUsage(member: Member): Promise<{ readonly residentMb: number; readonly dataMb: number }> {
-  const { rssBytes, dataBytes } = await member.ask<Memory>({ kind: "memory" });
+  const { rssBytes, dataBytes } = await member.request<Memory>({ kind: "memory" });
   return { residentMb: rssBytes / 2 ** 20, dataMb: dataBytes / 2 ** 20 };
 }
 
@@ -398,7 +398,7 @@ async function measureManyKeys(): Promise<void> {
   const sizes: number[] = [];
   for (let attempt = 0; attempt < 3; attempt += 1) {
     await member.start();
-    openTimes.push((await member.ask<{ readonly firstReadMs: number }>({ kind: "firstRead" })).firstReadMs);
+    openTimes.push((await member.request<{ readonly firstReadMs: number }>({ kind: "firstRead" })).firstReadMs);
     sizes.push((await getMemoryUsage(member)).residentMb);
     await member.close();
   }
@@ -424,10 +424,10 @@ async function measureSteadyWrites(): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 1, mode: "timed", keys });
   const member = cluster.nodes[0] as Member;
   const before = await getMemoryUsage(member);
-  await member.ask<Stalls>({ kind: "stalls" });
+  await member.request<Stalls>({ kind: "stalls" });
   const load = { operation: "put", clients: 1, keys, seconds: quick ? 5 : 60, perSecond: 50_000 } as const;
   const result = toRow("write, target 50,000/s", await measure(cluster.nodes, load));
-  const { longestMs, longestCpuMs, waitsMs } = await member.ask<Stalls>({ kind: "stalls" });
+  const { longestMs, longestCpuMs, waitsMs } = await member.request<Stalls>({ kind: "stalls" });
   const after = await getMemoryUsage(member);
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
@@ -451,16 +451,16 @@ async function measureBulkDelete(): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "timed", keys });
   const { nodes } = cluster;
   const leader = await cluster.leader();
-  const { term } = await leader.ask<Leadership>({ kind: "leader" });
+  const { term } = await leader.request<Leadership>({ kind: "leader" });
   const onEachMember = <T>(send: (member: Member) => Promise<T>): Promise<readonly T[]> => Promise.all(nodes.map(send));
   const load = { kind: "load", operation: "eventual", clients: 1, keys, perSecond: 2_000 } as const;
-  await onEachMember((member) => member.ask<LoadResult>({ ...load, seconds: 1 }));
-  await onEachMember((member) => member.ask<Stalls>({ kind: "stalls" }));
-  const reading = onEachMember((member) => member.ask<LoadResult>({ ...load, seconds: quick ? 3 : 10 }));
-  const { deleted, ms } = await leader.ask<DeleteOutcome>({ kind: "deleteAll" });
+  await onEachMember((member) => member.request<LoadResult>({ ...load, seconds: 1 }));
+  await onEachMember((member) => member.request<Stalls>({ kind: "stalls" }));
+  const reading = onEachMember((member) => member.request<LoadResult>({ ...load, seconds: quick ? 3 : 10 }));
+  const { deleted, ms } = await leader.request<DeleteOutcome>({ kind: "deleteAll" });
   const results = await reading;
-  const stalls = await onEachMember((member) => member.ask<Stalls>({ kind: "stalls" }));
-  const now = await (await cluster.leader()).ask<Leadership>({ kind: "leader" });
+  const stalls = await onEachMember((member) => member.request<Stalls>({ kind: "stalls" }));
+  const now = await (await cluster.leader()).request<Leadership>({ kind: "leader" });
   await cluster.close();
   if (deleted !== keys) throw new Error(`${deleted} of ${keys} keys were deleted`);
   const name = `deleteRange of ${keys.toLocaleString("en")} keys, three nodes`;

@@ -28,11 +28,11 @@ export async function measure(
   const leader = await leaderOf(members);
   const others = members.filter((member) => member !== leader);
   const totalCpuUs = async (): Promise<number> => {
-    const responses = await Promise.all(others.map((member) => member.ask<{ readonly cpuUs: number }>({ kind: "cpu" })));
+    const responses = await Promise.all(others.map((member) => member.request<{ readonly cpuUs: number }>({ kind: "cpu" })));
     return responses.reduce((sum, { cpuUs }) => sum + cpuUs, 0);
   };
   const before = await totalCpuUs();
-  const result = await leader.ask<LoadResult>({ kind: "load", ...load });
+  const result = await leader.request<LoadResult>({ kind: "load", ...load });
   const cpu = (await totalCpuUs()) - before + result.cpuUs;
   return { ...result, perSecond: result.operations / result.seconds, cpuPerOperationUs: cpu / result.operations };
 }

@@ -3,7 +3,7 @@
  *
  *   node member.js OPTIONS        the options of Engine.open, as JSON
  */
-import { serveOrders } from "../test/support/process-cluster.ts";
+import { serveCommands } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runLoadWithBackups } from "./backup-load.ts";
 import { keyIndex, formatKey, createKeys, runLoad } from "./load.ts";
@@ -15,7 +15,7 @@ import { cpuUs, VALUE_BYTES, type Request } from "./protocol.ts";
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
 /** For a single-member cluster, the time from the start of open to the first read. */
 let firstReadMs = Number.NaN;
-const engine = await serveOrders(openEngine, handleRequest);
+const engine = await serveCommands(openEngine, handleRequest);
 
 async function openEngine(): Promise<Engine> {
   watchStalls();

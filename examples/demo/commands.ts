@@ -75,19 +75,19 @@ export class Commands {
       case "put": {
         if (first === undefined || second === undefined) return this.#usage("put KEY VALUE");
         print(
-          `ok, revision ${(await this.#nextNode().ask<Responses["put"]>({ kind: "put", key: first, value: second })).revision}`,
+          `ok, revision ${(await this.#nextNode().request<Responses["put"]>({ kind: "put", key: first, value: second })).revision}`,
         );
         break;
       }
       case "get": {
         if (first === undefined) return this.#usage("get KEY");
-        const kv = await this.#nextNode().ask<Responses["get"]>({ kind: "get", key: first });
+        const kv = await this.#nextNode().request<Responses["get"]>({ kind: "get", key: first });
         print(kv === undefined ? "(no such key)" : formatKeyValue(kv));
         break;
       }
       case "del": {
         if (first === undefined) return this.#usage("del KEY");
-        const { deleted, revision } = await this.#nextNode().ask<Responses["delete"]>({ kind: "delete", key: first });
+        const { deleted, revision } = await this.#nextNode().request<Responses["delete"]>({ kind: "delete", key: first });
         print(deleted === 0 ? "(no such key)" : `deleted, revision ${revision}`);
         break;
       }
@@ -95,7 +95,7 @@ export class Commands {
         if (first === undefined || second === undefined || third === undefined) return this.#usage("cas KEY OLD NEW");
         const expected = second === "-" ? undefined : second;
         print(
-          (await this.#nextNode().ask<Responses["compareAndSwap"]>({
+          (await this.#nextNode().request<Responses["compareAndSwap"]>({
             kind: "compareAndSwap",
             key: first,
             expected,
@@ -107,7 +107,7 @@ export class Commands {
         break;
       }
       case "range": {
-        const { kvs, revision } = await this.#nextNode().ask<Responses["range"]>({ kind: "range", prefix: first });
+        const { kvs, revision } = await this.#nextNode().request<Responses["range"]>({ kind: "range", prefix: first });
         for (const kv of kvs) print(formatKeyValue(kv));
         print(`${kvs.length} keys, as of revision ${revision}`);
         break;
@@ -115,13 +115,13 @@ export class Commands {
       case "watch": {
         if (first === undefined) return this.#usage("watch PREFIX");
         const node = this.#nextNode();
-        const { revision } = await node.ask<Responses["watch"]>({ kind: "watch", prefix: first });
+        const { revision } = await node.request<Responses["watch"]>({ kind: "watch", prefix: first });
         this.#watches.set(node.name, (this.#watches.get(node.name) ?? 0) + 1);
         print(`watching from revision ${revision + 1}, on ${node.name}`);
         break;
       }
       case "members": {
-        for (const member of await this.#nextNode().ask<Responses["members"]>({ kind: "members" })) {
+        for (const member of await this.#nextNode().request<Responses["members"]>({ kind: "members" })) {
           const node = this.#find(member.name);
           const state = node?.isRunning === true ? `pid ${node.pid}${member.isLeader ? ", leader" : ""}` : "not running";
           print(`${member.name}  ${member.address}  ${state}`);
@@ -142,7 +142,7 @@ export class Commands {
         this.#watches.delete(node.name);
         if (this.#cluster.running.length >= 2) {
           const leader = await this.#cluster.leader();
-          print(`${leader.name} is the leader in term ${(await leader.ask<Responses["leader"]>({ kind: "leader" })).term}`);
+          print(`${leader.name} is the leader in term ${(await leader.request<Responses["leader"]>({ kind: "leader" })).term}`);
         } else print("quorum lost: writes will block until a second node starts");
         break;
       }

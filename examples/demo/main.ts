@@ -120,7 +120,7 @@ async function main(): Promise<number> {
   const lines = input === "none" ? undefined : new LineReader();
   try {
     await cluster.start();
-    const members = await cluster.nodes[0]?.ask<Responses["members"]>({ kind: "members" });
+    const members = await cluster.nodes[0]?.request<Responses["members"]>({ kind: "members" });
     for (const { name, address } of members ?? [])
       print(`  ${name}  pid ${cluster.nodes.find((node) => node.name === name)?.pid}, listening on ${address}`);
     const first = input === "commands" ? await lines?.next(FIRST_COMMAND_TIMEOUT_MS) : undefined;
@@ -133,7 +133,7 @@ async function main(): Promise<number> {
         for (const line of help) print(`  ${line}`);
       } else {
         const leader = await cluster.leader();
-        print(`${leader.name} is the leader in term ${(await leader.ask<Responses["leader"]>({ kind: "leader" })).term}.`);
+        print(`${leader.name} is the leader in term ${(await leader.request<Responses["leader"]>({ kind: "leader" })).term}.`);
       }
       await runCommands(cluster, lines, first);
     }

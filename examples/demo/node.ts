@@ -4,7 +4,7 @@
  *
  *   node node.js OPTIONS        the options of Engine.open, as JSON
  */
-import { serveOrders, tell } from "../../test/support/process-cluster.ts";
+import { serveCommands, tell } from "../../test/support/process-cluster.ts";
 import { Engine, EngineError, type EngineOptions, type KeyValue } from "d-engine";
 import type { Responses, DemoRequest, PlainKeyValue } from "./protocol.ts";
 
@@ -16,7 +16,7 @@ const toPlain = (kv: KeyValue): PlainKeyValue => ({
 });
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open(options), handleRequest);
+const engine = await serveCommands(() => Engine.open(options), handleRequest);
 
 async function printWatch(prefix: string): Promise<{ readonly revision: number }> {
   const watch = engine.watch({ prefix });

@@ -74,7 +74,11 @@ test("the advice about settings leads to a valid configuration", async (context)
       [`--${cert} --${key}`, /listen-client-urls has no https URL/, tls],
       [securePeer, /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/, `+${peerTls}`],
       [`${securePeer},http://127.0.0.1:2381 ${peerTls}`, /cannot mix https/, `${securePeer},https://127.0.0.1:2381 ${peerTls}`],
-      [`${peer} --peer-cert-allowed-cn n1`, /requires peer-cert-file and https/, `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`],
+      [
+        `${peer} --peer-cert-allowed-cn n1`,
+        /requires peer-cert-file and https/,
+        `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`,
+      ],
       [
         `${securePeer} --peer-auto-tls --peer-${ca}`,
         /remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file/,
@@ -145,7 +149,11 @@ test("the advice of client commands leads to success", async (context) => {
       ["stauts", /did you mean status/, "status"],
       ["get k --nothing", /get --help for usage/, "get --help"],
       ["history k --limit 1", /--limit 0 to show all/, "history k --limit 0"],
-      ["watch k --rev 2 --count 1", /before revision 3 has been compacted: start from that revision/, "watch k --rev 3 --count 1"],
+      [
+        "watch k --rev 2 --count 1",
+        /before revision 3 has been compacted: start from that revision/,
+        "watch k --rev 3 --count 1",
+      ],
       [
         "limit set prefix k",
         /specify --bytes, --keys, --watches or --operations/,

@@ -11,11 +11,10 @@ import type { CommandLine } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { connectionOf } from "./remote.ts";
+import { CLI_OUTAGE_MS_MAX } from "./limits.ts";
 
-/** How long a command that runs until interrupted waits for a server after losing its connection. */
-const OUTAGE_MS_MAX = 30_000;
 /** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
-const CONNECT_TIMEOUT_MS = { min: 10, max: 5_000 };
+const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 /** A server that is slow or was shutting down is retried until --timeout. Any other connection error is reported at once. */
 const TRANSIENT_CONNECT_ERROR = /(within|timed out after) \d+ ms|deadline|\blost\b|too many requests/i;
 
@@ -40,9 +39,9 @@ export async function withClient<T>(
   use: (connected: CommandClient) => Promise<T>,
   options: OutageOptions = {},
 ): Promise<T> {
-  const settings = connectOptionsOf(line, io);
+  const settings = toConnectOptions(line, io);
   const unreachable = new AbortController();
-  const giveUp = (reason: string): void => unreachable.abort(unavailable(reason));
+  const abortUnreachable = (reason: string): void => unreachable.abort(unavailable(reason));
   const signal = AbortSignal.any([io.signal, unreachable.signal]);
   let outage: NodeJS.Timeout | undefined;
   // connect() reports its connection state only through its log.
@@ -51,10 +50,10 @@ export async function withClient<T>(
     if (typeof reason !== "string") return;
     if (address !== undefined) {
       options.onConnectionLost?.(reason);
-      outage = setTimeout(giveUp, options.outageMsMax ?? OUTAGE_MS_MAX, reason);
+      outage = setTimeout(abortUnreachable, options.outageMsMax ?? CLI_OUTAGE_MS_MAX, reason);
     } else if (client === undefined) {
       if (TRANSIENT_CONNECT_ERROR.test(reason)) options.onConnectionLost?.(reason);
-      else giveUp(reason);
+      else abortUnreachable(reason);
     }
   };
   let client: Client | undefined;
@@ -72,7 +71,7 @@ export async function withClient<T>(
   }
 }
 
-function connectOptionsOf(line: CommandLine, io: ProcessIo): ConnectOptions & { readonly timeoutMs: number } {
+function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions & { readonly timeoutMs: number } {
   const { endpoints, timeoutMs, tls, credentials } = connectionOf(line, io.environment);
   // ETCDCTL_CACERT may be set while the endpoints are http URLs, which connect() does not accept together.
   const secure = tls === undefined ? [] : endpoints.filter(isSecure);
@@ -84,7 +83,7 @@ function connectOptionsOf(line: CommandLine, io: ProcessIo): ConnectOptions & { 
         : { username: credentials.name, password: credentials.password ?? "" },
     timeoutMs,
     waitForServerMs: timeoutMs,
-    connectTimeoutMs: Math.max(CONNECT_TIMEOUT_MS.min, Math.min(timeoutMs, CONNECT_TIMEOUT_MS.max)),
+    connectTimeoutMs: Math.max(CONNECT_TIMEOUT_RANGE_MS.min, Math.min(timeoutMs, CONNECT_TIMEOUT_RANGE_MS.max)),
     // --endpoints selects the members, for example to inspect one with an eventual read.
     discovery: false,
     // A command never blocks its event loop.

@@ -9,7 +9,7 @@ import { toGrpcError, withClient } from "./client.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "./exit.ts";
-import { CLI_LEASE_TTL_SECONDS_DEFAULT } from "./limits.ts";
+import { CLI_LEASE_TTL_SECONDS_DEFAULT, LOST_LOCK_CALL_TIMEOUT_MS } from "./limits.ts";
 
 export const TTL_OPTION: OptionSpec = {
   name: "ttl",
@@ -18,11 +18,9 @@ export const TTL_OPTION: OptionSpec = {
   help: "Lease TTL: how long after this process dies another can take over. Default: 10",
 };
 
-const NOT_RENEWED = "lease could not be renewed in time";
-/** After a loss the servers are probably unreachable, so the CLI does not wait for a full --timeout. */
-const LOST_TIMEOUT_MS = 500;
+const NOT_RENEWED_REASON = "lease could not be renewed in time";
 
-export interface Holding {
+export interface LockHold {
   readonly lock: Leadership;
   readonly ttlMs: number;
   /** Aborted when the command is interrupted or the lock is lost. */
@@ -33,11 +31,11 @@ export interface Holding {
  * Acquires the lock, runs `use` and releases the lock. A lock is an election whose value is empty, as in etcdctl.
  * Resolves with EXIT.no if the wait is interrupted, and rejects with an ExitError if the lock is lost.
  */
-export function withHolding(
+export function withLockHold(
   line: CommandLine,
   io: ProcessIo,
   { name, value }: { readonly name: string; readonly value: string },
-  use: (keepAlive: Holding) => Promise<ExitCode>,
+  use: (hold: LockHold) => Promise<ExitCode>,
 ): Promise<ExitCode> {
   const ttlMs = (line.number("ttl") ?? CLI_LEASE_TTL_SECONDS_DEFAULT) * 1_000;
   if (ttlMs < 1_000) throw usageError("--ttl must be at least 1 second");
@@ -50,16 +48,16 @@ export function withHolding(
       await election.leader({ signal });
       const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
         if (io.signal.aborted) return undefined;
-        throw signal.aborted ? lostError(name, NOT_RENEWED) : error;
+        throw signal.aborted ? lostError(name, NOT_RENEWED_REASON) : error;
       });
       if (lock === undefined) return EXIT.negative;
       try {
         const code = await use({ lock, ttlMs, signal: AbortSignal.any([io.signal, lock.signal]) });
-        if (lock.signal.aborted) throw lostError(name, await causeOfLoss(client, lock));
+        if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
         return code;
       } finally {
         // If this fails, the lease expires.
-        await lock.resign({ timeoutMs: lock.signal.aborted ? LOST_TIMEOUT_MS : timeoutMs }).catch(() => {});
+        await lock.resign({ timeoutMs: lock.signal.aborted ? LOST_LOCK_CALL_TIMEOUT_MS : timeoutMs }).catch(() => {});
       }
     },
     { outageMsMax: Math.min(ttlMs, TIMER_MS_MAX) },
@@ -67,7 +65,7 @@ export function withHolding(
 }
 
 /** Resolves when the command is interrupted or the lock is lost. */
-export async function holdUntilEnd({ signal }: Holding): Promise<ExitCode> {
+export async function holdUntilAborted({ signal }: LockHold): Promise<ExitCode> {
   if (!signal.aborted) await once(signal, "abort");
   return EXIT.ok;
 }
@@ -77,12 +75,12 @@ function lostError(name: string, cause: string): ExitError {
 }
 
 /** A holder does not learn why its renewals failed, so this checks whether the user still has access to the key. */
-async function causeOfLoss(client: Client, { key, signal }: Leadership): Promise<string> {
+async function diagnoseLoss(client: Client, { key, signal }: Leadership): Promise<string> {
   const isDenial = (error: unknown): boolean =>
     EngineError.is(error, "PERMISSION_DENIED") || EngineError.is(error, "UNAUTHENTICATED");
   const error = await client
-    .txn({ success: [{ get: key }, { delete: key }] }, { timeoutMs: LOST_TIMEOUT_MS })
+    .txn({ success: [{ get: key }, { delete: key }] }, { timeoutMs: LOST_LOCK_CALL_TIMEOUT_MS })
     .catch((thrown: unknown) => thrown);
-  if (isDenial(error)) return `its lease may not be renewed: ${withAuthHint(messageOf(toGrpcError(error)))}`;
-  return messageOf(signal.reason).endsWith(KEY_LOST_REASON) ? KEY_LOST_REASON : NOT_RENEWED;
+  if (isDenial(error)) return `cannot renew its lease: ${withAuthHint(messageOf(toGrpcError(error)))}`;
+  return messageOf(signal.reason).endsWith(KEY_LOST_REASON) ? KEY_LOST_REASON : NOT_RENEWED_REASON;
 }

@@ -201,3 +201,19 @@ export const METRICS_REQUEST_TIMEOUT_MS = 20_000;
  * even a fresh one may be rejected.
  */
 export const CLI_TOKEN_ATTEMPTS_MAX = 3;
+
+// Reconnecting
+
+/**
+ * How long a command that runs until interrupted waits for a server after losing its connection,
+ * which covers a server restart.
+ */
+export const CLI_OUTAGE_MS_MAX = 30_000;
+
+// Timeouts
+
+/**
+ * Timeout for the calls that `lock` and `elect` make after losing the lock. The servers are
+ * probably unreachable by then, so the CLI does not wait for a full --timeout.
+ */
+export const LOST_LOCK_CALL_TIMEOUT_MS = 500;

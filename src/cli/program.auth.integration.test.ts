@@ -69,7 +69,11 @@ for (const program of PROGRAMS) {
       );
       await root.expectFailure("user grant-role app alice", EXIT.rejected, /user name not found \(list users with user list/);
       await anonymous.expectOutput("auth enable", "authentication enabled\n");
-      await root.expectFailure("user delete root", EXIT.rejected, /user root and its role root cannot be removed while authentication is enabled/);
+      await root.expectFailure(
+        "user delete root",
+        EXIT.rejected,
+        /user root and its role root cannot be removed while authentication is enabled/,
+      );
       await root.expectOutput("user get root --detail", "root\n  readwrite  all keys\n");
       await root.expectOutput("role list -o json", '["app","root"]\n');
     });
@@ -79,7 +83,7 @@ for (const program of PROGRAMS) {
       await alice.expectOutput("get app/k --raw", "the value");
       await alice.expectFailure("put other v", EXIT.rejected, /permission denied\n$/);
       await alice.expectFailure("lock other", EXIT.rejected, /permission denied\n$/);
-      await alice.expectFailure("watch other", EXIT.rejected, /the watch was ended: etcdserver: permission denied\n$/);
+      await alice.expectFailure("watch other", EXIT.rejected, /watch canceled: etcdserver: permission denied\n$/);
       await alice.expectFailure("elect other --listen", EXIT.rejected, /permission denied\n$/);
       await alice.expectFailure("user list", EXIT.rejected, /permission denied\n$/);
       for (const command of ["get app/k", "watch app/k", "lock app/l"])
@@ -141,7 +145,7 @@ for (const program of PROGRAMS) {
         await root.expectOutput("user revoke-role alice app", "revoked role app from user alice\n");
         const [lost, denied] = await Promise.all([lock.exited, keepAlive.exited]);
         assert.deepEqual([lost.code, denied.code], [EXIT.rejected, EXIT.rejected]);
-        assert.match(lost.stderr, /app\/l was lost: its lease may not be renewed: etcdserver: permission denied/);
+        assert.match(lost.stderr, /app\/l was lost: cannot renew its lease: etcdserver: permission denied/);
         assert.match(denied.stderr, /permission denied/);
       },
     );

@@ -298,10 +298,7 @@ test("the member, endpoint and status commands show a single member as leader", 
   const [member] = await json(["member", "list"]);
   assert.equal(member.name, "default");
   assert.deepEqual(member.clientUrls, [`http://${server.address}`]);
-  await expectOutput(
-    ["member", "list"],
-    /^id +name +role +peer urls +client urls\n[0-9a-f]{16} +default +voter /,
-  );
+  await expectOutput(["member", "list"], /^id +name +role +peer urls +client urls\n[0-9a-f]{16} +default +voter /);
   const [status] = await json(["endpoint", "status"]);
   assert.deepEqual(
     [status.endpoint, status.role, status.memberId, status.leader],

@@ -23,6 +23,6 @@ export interface ClientSettings {
   /** Approximate number of bytes that a scan holds at a time. */
   readonly scanPageBytes: number;
   /** Minimum TTL of a kept-alive lease. */
-  readonly keptTtlMsMin: number;
+  readonly keepAliveTtlMsMin: number;
   readonly log: ((record: LogRecord) => void) | undefined;
 }

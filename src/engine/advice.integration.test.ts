@@ -51,7 +51,9 @@ test("the advice of Engine.open() about its options leads to an open engine", as
   });
   const unverified = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
   await check({ peer: unverified }, /requires insecure: true/, { peer: { ...unverified, insecure: true } });
-  await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /specify only one/, { peer: { listen, joinKey: JOIN_KEY } });
+  await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /specify only one/, {
+    peer: { listen, joinKey: JOIN_KEY },
+  });
   await check({ peer: { listen, joinKey: "short" } }, /openssl rand -hex 32/, { peer: { listen, joinKey: `${JOIN_KEY}\n` } });
   await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
 });

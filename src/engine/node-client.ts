@@ -78,13 +78,14 @@ export abstract class NodeClient {
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
     checkOptions(options, CALL_OPTIONS, "options");
     const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
-    const ended = new AbortController();
+    const waitController = new AbortController();
     const { clock } = this.#context;
-    const timer = timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => ended.abort("timeout"));
-    const onAbort = (): void => ended.abort("signal");
+    const timer =
+      timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => waitController.abort("timeout"));
+    const onAbort = (): void => waitController.abort("signal");
     if (options.signal !== undefined) addSharedAbortListener(options.signal, onAbort);
     try {
-      for await (const state of this.#status.state.subscribe(ended.signal)) {
+      for await (const state of this.#status.state.subscribe(waitController.signal)) {
         const leader = this.leader();
         if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
         if (state.kind === "failed")
@@ -99,7 +100,7 @@ export abstract class NodeClient {
         if (state.kind === "closed") break;
       }
       if (options.signal?.aborted === true) throw abortedError(options.signal, false);
-      if (ended.signal.aborted)
+      if (waitController.signal.aborted)
         throw new EngineError(
           "TIMEOUT",
           withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems),

@@ -128,7 +128,9 @@ describe("Engine.recover", () => {
       log: ({ fields }) => messages.push(String(fields?.["peerReason"])),
     });
     await until(() =>
-      messages.some((text) => /^this member belongs to cluster [0-9a-f]{16}, .* surviving member of a lost cluster\. Join it$/.test(text)),
+      messages.some((text) =>
+        /^this member belongs to cluster [0-9a-f]{16}, .* surviving member of a lost cluster\. Join it$/.test(text),
+      ),
     );
     await two.close();
     await engine.close();
@@ -193,6 +195,9 @@ describe("Engine.recover", () => {
     const other = newDirectory();
     await createMember(other);
     const foreign = await inspectRecoveryCandidate(other);
-    assert.throws(() => compareRecoveryCandidates([...reports, foreign]), hasCode("INVALID_ARGUMENT", /belong to different clusters/));
+    assert.throws(
+      () => compareRecoveryCandidates([...reports, foreign]),
+      hasCode("INVALID_ARGUMENT", /belong to different clusters/),
+    );
   });
 });

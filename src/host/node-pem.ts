@@ -18,8 +18,8 @@ export function readPem(source: string | Uint8Array, argument: string): string {
   const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
   if (typeof source !== "string" || isPem(text)) return text;
   try {
-    const found = statSync(text);
-    if (found.size > PEM_FILE_BYTES_MAX) throw new RangeError(`${text} is larger than ${PEM_FILE_BYTES_MAX >> 20} MiB`);
+    const stats = statSync(text);
+    if (stats.size > PEM_FILE_BYTES_MAX) throw new RangeError(`${text} is larger than ${PEM_FILE_BYTES_MAX >> 20} MiB`);
     const bytes = readFileSync(text);
     return argument.endsWith(".crl") ? crlToPem(bytes) : bytes.toString("utf8");
   } catch (cause) {

@@ -21,9 +21,7 @@ import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import type { Membership } from "./membership/membership.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Quota } from "./persistence/quota.ts";
-
-/** The granularity of deadlines, so that thousands of pending calls are scanned infrequently. */
-const EXPIRY_INTERVAL_MS = 20;
+import { CALL_EXPIRY_INTERVAL_MS } from "./limits.ts";
 
 export interface CallRouterOptions {
   readonly membership: Membership;
@@ -90,7 +88,7 @@ export class CallRouter {
   }
 
   /** Proposes a write that the node issues itself. */
-  writeOwn(write: InternalWrite): void {
+  writeInternal(write: InternalWrite): void {
     this.#write({ ...write, call: this.#internalWrites.add(write), isUrgent: true }, this.#options.now());
   }
 
@@ -111,7 +109,7 @@ export class CallRouter {
     this.#expireBy(this.#context.state.expireAt);
     if (now < this.#expireAt) return;
     const next = Math.min(...this.#options.parts.map((component) => component.expire?.(now) ?? Number.POSITIVE_INFINITY));
-    this.#expireAt = Math.max(next, now + EXPIRY_INTERVAL_MS);
+    this.#expireAt = Math.max(next, now + CALL_EXPIRY_INTERVAL_MS);
   }
 
   /** Fails every pending call when the node stops. */
@@ -144,7 +142,7 @@ export class CallRouter {
       },
       changeMember: (call, now) => this.#changeMember(call, now),
       announce: ({ clientAddresses }) => membership.addresses.announce(clientAddresses),
-      reloadPeerTls: ({ tls }) => this.#renewLinks(tls),
+      reloadPeerTls: ({ tls }) => this.#reloadPeerTls(tls),
       certificates: ({ certificates, peerPortWarning }) => {
         this.#peerPortWarning = peerPortWarning;
         this.#certificates = certificates;
@@ -181,7 +179,7 @@ export class CallRouter {
    * The caller's thread has validated the certificates. If this thread still cannot use them, peer
    * connections keep the old ones and the node continues.
    */
-  #renewLinks(tls: TlsConfig): void {
+  #reloadPeerTls(tls: TlsConfig): void {
     try {
       this.#context.transport?.setTls?.(tls);
     } catch (error) {

@@ -58,14 +58,14 @@ export interface Components {
   /** All components except the applier, which exists only once Raft has started. */
   readonly parts: readonly NodeComponent[];
   /** Returns the components that run in every iteration, in order. */
-  turnParts(applier: PolledComponent): readonly PolledComponent[];
+  getPolledComponents(applier: PolledComponent): readonly PolledComponent[];
 }
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
   const { environment, options, state, bootId, send } = context;
   const { membership, now } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
-  const write = (own: InternalWrite): void => calls.writeOwn(own);
+  const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
   const isHeld = (): boolean => state.holdsCalls;
 
   const fullMembers = new FullMembers(context);
@@ -158,7 +158,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
     [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
   };
-  const turnParts = (applier: PolledComponent): readonly PolledComponent[] =>
+  const getPolledComponents = (applier: PolledComponent): readonly PolledComponent[] =>
     [...beforeApplying, applier, ...afterApplying].filter(isPolled);
-  return { calls, proposals, reads, output, snapshots, fullDisk, status, frameHandlers, parts, turnParts };
+  return { calls, proposals, reads, output, snapshots, fullDisk, status, frameHandlers, parts, getPolledComponents };
 }

@@ -257,7 +257,9 @@ test("a new cluster with the same list rejects a member's directory from an earl
 
 test("no member fails when an impostor at a dead member's address rejects the others", async () => {
   const cluster = await LocalCluster.create(names);
-  const rejection = encodeFrame("control", [encodeRejection("incarnation: the cluster has recorded a different data directory for you")]);
+  const rejection = encodeFrame("control", [
+    encodeRejection("incarnation: the cluster has recorded a different data directory for you"),
+  ]);
   let rejections = 0;
   const impostor = createServer((socket) => {
     socket.on("error", () => {});

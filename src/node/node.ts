@@ -101,12 +101,12 @@ export class Node {
       fail,
       log: (level, message, fields) => post({ kind: "log", level, message, fields }),
       read: (call, now, serve) => this.#components.calls.read(call, now, serve),
-      write: (write) => this.#components.calls.writeOwn(write),
+      write: (write) => this.#components.calls.writeInternal(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
       clusterId: () => this.#membership.identity.clusterId,
       authStaleness: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
-      saveAuthEnabled: (isEnabled) => this.#membership.noteAuth(isEnabled),
+      saveAuthEnabled: (isEnabled) => this.#membership.saveAuthEnabled(isEnabled),
     });
     this.#state = state;
     this.#components = createComponents(this.#context, {
@@ -196,7 +196,7 @@ export class Node {
         options,
         storage,
         log: log ?? storage.recovered.log,
-        onProgress: (done) => report("loading", done),
+        onProgress: (fraction) => report("loading", fraction),
       });
       const createState = (host: StateHost): OpenedState => (opened = open(host));
       const node = new Node({
@@ -209,7 +209,7 @@ export class Node {
         deliver,
       });
       environment.observe?.(() => ({ raft: node.#raft, machine: opened?.kv?.kv, appliedIndex: node.#state.appliedIndex }));
-      if (storage.recovered.identity === undefined && log !== undefined) node.#membership.reportAlone();
+      if (storage.recovered.identity === undefined && log !== undefined) node.#membership.logSingleNodeBootstrap();
       await node.#start(log);
       return node;
     } catch (error) {
@@ -299,7 +299,7 @@ export class Node {
     });
     snapshots.start(raft, recovered.base.lastIncludedIndex);
     this.#membership.onRaftStarted(raft);
-    this.#polledComponents = this.#components.turnParts(this.#applier);
+    this.#polledComponents = this.#components.getPolledComponents(this.#applier);
   }
 
   receive(messages: readonly ToNode[]): void {

@@ -34,7 +34,7 @@ interface StatusInputs {
 /** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusSources {
   readonly quota: Quota;
-  readonly membership: Pick<Membership, "links" | "divergedMembers" | "wasRemoved">;
+  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved">;
   readonly reads: { readonly hasCaughtUp: boolean };
 }
 
@@ -103,7 +103,7 @@ export class StatusReporter {
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
     const { quota, membership } = this.#sources;
-    const { links: peers } = membership;
+    const { peerProblems: peers } = membership;
     const shortage = quota.rejection?.of;
     const { fullMembers } = quota;
     const corruptMembers = membership.divergedMembers;

@@ -103,8 +103,8 @@ class NativeConnection implements MemberConnection, CallStreamListener {
       this.revision = Math.max(this.revision, message.revision);
       if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
       if (response.kind === "hello") {
-        const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin } = response.limits;
-        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin };
+        const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = response.limits;
+        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin };
         checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";

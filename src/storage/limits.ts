@@ -17,7 +17,6 @@ export const IDENTITY_BYTES_MAX: number = 64 * 1024;
 
 // Addresses
 
-
 // Log appends
 
 /** Appends in flight to the disk thread: one is being synced while the next one is ready. */

@@ -53,7 +53,6 @@ export interface TransportLimits {
   readonly idleIntervalsMax: number;
 }
 
-
 // Handshake
 
 /** Maximum size of each string in a handshake, which comes from an unauthenticated peer. */

@@ -21,7 +21,7 @@ export interface MemberLimits {
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
   readonly responseBytesMax: number;
-  readonly keptTtlMsMin: number;
+  readonly keepAliveTtlMsMin: number;
 }
 
 /** Any message from a member. */

@@ -162,7 +162,7 @@ export class ChaosClients {
         throw new NodeCommandError({ code: "GONE", mayHaveApplied: false, message: `${target.name} is not running` });
       return viaEtcdApi
         ? this.#etcdClient(target).perform(body, consistency)
-        : node.ask<PerformResult>({ kind: "perform", body, consistency });
+        : node.request<PerformResult>({ kind: "perform", body, consistency });
     });
   }
 
@@ -295,7 +295,7 @@ export class ChaosClients {
    */
   async #request<T>(member: ChaosMember, command: MemberCommand): Promise<T | undefined> {
     try {
-      return await member.process?.ask<T>(command);
+      return await member.process?.request<T>(command);
     } catch (error) {
       if (!(error instanceof NodeCommandError)) throw error;
       return undefined;

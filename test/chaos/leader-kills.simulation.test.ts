@@ -22,7 +22,7 @@ test(
         times.push(await measureFailover(clients, others, killedAt));
         await leader.start();
         // Kill the next leader only once this node can replace it.
-        await leader.ask({ kind: "leader" });
+        await leader.request({ kind: "leader" });
       }
       await clients.stop();
       const { operations, unknown, revision } = await clients.check(cluster.nodes);

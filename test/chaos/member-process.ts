@@ -9,7 +9,7 @@ import { Engine, EngineError, type Lease, type Watch } from "d-engine";
 import { serve } from "d-engine/server";
 import { watchedBatch } from "../simulation/workloads/workload.ts";
 import { readChanges, perform } from "../support/operations.ts";
-import { serveOrders, tell, type Leadership } from "../support/process-cluster.ts";
+import { serveCommands, tell, type Leadership } from "../support/process-cluster.ts";
 import type {
   MembershipReport,
   ChangeCommand,
@@ -31,7 +31,7 @@ const { engine: options, listen, logFile, faulty } = JSON.parse(process.argv[2] 
 setEnvironmentData("faulty", faulty);
 const leases = new Map<string, Lease>();
 const watches = new Map<number, Watch>();
-const engine = await serveOrders(open, execute);
+const engine = await serveCommands(open, execute);
 
 async function open(): Promise<Engine> {
   const opened = await Engine.open({

@@ -179,7 +179,7 @@ export class ChaosMember {
   async leave(): Promise<void> {
     const { node } = this;
     this.#isOpen = false;
-    await node?.ask({ kind: "leave" }).catch(() => {});
+    await node?.request({ kind: "leave" }).catch(() => {});
     await this.kill();
   }
 
@@ -207,7 +207,7 @@ export class ChaosMember {
       return undefined;
     }
     const status = await Promise.race([
-      node.ask<MemberStatus>({ kind: "status" }).catch(() => undefined),
+      node.request<MemberStatus>({ kind: "status" }).catch(() => undefined),
       sleep(POLL_INTERVAL_MS),
     ]);
     if (status === undefined || node !== this.node) return undefined;
@@ -232,7 +232,7 @@ export class ChaosMembers {
   /** Starts the initial members. Resolves when all of them are ready. */
   async start(): Promise<void> {
     await Promise.all(this.wanted.map((member) => member.start()));
-    await Promise.all(this.wanted.map((member) => member.node?.ask({ kind: "leader" })));
+    await Promise.all(this.wanted.map((member) => member.node?.request({ kind: "leader" })));
     void this.#pollLoop();
   }
 
@@ -265,7 +265,7 @@ export class ChaosMembers {
   async ask<T>(command: MemberCommand): Promise<T | undefined> {
     for (const { node } of this.open) {
       try {
-        return await node?.ask<T>(command);
+        return await node?.request<T>(command);
       } catch (error) {
         if (!(error instanceof NodeCommandError)) throw error;
       }

@@ -199,7 +199,7 @@ class ChaosRun {
     for (const { name, node } of nodes) {
       // The member may not have applied the revision yet.
       const hash = await this.#waitFor(`${name} has all data`, () =>
-        node.ask<number>({ kind: "hash", revision }).then(
+        node.request<number>({ kind: "hash", revision }).then(
           (value) => ({ value }),
           () => undefined,
         ),
@@ -209,8 +209,8 @@ class ChaosRun {
     checkHashes(hashes);
     const histories = new Map<string, readonly DataChange[]>();
     for (const { name, node } of nodes) {
-      const from = Math.max(2, await node.ask<number>({ kind: "beginning" }));
-      histories.set(name, await node.ask<readonly DataChange[]>({ kind: "changes", from, through: revision }));
+      const from = Math.max(2, await node.request<number>({ kind: "beginning" }));
+      histories.set(name, await node.request<readonly DataChange[]>({ kind: "changes", from, through: revision }));
     }
     return commonHistory(histories);
   }

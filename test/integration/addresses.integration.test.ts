@@ -64,7 +64,7 @@ test(
     for (const name of NAMES) machines.set(name, await router.addMachine());
     for (const [name, { ip }] of machines) setHost(name, ip);
     await Promise.all([...machines].map(([name, { ip }]) => start(name, ip)));
-    await Promise.all([...nodes.values()].map((node) => node.ask({ kind: "leader" })));
+    await Promise.all([...nodes.values()].map((node) => node.request({ kind: "leader" })));
     const leader = await leaderOf([...nodes.values()]);
     const name = NAMES.find((peer) => peer !== leader.name)!;
 
@@ -81,7 +81,7 @@ test(
     const assertRediscovered = async (ip: string): Promise<void> => {
       await start(name, ip);
       const startedAt = performance.now();
-      await nodes.get(name)!.ask({ kind: "leader" });
+      await nodes.get(name)!.request({ kind: "leader" });
       const ms = Math.round(performance.now() - startedAt);
       t.diagnostic(`rediscovered at ${ip} after ${ms} ms`);
       assert.ok(ms < REDISCOVERY_MS_MAX, `${ms} ms`);

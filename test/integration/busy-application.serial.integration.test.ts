@@ -10,7 +10,7 @@ import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type Wat
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 const load = (node: TestNode, ms: number, prefix: string, clients = 4): Promise<LoadResult> =>
-  node.ask<LoadResult>({ kind: "load", load: { clients, ms, valueBytes: 256, prefix } });
+  node.request<LoadResult>({ kind: "load", load: { clients, ms, valueBytes: 256, prefix } });
 
 /** Pins all of the process's threads to one core. Returns false if the command is unavailable. */
 const pinToOneCore = ({ pid }: TestNode): boolean =>
@@ -28,7 +28,7 @@ test(
       const followers = cluster.nodes.filter((node) => node !== leader);
       const before = await leadershipSeenBy(cluster.nodes);
 
-      const blocked = leader.ask({ kind: "block", ms: 10_000 });
+      const blocked = leader.request({ kind: "block", ms: 10_000 });
       const [throughFollower] = await Promise.all([load(followers[0] as TestNode, 9_500, "a/"), blocked]);
       t.diagnostic(formatResult("through a follower, with the leader's main thread blocked", throughFollower));
       assert.equal(throughFollower.failed, 0);
@@ -43,7 +43,7 @@ test(
       );
       const [whileHashing] = await Promise.all([
         load(leader, 29_000, "b/"),
-        leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 }),
+        leader.request({ kind: "hash", inFlight: 8, ms: 30_000 }),
       ]);
       t.diagnostic(formatResult("on the leader, with eight hashes in flight", whileHashing));
       assert.equal(whileHashing.failed, 0);
@@ -55,7 +55,7 @@ test(
 
 test("a node works while the pool's only thread is permanently blocked", { timeout: 60_000 }, async (t) => {
   await withCluster({ nodes: 3, env: { UV_THREADPOOL_SIZE: "1" } }, async (cluster) => {
-    for (const node of cluster.nodes) await node.ask({ kind: "blockPool", threads: 4 });
+    for (const node of cluster.nodes) await node.request({ kind: "blockPool", threads: 4 });
     const leader = await cluster.leader();
     const result = await load(leader, 2_000, "a/");
     t.diagnostic(formatResult("thread pool blocked on every node", result));
@@ -65,8 +65,8 @@ test("a node works while the pool's only thread is permanently blocked", { timeo
     const [follower] = await cluster.followers();
     await follower?.kill();
     await follower?.start();
-    await follower?.ask({ kind: "blockPool", threads: 4 });
-    await follower?.ask({ kind: "leader" });
+    await follower?.request({ kind: "blockPool", threads: 4 });
+    await follower?.request({ kind: "leader" });
     const after = await load(follower as TestNode, 1_000, "b/");
     assert.equal(after.failed, 0);
     assert.ok(after.writes > 10);
@@ -85,16 +85,16 @@ test(
       const leader = await cluster.leader();
       const [watcher] = await cluster.followers();
       assert.ok(watcher !== undefined);
-      await watcher.ask({ kind: "watch", prefix: "flood/", watches });
+      await watcher.request({ kind: "watch", prefix: "flood/", watches });
       const flood = (ms: number): Promise<LoadResult> =>
-        leader.ask<LoadResult>({ kind: "load", load: { clients: 200, ms, valueBytes: 16, prefix: "flood/", perSecond } });
+        leader.request<LoadResult>({ kind: "load", load: { clients: 200, ms, valueBytes: 16, prefix: "flood/", perSecond } });
       // Establish a baseline for memory growth while the main thread is still reading.
       const warmup = await flood(3_000);
-      await watcher.ask<WatchTotals>({ kind: "watched" });
-      const rssBefore = await watcher.ask<number>({ kind: "memory" });
+      await watcher.request<WatchTotals>({ kind: "watched" });
+      const rssBefore = await watcher.request<number>({ kind: "memory" });
 
-      const [unread] = await Promise.all([flood(9_500), watcher.ask({ kind: "block", ms: 10_000 })]);
-      const rssAfter = await watcher.ask<number>({ kind: "memory" });
+      const [unread] = await Promise.all([flood(9_500), watcher.request({ kind: "block", ms: 10_000 })]);
+      const rssAfter = await watcher.request<number>({ kind: "memory" });
       const growthMiB = (rssAfter - rssBefore) / (1 << 20);
       t.diagnostic(
         `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; the watcher's process grew by ${growthMiB.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
@@ -102,10 +102,10 @@ test(
       assert.equal(warmup.failed + unread.failed, 0);
 
       const expectedEvents = (warmup.writes + unread.writes) * watches;
-      let seen = await watcher.ask<WatchTotals>({ kind: "watched" });
+      let seen = await watcher.request<WatchTotals>({ kind: "watched" });
       for (let i = 0; seen.events < expectedEvents && seen.ended === "" && i < 600; i += 1) {
         await sleep(50);
-        seen = await watcher.ask<WatchTotals>({ kind: "watched" });
+        seen = await watcher.request<WatchTotals>({ kind: "watched" });
       }
       assert.deepEqual(
         { events: seen.events, outOfOrder: seen.outOfOrder, ended: seen.ended },

@@ -35,7 +35,7 @@ test(
           await sleep(20);
         }
         leader.signal("SIGCONT");
-        await leader.ask({ kind: "leader" });
+        await leader.request({ kind: "leader" });
       }
       await Promise.all(probes);
       await clients.stop();

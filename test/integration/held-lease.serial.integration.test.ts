@@ -13,7 +13,7 @@ const TTL_MS = 2_000;
 const BLOCK_MS = 5_000;
 
 const keyExists = async (node: TestNode, key: string): Promise<boolean> => {
-  const { values } = await node.ask<PerformResult>({
+  const { values } = await node.request<PerformResult>({
     kind: "perform",
     body: { kind: "get", keys: [key] },
     consistency: "linearizable",
@@ -29,11 +29,11 @@ test(
       const [busy, hanging] = await cluster.followers();
       const leader = await cluster.leader();
       assert.ok(busy !== undefined && hanging !== undefined);
-      await busy.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "busy" });
-      await hanging.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 1_000, key: "hanging" });
+      await busy.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "busy" });
+      await hanging.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 1_000, key: "hanging" });
       const [kept, lost] = await Promise.all([
-        busy.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
-        hanging.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
+        busy.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
+        hanging.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS }),
       ]);
       t.diagnostic(`after ${BLOCK_MS} ms: the surviving lease has ${kept.remainingMs.toFixed(0)} ms left`);
       assert.equal(kept.thrown, undefined);
@@ -78,9 +78,9 @@ test(
     await writeFile(preloaded, clockJumpScript(triggerFile));
     await withCluster({ nodes: 1, execArgv: ["--require", preloaded] }, async (cluster) => {
       const node = await cluster.leader();
-      await node.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "held" });
+      await node.request({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "held" });
       await writeFile(triggerFile, "");
-      const held = await node.ask<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS });
+      const held = await node.request<LeaseCheck>({ kind: "blockHolding", ms: BLOCK_MS });
       assert.equal(held.thrown, undefined);
       assert.ok(held.remainingMs > 0);
       assert.equal(await keyExists(node, "held"), true);
@@ -96,7 +96,7 @@ for (const [nodes, name] of [
     await withCluster({ nodes }, async (cluster) => {
       const ttlMs = 5_000;
       const heldAt = performance.now();
-      await (await cluster.leader()).ask({ kind: "hold", ttlMs, appLagMsMax: 30_000, key: "held" });
+      await (await cluster.leader()).request({ kind: "hold", ttlMs, appLagMsMax: 30_000, key: "held" });
       const starts: number[] = [];
       do {
         await Promise.all(cluster.nodes.map((node) => node.kill()));

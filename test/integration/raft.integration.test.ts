@@ -38,7 +38,7 @@ async function runTransfers(
     const to = (i * 7 + 3) % ACCOUNTS;
     try {
       // oxlint-disable-next-line no-await-in-loop -- one after the other
-      const receipt = await node.ask<{ readonly done: boolean }>({
+      const receipt = await node.request<{ readonly done: boolean }>({
         kind: "propose",
         command: { kind: "transfer", from: account(from), to: account(to), amount: 1 },
       });
@@ -68,7 +68,7 @@ test(
       const [first] = cluster.nodes as [TestNode];
       for (let at = 0; at < ACCOUNTS; at++) {
         // oxlint-disable-next-line no-await-in-loop -- a few
-        await first.ask({ kind: "propose", command: { kind: "deposit", to: account(at), amount: 1_000 } });
+        await first.request({ kind: "propose", command: { kind: "deposit", to: account(at), amount: 1_000 } });
       }
       const zeros = (): number[] => Array.from({ length: ACCOUNTS }, () => 0);
       const totals: TransferTotals = { certain: zeros(), maybeIn: zeros(), maybeOut: zeros() };
@@ -88,12 +88,14 @@ test(
         // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.start();
         // oxlint-disable-next-line no-await-in-loop -- as above
-        await leader.ask({ kind: "leader" });
+        await leader.request({ kind: "leader" });
       }
       control.stopped = true;
       const done = (await Promise.all(clients)).reduce((sum, count) => sum + count, 0);
       const balances = await Promise.all(
-        cluster.nodes.map((node) => Promise.all(zeros().map((_, at) => node.ask<number>({ kind: "query", query: account(at) })))),
+        cluster.nodes.map((node) =>
+          Promise.all(zeros().map((_, at) => node.request<number>({ kind: "query", query: account(at) }))),
+        ),
       );
       for (const memberBalances of balances) {
         assert.deepEqual(memberBalances, balances[0], "every member has the same balances");

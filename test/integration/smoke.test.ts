@@ -22,7 +22,7 @@ test("three processes lose no acknowledged write when their leader is killed", {
     assert.notEqual(await cluster.leader(), killed);
     await moreWrites();
     await killed.start();
-    await killed.ask({ kind: "leader" });
+    await killed.request({ kind: "leader" });
     await moreWrites();
     await clients.stop();
     await clients.check(cluster.nodes);

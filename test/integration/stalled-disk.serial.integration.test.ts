@@ -21,11 +21,11 @@ test(
       const leader = await cluster.leader();
       const followers = cluster.nodes.filter((node) => node !== leader);
       const before = await leadershipSeenBy(cluster.nodes);
-      const termBefore = (await leader.ask<NodeSummary>({ kind: "status" })).term ?? 0;
+      const termBefore = (await leader.request<NodeSummary>({ kind: "status" })).term ?? 0;
       const stall = async (name: string, node: TestNode, from: TestNode): Promise<void> => {
         const faultFile = path.join(cluster.directory, `n${cluster.nodes.indexOf(node) + 1}.fault`);
         writeFileSync(faultFile, `stall ${STALL_MS}`);
-        const result = await from.ask<LoadResult>({
+        const result = await from.request<LoadResult>({
           kind: "load",
           load: { clients: 8, ms: STALL_MS + 2_000, valueBytes: 256, prefix: `${name}/` },
         });
@@ -39,7 +39,7 @@ test(
       await stall("follower", followers[0] as TestNode, leader);
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before, "there was no election");
       await stall("leader", leader, followers[1] as TestNode);
-      const { isLeader, term } = await leader.ask<NodeSummary>({ kind: "status" });
+      const { isLeader, term } = await leader.request<NodeSummary>({ kind: "status" });
       assert.equal(isLeader, false);
       assert.equal(term, termBefore + 1, "leadership was transferred once, with no other election");
     });

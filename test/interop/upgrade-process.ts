@@ -7,7 +7,7 @@
  * OPTIONS are the options of Engine.open, as JSON.
  */
 import { Engine, type EngineOptions } from "../../src/index.ts";
-import { serveOrders, tell, type CommonCommand, type Leadership } from "../support/process-cluster.ts";
+import { serveCommands, tell, type CommonCommand, type Leadership } from "../support/process-cluster.ts";
 
 export type UpgradeCommand =
   /** Writes and reads continuously until "stop". Every write uses a unique key under `prefix`. */
@@ -31,7 +31,7 @@ export interface WriteTotals {
 }
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open({ ...options, log: tell }), execute);
+const engine = await serveCommands(() => Engine.open({ ...options, log: tell }), execute);
 
 let isWriting = false;
 let writes = 0;

@@ -48,12 +48,12 @@ class Upgrade {
 
   /** Starts a node writing under new keys. */
   async write(node: Node): Promise<void> {
-    await node.ask({ kind: "write", prefix: `${node.name}/${this.#runs++}`, clients: CLIENTS });
+    await node.request({ kind: "write", prefix: `${node.name}/${this.#runs++}`, clients: CLIENTS });
   }
 
   /** Asserts that none of the node's calls failed. */
   async stopWriting(node: Node): Promise<void> {
-    const { writes, errors } = await node.ask<WriteTotals>({ kind: "stop" });
+    const { writes, errors } = await node.request<WriteTotals>({ kind: "stop" });
     assert.deepEqual(errors, [], `calls on ${node.name} failed`);
     assert.ok(writes > 0, `${node.name} has written something`);
     this.#writes += writes;
@@ -71,7 +71,7 @@ class Upgrade {
       onDown?.(node);
       await sleep(300);
       await node.start(program);
-      await node.ask({ kind: "leader" });
+      await node.request({ kind: "leader" });
       await this.write(node);
       await onUp?.(node);
     }
@@ -83,11 +83,11 @@ class Upgrade {
     for (const node of nodes) await this.stopWriting(node);
     const results: { readonly values: readonly string[]; readonly count: number }[] = [];
     // These reads are linearizable, which ensures that each member has applied everything.
-    for (const node of nodes) results.push(await node.ask({ kind: "values" }));
+    for (const node of nodes) results.push(await node.request({ kind: "values" }));
     const { values, count } = results[0]!;
     assert.equal(count, this.#writes);
     const hashes: HashResult[] = [];
-    for (const node of nodes) hashes.push(await node.ask({ kind: "hash", revision: hashes[0]?.revision }));
+    for (const node of nodes) hashes.push(await node.request({ kind: "hash", revision: hashes[0]?.revision }));
     assert.deepEqual(
       hashes.map(({ hash }) => hash),
       hashes.map(() => hashes[0]!.hash),
@@ -107,7 +107,7 @@ class Upgrade {
   }
 }
 
-const featureLevels = (node: Node): Promise<FeatureLevelState> => node.ask({ kind: "featureLevels" });
+const featureLevels = (node: Node): Promise<FeatureLevelState> => node.request({ kind: "featureLevels" });
 
 async function withUpgrade(
   run: (upgrade: Upgrade, next: URL) => Promise<void>,
@@ -167,7 +167,7 @@ test("a rolling restart in which the new process starts first, as with pm2, fail
         assert.equal(await Promise.race([opening, sleep(1_000, "it waits")]), "it waits");
         await upgrade.stopWriting(node);
         await Promise.all([node.close(), opening]);
-        await successor.ask({ kind: "leader" });
+        await successor.request({ kind: "leader" });
         await upgrade.write(successor);
       }
       assert.deepEqual(await upgrade.check(t, successors), ["written"]);
@@ -191,7 +191,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
         const older = node === n1 ? ["n2", "n3"] : ["n3"];
         assert.deepEqual(await featureLevels(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
         await assert.rejects(
-          n2.ask({ kind: "finishUpgrade" }),
+          n2.request({ kind: "finishUpgrade" }),
           (error) =>
             error instanceof NodeCommandError &&
             error.code === "REJECTED" &&
@@ -200,8 +200,8 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
       },
     });
     assert.deepEqual(await featureLevels(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
-    assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
-    assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await n2.request({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await n1.request({ kind: "finishUpgrade" }), NEXT_LEVEL);
     await sleep(300);
     assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
 
@@ -213,7 +213,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
       ),
     );
     await n3.start(next);
-    assert.deepEqual(await n3.ask({ kind: "values" }), await n1.ask({ kind: "values" }));
+    assert.deepEqual(await n3.request({ kind: "values" }), await n1.request({ kind: "values" }));
     await n3.close();
     // Its pre-upgrade directory does not know about the new level, but the other members do.
     renameSync(directory, `${directory}-after`);
@@ -224,7 +224,10 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
     );
     await n3.kill();
 
-    const [addresses, freeAddress] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+    const [addresses, freeAddress] = await Promise.all([
+      n1.request<readonly string[]>({ kind: "addresses" }),
+      freeAddresses(["n4"]),
+    ]);
     const options: EngineOptions = {
       dataDir: path.join(cluster.directory, "n4"),
       name: "n4",
@@ -278,7 +281,7 @@ test("all members can roll back to the older version until the upgrade is finish
     // While n1 is the only member on its version, let each version lead the other.
     const alternateLeader = async (node: Node): Promise<void> => {
       for (const leader of node === n1 ? [n1, n2] : []) {
-        await leader.ask({ kind: "lead" });
+        await leader.request({ kind: "lead" });
         await sleep(500);
       }
     };

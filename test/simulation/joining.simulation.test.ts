@@ -13,7 +13,9 @@ test("a member logs which peers it is waiting for every five seconds until the c
   const records: LogRecord[] = [];
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { log: (record) => records.push(record) } });
   const waits = (): readonly string[] =>
-    records.filter(({ message }) => message.startsWith("waiting for all initial members")).map(({ fields }) => String(fields["waitsFor"]));
+    records
+      .filter(({ message }) => message.startsWith("waiting for all initial members"))
+      .map(({ fields }) => String(fields["waitsFor"]));
   const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
   cluster.start(n2);
   await cluster.scheduler.advance(11_000);

@@ -3,7 +3,7 @@
  * all plain data. Also starts clusters of such nodes.
  */
 import type { Consistency } from "d-engine";
-import type { OperationBody, ReadValue, TxnAnswer } from "../simulation/checkers/history.ts";
+import type { OperationBody, ReadValue, ReferenceTxnResult } from "../simulation/checkers/history.ts";
 import { ProcessCluster, type ClusterOptions, type CommonCommand, type NodeProcess } from "./process-cluster.ts";
 
 export interface WriteLoad {
@@ -42,7 +42,7 @@ export interface PerformResult {
   readonly swapped?: boolean;
   readonly count?: number;
   readonly values?: readonly ReadValue[];
-  readonly answer?: TxnAnswer;
+  readonly answer?: ReferenceTxnResult;
 }
 
 /** Running totals across all watches. */
@@ -113,7 +113,7 @@ export async function withCluster(
 export function leadershipSeenBy(nodes: readonly TestNode[]): Promise<readonly unknown[]> {
   return Promise.all(
     nodes.map(async (node) => {
-      const { term, leader } = await node.ask<NodeSummary>({ kind: "status" });
+      const { term, leader } = await node.request<NodeSummary>({ kind: "status" });
       return { term, leader };
     }),
   );

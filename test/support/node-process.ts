@@ -11,10 +11,10 @@ import { pbkdf2 } from "node:crypto";
 import { Engine, EngineError, type EngineOptions, type Lease } from "d-engine";
 import type { WriteLoad, LoadResult, NodeProcessCommand, LeaseCheck, WatchTotals } from "./node-commands.ts";
 import { readChanges, perform } from "./operations.ts";
-import { serveOrders, type Leadership } from "./process-cluster.ts";
+import { serveCommands, type Leadership } from "./process-cluster.ts";
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-const engine = await serveOrders(() => Engine.open(options), execute);
+const engine = await serveCommands(() => Engine.open(options), execute);
 
 /** Number of leader changes that this node has seen since it opened. */
 let leaderChanges = 0;

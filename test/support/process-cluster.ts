@@ -2,7 +2,7 @@
  * Runs nodes in separate processes. The demo, the benchmark and the tests use it to start, query
  * and kill them.
  *
- * A program opens its node with serveOrders(), and its parent process sees it as a NodeProcess. A
+ * A program opens its node with serveCommands(), and its parent process sees it as a NodeProcess. A
  * ProcessCluster is a set of these that form a cluster.
  */
 import { fork, type ChildProcess } from "node:child_process";
@@ -71,17 +71,17 @@ export function tell(notification: unknown): void {
  * Opens a node and serves commands from the parent process, exiting when the parent does. Call once
  * per program.
  */
-export async function serveOrders<Node, Command>(
+export async function serveCommands<Node, Command>(
   open: () => Promise<Node>,
-  handle: (order: Command | CommonCommand) => Promise<unknown>,
+  handle: (command: Command | CommonCommand) => Promise<unknown>,
 ): Promise<Node> {
   process.on("disconnect", () => process.exit(0));
   // Ctrl-C signals the whole process group. Leave the handling to the parent.
   process.on("SIGINT", () => {});
   const node = await open();
   process.on("message", (message) => {
-    const { id, order } = message as { readonly id: number; readonly order: Command };
-    handle(order).then(
+    const { id, command } = message as { readonly id: number; readonly command: Command };
+    handle(command).then(
       (result) => send({ id, result }),
       (error: unknown) => {
         const {
@@ -100,7 +100,7 @@ export async function serveOrders<Node, Command>(
 }
 
 export interface ProcessOptions {
-  /** The compiled program, which calls serveOrders(). */
+  /** The compiled program, which calls serveCommands(). */
   readonly program: URL;
   readonly env?: Readonly<Record<string, string>>;
   readonly execArgv?: readonly string[];
@@ -176,14 +176,14 @@ export class NodeProcess<Command> {
     });
   }
 
-  async ask<T>(order: Command | CommonCommand): Promise<T> {
+  async request<T>(command: Command | CommonCommand): Promise<T> {
     const child = this.#child;
     if (child === undefined)
       throw new NodeCommandError({ code: "GONE", mayHaveApplied: false, message: `${this.name} is not running` });
     const id = (this.#lastId += 1);
     return new Promise<T>((resolve, reject) => {
       this.#pending.set(id, { resolve: resolve as (result: unknown) => void, reject });
-      child.send({ id, order }, (error) => {
+      child.send({ id, order: command }, (error) => {
         if (error !== null) reject(goneError(String(error)));
       });
     });
@@ -204,7 +204,7 @@ export class NodeProcess<Command> {
 
   /** Closes the node, then kills the process. Rejects if closing fails. */
   async close(): Promise<void> {
-    await this.ask({ kind: "close" });
+    await this.request({ kind: "close" });
     await this.kill();
   }
 }
@@ -252,7 +252,7 @@ export class ProcessCluster<Command> {
   /** Resolves when all nodes are open and know their leader. */
   async start(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.start()));
-    await Promise.all(this.nodes.map((node) => node.ask({ kind: "leader" })));
+    await Promise.all(this.nodes.map((node) => node.request({ kind: "leader" })));
   }
 
   get running(): readonly NodeProcess<Command>[] {
@@ -282,7 +282,7 @@ export class ProcessCluster<Command> {
 /** Returns the first of these nodes that reports itself as leader. */
 export async function leaderOf<Command>(nodes: readonly NodeProcess<Command>[]): Promise<NodeProcess<Command>> {
   for (;;) {
-    for (const node of nodes) if ((await node.ask<Leadership>({ kind: "leader" })).isLeader) return node;
+    for (const node of nodes) if ((await node.request<Leadership>({ kind: "leader" })).isLeader) return node;
     // The nodes have not yet noticed that their leader is gone.
     await sleep(10);
   }

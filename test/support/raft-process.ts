@@ -8,12 +8,12 @@
  */
 import { RaftNode } from "d-engine/raft";
 import type { NodeProcessCommand } from "./node-commands.ts";
-import { serveOrders, type Leadership } from "./process-cluster.ts";
+import { serveCommands, type Leadership } from "./process-cluster.ts";
 import { compiledUrl } from "./paths.ts";
 
 const stateMachine = { module: compiledUrl("examples/bank/machine.ts") };
 const options = JSON.parse(process.argv[2] ?? "{}") as { readonly dataDir: string };
-const node = await serveOrders(() => RaftNode.open({ ...options, stateMachine }), execute);
+const node = await serveCommands(() => RaftNode.open({ ...options, stateMachine }), execute);
 
 const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const decode = (bytes: Uint8Array): unknown => JSON.parse(new TextDecoder().decode(bytes));

@@ -107,7 +107,7 @@ export class RecordedClients {
 
   async call(client: string, node: TestNode, body: OperationBody, consistency: Consistency): Promise<Operation> {
     const operation = await recordCall(this.operations, { client, node: `${node.name}/${node.pid}`, body, consistency }, () =>
-      node.ask<PerformResult>({ kind: "perform", body, consistency }),
+      node.request<PerformResult>({ kind: "perform", body, consistency }),
     );
     if ("values" in body) for (const value of body.values ?? []) this.#lastValues.set(value.key, value.value);
     return operation;
@@ -125,7 +125,7 @@ export class RecordedClients {
     if (revision === 0) throw new Error(`the final read failed: ${last.error ?? ""}`);
     let expected: string | undefined;
     for (const node of nodes) {
-      const changes = await node.ask<readonly DataChange[]>({ kind: "changes", through: revision });
+      const changes = await node.request<readonly DataChange[]>({ kind: "changes", through: revision });
       const text = JSON.stringify(changes);
       expected ??= text;
       if (text !== expected) throw new Error("two members report different histories");

@@ -66,7 +66,8 @@ test(
     await cluster.servers.start(2);
     const health = await cluster.call("endpoint", "health");
     assert.equal(health.code, EXIT.ok, health.stderr);
-    for (const { stderr } of cluster.servers.programs()) assert.doesNotMatch(stderr, /failed to reload certificates|need attention/);
+    for (const { stderr } of cluster.servers.programs())
+      assert.doesNotMatch(stderr, /failed to reload certificates|need attention/);
   },
 );
 

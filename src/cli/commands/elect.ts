@@ -2,7 +2,7 @@
 import { doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
 import { isJson, OUTPUT_OPTION, printResult, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, usageError, type ExitCode } from "../exit.ts";
-import { holdUntilEnd, TTL_OPTION, withHolding } from "../holding.ts";
+import { holdUntilAborted, TTL_OPTION, withLockHold } from "../holding.ts";
 import { jsonBytes, formatBytes } from "../output.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 
@@ -30,10 +30,10 @@ export const elect: CliCommand = {
       const observing = withClient(line, io, (connected) => observe(connected, name, isJson(line, io), io));
       return observing.catch((error: unknown) => doneIfInterrupted(error, io));
     }
-    return withHolding(line, io, { name, value }, async (holding) => {
+    return withLockHold(line, io, { name, value }, async (holding) => {
       const { key, token } = holding.lock;
       await printResult(line, io, { key, value, token }, `${key}\n${value}\n`);
-      return holdUntilEnd(holding);
+      return holdUntilAborted(holding);
     });
   },
 };

@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { constants } from "node:os";
 import { printResult, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { holdUntilEnd, TTL_OPTION, withHolding, type Holding } from "../holding.ts";
+import { holdUntilAborted, TTL_OPTION, withLockHold, type LockHold } from "../holding.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
 
 /** The client considers a lock lost when this fraction of its TTL remains. */
@@ -25,11 +25,11 @@ export const lock: CliCommand = {
   run: async (line, io) => {
     const name = line.positional("name");
     if (name === "") throw usageError("NAME must not be empty");
-    return withHolding(line, io, { name, value: "" }, async (holding) => {
+    return withLockHold(line, io, { name, value: "" }, async (holding) => {
       if (line.rest.length > 0) return (await runWhileLocked(line.rest, holding, io)) as ExitCode;
       const { key, token } = holding.lock;
       await printResult(line, io, { key, token }, `${key}\n`);
-      return holdUntilEnd(holding);
+      return holdUntilAborted(holding);
     });
   },
 };
@@ -37,7 +37,7 @@ export const lock: CliCommand = {
 /** Runs the command while the lock is held, and resolves to its exit status. */
 async function runWhileLocked(
   command: readonly string[],
-  { lock: keepAlive, ttlMs, signal }: Holding,
+  { lock: keepAlive, ttlMs, signal }: LockHold,
   io: ProcessIo,
 ): Promise<number> {
   const [file = "", ...args] = command;

@@ -39,42 +39,44 @@ export const watch: CliCommand = {
     const target = clientTargetOf(parseKeyRange(line));
     // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
     if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
-      throw new ExitError(EXIT.rejected, "the watch was ended: mvcc: watcher range is empty");
+      throw new ExitError(EXIT.rejected, "watch canceled: mvcc: watcher range is empty");
     const countMax = line.number("count") ?? Number.POSITIVE_INFINITY;
     if (countMax < 1) throw usageError("--count must be at least 1");
     const startRevision = line.number("rev") ?? 0;
     if (startRevision < 0) throw usageError("--rev cannot be negative");
     const json = isJson(line, io);
     /** The first revision that has not been printed completely. 0 means now. */
-    let next = startRevision;
+    let nextRevision = startRevision;
     const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
-      const watching = client.watch(target, { fromRevision: next || undefined, prevKv: line.flag("prev-kv"), signal });
+      const watcher = client.watch(target, { fromRevision: nextRevision || undefined, prevKv: line.flag("prev-kv"), signal });
       let count = 0;
       try {
-        next = (await watching.ready()).revision + 1;
-        for await (const batch of watching) {
+        nextRevision = (await watcher.ready()).revision + 1;
+        for await (const batch of watcher) {
           const { revision } = batch;
           for (const event of batch.kind === "events" ? batch.events : []) {
-            await io.print(json ? eventLine(event, revision) : eventText(event));
+            await io.print(json ? formatEventJson(event, revision) : formatEventText(event));
             if (line.rest.length > 0) await runCommandForEvent(event, revision, line.rest, io);
             if (++count >= countMax) return EXIT.ok;
             signal.throwIfAborted();
           }
-          next = "more" in batch ? revision : revision + 1;
+          nextRevision = "more" in batch ? revision : revision + 1;
         }
       } catch (error) {
-        throw explained(error);
+        throw toWatchExitError(error);
       }
       signal.throwIfAborted();
       return EXIT.ok;
     };
     const onConnectionLost = (reason: string): void =>
-      io.printStderr(`${reason}: the watch will ${next === 0 ? "start" : `resume at revision ${next}`} once a server responds`);
+      io.printStderr(
+        `${reason}: the watch will ${nextRevision === 0 ? "start" : `resume at revision ${nextRevision}`} once a server responds`,
+      );
     return withClient(line, io, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, io));
   },
 };
 
-function explained(error: unknown): unknown {
+function toWatchExitError(error: unknown): unknown {
   if (EngineError.is(error, "COMPACTED")) {
     const { compactRevision } = error.details;
     return new ExitError(
@@ -83,19 +85,19 @@ function explained(error: unknown): unknown {
     );
   }
   if (!EngineError.is(error, "PERMISSION_DENIED")) return error;
-  return new ExitError(EXIT.rejected, `the watch was ended: ${messageOf(toGrpcError(error))}`);
+  return new ExitError(EXIT.rejected, `watch canceled: ${messageOf(toGrpcError(error))}`);
 }
 
-function pairOf(event: WatchEvent): { readonly keyBytes: Uint8Array; readonly value: Uint8Array } {
+function getEventKv(event: WatchEvent): { readonly keyBytes: Uint8Array; readonly value: Uint8Array } {
   return event.kind === "put" ? event.kv : { keyBytes: event.keyBytes, value: new Uint8Array(0) };
 }
 
-function eventText(event: WatchEvent): string {
-  const pairs = event.prevKv === undefined ? [pairOf(event)] : [event.prevKv, pairOf(event)];
+function formatEventText(event: WatchEvent): string {
+  const pairs = event.prevKv === undefined ? [getEventKv(event)] : [event.prevKv, getEventKv(event)];
   return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => `${formatBytes(keyBytes)}\n${formatBytes(value)}\n`).join("")}`;
 }
 
-function eventLine(event: WatchEvent, revision: number): string {
+function formatEventJson(event: WatchEvent, revision: number): string {
   const prevKv = event.prevKv === undefined ? {} : { prevKv: jsonKeyValue(event.prevKv) };
   const pair = event.kind === "put" ? jsonKeyValue(event.kv) : { key: jsonBytes(event.keyBytes) };
   return `${JSON.stringify({ kind: event.kind, revision, ...pair, ...prevKv })}\n`;
@@ -103,7 +105,7 @@ function eventLine(event: WatchEvent, revision: number): string {
 
 /** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
 async function runCommandForEvent(event: WatchEvent, revision: number, command: readonly string[], io: ProcessIo): Promise<void> {
-  const kv = pairOf(event);
+  const kv = getEventKv(event);
   const [file = "", ...args] = command;
   const environment = {
     ...io.environment,
@@ -127,7 +129,7 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
     child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
     // The command does not have to read its stdin.
     child.stdin.on("error", () => {});
-    child.stdin.end(eventLine(event, revision));
+    child.stdin.end(formatEventJson(event, revision));
   });
 }
 

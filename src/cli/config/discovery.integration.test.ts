@@ -79,7 +79,11 @@ test("members are named after their hosts, and errors identify missing DNS recor
       EXIT.unavailable,
       /failed to resolve SRV records of _etcd-server\._tcp\.example\.org: ENOTFOUND/,
     ],
-    [[...advertiseFlags, "--initial-cluster", "a=http://a:1"], EXIT.usage, /initial-cluster and discovery-srv are mutually exclusive/],
+    [
+      [...advertiseFlags, "--initial-cluster", "a=http://a:1"],
+      EXIT.usage,
+      /initial-cluster and discovery-srv are mutually exclusive/,
+    ],
   ] as const) {
     // oxlint-disable-next-line no-await-in-loop -- one process after the other
     const [exitCode, errorText] = await check(...args);

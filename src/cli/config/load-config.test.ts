@@ -203,7 +203,10 @@ test("a unitless duration means nanoseconds in a file, as in etcd, and is reject
     ["--config-file", writeConfigFile("yml", 'watch-progress-notify-interval: "5000000000"\n')],
     /must be a duration such as/,
   );
-  assertRejected(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval must be a duration such as 300ms/);
+  assertRejected(
+    ["--watch-progress-notify-interval", "5000"],
+    /--watch-progress-notify-interval must be a duration such as 300ms/,
+  );
   assertRejected([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL must be a duration/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
   // etcd's heartbeat interval and election timeout are in milliseconds in every source.
   assert.equal(node(["--config-file", writeConfigFile("yml", "election-timeout: 2000\n")]).engine.electionTimeoutMs, 2_000);
@@ -236,10 +239,7 @@ test("Unix sockets use etcd's URL syntax, and only unixs requires certificates",
 
 test("an unsupported etcd setting is rejected rather than ignored", () => {
   for (const [line, message] of [
-    [
-      "discovery: https://discovery.etcd.io/x",
-      /discovery: .* is not supported: d-engine does not use a discovery service/,
-    ],
+    ["discovery: https://discovery.etcd.io/x", /discovery: .* is not supported: d-engine does not use a discovery service/],
     ["wal-dir: /fast", /wal-dir: "\/fast" is not supported/],
   ] as const)
     assertRejected(["--config-file", writeConfigFile("yml", `${line}\n`)], message);
@@ -678,10 +678,7 @@ test("limits above the supported maximum are clamped with a warning", () => {
     ["max-concurrent-streams", "4294967295", "1000000"],
     ["server-threads", "64", "32"],
   ] as const)
-    assert.equal(
-      remarksOf(`--${name}`, requested),
-      `warn ${name} ${requested} exceeds the maximum; using ${used}`,
-    );
+    assert.equal(remarksOf(`--${name}`, requested), `warn ${name} ${requested} exceeds the maximum; using ${used}`);
   assert.equal(
     node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax,
     4 * 2 ** 30,

@@ -49,7 +49,6 @@ export interface NodeConfig {
   readonly notices: readonly Notice[];
 }
 
-
 /**
  * Throws ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already
  * belongs to a member, in which case initial-cluster is ignored, as in etcd.

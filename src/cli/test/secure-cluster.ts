@@ -45,8 +45,7 @@ export class SecureCluster {
 
   /** Waits until every member has loaded the new peer and client certificates. */
   async waitForReloads(times: number): Promise<void> {
-    const counts = (): number[] =>
-      this.servers.programs().map(({ stderr }) => stderr.split("reloaded certificates").length - 1);
+    const counts = (): number[] => this.servers.programs().map(({ stderr }) => stderr.split("reloaded certificates").length - 1);
     while (counts().some((count) => count < 2 * times)) await sleep(50);
   }
 

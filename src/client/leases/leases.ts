@@ -40,10 +40,10 @@ export class LocalLeases implements Leases {
     checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
     if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
     checkNumber(ttlMs, "ttlMs", { min: 1 });
-    if (keepAlive && ttlMs < settings.keptTtlMsMin)
+    if (keepAlive && ttlMs < settings.keepAliveTtlMsMin)
       throw invalidArgument(
         "ttlMs",
-        `must be at least ${settings.keptTtlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
+        `must be at least ${settings.keepAliveTtlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
       );
     if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
       throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`, {

@@ -7,7 +7,7 @@ import { truncateBounds } from "../../core/kv/limit-checks.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
 import type { WatchUpdate } from "../../protocol/messages.ts";
 import { cloneError } from "../calls/calls.ts";
-import type { WatchFeed, WatchOrder, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
+import type { WatchFeed, WatchSpec, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.ts";
@@ -22,16 +22,16 @@ export interface WatchRegistry extends Pick<FeedOwner, "revision" | "findFeed" |
   readonly progressError: EngineError | undefined;
   admit(): EngineError | undefined;
   release(): void;
-  openFeed(spec: WatchOrder, entries?: readonly FeedEntry[]): WatchFeed;
+  openFeed(spec: WatchSpec, entries?: readonly FeedEntry[]): WatchFeed;
 }
 
-export class FeedMember implements FeedSubscriber {
+export class FeedSubscription implements FeedSubscriber {
   /** Replaced by a placeholder while authorization is pending. */
   reader: WatchReader;
   readonly #permissions: WatchPermissions | undefined;
   #releasePermissions: (() => void) | undefined;
   readonly #watches: WatchRegistry;
-  #spec: WatchOrder;
+  #spec: WatchSpec;
   #isOpen = false;
   #isRegistered = false;
   /** The restore count that this watch's revisions belong to. */
@@ -46,7 +46,7 @@ export class FeedMember implements FeedSubscriber {
   #duplicateEvents = 0;
   /** Everything up to this revision has been consumed or is not needed. */
   deliveredRevision = 0;
-  /** Managed by the feed. `at` is the position of the next entry to deliver. */
+  /** Managed by the feed. `position` is the position of the next entry to deliver. */
   feed: WatchFeed | undefined = undefined;
   position = 0;
   isQueued = false;
@@ -56,7 +56,7 @@ export class FeedMember implements FeedSubscriber {
   waitingAtHead = -1;
 
   /** Without `permissions`, the watch runs as the application. */
-  constructor(watches: WatchRegistry, spec: WatchOrder, reader: WatchReader, permissions?: WatchPermissions) {
+  constructor(watches: WatchRegistry, spec: WatchSpec, reader: WatchReader, permissions?: WatchPermissions) {
     this.#permissions = permissions;
     this.#watches = watches;
     this.#spec = { ...spec, interval: truncateBounds(spec.interval) };
@@ -85,7 +85,7 @@ export class FeedMember implements FeedSubscriber {
     const { fromRevision, initial } = this.#spec;
     // When replaying history, one-by-one readers would only drift apart, so they do not share a
     // feed.
-    const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
+    const isShared = !initial && (fromRevision === undefined || this.reader.isBatching);
     if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
     const existing = isShared ? this.#watches.findFeed(this.#spec) : undefined;
     if (fromRevision !== undefined && existing?.joinBehind(this) === true) return;

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { singleKeyInterval } from "../../core/bytes.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { Replicas } from "../../recipes/test/replicas.ts";
-import { FeedMember } from "./feed-subscriber.ts";
+import { FeedSubscription } from "./feed-subscriber.ts";
 import type { WatchReader } from "./feed.ts";
 
 test("a reader that declines events and is woken while its feed is throttled receives all of them", async (context) => {
@@ -12,7 +12,7 @@ test("a reader that declines events and is woken while its feed is throttled rec
   const received: number[] = [];
   let isDeclining = true;
   const reader: WatchReader = {
-    gathers: true,
+    isBatching: true,
     isReady: () => true,
     take(feed, position) {
       // A pass this slow throttles the feed.
@@ -28,7 +28,7 @@ test("a reader that declines events and is woken while its feed is throttled rec
   };
   const interval = singleKeyInterval(Buffer.from("k"));
   const request = { interval, fromRevision: undefined, initial: false, prevKv: false, only: undefined, progressMs: 0 };
-  const member = new FeedMember(internalsOf(engine)!.watches, { ...request, onGap: "throw" }, reader);
+  const member = new FeedSubscription(internalsOf(engine)!.watches, { ...request, onGap: "throw" }, reader);
   member.open();
   await sim.advance(100);
   const first = await sim.wait(engine.put("k", "1"));

@@ -27,7 +27,7 @@ import {
 } from "../limits.ts";
 
 /** Which events a watch wants, and where it starts. */
-export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
+export type WatchSpec = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
 
 /** The consumer of a watch. */
 export interface WatchReader {
@@ -35,7 +35,7 @@ export interface WatchReader {
    * Whether the reader takes several revisions at a time, and large revisions whole. Other readers
    * take the node's messages one by one.
    */
-  readonly gathers: boolean;
+  readonly isBatching: boolean;
   /** Returns whether the reader can accept more. If not, it must call wake() as soon as it can. */
   isReady(): boolean;
   /** Signals that every event after `revision` will follow. Called first, and again after a restore. */
@@ -54,7 +54,7 @@ export interface WatchReader {
   onEnd(error: EngineError): void;
 }
 
-/** A feed's interface to one of its watches. `FeedMember` documents the members. */
+/** A feed's interface to one of its watches. `FeedSubscription` documents the members. */
 export interface FeedSubscriber {
   readonly reader: WatchReader;
   readonly hasMore: boolean;
@@ -81,7 +81,7 @@ export interface FeedOwner {
   readonly isFull: boolean;
   readonly clock: Clock;
   revision(): number;
-  findFeed(spec: WatchOrder): WatchFeed | undefined;
+  findFeed(spec: WatchSpec): WatchFeed | undefined;
   share(feed: WatchFeed, isLive: boolean): void;
   removeFeed(feed: WatchFeed): void;
   requestProgress(feed: WatchFeed): void;
@@ -92,7 +92,7 @@ export interface FeedOwner {
 export class WatchFeed {
   /** The watch's ID on the node. */
   readonly id: number;
-  readonly spec: WatchOrder;
+  readonly spec: WatchSpec;
   readonly creditBytes: number;
   /** Whether the feed has caught up with the current revision, as opposed to replaying history. */
   isLive = false;
@@ -142,7 +142,7 @@ export class WatchFeed {
   /** `entries` are those that the first member still needs from its previous feed. */
   constructor(
     watches: FeedOwner,
-    { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchOrder; readonly creditBytes: number },
+    { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
     entries: readonly FeedEntry[],
   ) {
     this.#watches = watches;
@@ -211,7 +211,7 @@ export class WatchFeed {
   }
 
   /**
-   * Adds a watch that needs only the events after member.told. Returns false if the log does not
+   * Adds a watch that needs only the events after member.deliveredRevision. Returns false if the log does not
    * have all of them.
    */
   joinBehind(subscriber: FeedSubscriber): boolean {
@@ -346,7 +346,7 @@ export class WatchFeed {
       this.#move(subscriber, position + 1);
       return 0;
     }
-    if (reader.gathers && !this.#hasFullChunk) return 0;
+    if (reader.isBatching && !this.#hasFullChunk) return 0;
     const next = reader.take(this, position, position < this.#passHead ? this.#passHead : this.head);
     if (subscriber.feed !== this || subscriber.position !== position || next === position) return 0;
     if (next < position) {
@@ -379,7 +379,7 @@ export class WatchFeed {
 
   #add(subscriber: FeedSubscriber, position: number): void {
     this.#subscribers.add(subscriber);
-    if (subscriber.reader.gathers) this.#batchingCount++;
+    if (subscriber.reader.isBatching) this.#batchingCount++;
     subscriber.feed = this;
     subscriber.position = position;
     subscriber.waitingAtHead = -1;
@@ -398,7 +398,7 @@ export class WatchFeed {
 
   #remove(subscriber: FeedSubscriber): void {
     this.#subscribers.delete(subscriber);
-    if (subscriber.reader.gathers) this.#batchingCount--;
+    if (subscriber.reader.isBatching) this.#batchingCount--;
     subscriber.feed = undefined;
     if (subscriber.position === this.head) this.#caughtUpCount--;
     else if (subscriber.position >= this.#firstPosition) {
@@ -474,7 +474,9 @@ export class WatchFeed {
    */
   #detachLaggards(): boolean {
     if (this.entry(this.#firstPosition).subscriberCount === 0 || this.#batchingCount === this.#subscribers.size) return false;
-    const laggards = [...this.#subscribers].filter(({ position, reader }) => position === this.#firstPosition && !reader.gathers);
+    const laggards = [...this.#subscribers].filter(
+      ({ position, reader }) => position === this.#firstPosition && !reader.isBatching,
+    );
     for (const subscriber of laggards) this.#detach(subscriber);
     return laggards.length > 0;
   }
@@ -500,10 +502,10 @@ export class WatchFeed {
   /** Returns credit to the node, except for what a sole member has not consumed. */
   #returnCredit(): void {
     if (this.#hasEnded) return;
-    const owed = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
-    if (owed < this.#owedBytes) this.#watches.returnCredit(this, this.#owedBytes - owed);
-    this.#owedBytes = owed;
-    const uncredited = Math.max(0, this.#bytes - owed);
+    const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
+    if (owedBytes < this.#owedBytes) this.#watches.returnCredit(this, this.#owedBytes - owedBytes);
+    this.#owedBytes = owedBytes;
+    const uncredited = Math.max(0, this.#bytes - owedBytes);
     this.#watches.bytes += uncredited - this.#uncreditedBytes;
     this.#uncreditedBytes = uncredited;
   }
@@ -524,7 +526,7 @@ export class WatchFeed {
    * delivered differently.
    */
   #detach(subscriber: FeedSubscriber): void {
-    const next = subscriber.reader.gathers ? [] : this.#nextEvents(subscriber);
+    const next = subscriber.reader.isBatching ? [] : this.#nextEvents(subscriber);
     this.leave(subscriber);
     subscriber.moveToPrivateFeed(next);
   }

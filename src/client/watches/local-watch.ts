@@ -8,16 +8,16 @@ import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 import type { WatchFeed, WatchReader } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import type { FeedMember } from "./feed-subscriber.ts";
+import type { FeedSubscription } from "./feed-subscriber.ts";
 
 /** Resolves a next() call. Given a promise, the call adopts its outcome. */
 type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
 
 export class LocalWatch implements Watch, WatchReader {
-  readonly gathers = false;
+  readonly isBatching = false;
   readonly #signal: AbortSignal | undefined;
   /** Undefined if the signal was aborted before the watch opened. */
-  #subscriber: FeedMember | undefined;
+  #subscriber: FeedSubscription | undefined;
   /** The parts of an incomplete reset received so far, and its revision. */
   #resetKvs: KeyValue[] = [];
   #resetRevision = 0;
@@ -38,7 +38,7 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   /** Must be called once, with the member whose reader is this watch. */
-  open(subscriber: FeedMember): void {
+  open(subscriber: FeedSubscription): void {
     this.#subscriber = subscriber;
     subscriber.open();
   }

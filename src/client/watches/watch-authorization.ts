@@ -25,12 +25,12 @@ export interface WatchPermissions {
  * reader sees nothing until replay().
  */
 export class PlaceholderReader implements WatchReader {
-  readonly gathers: boolean;
+  readonly isBatching: boolean;
   #registeredRevision: number | undefined;
   #endError: EngineError | undefined;
 
-  constructor({ gathers: isBatching }: WatchReader) {
-    this.gathers = isBatching;
+  constructor({ isBatching }: WatchReader) {
+    this.isBatching = isBatching;
   }
 
   isReady(): boolean {

@@ -16,9 +16,9 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
-import { WatchFeed, type WatchOrder, type FeedOwner } from "./feed.ts";
+import { WatchFeed, type WatchSpec, type FeedOwner } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import { FeedMember, type WatchRegistry } from "./feed-subscriber.ts";
+import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
 import {
@@ -106,7 +106,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     const interval = toTargetInterval(target);
     const watch = new LocalWatch(signal);
     if (signal?.aborted !== true)
-      watch.open(new FeedMember(this, { interval, fromRevision, initial, prevKv, only, onGap, progressMs }, watch, permissions));
+      watch.open(
+        new FeedSubscription(this, { interval, fromRevision, initial, prevKv, only, onGap, progressMs }, watch, permissions),
+      );
     return watch;
   }
 
@@ -145,7 +147,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   }
 
   /** Returns the feed that a watch can join: the live one, or one at the same past start revision. */
-  findFeed(spec: WatchOrder): WatchFeed | undefined {
+  findFeed(spec: WatchSpec): WatchFeed | undefined {
     return this.#shared.get(feedKey(spec));
   }
 
@@ -158,7 +160,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   }
 
   /** Opens a watch on the node. `entries` are delivered before anything that the node sends. */
-  openFeed(spec: WatchOrder, entries: readonly FeedEntry[] = []): WatchFeed {
+  openFeed(spec: WatchSpec, entries: readonly FeedEntry[] = []): WatchFeed {
     const { calls, settings } = this.#context;
     const id = calls.newId();
     const fairShare = Math.floor(THREAD_WATCH_BYTES_MAX / (this.#feeds.size + 1));
@@ -298,7 +300,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 }
 
 /** Returns the same key for all watch requests that one feed can serve. */
-function feedKey({ interval, fromRevision, prevKv, only, onGap, progressMs }: WatchOrder): string {
+function feedKey({ interval, fromRevision, prevKv, only, onGap, progressMs }: WatchSpec): string {
   const { start, end: close } = interval;
   const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${onGap} ${progressMs}`;
   return `${rest} ${start.length} ${mapKey(start)}${close === undefined ? "" : ` ${mapKey(close)}`}`;

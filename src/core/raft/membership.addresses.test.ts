@@ -67,7 +67,10 @@ test("an address change is rejected during a voter change, and does not restore 
   assert.equal(a.raft.proposeConfiguration(changeTo("ABD")), undefined);
   assert.ok(isJoint(a.raft.configuration));
   // This caller knows only the old configuration.
-  assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /membership change is already in progress/);
+  assert.match(
+    a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "",
+    /membership change is already in progress/,
+  );
   a.endIteration();
   cluster.settle();
   assert.match(a.raft.proposeAddresses(memberIdOf("C"), { clientAddresses: URLS }) ?? "", /member \w+ not found/);

@@ -92,10 +92,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
     [{ cert: next.cert }, /peer\.tls\.key: private key does not match the certificate/],
     [{ ...next, cert: next.cert.slice(0, 300) }, /peer\.tls\.cert: certificate is truncated/],
     [{ ...next, cert: "" }, /peer\.tls\.cert: no certificate found/],
-    [
-      { ...next, cert: next.cert.replace(/\n.{20}/, "\nAAAAAAAAAAAAAAAAAAAA") },
-      /peer\.tls\.cert: cannot parse certificate 1/,
-    ],
+    [{ ...next, cert: next.cert.replace(/\n.{20}/, "\nAAAAAAAAAAAAAAAAAAAA") }, /peer\.tls\.cert: cannot parse certificate 1/],
     [{ ...next, key: next.key.slice(0, 100) }, /peer\.tls\.key: cannot parse private key/],
     [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: certificate is truncated/],
   ];

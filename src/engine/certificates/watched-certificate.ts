@@ -18,7 +18,7 @@ import {
   type CertificatePems,
 } from "./certificate.ts";
 import { isPem } from "../../host/node-pem.ts";
-import {   CERTIFICATE_EXPIRY_WARNING_MS, CERTIFICATE_EXPIRY_WARNING_FRACTION } from "../limits.ts";
+import { CERTIFICATE_EXPIRY_WARNING_MS, CERTIFICATE_EXPIRY_WARNING_FRACTION } from "../limits.ts";
 import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
 
 export interface WatchedCertificateOptions {

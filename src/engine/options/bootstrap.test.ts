@@ -89,10 +89,7 @@ test("a dataDir that is a file is rejected", async () => {
 
 test("the error for an invalid ttlMs includes the value", async () => {
   const engine = await openEngine({ dataDir: "memory:", thread: "inline" });
-  await assert.rejects(
-    engine.put("a", "1", { ttlMs: 0 }),
-    isInvalid("ttlMs", /must be an integer from 1 to \d+, got number 0/),
-  );
+  await assert.rejects(engine.put("a", "1", { ttlMs: 0 }), isInvalid("ttlMs", /must be an integer from 1 to \d+, got number 0/));
   await assert.rejects(engine.put("a", "1", { ttlMs: 1.5 }), isInvalid("ttlMs", /got number 1\.5/));
   await assert.rejects(engine.compareAndSwap("a", undefined, "1", { ttlMs: -1 }), isInvalid("ttlMs", /got number -1/));
   await engine.close();
@@ -148,10 +145,13 @@ test("a member that listens for peers warns once when it bootstraps a single-mem
 test("members with different bootstrap lists both warn and print both lists", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { n1, n2, n3 } = cluster.bootstrap as { n1: string; n2: string; n3: string };
-  const isMismatch = (record: LogRecord): boolean =>
-    record.message === "peer has a different bootstrap list or backup";
-  const firstLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"));
-  const secondLog = awaitLogRecord((record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"));
+  const isMismatch = (record: LogRecord): boolean => record.message === "peer has a different bootstrap list or backup";
+  const firstLog = awaitLogRecord(
+    (record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"),
+  );
+  const secondLog = awaitLogRecord(
+    (record) => isMismatch(record) && String(record.fields["peerReason"]).includes("bootstrapped with"),
+  );
   try {
     await cluster.open("n1", { bootstrap: { n1, n2 }, log: firstLog.log });
     await cluster.open("n2", { bootstrap: { n1, n2, n3 }, log: secondLog.log });

@@ -405,7 +405,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       requestBytesMax,
       txnOpsMax,
       responseBytesMax: memory.responseBytesMax,
-      keptTtlMsMin: Math.ceil(3 * heartbeatMs),
+      keepAliveTtlMsMin: Math.ceil(3 * heartbeatMs),
       log,
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,

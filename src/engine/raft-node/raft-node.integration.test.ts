@@ -189,7 +189,10 @@ test("a key-value directory cannot be opened with a user state machine, and vice
   const stateMachine = { module };
   const node = await openRaftNode({ dataDir: machine, stateMachine });
   await node.close();
-  await assert.rejects(openEngine({ dataDir: machine }), { code: "INCOMPATIBLE", message: /\(d-engine.raft\): open it with that API/ });
+  await assert.rejects(openEngine({ dataDir: machine }), {
+    code: "INCOMPATIBLE",
+    message: /\(d-engine.raft\): open it with that API/,
+  });
   const engine = await openEngine({ dataDir: data });
   await engine.close();
   await assert.rejects(openRaftNode({ dataDir: data, stateMachine }), {

@@ -53,9 +53,9 @@ export class Membership {
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
   #identity: Identity;
-  readonly #links: PeerProblems;
+  readonly #peerProblems: PeerProblems;
   readonly #levels: FeatureLevels;
-  readonly #enrolment: ClusterFormation;
+  readonly #formation: ClusterFormation;
   readonly #admission: Admission;
   readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
@@ -68,13 +68,13 @@ export class Membership {
     this.#identity = options.identity;
     const logger = new BootstrapLogger(context);
     const lostDisks = new LostDisks(context);
-    this.#links = new PeerProblems(context);
+    this.#peerProblems = new PeerProblems(context);
     this.#levels = new FeatureLevels(context);
-    this.#enrolment = new ClusterFormation(context, {
+    this.#formation = new ClusterFormation(context, {
       logger,
       lostDisks,
       corruption: options.corruption,
-      peerProblems: this.#links,
+      peerProblems: this.#peerProblems,
       onSaved: (saved) => {
         this.#identity = saved;
       },
@@ -87,10 +87,10 @@ export class Membership {
     this.#admission = new Admission(context, {
       bootstrapLogger: logger,
       levels: this.#levels,
-      onDialed: (name) => this.#enrolment.onDialed(name),
+      onDialed: (name) => this.#formation.onDialed(name),
     });
     this.#corruptionCheck = new CorruptionCheck(context, {
-      onChecked: (isConsistent) => this.#onDataChecked(isConsistent),
+      onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
     this.#changes = new MemberChanges(context, {
@@ -102,8 +102,8 @@ export class Membership {
     this.#lagging = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.parts = [
-      this.#enrolment,
-      this.#links,
+      this.#formation,
+      this.#peerProblems,
       this.#changes,
       this.#joinRequests,
       new Autopilot(context),
@@ -126,8 +126,8 @@ export class Membership {
   }
 
   /** Why peer connections are down, and to which members. */
-  get links(): Pick<PeerProblems, "messages" | "unreachable"> {
-    return this.#links;
+  get peerProblems(): Pick<PeerProblems, "messages" | "unreachable"> {
+    return this.#peerProblems;
   }
 
   /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
@@ -150,7 +150,7 @@ export class Membership {
 
   /** Appends the peer connection problems to the error of a call that waited for other members. */
   explain(message: FromNode): FromNode {
-    return this.#links.explain(message);
+    return this.#peerProblems.explain(message);
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
@@ -159,26 +159,26 @@ export class Membership {
       ...events,
       admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
-        this.#links.onConnected(peer);
+        this.#peerProblems.onConnected(peer);
         events.onUp(peer, hello);
       },
-      onProblem: (peer, problem) => this.#links.onProblem(peer, problem),
+      onProblem: (peer, problem) => this.#peerProblems.onProblem(peer, problem),
       onRejected: (peer, reason) => this.#admission.onRejected(peer, reason),
-      onRejectedConnection: (caller) => this.#links.onRejectedConnection(caller),
-      onRequest: (question, isTrusted) =>
-        this.#enrolment.handleRequest(question) ?? this.#joinRequests.handleRequest(question, isTrusted),
+      onRejectedConnection: (caller) => this.#peerProblems.onRejectedConnection(caller),
+      onRequest: (request, isTrusted) =>
+        this.#formation.handleRequest(request) ?? this.#joinRequests.handleRequest(request, isTrusted),
     });
   }
 
   /** Logs that the node has just bootstrapped a single-node cluster. */
-  reportAlone(): void {
-    this.#enrolment.logSingleNodeBootstrap();
+  logSingleNodeBootstrap(): void {
+    this.#formation.logSingleNodeBootstrap();
   }
 
   /** Dials the peers. A node without a log starts to bootstrap or join instead. */
   start({ hasLog }: { readonly hasLog: boolean }): void {
     this.#admission.setPeers();
-    if (!hasLog) this.#enrolment.start();
+    if (!hasLog) this.#formation.start();
   }
 
   onRaftStarted(raft: Raft): void {
@@ -191,14 +191,14 @@ export class Membership {
   /** Called when an entry or snapshot has changed the configuration. */
   onConfiguration(): void {
     this.#admission.setPeers();
-    this.#links.refresh();
+    this.#peerProblems.refresh();
   }
 
   /** Called when a snapshot has replaced the state, which also repairs diverged data. */
   onStateReplaced(): void {
     const { raft } = this.#context;
     if (raft !== undefined) this.#corruptionCheck.onStateReplaced(raft);
-    this.#onDataChecked(true);
+    this.#onCorruptionChecked(true);
   }
 
   /** Requests a change for a local caller. An upgrade without a level means the newest that a member supports. */
@@ -222,13 +222,13 @@ export class Membership {
   }
 
   /** Persists whether auth is enabled. */
-  noteAuth(isEnabled: boolean): void {
+  saveAuthEnabled(isEnabled: boolean): void {
     const { hasAuth = false, ...rest } = this.#identity;
     if (isEnabled !== hasAuth) this.#save(isEnabled ? { ...rest, hasAuth: true } : rest);
   }
 
   /** Persists whether the data has diverged, because a restart does not fix it. */
-  #onDataChecked(isConsistent: boolean): void {
+  #onCorruptionChecked(isConsistent: boolean): void {
     const { isDiverged, ...identity } = this.#identity;
     if (isConsistent === (isDiverged !== true)) return;
     this.#save(isConsistent ? identity : { ...identity, isDiverged: true });

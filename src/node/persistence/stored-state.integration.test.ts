@@ -139,7 +139,10 @@ test("one store type can replace another, in either direction, without data loss
       // Only a module can read the store that it wrote.
       const isUnreadable = readdirSyncOrNone(dataDir).some((name) => name.startsWith("module-")) && typeof store !== "object";
       if (isUnreadable) {
-        await assert.rejects(openSmall(dataDir, { store }), { code: "INCOMPATIBLE", message: /open the engine with that store's module/ });
+        await assert.rejects(openSmall(dataDir, { store }), {
+          code: "INCOMPATIBLE",
+          message: /open the engine with that store's module/,
+        });
         const withModule = await openSmall(dataDir, { store: module });
         assert.equal((await withModule.get("last"))?.text(), String(at - 1));
         await withModule.close();

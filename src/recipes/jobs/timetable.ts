@@ -15,7 +15,7 @@ import { checkNumber, describeValue } from "../../client/validation.ts";
 import type { ScheduleOptions } from "../../client/job.ts";
 import { requireNonEmptyString } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
-import { SCHEDULE_INTERVAL_MS_MIN,  SCHEDULE_INTERVAL_MS_MAX } from "../limits.ts";
+import { SCHEDULE_INTERVAL_MS_MIN, SCHEDULE_INTERVAL_MS_MAX } from "../limits.ts";
 import { HOUR_MS, DAY_MS } from "../../host/time-units.ts";
 
 /** No time zone sets its clocks back by more than this. */

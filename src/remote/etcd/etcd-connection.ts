@@ -34,7 +34,7 @@ const LIMITS: MemberLimits = {
   requestBytesMax: COMMAND_BYTES_MAX,
   txnOpsMax: TXN_OPS_CEILING,
   responseBytesMax: REMOTE_RESPONSE_BYTES_MAX,
-  keptTtlMsMin: ETCD_KEEP_ALIVE_TTL_MS_MIN,
+  keepAliveTtlMsMin: ETCD_KEEP_ALIVE_TTL_MS_MIN,
 };
 
 /** Resolves once the member has reported its status. Rejects with an RpcError or UNAUTHENTICATED. */

@@ -38,7 +38,11 @@ export async function translateEtcdError(cause: unknown, etcd: EtcdCalls, call: 
   const { timeoutMs, access } = call;
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
   // etcd also sees the call's deadline, and reports its expiry in several ways. A connect timeout is not one of them.
-  if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.remainingMs <= 1 || /(?<!connection )timed out|deadline exceeded/.test(message))
+  if (
+    code === GrpcStatus.DEADLINE_EXCEEDED ||
+    etcd.remainingMs <= 1 ||
+    /(?<!connection )timed out|deadline exceeded/.test(message)
+  )
     return new EngineError("TIMEOUT", `etcd did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "quorum" }, options);
   if (code === GrpcStatus.RESOURCE_EXHAUSTED)
     return new EngineError(

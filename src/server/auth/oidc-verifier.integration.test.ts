@@ -320,7 +320,10 @@ test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and 
 });
 
 test("an issuer requires HTTPS and a trusted certificate", async (t) => {
-  assert.throws(() => resolveAuthOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /must be an https URL/);
+  assert.throws(
+    () => resolveAuthOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }),
+    /must be an https URL/,
+  );
   const { oidc, sign } = await startIssuer(t);
   const { client } = await startWithAuth(t, { oidc: { ...oidc, ca: undefined } });
   assert.equal(await readWith(client, await sign({})), "14 etcdserver: token issuer is unavailable");

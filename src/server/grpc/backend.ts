@@ -19,8 +19,8 @@ import type { Consistency } from "../../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
 import { computeMemoryLimits, type MemoryLimits } from "../../engine/options/memory-budget.ts";
 import type { FeedEntry } from "../../client/watches/feed-entry.ts";
-import { FeedMember } from "../../client/watches/feed-subscriber.ts";
-import type { WatchFeed, WatchOrder, WatchReader } from "../../client/watches/feed.ts";
+import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
+import type { WatchFeed, WatchSpec, WatchReader } from "../../client/watches/feed.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
 import type { CallPeer } from "../../rpc/index.ts";
 import { PendingRequestBudget } from "./pending-request-budget.ts";
@@ -57,7 +57,7 @@ export interface WatchSink {
 }
 
 /** Selects the events of a client's watch. */
-export type WatchSelection = Omit<WatchOrder, "initial" | "onGap">;
+export type WatchSelection = Omit<WatchSpec, "initial" | "onGap">;
 
 /**
  * Creates the backend for an engine. `serverThreads` is the number of server threads that share the
@@ -274,15 +274,15 @@ export class Backend {
 
 /** A watch whose sink consumes the node's messages one at a time. */
 export class BackendWatch implements WatchReader {
-  readonly gathers = false;
-  readonly #member: FeedMember;
+  readonly isBatching = false;
+  readonly #member: FeedSubscription;
   readonly #sink: WatchSink;
   #isAcknowledged = true;
   #isDelivering = false;
 
   constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
     this.#sink = sink;
-    this.#member = new FeedMember(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
+    this.#member = new FeedSubscription(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
   }
 
   /** Must be called only once. */

@@ -2,8 +2,8 @@
  * A remote client's watch. It shares a feed with all identical watches on this thread, and relays
  * the feed's entries while the client has credit.
  */
-import { FeedMember } from "../../client/watches/feed-subscriber.ts";
-import type { WatchFeed, WatchOrder, WatchReader } from "../../client/watches/feed.ts";
+import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
+import type { WatchFeed, WatchSpec, WatchReader } from "../../client/watches/feed.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, WatchUpdate } from "../../protocol/messages.ts";
@@ -21,14 +21,14 @@ export interface WatchTransport {
 }
 
 export class RelayedWatch implements WatchReader {
-  readonly gathers = false;
-  readonly member: FeedMember;
+  readonly isBatching = false;
+  readonly member: FeedSubscription;
   readonly #id: CallId;
   readonly #transport: WatchTransport;
   #creditBytes = 0;
 
-  constructor(watches: LocalWatches, spec: WatchOrder, id: CallId, transport: WatchTransport, permissions: WatchPermissions) {
-    this.member = new FeedMember(watches, spec, this, permissions);
+  constructor(watches: LocalWatches, spec: WatchSpec, id: CallId, transport: WatchTransport, permissions: WatchPermissions) {
+    this.member = new FeedSubscription(watches, spec, this, permissions);
     this.#id = id;
     this.#transport = transport;
   }

@@ -101,8 +101,8 @@ export class RemoteStream implements WatchTransport {
     this.#releaseHold = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
-    const { requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin } = options.engine.context.settings;
-    this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keptTtlMsMin };
+    const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = options.engine.context.settings;
+    this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin };
   }
 
   /** Never throws. An invalid request gets an error response. */

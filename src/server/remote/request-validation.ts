@@ -5,7 +5,7 @@
  */
 import { rejectionError } from "../../client/calls/rejection-errors.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
-import type { WatchOrder } from "../../client/watches/feed.ts";
+import type { WatchSpec } from "../../client/watches/feed.ts";
 import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-validation.ts";
@@ -82,7 +82,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
 }
 
 /** `watchCount` is the number of watches that this thread already has. */
-export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, watchCount: number): WatchOrder {
+export function parseRemoteWatch(watch: ProtoMessage<"d_engine.remote.Watch">, watchCount: number): WatchSpec {
   const { start, end } = truncateBounds(watch);
   ensure(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "unknown watch filter");
   ensure(!watch.initial || watch.from_revision === 0, "watch cannot have both initial and from_revision");

@@ -139,9 +139,9 @@ function throwWireError(error: unknown): never {
 }
 
 /** Returns whether enabling auth would succeed even though no administrator has a password. */
-function wouldLockOutAdmins(accounts: AuthStore): boolean {
-  if (accounts.isEnabled || accounts.user(ROOT)?.roles.includes(ROOT) !== true) return false;
-  return ![...accounts.users()].some(({ roles, passwordHash }) => passwordHash !== undefined && roles.includes(ROOT));
+function wouldLockOutAdmins(authStore: AuthStore): boolean {
+  if (authStore.isEnabled || authStore.user(ROOT)?.roles.includes(ROOT) !== true) return false;
+  return ![...authStore.users()].some(({ roles, passwordHash }) => passwordHash !== undefined && roles.includes(ROOT));
 }
 
 function requireValidName(name: string, error: EtcdErrorName): string {
@@ -149,8 +149,8 @@ function requireValidName(name: string, error: EtcdErrorName): string {
   return name;
 }
 
-function sortedNames(accounts: Iterable<{ readonly name: string }>): string[] {
-  return Array.from(accounts, ({ name }) => name).toSorted();
+function sortedNames(entries: Iterable<{ readonly name: string }>): string[] {
+  return Array.from(entries, ({ name }) => name).toSorted();
 }
 
 /** Returns the hash supplied in the request, or else hashes its password. */

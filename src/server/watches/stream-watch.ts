@@ -5,7 +5,7 @@ import type { WatchPermissions } from "../../client/watches/watch-authorization.
 import { formatCancelReason, ETCD_ERRORS } from "../grpc/etcd-errors.ts";
 import { WATCH_WHOLE_REVISION_BYTES_MAX } from "../../client/limits.ts";
 import type { WatchFeed, WatchReader } from "../../client/watches/feed.ts";
-import { FeedMember, NEEDS_PRIVATE_FEED } from "../../client/watches/feed-subscriber.ts";
+import { FeedSubscription, NEEDS_PRIVATE_FEED } from "../../client/watches/feed-subscriber.ts";
 import type { PackedEvents } from "../grpc/backend.ts";
 import { LargeRevision } from "../grpc/large-revision.ts";
 import {
@@ -47,7 +47,7 @@ export interface StreamWatchOwner {
 }
 
 export class StreamWatch implements WatchReader {
-  readonly gathers = true;
+  readonly isBatching = true;
   readonly id: string;
   readonly creation: Creation = { watch: this, response: undefined };
   readonly startRevision: number;
@@ -58,7 +58,7 @@ export class StreamWatch implements WatchReader {
   /** The encoded watch ID field followed by the fragment flag. */
   readonly #idAndFragment: Uint8Array | undefined;
   readonly #filtersAllEvents: boolean;
-  readonly #watch: FeedMember;
+  readonly #watch: FeedSubscription;
   /** The large revision that is being measured or sent. */
   #largeRevision: LargeRevision | undefined;
   /** Whether the watch is on the stream's wakeup list. */
@@ -98,7 +98,7 @@ export class StreamWatch implements WatchReader {
       initial: false,
       onGap: "throw" as const,
     };
-    this.#watch = new FeedMember(stream.context.backend.watches, spec, this, stream.permissions);
+    this.#watch = new FeedSubscription(stream.context.backend.watches, spec, this, stream.permissions);
   }
 
   /** Must be called exactly once. */

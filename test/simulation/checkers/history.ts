@@ -20,7 +20,7 @@ export interface DataChange {
 }
 
 /** The options of a range, a scan or a transaction's range. */
-export type RangeWish = Omit<RangeOp, "range" | "revision">;
+export type ReferenceRangeOptions = Omit<RangeOp, "range" | "revision">;
 
 export interface RangeValues {
   readonly values: readonly ReadValue[];
@@ -30,18 +30,18 @@ export interface RangeValues {
 }
 
 /** The result of one operation, with the data's revision after the operation. */
-export type OpAnswer =
+export type ReferenceOpResult =
   | { readonly kind: "get"; readonly value: ReadValue | undefined }
   | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
   | { readonly kind: "increment"; readonly counter: number }
   | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
   | { readonly kind: "range"; readonly revision: number; readonly result: RangeValues }
-  | { readonly kind: "txn"; readonly response: TxnAnswer };
+  | { readonly kind: "txn"; readonly response: ReferenceTxnResult };
 
-export interface TxnAnswer {
+export interface ReferenceTxnResult {
   readonly succeeded: boolean;
   readonly revision: number;
-  readonly results: readonly OpAnswer[];
+  readonly results: readonly ReferenceOpResult[];
 }
 
 export interface ReadValue {
@@ -85,12 +85,18 @@ export type OperationBody =
       readonly kind: "query";
       readonly method: "range" | "count" | "scan";
       readonly prefix: string;
-      readonly options: RangeWish;
+      readonly options: ReferenceRangeOptions;
       readonly at?: number;
       result?: Partial<RangeValues>;
     }
   /** All of its keys have the prefix. The replacement values that it puts are unique. */
-  | { readonly kind: "txn"; readonly prefix: string; readonly txn: Txn; readonly puts: readonly string[]; result?: TxnAnswer }
+  | {
+      readonly kind: "txn";
+      readonly prefix: string;
+      readonly txn: Txn;
+      readonly puts: readonly string[];
+      result?: ReferenceTxnResult;
+    }
   /**
    * Each attempt records the value to put and the key revision that it observed. Only the last
    * attempt may have been applied.
@@ -113,7 +119,7 @@ export interface Operation {
   readonly body: OperationBody;
   readonly consistency: "linearizable" | "lease" | "eventual";
   /**
-   * "ok": the call succeeded. "refused": an error guaranteed that nothing changed. "unknown": there
+   * "ok": the call succeeded. "rejected": an error guaranteed that nothing changed. "unknown": there
    * was no response, or an indeterminate one.
    */
   outcome: "ok" | "rejected" | "unknown";

@@ -219,8 +219,8 @@ function checkTxn(
   if (revision === undefined || result === undefined) fail("a transaction without a revision", operation);
   const changed = hasChanged(result);
   const expected = runTxn(model, prefix, changed ? revision - 1 : revision, txn);
-  if (!isSame(result, expected.answer))
-    fail(`a transaction's response differs from the model, which has ${JSON.stringify(expected.answer)}`, operation);
+  if (!isSame(result, expected.response))
+    fail(`a transaction's response differs from the model, which has ${JSON.stringify(expected.response)}`, operation);
   if (changed) claimTxn(operation, revision, expected.events, model, claimed);
 }
 

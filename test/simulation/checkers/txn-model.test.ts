@@ -29,11 +29,11 @@ test("operations see earlier operations' writes, and all comparisons see the dat
       { range: { prefix: "" }, revision: 3, keysOnly: true, order: "descending" },
     ],
   };
-  const { answer, events } = runTxn(createModel(), "", 4, txn);
+  const { response, events } = runTxn(createModel(), "", 4, txn);
   const c = { key: "c", value: "4", modRevision: 5, createRevision: 5, version: 1 };
   const a = { key: "a", value: "3", modRevision: 4, createRevision: 2, version: 2 };
   const b = { key: "b", value: "2", modRevision: 3, createRevision: 3, version: 1 };
-  assert.deepEqual(answer, {
+  assert.deepEqual(response, {
     succeeded: true,
     revision: 5,
     results: [
@@ -65,12 +65,12 @@ test("operations see earlier operations' writes, and all comparisons see the dat
     events.map(({ kind, key }) => `${kind} ${key}`),
     ["put c", "delete a", "delete b"],
   );
-  assert.equal(hasChanged(answer), true);
+  assert.equal(hasChanged(response), true);
 });
 
 test("a missing key compares as zeros and fails every value comparison", () => {
   const holds = (compare: NonNullable<Txn["compare"]>[number]): boolean =>
-    runTxn(createModel(), "", 4, { compare: [compare] }).answer.succeeded;
+    runTxn(createModel(), "", 4, { compare: [compare] }).response.succeeded;
   assert.deepEqual(
     [
       holds({ key: "x", version: 0 }),

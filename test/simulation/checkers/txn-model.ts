@@ -12,14 +12,14 @@ import {
   type DataEvent,
   type DataModel,
   type ReadValue,
-  type RangeWish,
+  type ReferenceRangeOptions,
   type RangeValues,
-  type OpAnswer,
-  type TxnAnswer,
+  type ReferenceOpResult,
+  type ReferenceTxnResult,
 } from "./history.ts";
 
 export interface TxnOutcome {
-  readonly answer: TxnAnswer;
+  readonly response: ReferenceTxnResult;
   /** The transaction's changes, in order. If there are none, it creates no revision. */
   readonly events: readonly DataEvent[];
 }
@@ -36,7 +36,11 @@ function selectRange(range: KeyRange, data: ReadonlyMap<string, ReadValue>): Rea
 }
 
 /** Returns the expected result of a range over this data. */
-export function evaluateRange(data: ReadonlyMap<string, ReadValue>, range: KeyRange, options: RangeWish): RangeValues {
+export function evaluateRange(
+  data: ReadonlyMap<string, ReadValue>,
+  range: KeyRange,
+  options: ReferenceRangeOptions,
+): RangeValues {
   const all = selectRange(range, data);
   const matching = all.filter(
     ({ modRevision, createRevision }) =>
@@ -72,8 +76,8 @@ export function runTxn(model: DataModel, prefix: string, revision: number, txn: 
 }
 
 /** Returns whether the response reports any change. */
-export function hasChanged(answer: TxnAnswer): boolean {
-  return answer.results.some(
+export function hasChanged(response: ReferenceTxnResult): boolean {
+  return response.results.some(
     (result) =>
       result.kind === "put" ||
       result.kind === "increment" ||
@@ -100,14 +104,14 @@ class TxnEvaluator {
   }
 
   run(txn: Txn): TxnOutcome {
-    return { answer: this.#txn(txn), events: this.#events };
+    return { response: this.#txn(txn), events: this.#events };
   }
 
   get #currentRevision(): number {
     return this.#revision + (this.#events.length > 0 ? 1 : 0);
   }
 
-  #txn(txn: Txn): TxnAnswer {
+  #txn(txn: Txn): ReferenceTxnResult {
     const succeeded = (txn.compare ?? []).every((compare) => this.#holds(compare));
     const results = ((succeeded ? txn.success : txn.failure) ?? []).map((op) => this.#op(op));
     return { succeeded, revision: this.#currentRevision, results };
@@ -115,10 +119,10 @@ class TxnEvaluator {
 
   #holds(compare: Comparison): boolean {
     const { exists, version, createRevision, modRevision, value } = compare;
-    const found = "key" in compare ? this.#lookup(compare.key as string) : selectRange(compare.range, this.#before);
-    if (exists !== undefined && exists !== found.length > 0) return false;
+    const kvs = "key" in compare ? this.#lookup(compare.key as string) : selectRange(compare.range, this.#before);
+    if (exists !== undefined && exists !== kvs.length > 0) return false;
     const missing = { key: "", value: undefined, version: 0, createRevision: 0, modRevision: 0 };
-    return (found.length === 0 ? [missing] : found).every(
+    return (kvs.length === 0 ? [missing] : kvs).every(
       (kv) =>
         matches(version, kv.version) &&
         matches(createRevision, kv.createRevision) &&
@@ -132,7 +136,7 @@ class TxnEvaluator {
     return kv === undefined ? [] : [kv];
   }
 
-  #op(op: Op): OpAnswer {
+  #op(op: Op): ReferenceOpResult {
     if ("get" in op) return { kind: "get", value: this.#data.get(op.get as string) };
     if ("txn" in op) return { kind: "txn", response: this.#txn(op.txn) };
     if ("range" in op) {

@@ -32,7 +32,12 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
   },
   {
     name: "a watch outlives a permission whose revocation arrived in a snapshot",
-    edits: [authCache("this.#staleness ??= update.staleness;\n      this.#scheduleReauthorize();", "this.#staleness ??= update.staleness;")],
+    edits: [
+      authCache(
+        "this.#staleness ??= update.staleness;\n      this.#scheduleReauthorize();",
+        "this.#staleness ??= update.staleness;",
+      ),
+    ],
     profile: { ...PERMISSION_CHANGES, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
     seedsMax: 10,

@@ -550,7 +550,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         replace: "if (forward.ordinal > stream.nextOrdinal) {",
       },
       // Without this edit, session deduplication would hide the bug.
-      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#assignSequences(batch, session, now);", replace: "" },
+      {
+        file: "node/consensus/proposals.ts",
+        find: "if (session !== undefined) this.#assignSequences(batch, session, now);",
+        replace: "",
+      },
     ],
     profile: LOSSY,
     seedsMax: 5,
@@ -762,7 +766,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         find: "readonly #options: ApplierOptions;",
         replace: "static #made = 0; readonly #known = 1 + (Applier.#made++ % 2); readonly #options: ApplierOptions;",
       },
-      { file: "node/consensus/applier.ts", find: "begin(stateEntry,", replace: "begin({ ...stateEntry, featureLevel: this.#known }," },
+      {
+        file: "node/consensus/applier.ts",
+        find: "begin(stateEntry,",
+        replace: "begin({ ...stateEntry, featureLevel: this.#known },",
+      },
     ],
     profile: RESTARTS,
     seedsMax: 5,

@@ -11,7 +11,11 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
         find: "if (batch.term === 0 || batch.term >= term) continue;",
         replace: "if (batch.term === 0) continue;",
       },
-      { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#assignSequences(batch, session, now);", replace: "" },
+      {
+        file: "node/consensus/proposals.ts",
+        find: "if (session !== undefined) this.#assignSequences(batch, session, now);",
+        replace: "",
+      },
     ],
     profile: TRANSACTIONS,
     seedsMax: 20,
@@ -65,7 +69,8 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
       {
         file: "core/kv/machine/machine.ts",
         find: "return this.table.compact(this.#freedRevision, Math.max(1, recordsMax));",
-        replace: "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
+        replace:
+          "return this.table.compact(Math.min(this.#freedRevision + 1, this.#publishedRevision - 1), Math.max(1, recordsMax));",
       },
     ],
     profile: HISTORICAL_READS,

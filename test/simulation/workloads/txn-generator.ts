@@ -5,7 +5,7 @@
 import type { Op, Txn } from "../../../src/client/transaction.ts";
 import { BANK_ACCOUNT_PREFIX, TXN_PREFIX } from "./bank.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import type { RangeWish } from "../checkers/history.ts";
+import type { ReferenceRangeOptions } from "../checkers/history.ts";
 
 export const TXN_KEYS: string = `${TXN_PREFIX}key/`;
 /** The prefix of keys that transactions only delete, all at once. */
@@ -127,7 +127,7 @@ export class TxnGenerator {
   }
 
   /** Draws the options of a range. */
-  rangeOptions(): RangeWish {
+  rangeOptions(): ReferenceRangeOptions {
     const random = this.#random;
     if (random.chance(0.4)) return {};
     return {

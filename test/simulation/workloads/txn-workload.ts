@@ -12,9 +12,9 @@ import {
   type Operation,
   type OperationBody,
   type ReadValue,
-  type OpAnswer,
-  type RangeWish,
-  type TxnAnswer,
+  type ReferenceOpResult,
+  type ReferenceRangeOptions,
+  type ReferenceTxnResult,
 } from "../checkers/history.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { BANK_ACCOUNT_PREFIX, parseAmount, balance, COUNTER_PREFIX, sumBalances, TXN_PREFIX } from "./bank.ts";
@@ -325,7 +325,7 @@ export class TxnWorkload {
       return at === undefined ? revision : undefined;
     });
   }
-  #checkTxnResult({ success = [], failure = [] }: Txn, { succeeded, results, revision }: TxnAnswer): void {
+  #checkTxnResult({ success = [], failure = [] }: Txn, { succeeded, results, revision }: ReferenceTxnResult): void {
     for (const [i, op] of (succeeded ? success : failure).entries()) {
       const result = results[i];
       if ("range" in op && result?.kind === "range" && "prefix" in op.range)
@@ -334,7 +334,7 @@ export class TxnWorkload {
   }
 
   /** Checks the account total if the response includes all accounts. */
-  #checkSum(prefix: string, rangeOptions: RangeWish, values: readonly ReadValue[], revision: number): void {
+  #checkSum(prefix: string, rangeOptions: ReferenceRangeOptions, values: readonly ReadValue[], revision: number): void {
     const { limit = 0, keysOnly, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = rangeOptions;
     const isComplete =
       limit === 0 &&
@@ -397,13 +397,13 @@ function toReadValue(kv: KeyMeta, keysOnly: boolean): ReadValue {
 }
 
 /** Converts a response to the model's representation. */
-export function toReferenceTxnResult(txn: Txn, { succeeded, revision, results }: TxnResult): TxnAnswer {
+export function toReferenceTxnResult(txn: Txn, { succeeded, revision, results }: TxnResult): ReferenceTxnResult {
   const ops = (succeeded ? txn.success : txn.failure) ?? [];
   const all: readonly unknown[] = results;
   return { succeeded, revision, results: ops.map((op, i) => toReferenceOpResult(op, all[i])) };
 }
 
-function toReferenceOpResult(op: Op, result: unknown): OpAnswer {
+function toReferenceOpResult(op: Op, result: unknown): ReferenceOpResult {
   const value = (kv: KeyValue | undefined): ReadValue | undefined => (kv === undefined ? undefined : readValue(kv.key, kv));
   if ("get" in op) return { kind: "get", value: value(result as KeyValue | undefined) };
   if ("increment" in op) return { kind: "increment", counter: result as number };

@@ -39,10 +39,10 @@ export class IssuerRevocations {
     const { cutoff, tokens } = this.#remove(user);
     const all = [...tokens, token];
     const evicted = all.splice(0, all.length - USER_REVOCATIONS_MAX);
-    this.#insert(user, { cutoff: raised(cutoff, evicted), tokens: all });
+    this.#insert(user, { cutoff: raiseCutoff(cutoff, evicted), tokens: all });
     while (this.#count > ISSUER_REVOCATIONS_MAX) {
       const oldest = this.#remove(this.#users.keys().next().value!);
-      this.#cutoff = raised(this.#cutoff, [["", ...oldest.cutoff], ...oldest.tokens]);
+      this.#cutoff = raiseCutoff(this.#cutoff, [["", ...oldest.cutoff], ...oldest.tokens]);
     }
   }
 
@@ -82,10 +82,10 @@ function isBelow(token: IssuerToken, cutoff: Cutoff): boolean {
   return token[1] <= cutoff[0] && token[2] <= cutoff[1];
 }
 
-function raised(cutoff: Cutoff, tokens: readonly IssuerToken[]): Cutoff {
+function raiseCutoff(cutoff: Cutoff, tokens: readonly IssuerToken[]): Cutoff {
   return [Math.max(cutoff[0], ...tokens.map((token) => token[1])), Math.max(cutoff[1], ...tokens.map((token) => token[2]))];
 }
 
 function isCutoff(value: unknown): value is Cutoff {
-  return Array.isArray(value) && value.length === 2 && value.every((each) => isCount(each));
+  return Array.isArray(value) && value.length === 2 && value.every((item) => isCount(item));
 }

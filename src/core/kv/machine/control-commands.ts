@@ -93,7 +93,7 @@ export function applyLeaseGrant(context: CommandContext): void {
   context.complete(OP_LEASE_GRANT);
 }
 
-export function applyAccountChange(context: CommandContext, onChanged: AuthChangeListener): void {
+export function applyAuthChange(context: CommandContext, onChanged: AuthChangeListener): void {
   const { data } = context;
   const change = readAuthChange(context.commands.value());
   if (change === undefined) return context.reject("malformed");

@@ -36,7 +36,7 @@ import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandAuthorizer } from "./command-authorizer.ts";
 import {
-  applyAccountChange,
+  applyAuthChange,
   closeSession,
   compact,
   freeHistory,
@@ -80,7 +80,7 @@ export class EntryApplier {
   omittedRevision = 1;
   readonly #context: CommandContext;
   readonly #pins: Pins;
-  readonly #onAccountsChanged: AuthChangeListener;
+  readonly #onAuthChanged: AuthChangeListener;
   readonly #callers: CallerReader = new CallerReader();
   readonly #authorizer: CommandAuthorizer;
   readonly #leaseChanges: LeaseChanges;
@@ -93,10 +93,10 @@ export class EntryApplier {
   #expiryDone = false;
   #expiredKeys = 0;
 
-  constructor(context: CommandContext, pins: Pins, onAccountsChanged: AuthChangeListener) {
+  constructor(context: CommandContext, pins: Pins, onAuthChanged: AuthChangeListener) {
     this.#context = context;
     this.#pins = pins;
-    this.#onAccountsChanged = onAccountsChanged;
+    this.#onAuthChanged = onAuthChanged;
     this.#authorizer = new CommandAuthorizer(context.data);
     this.#leaseChanges = new LeaseChanges(context.data);
   }
@@ -133,7 +133,7 @@ export class EntryApplier {
   step(recordsMax: number): boolean {
     const { entry } = this;
     const context = this.#context;
-    assert(entry !== undefined, "an entry was begun");
+    assert(entry !== undefined, "begin() must be called before step()");
     let budget = Math.max(1, recordsMax);
     while (budget > 0) {
       if (this.#leaseChanges.isRemoving) {
@@ -250,7 +250,7 @@ export class EntryApplier {
     if (denial !== undefined) return context.reject(denialToRejectionCode(denial));
     switch (context.commands.op) {
       case OP_AUTH:
-        return applyAccountChange(context, this.#onAccountsChanged);
+        return applyAuthChange(context, this.#onAuthChanged);
       case OP_DELETE_RANGE:
         return beginDeleteRange(context);
       case OP_DELETE_KEY:
@@ -303,7 +303,7 @@ export class EntryApplier {
     if (typeof txn === "string") return context.reject(txn);
     const rejection = checkTxn(txn, TXN_OPS_CEILING);
     if (rejection !== undefined) return context.reject(rejection);
-    const ground = {
+    const txnContext = {
       data,
       pins: this.#pins,
       revision: context.revision,
@@ -316,7 +316,7 @@ export class EntryApplier {
       isNewest: undefined,
     };
     this.#txn = new TxnExecutor(
-      ground,
+      txnContext,
       txn,
       data.usageCounters.isActive ? new TxnGrowth(data, localUserOf(context.caller)) : undefined,
     );

@@ -35,8 +35,8 @@ export function put(context: CommandContext): void {
   const rejection = writer.preparePut(value, (flags & FLAG_IGNORE_LEASE) !== 0);
   if (rejection !== undefined) {
     // As in etcd, a missing lease takes precedence over a missing key.
-    const missing = writer.lease === undefined ? undefined : writer.checkLease();
-    return context.reject(missing?.code ?? rejection, missing?.lease);
+    const leaseRejection = writer.lease === undefined ? undefined : writer.checkLease();
+    return context.reject(leaseRejection?.code ?? rejection, leaseRejection?.lease);
   }
   if (writer.ignoreValue) {
     if (context.keptBytes + writer.keptBytes > KEPT_BYTES_MAX) return context.reject("keptBytes");
@@ -64,14 +64,14 @@ export function increment(context: CommandContext): void {
 
 export function deleteKey(context: CommandContext): void {
   if (context.wantsResult) context.results.beginDelete(OP_DELETE_KEY);
-  endDelete(context, context.writer.deleteKey(context.commands.key(), context.revision + 1, previousSinkOf(context)));
+  endDelete(context, context.writer.deleteKey(context.commands.key(), context.revision + 1, getPreviousSink(context)));
 }
 
 /** Starts a range deletion. Call continueDeleteRange() while the writer is deleting. */
 export function beginDeleteRange(context: CommandContext): void {
   const { commands } = context;
   const end = (commands.flags & FLAG_NO_END) === 0 ? commands.value().slice() : undefined;
-  context.writer.beginDeletion({ start: commands.key().slice(), end }, previousSinkOf(context));
+  context.writer.beginDeletion({ start: commands.key().slice(), end }, getPreviousSink(context));
   if (context.wantsResult) context.results.beginDelete(OP_DELETE_RANGE);
 }
 
@@ -88,7 +88,7 @@ function endDelete(context: CommandContext, deleted: number): void {
   if (context.wantsResult) context.results.endDelete(context.revision, deleted);
 }
 
-function previousSinkOf({ wantsResult, commands, results }: CommandContext): PreviousSink | undefined {
+function getPreviousSink({ wantsResult, commands, results }: CommandContext): PreviousSink | undefined {
   return wantsResult && (commands.flags & FLAG_PREV_KV) !== 0 ? results : undefined;
 }
 
@@ -112,9 +112,9 @@ function expectationHolds({ commands, data, writer }: CommandContext): boolean {
  */
 function admitWrite(context: CommandContext): boolean {
   const { data, writer } = context;
-  const full = data.checkPutCapacity(writer.key, writer.value.length);
-  if (full !== undefined) {
-    context.reject(full);
+  const capacityRejection = data.checkPutCapacity(writer.key, writer.value.length);
+  if (capacityRejection !== undefined) {
+    context.reject(capacityRejection);
     return false;
   }
   const excess = data.usageCounters.isActive

@@ -19,7 +19,7 @@ import { encodeCounter, counterSum } from "./counter.ts";
 import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 /** The command that is writing. The leases of its puts take their IDs from its position in the log. */
 export interface WritePosition {
@@ -36,9 +36,9 @@ export interface PreviousSink {
 
 /** One per state machine. Its fields describe the current write, so a write allocates nothing here. */
 export class KeyWriter {
-  key: Uint8Array = NOTHING;
+  key: Uint8Array = EMPTY_BYTES;
   /** Empty if the key keeps its value. */
-  value: Uint8Array = NOTHING;
+  value: Uint8Array = EMPTY_BYTES;
   ignoreValue = false;
   /** The size of the value that the key keeps, or 0. */
   keptBytes = 0;
@@ -53,13 +53,13 @@ export class KeyWriter {
   #ttlMs: number | undefined = undefined;
   #ignoreLease = false;
   /** The key's live record, if the write depends on it. */
-  #before: RecordRef = 0;
+  #previousRef: RecordRef = 0;
   /** The lease for `#ttlMs`, once its ID has been chosen. */
   #newLease: string | undefined = undefined;
   #quota: UserQuota | undefined = undefined;
   /** How many lease IDs have been chosen since rewind(), and where the search for the next one starts. */
   #newLeases = 0;
-  #nthLease = 0;
+  #leaseOrdinal = 0;
   #cursor: TableCursor | undefined = undefined;
   #previous: PreviousSink | undefined = undefined;
 
@@ -71,7 +71,7 @@ export class KeyWriter {
   /** Starts a pass over a command's writes. Every pass chooses the same lease IDs. */
   rewind(): void {
     this.#newLeases = 0;
-    this.#nthLease = 0;
+    this.#leaseOrdinal = 0;
   }
 
   /** Starts a write. At most one of `lease` and `ttlMs` is set. */
@@ -84,14 +84,14 @@ export class KeyWriter {
 
   /** If `value` is undefined, the key keeps its value. Only an existing key can keep its value or lease. */
   preparePut(value: Uint8Array | undefined, ignoreLease: boolean): "keyNotFound" | undefined {
-    this.value = value ?? NOTHING;
+    this.value = value ?? EMPTY_BYTES;
     this.ignoreValue = value === undefined;
     this.#ignoreLease = ignoreLease;
     this.keptBytes = 0;
     if (value !== undefined && !ignoreLease) return undefined;
-    this.#before = this.#data.live(this.key);
-    if (this.#before === 0) return "keyNotFound";
-    if (value === undefined) this.keptBytes = this.#data.table.valueBytes(this.#before);
+    this.#previousRef = this.#data.live(this.key);
+    if (this.#previousRef === 0) return "keyNotFound";
+    if (value === undefined) this.keptBytes = this.#data.table.valueBytes(this.#previousRef);
     return undefined;
   }
 
@@ -106,7 +106,7 @@ export class KeyWriter {
     this.ignoreValue = false;
     this.keptBytes = 0;
     this.#ignoreLease = previous !== 0;
-    this.#before = previous;
+    this.#previousRef = previous;
     return undefined;
   }
 
@@ -126,21 +126,21 @@ export class KeyWriter {
   apply(revision: number): RecordRef {
     const data = this.#data;
     const ttlMs = this.#ttlMs;
-    let lease = this.#ignoreLease ? data.table.lease(this.#before) : this.lease;
+    let lease = this.#ignoreLease ? data.table.lease(this.#previousRef) : this.lease;
     if (ttlMs !== undefined) {
       lease = this.#newLease ?? this.#chooseLease();
       const dueMs = leaseDeadline(this.#position.clockMs, ttlMs);
       data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_IMPLICIT, owner: this.#quota?.owner });
     }
     // Copy a kept value, because the put would invalidate a view of it.
-    const value = this.ignoreValue ? data.table.value(this.#before).slice() : this.value;
+    const value = this.ignoreValue ? data.table.value(this.#previousRef).slice() : this.value;
     return data.put(this.key, value, revision, lease);
   }
 
   /** Drops the views of an entry that has been applied. */
   release(): void {
-    this.key = NOTHING;
-    this.value = NOTHING;
+    this.key = EMPTY_BYTES;
+    this.value = EMPTY_BYTES;
   }
 
   #chooseLease(): string {
@@ -148,8 +148,8 @@ export class KeyWriter {
     const { index, command, caller } = this.#position;
     this.#quota = getUserQuota(data.authStore, caller, "leasesMax");
     this.#newLeases++;
-    this.#nthLease = data.nextFreeLeaseOrdinal(index, command, this.#nthLease);
-    this.#newLease = data.leaseIdOf(index, command, this.#nthLease++);
+    this.#leaseOrdinal = data.nextFreeLeaseOrdinal(index, command, this.#leaseOrdinal);
+    this.#newLease = data.leaseIdOf(index, command, this.#leaseOrdinal++);
     return this.#newLease;
   }
 

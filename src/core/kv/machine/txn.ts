@@ -116,7 +116,7 @@ export class TxnExecutor implements PreviousSink {
   #phase: TxnPhase = "plan";
   #frames: TxnFrame[] = NO_FRAMES;
   /**
-   * An upper bound on what the puts add. If it exceeds capacity, the "room" phase computes the
+   * An upper bound on what the puts add. If it exceeds capacity, the "measure" phase computes the
    * exact growth.
    */
   #keys = 0;
@@ -233,12 +233,12 @@ export class TxnExecutor implements PreviousSink {
   #prepare(op: TxnPut | TxnIncrement): boolean {
     const writer = this.#writer;
     writer.select(op.key, op.lease, op.ttlMs);
-    const fault =
+    const rejectionCode =
       op.kind === "put"
         ? writer.preparePut(op.ignoreValue ? undefined : op.value, op.ignoreLease)
         : writer.prepareIncrement(op.by);
-    if (fault !== undefined) this.#reject(fault);
-    return fault === undefined;
+    if (rejectionCode !== undefined) this.#reject(rejectionCode);
+    return rejectionCode === undefined;
   }
 
   #enter(frame: TxnFrame): void {
@@ -320,7 +320,7 @@ export class TxnExecutor implements PreviousSink {
     const writer = this.#writer;
     this.#growth?.put(writer);
     this.#keys++;
-    // Charge a kept value in full for now. The "room" phase corrects this if necessary.
+    // Charge a kept value in full for now. The "measure" phase corrects this if necessary.
     this.#bytes += RECORD_OVERHEAD_BYTES + writer.key.length + writer.value.length + writer.keptBytes;
     this.#plannedKeptBytes += writer.keptBytes;
     if (this.#plannedKeptBytes > this.#context.keptBytesMax) return this.#reject("keptBytes");

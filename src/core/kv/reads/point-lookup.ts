@@ -20,7 +20,7 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
   const { count, revision, bytesMax, modRevisions } = lookup;
   writer.f64(revision);
   const reader = new PointReadDecoder(lookup.reads);
-  for (let left = Math.min(count, POINT_READS_MAX); left > 0; left--) {
+  for (let remaining = Math.min(count, POINT_READS_MAX); remaining > 0; remaining--) {
     const key = reader.next();
     const newest = key === undefined || key.length === 0 ? 0 : table.find(key);
     const ref =
@@ -28,7 +28,7 @@ export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWrit
         ? 0
         : modRevisions === undefined
           ? table.asOf(newest, revision)
-          : recordAt(table, key!, modRevisions[count - left]!, revision);
+          : recordAt(table, key!, modRevisions[count - remaining]!, revision);
     if (ref === 0 || table.version(ref) === 0) {
       writer.u8(READ_ABSENT);
     } else if (writer.length >= bytesMax) {

@@ -324,7 +324,8 @@ export const KV_MUTANTS: readonly KvMutant[] = [
   },
   {
     name: "a watcher joins the synced cohort a revision early",
-    mutate: (machine) => moveBoundary(machine, ({ activeRevision, nextRevision }) => (activeRevision > 0 ? activeRevision : nextRevision - 1)),
+    mutate: (machine) =>
+      moveBoundary(machine, ({ activeRevision, nextRevision }) => (activeRevision > 0 ? activeRevision : nextRevision - 1)),
   },
   {
     name: "watchers receive events before their revision is complete",
