@@ -9,7 +9,7 @@ enableCompileCache();
 const args = process.argv.slice(2);
 const [first = ""] = args;
 if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdCommandLine(first))) {
-  const { serveMain } = await import("./serve/serve-main.ts");
+  const { serveMain } = await import("./serve-main.ts");
   await serveMain(args);
 } else {
   const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-io.ts"), import("./program.ts")]);

@@ -16,7 +16,7 @@ import { remoteService } from "./services/remote.ts";
 import { watchService } from "./services/watch.ts";
 import { Guard, type CallerHandler } from "./auth/guard.ts";
 import type { Rule } from "./auth/rule.ts";
-import { RULES } from "./auth/rules.ts";
+import { RULES } from "./method-permissions.ts";
 import type { Authenticator } from "./auth/authenticator.ts";
 import type { ServiceName } from "../wire/schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";

@@ -11,7 +11,7 @@ import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { WebSocket } from "ws";
-import { RULES } from "./auth/rules.ts";
+import { RULES } from "./method-permissions.ts";
 import { requestFieldsMax } from "../wire/codec/request-limits.ts";
 import { fieldsOf, fieldTypeOf } from "../wire/schema/messages.ts";
 import { gatewayPathsOf } from "../wire/schema/services.ts";

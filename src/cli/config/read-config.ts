@@ -15,7 +15,7 @@ import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.t
 import type { CommandLine } from "../command-line.ts";
 import type { ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
-import { toStartupError } from "../serve/start-error.ts";
+import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
 import { DEFAULT_SOURCE, loadConfig, type Config, type Notice } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";

@@ -23,7 +23,7 @@ import { notifyReady } from "./systemd-notify.ts";
 import { pollRecoveryRequests } from "./recovery-requests.ts";
 import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
-import { translateOptionNames, toStartupError } from "./start-error.ts";
+import { translateOptionNames, toStartupError } from "../start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
 import { PORT_RELEASE_WAIT_MS, DATA_DIR_POLL_MS, SLOW_FSYNC_MS, SELF_SIGNED_RENEWAL_CHECK_MS } from "../limits.ts";
 

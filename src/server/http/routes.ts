@@ -1,7 +1,7 @@
 /**
  * The routing table for plain HTTP. A route does not compile without an authorization rule, which
  * is enforced by the same guard as for gRPC methods. JSON gateway paths map to those methods, whose
- * rules are in server/auth/rules.ts.
+ * rules are in server/method-permissions.ts.
  */
 import { ConcurrencyLimiter } from "../grpc/concurrency-limiter.ts";
 import { Guard } from "../auth/guard.ts";

@@ -1,6 +1,6 @@
 /**
  * The Auth service. Changes go through the log. Queries are served from this thread's auth cache,
- * which the guard has already brought up to date (auth/rules.ts).
+ * which the guard has already brought up to date (server/method-permissions.ts).
  */
 import { sendAuthChange, createEnableChange } from "../../client/auth/auth-calls.ts";
 import { validatePassword } from "../../client/auth/passwords.ts";

@@ -19,7 +19,7 @@ import { decodeProto, encodeProto } from "../../../wire/codec/message-codec.ts";
 import type { MessageInit, MessageName } from "../../../wire/schema/messages.ts";
 import { SERVICES } from "../../../wire/schema/tables.ts";
 import type { Rule } from "../rule.ts";
-import { RULES } from "../rules.ts";
+import { RULES } from "../../method-permissions.ts";
 import { packCommands } from "./batches.ts";
 import { isInRange, NAMED_KEYS, UNIVERSE, type ModelAccess } from "./auth-model.ts";
 

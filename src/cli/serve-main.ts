@@ -1,9 +1,9 @@
 /** Runs `serve` without loading the CLI's other commands. */
-import { createServeCommand } from "../commands/serve-command.ts";
-import { runInProcess } from "../process-io.ts";
-import { runCommand } from "../run-command.ts";
-import { logFailure } from "./server-log.ts";
-import { runServe } from "./run-server.ts";
+import { createServeCommand } from "./commands/serve-command.ts";
+import { runInProcess } from "./process-io.ts";
+import { runCommand } from "./run-command.ts";
+import { logFailure } from "./serve/server-log.ts";
+import { runServe } from "./serve/run-server.ts";
 
 export function serveMain(args: readonly string[]): Promise<void> {
   const command = createServeCommand({ run: runServe, fail: (...failure) => Promise.resolve(logFailure(...failure)) });

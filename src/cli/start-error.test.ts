@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { EngineError } from "../../errors.ts";
-import { EXIT, ExitError } from "../exit.ts";
+import { EngineError } from "../errors.ts";
+import { EXIT, ExitError } from "./exit.ts";
 import { translateOptionNames, toStartupError } from "./start-error.ts";
-import { temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/run-cli.ts";
+import { temporaryDirectory } from "./test/processes.ts";
+import { run } from "./test/run-cli.ts";
 
 test("errors name CLI settings instead of engine options", () => {
   assert.equal(

@@ -1,8 +1,8 @@
 /** Mutants of the authorization rules, each of which the reference model must detect. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../../../test/simulation/mutants/mutant-bundle.ts";
-import type { simulate } from "./test/decisions.ts";
+import { buildSimulator, type Edit } from "../../test/simulation/mutants/mutant-bundle.ts";
+import type { simulate } from "./auth/test/decisions.ts";
 
 const authStoreEdit = (file: string, find: string, replace: string): Edit => ({
   file: `core/kv/auth/${file}`,
@@ -43,7 +43,7 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
     "if (false &&",
   ),
   "an etcd range is authorized by its first key only": {
-    file: "server/auth/rules.ts",
+    file: "server/method-permissions.ts",
     find: "end.length === 0 ? key :",
     replace: "true ? key :",
   },

@@ -1,6 +1,6 @@
 /** Translates engine errors for the operator of `serve`, replacing API option names with setting names. */
-import { EngineError } from "../../errors.ts";
-import { EXIT, ExitError, toExitError } from "../exit.ts";
+import { EngineError } from "../errors.ts";
+import { EXIT, ExitError, toExitError } from "./exit.ts";
 
 const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[] = [
   [/`bootstrap`( list\b)?/g, "initial-cluster"],

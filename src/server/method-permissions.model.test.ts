@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { simulate } from "./test/decisions.ts";
+import { simulate } from "./auth/test/decisions.ts";
 
 test("1,000,000 authorization decisions match the reference model", (context) => {
   const verdicts = simulate({ seed: 1, decisions: 1_000_000 });

@@ -2,21 +2,21 @@
  * The authorization rules of all methods. A new method does not compile until it has an entry here.
  * docs/auth.md documents the same table.
  */
-import { prefixEnd } from "../../core/bytes.ts";
-import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { isDeleteOnlyTxn, txnPermissions, writePermissions } from "../../core/kv/commands/command-permissions.ts";
-import { etcdError } from "../grpc/etcd-errors.ts";
-import { readInterval } from "../grpc/intervals.ts";
-import { NO_ID, type MessageName, type ProtoMessage } from "../../wire/schema/messages.ts";
-import type { ServiceName } from "../../wire/schema/services.ts";
-import type { SERVICES } from "../../wire/schema/tables.ts";
-import { parsePeerUrls } from "../services/cluster.ts";
-import { READ_KEYS_MAX } from "../../wire/limits.ts";
-import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
-import { candidateInterval } from "../services/lock-queue.ts";
-import { parseTxnRequest } from "../services/txn.ts";
-import type { AuthorizationMode, Rule } from "./rule.ts";
-import { REMOTE_STREAM_AUTH_GRACE_MS } from "../limits.ts";
+import { prefixEnd } from "../core/bytes.ts";
+import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../core/kv/auth/authorizer.ts";
+import { isDeleteOnlyTxn, txnPermissions, writePermissions } from "../core/kv/commands/command-permissions.ts";
+import { etcdError } from "./grpc/etcd-errors.ts";
+import { readInterval } from "./grpc/intervals.ts";
+import { NO_ID, type MessageName, type ProtoMessage } from "../wire/schema/messages.ts";
+import type { ServiceName } from "../wire/schema/services.ts";
+import type { SERVICES } from "../wire/schema/tables.ts";
+import { parsePeerUrls } from "./services/cluster.ts";
+import { READ_KEYS_MAX } from "../wire/limits.ts";
+import { checkPutRequest, checkRangeRequest } from "./services/kv-requests.ts";
+import { candidateInterval } from "./services/lock-queue.ts";
+import { parseTxnRequest } from "./services/txn.ts";
+import type { AuthorizationMode, Rule } from "./auth/rule.ts";
+import { REMOTE_STREAM_AUTH_GRACE_MS } from "./limits.ts";
 
 type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
   ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>
