@@ -1,7 +1,7 @@
 /**
- * Uses a state machine of our own, a bank (bank/machine.ts), on three nodes. Here all nodes run in
- * one process, to keep the example short. In production, each node runs in a process of its own.
- * The nodes get the machine as a module, because it runs in each node's own thread.
+ * Runs a custom state machine, a bank (bank/machine.ts), on three nodes. The nodes share one
+ * process to keep the example short; in production, each has its own. The state machine is passed
+ * as a module because it runs on each node's thread.
  */
 import { RaftNode } from "d-engine/raft";
 import { decode, encode, type Order, type Receipt } from "./bank/machine.ts";
@@ -23,13 +23,13 @@ async function submit(node: RaftNode, order: Order): Promise<Receipt> {
 
 const balance = async (node: RaftNode, name: string): Promise<number> => decode(await node.read(encode(name))) as number;
 
-// The accounts still have the money of earlier runs.
+// Balances persist from earlier runs.
 await submit(n1, { kind: "deposit", to: "ann", amount: 100 });
 await submit(n1, { kind: "deposit", to: "bob", amount: 50 });
 const before = await balance(n1, "");
 console.log(`opened ${await balance(n1, "ann")} and ${await balance(n1, "bob")}`);
 
-// When the leader is closed, the other nodes go on. Their callers notice at most a short pause.
+// When the leader is closed, the other nodes elect a new one. Callers see at most a short pause.
 const { id: leader } = await n1.waitReady();
 const others = nodes.filter(({ memberId }) => memberId !== leader);
 await nodes.find(({ memberId }) => memberId === leader)?.close();
@@ -44,7 +44,7 @@ const receipts = await Promise.all([
 ]);
 const rejected = receipts.filter(({ done }) => !done).length;
 console.log(receipts.length - rejected === 5 && rejected === 1 ? "five transfers, one rejected" : "the bank is broken");
-// Transfers must not change the sum. So every run prints 150 here, as the first one does.
+// Transfers preserve the total, so every run prints 150.
 console.log("total", (await balance(second, "")) - before + 150);
 
 await Promise.all(others.map((node) => node.close()));

@@ -1,7 +1,6 @@
 /**
- * A counter that many callers can raise at the same time. Each caller reads the value, and writes
- * the next one only if the value is still the same. Otherwise it tries again. So every raise
- * counts.
+ * A counter that is safe under concurrent increments. Each caller reads the value, writes the next
+ * one with a compare-and-swap and retries on conflict, so no increment is lost.
  */
 import { Engine } from "d-engine";
 

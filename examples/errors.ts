@@ -1,13 +1,13 @@
 /**
- * Shows how to test for errors by their code. After a failed write, `mayHaveApplied` says whether
- * the write may have happened.
+ * Shows how to match errors by code. After a failed write, `mayHaveApplied` indicates whether it
+ * may still have been applied.
  */
 import { Engine, EngineError } from "d-engine";
 
 const engine = await Engine.open({ dataDir: "./data" });
 
 try {
-  // If a program passes an empty prefix by mistake, this must not delete everything.
+  // An accidentally empty prefix must not delete every key.
   await engine.delete({ prefix: "" });
 } catch (error) {
   if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;

@@ -1,6 +1,6 @@
 /**
- * Opens one durable node in this process. There are no other processes, and it does not listen on
- * the network. The next run finds what this one has written.
+ * Opens a single durable node in this process, without listening on the network. Its data persists
+ * across runs.
  */
 import { Engine } from "d-engine";
 

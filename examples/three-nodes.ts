@@ -1,7 +1,6 @@
 /**
- * Opens three nodes. Here all nodes run in one process, to keep the example short. In production,
- * each node runs in a process of its own, on a machine of its own, with the same `bootstrap`. Every
- * node can answer every call.
+ * Opens a three-node cluster. The nodes share one process to keep the example short; in production,
+ * each runs on its own machine with the same `bootstrap`. Any node can serve any request.
  */
 import { Engine } from "d-engine";
 
@@ -15,17 +14,17 @@ const [n1, n2, n3] = engines as [Engine, Engine, Engine];
 const { term } = await n1.waitReady();
 console.log("a leader was elected", term > 0);
 
-// Reads are linearizable by default. So a read through one node sees the write through another.
+// Reads are linearizable by default, so a read on one node sees a write made through another.
 const { revision } = await n1.put("greeting", "hello");
 console.log((await n2.get("greeting"))?.text());
-// An eventual read needs no round to a majority. The node answers from its own data. With
-// `minRevision` it first waits until it has this write.
+// An eventual read is served from local state, without a quorum round trip. With `minRevision`,
+// the node first waits until it has applied this write.
 console.log((await n3.get("greeting", { consistency: "eventual", minRevision: revision }))?.text());
 
 const { members } = await n1.members();
 console.log(members.map(({ name, role }) => `${name} ${role}`).toSorted());
 
-// Two of three nodes are a majority, so they go on without the third.
+// Two of three nodes form a quorum, so the cluster stays available without the third.
 await n1.close();
 await n2.put("greeting", "still here");
 console.log((await n3.get("greeting"))?.text());

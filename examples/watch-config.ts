@@ -1,6 +1,6 @@
 /**
- * Keeps a local copy of the cluster's configuration. The watch first sends the present keys, and
- * then every change, without a gap.
+ * Maintains a local copy of configuration stored in the cluster. The watch delivers the existing
+ * keys and then every change, without gaps.
  */
 import { Engine, type Watch } from "d-engine";
 
@@ -13,8 +13,8 @@ const config = new Map<string, string>();
 let revision = 0;
 
 /**
- * Follows the watch until it is closed. If the copy falls so far behind that the history is gone,
- * `onGap: "reset"` sends all keys again, in a batch of the kind "reset".
+ * Consumes the watch until it is closed. If the copy falls behind the compacted history, `onGap:
+ * "reset"` redelivers all keys in a batch of kind "reset".
  */
 async function follow(watch: Watch): Promise<void> {
   for await (const batch of watch) {

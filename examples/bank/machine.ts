@@ -1,7 +1,7 @@
 /**
- * A bank as a state machine. It has accounts, and transfers move money between them. Each transfer
- * is one command. So it happens completely or not at all, and two transfers cannot spend the same
- * money. The machine runs in the node's thread, and does the same on every member.
+ * A bank as a replicated state machine. Each transfer between accounts is a single command, so it
+ * is atomic and two transfers cannot spend the same money. The state machine runs on the node's
+ * thread and is deterministic.
  */
 import type { Command, OpenStateMachine, StateMachine } from "d-engine/raft";
 
@@ -9,7 +9,7 @@ export type Order =
   | { readonly kind: "deposit"; readonly to: string; readonly amount: number }
   | { readonly kind: "transfer"; readonly from: string; readonly to: string; readonly amount: number };
 
-/** The answer to an order. An order that cannot be carried out gets an answer, too. */
+/** The result of an order, whether it succeeded or was rejected. */
 export type Receipt = { readonly done: true; readonly balance: number } | { readonly done: false; readonly reason: string };
 
 export class Bank implements StateMachine {
@@ -31,10 +31,7 @@ export class Bank implements StateMachine {
     return { done: true, balance };
   }
 
-  /**
-   * Returns the balance of the account whose name is the query. An empty name asks for the sum of
-   * all accounts.
-   */
+  /** Returns the balance of the account named by the query, or the total if the name is empty. */
   read(query: Uint8Array): Uint8Array {
     const name = decode(query) as string;
     if (name !== "") return encode(this.#accounts.get(name) ?? 0);
@@ -42,8 +39,8 @@ export class Bank implements StateMachine {
   }
 
   /**
-   * Copies the accounts before it returns the first piece, because orders may change them before
-   * the next piece is asked for.
+   * Copies the accounts before yielding the first chunk, because orders may be applied between
+   * chunks.
    */
   *snapshot(): Generator<Uint8Array> {
     const accounts = [...this.#accounts];

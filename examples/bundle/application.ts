@@ -1,7 +1,4 @@
-/**
- * An application that is shipped as a bundle. The files of the engine's threads are in the same
- * folder.
- */
+/** An application shipped as a bundle, with the engine's worker files in the same directory. */
 import { Engine } from "d-engine";
 
 const engine = await Engine.open({ dataDir: "./data" });

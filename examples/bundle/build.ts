@@ -1,6 +1,6 @@
 /**
- * Bundles the application with esbuild into the given directory. Also copies the files of the
- * engine's threads to that directory:
+ * Bundles the application with esbuild into the given directory, and copies the engine's worker
+ * files there:
  *
  *   node build.js DIRECTORY && node DIRECTORY/application.js
  *
@@ -23,5 +23,5 @@ await build({
 });
 for (const name of ["worker", "disk-worker"])
   await copyFile(fileURLToPath(import.meta.resolve(`d-engine/${name}`)), path.join(outdir, `${name}.mjs`));
-// This file makes Node.js read the bundle as an ES module in every directory.
+// Makes Node.js load the bundle as an ES module regardless of its location.
 await writeFile(path.join(outdir, "package.json"), JSON.stringify({ type: "module" }));

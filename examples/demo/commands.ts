@@ -1,4 +1,4 @@
-/** Carries out the commands of the demo. Each command is one line. */
+/** Executes the demo's commands, one per line. */
 import { NodeCommandError } from "../../test/support/process-cluster.ts";
 import type { Responses, DemoCluster, DemoNode, PlainKeyValue } from "./protocol.ts";
 import { tour } from "./tour.ts";
@@ -22,7 +22,7 @@ export const help: readonly string[] = [
 const formatKeyValue = (kv: PlainKeyValue): string =>
   `${kv.key} = ${kv.value}   (revision ${kv.revision}, version ${kv.version})`;
 
-/** Splits a line at its spaces. A word in double quotes may have spaces. */
+/** Splits a line on spaces, except inside double quotes. */
 function splitWords(line: string): readonly string[] {
   return [...line.matchAll(/"([^"]*)"|(\S+)/g)].map((match) => match[1] ?? match[2] ?? "");
 }
@@ -31,7 +31,7 @@ export class Commands {
   readonly #cluster: DemoCluster;
   readonly #print: Print;
   #cursor = 0;
-  /** How many watches each node serves. They end when the node is killed. */
+  /** Number of watches per node. They are closed when the node is killed. */
   readonly #watches = new Map<string, number>();
 
   constructor(cluster: DemoCluster, print: Print) {
@@ -39,10 +39,7 @@ export class Commands {
     this.#print = print;
   }
 
-  /**
-   * Returns the next running node. Every node can answer every call, and the demo shows this by
-   * using them in turn.
-   */
+  /** Returns the next running node, round-robin, to show that any node can serve any request. */
   #nextNode(): DemoNode {
     const { running } = this.#cluster;
     const node = running[(this.#cursor += 1) % running.length];
@@ -55,7 +52,7 @@ export class Commands {
     return this.#cluster.nodes.find((node) => node.name === name);
   }
 
-  /** Carries out one line. Returns false if the user wants to leave. */
+  /** Executes one line. Returns false if the user quits. */
   async run(line: string): Promise<boolean> {
     const [command = "", ...rest] = splitWords(line);
     try {

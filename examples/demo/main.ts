@@ -1,11 +1,11 @@
 /**
- * `npm run demo` starts three nodes as processes on this machine. Their directory is removed at the
- * end. The exit code is 0 if no write was lost. What the demo does depends on its standard input:
+ * `npm run demo` starts three nodes as local processes and removes their data directory on exit.
+ * It exits with status 0 if no write was lost. Its behavior depends on standard input:
  *
- *   * A terminal: it shows the tour, and then takes commands.
- *   * A pipe or a file: it carries out the commands from there. If none comes within two seconds,
- *     it shows the tour.
- *   * Anything else, for example /dev/null: it shows the tour.
+ *   * A terminal: runs the tour, then prompts for commands.
+ *   * A pipe or a file: executes the commands that it reads, or runs the tour if none arrives
+ *     within two seconds.
+ *   * Anything else, for example /dev/null: runs the tour.
  */
 import { fstatSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,7 +17,7 @@ import type { Responses, DemoCluster, DemoRequest } from "./protocol.ts";
 import { tour } from "./tour.ts";
 
 const FIRST_COMMAND_TIMEOUT_MS = 2000;
-/** The most commands that are kept while another one runs. At this bound, no more input is read. */
+/** Maximum number of queued commands. Input is paused at this limit. */
 const COMMANDS_MAX = 1000;
 
 const print = (line: string): void => {
@@ -53,7 +53,7 @@ class LineReader {
       if (this.#lines.length >= COMMANDS_MAX) this.#reader.pause();
       this.#wake?.();
     });
-    // If readline reads a terminal, Ctrl-C arrives here and not as a signal.
+    // On a terminal, readline intercepts Ctrl-C, so the process receives no signal.
     this.#reader.on("SIGINT", () => process.kill(process.pid, "SIGINT"));
     this.#reader.on("close", () => {
       this.#ended = true;
@@ -61,10 +61,7 @@ class LineReader {
     });
   }
 
-  /**
-   * Returns the next line. Returns undefined at the end of the input, or if no line has come in
-   * time.
-   */
+  /** Returns the next line, or undefined at the end of input or on timeout. */
   async next(timeoutMs?: number): Promise<string | undefined> {
     if (this.#lines.length === 0 && !this.#ended) {
       let timer: NodeJS.Timeout | undefined;
@@ -139,7 +136,7 @@ async function main(): Promise<number> {
     }
     return complete ? 0 : 1;
   } catch (error) {
-    // Requests that are under way fail when the nodes are closed.
+    // In-flight requests fail when the nodes are closed.
     if (!interrupted) throw error;
     return 130;
   } finally {

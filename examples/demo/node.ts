@@ -1,6 +1,6 @@
 /**
- * One node of the demo. This process opens an engine, and does what the main process asks. It is an
- * ordinary application with an engine. Only the channel for the orders is special.
+ * One node of the demo. It is an ordinary application with an embedded engine, except that it
+ * receives its requests from the main process over IPC.
  *
  *   node node.js OPTIONS        the options of Engine.open, as JSON
  */

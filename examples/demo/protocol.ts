@@ -1,4 +1,4 @@
-/** The orders of the demo's main process to its nodes, and their answers. */
+/** Requests from the demo's main process to its nodes, and their responses. */
 import type { CommonCommand, Leadership, NodeProcess, ProcessCluster } from "../../test/support/process-cluster.ts";
 
 export interface PlainKeyValue {

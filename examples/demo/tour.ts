@@ -1,6 +1,6 @@
 /**
- * Shows by itself what three nodes do. They write, and one has a watch. Then the leader is killed,
- * and another node takes over. At the end no acknowledged write is missing.
+ * A scripted tour of a three-node cluster: writes and watches keys, kills the leader, and verifies
+ * that no acknowledged write was lost in the failover.
  */
 import { NodeCommandError } from "../../test/support/process-cluster.ts";
 import type { Responses, DemoCluster, DemoNode } from "./protocol.ts";
@@ -10,14 +10,14 @@ type Print = (line: string) => void;
 const formatSeconds = (ms: number): string => `${(ms / 1000).toFixed(2)} s`;
 
 /**
- * Writes one key after another through the running nodes, until stop() is called. Remembers which
+ * Writes keys sequentially through the running nodes until stop() is called, and records which
  * writes were acknowledged.
  */
 class Writer {
   readonly acknowledged = new Map<string, string>();
   /**
-   * Writes whose result is not known. The node died, or could not say whether the write had
-   * happened.
+   * Writes with an unknown outcome: the node died, or could not determine whether they were
+   * applied.
    */
   readonly unknown = new Set<string>();
   longestMs = 0;

@@ -1,17 +1,17 @@
-/** The work that only one replica does at a time. Each replica starts all of it. */
+/** Jobs that run on one replica at a time. Every replica starts all of them. */
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "d-engine";
 import type { Shop } from "./shop.ts";
 
-/** Another replica takes over this long after one has died. */
+/** Failover delay after a replica dies. */
 export const TTL_MS = 3_000;
 
 export function startJobs({ client, outbox }: Shop): void {
   client.singleton("jobs/delivery", { ttlMs: TTL_MS }, async (job) => {
     for await (const event of outbox.watch({ initial: true, signal: job.signal })) {
       if (event.kind !== "put") continue;
-      // A real shop would send a mail here. A crash before the next line would send it twice.
+      // A real shop would send an email here. A crash before the next line would send it twice.
       await job.txn({ success: [outbox.deleteOp(event.item.id), { increment: "totals/delivered" }] });
     }
   });
@@ -23,7 +23,7 @@ export function startJobs({ client, outbox }: Shop): void {
 }
 
 /**
- * One replica is the front desk, and tells others where it is. This runs until the shop is closed.
+ * Elects one replica as the front desk and publishes its address. Runs until the shop is closed.
  */
 export async function campaignForFrontDesk({ client }: Shop, url: string): Promise<void> {
   for (;;) {

@@ -1,7 +1,6 @@
 /**
- * Starts three replicas of a ticket shop (replica.ts) as processes. It then acts as their
- * operator, who connects from outside, and as their customers. One replica is killed in the middle
- * of the sale.
+ * Starts three replicas of a ticket shop (replica.ts) as processes, then acts as both their
+ * operator, through a remote client, and their customers. One replica is killed during the sale.
  *
  *   npm run build && node build/examples/service/main.js
  */
@@ -31,7 +30,9 @@ async function waitFor(condition: () => boolean | Promise<boolean>): Promise<voi
   while (!(await condition())) await sleep(50, undefined, { signal });
 }
 
-/** Asks for a ticket, and asks again while the sale is not open there or the replica says so. */
+/**
+ * Requests a ticket, retrying while the sale is not open (403) or the replica is unavailable (503).
+ */
 async function buy(url: string, user: string): Promise<string> {
   let text = "";
   await waitFor(async () => {
@@ -77,7 +78,7 @@ const start = (name: string): ChildProcess =>
 const processes = new Map(NAMES.map((name) => [name, start(name)]));
 const exits = [...processes.values()].map((child) => once(child, "exit"));
 try {
-  // Each replica prints where clients reach it.
+  // Each replica prints its client address.
   const printed = [...processes.values()].map((child) => once(child.stdout!, "data", { signal: AbortSignal.timeout(WAIT_MS) }));
   const endpoints = (await Promise.all(printed)).map((line) => String(line).trim());
   const cluster = await connect({ endpoints, timeoutMs: WAIT_MS });

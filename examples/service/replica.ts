@@ -1,10 +1,10 @@
 /**
- * One replica of the ticket shop. It is a member of the cluster, and answers HTTP.
+ * One replica of the ticket shop: a cluster member that also serves HTTP.
  *
  *   node replica.js NAME DIRECTORY '{"n1":"127.0.0.1:2381","n2":"127.0.0.1:2382","n3":...}'
  *
  *   POST /tickets/SHOW/USER   buys a ticket
- *   GET /metrics              is for Prometheus
+ *   GET /metrics              returns Prometheus metrics
  */
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -33,7 +33,7 @@ async function handleRequest(request: string): Promise<Reply> {
 }
 
 function toErrorReply(error: unknown): Reply {
-  // A sale can be repeated even if it may have happened, because a user gets only one ticket.
+  // A sale is idempotent (one ticket per user), so it is safe to retry after an unknown outcome.
   if (EngineError.is(error) && (error.isRetryable || error.mayHaveApplied)) return [503, "please try again"];
   console.error(error);
   return [500, "failed"];
@@ -48,7 +48,7 @@ const http = createServer(({ method, url }, response) => {
 await once(http, "listening");
 const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
 
-// This port is for tools and services that are no members.
+// The client port, for tools and services that are not cluster members.
 const server = await serve(engine, { listen: "127.0.0.1:0" });
 await shop.client.register(`replicas/${name}`, url, { ttlMs: TTL_MS });
 startJobs(shop);
@@ -58,6 +58,6 @@ console.log(server.addresses[0]);
 await Promise.race(["SIGTERM", "SIGINT", "disconnect"].map((event) => once(process, event)));
 await once(http.close(), "close");
 await server.close();
-// This hands over the jobs and the front desk, and takes the replica off the list.
+// Releases the jobs and the front desk to other replicas, and deregisters this one.
 await engine.close();
 if (process.connected) process.disconnect();

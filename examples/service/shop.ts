@@ -1,19 +1,19 @@
 /**
- * The data of a ticket shop, and how it sells. This file needs only a Client. So it works the same
- * in a replica, in a tool that connects from outside, and in a test cluster.
+ * The ticket shop's data model and sales logic. It depends only on a Client, so it works unchanged
+ * in a replica, a remote tool and a test cluster.
  */
 import type { Client, Collection } from "d-engine";
 import { z } from "zod";
 
 export interface Shop {
-  /** Everything of the shop lies under one prefix, so the cluster can serve others too. */
+  /** All of the shop's keys share one prefix, so other applications can use the same cluster. */
   readonly client: Client;
   readonly shows: Collection<{ seats: number }>;
-  /** Has the tickets that were sold and are not delivered yet. */
+  /** Tickets that are sold but not yet delivered. */
   readonly outbox: Collection<{ show: string; user: string }>;
 }
 
-/** A user may ask for this many tickets a minute, on all replicas together. */
+/** Rate limit: ticket requests per user per minute, across all replicas. */
 const REQUESTS_MAX = 3;
 
 export function createShop(cluster: Client): Shop {
@@ -29,16 +29,14 @@ export async function isWithinLimit({ client }: Shop, user: string): Promise<boo
   return (await client.increment(`requests/${user}`, 1, { ttlMs: 60_000 })) <= REQUESTS_MAX;
 }
 
-/**
- * Tells whether the user has a ticket now. Who asks again within a day does not get a second one.
- */
+/** Returns whether the user now has a ticket. Repeated requests are deduplicated for one day. */
 export function sell({ client, shows, outbox }: Shop, order: { show: string; user: string }): Promise<boolean> {
   const id = `${order.show}/${order.user}`;
   return client.withLock(`locks/${order.show}`, async (lock) => {
     if ((await client.get(`bought/${id}`)) !== undefined) return true;
     const seats = (await shows.get(order.show))?.value.seats ?? 0;
     if (seats === 0) return false;
-    // A real shop would take the payment here, and give `lock.token` to the payment service.
+    // A real shop would take the payment here, passing `lock.token` as the fencing token.
     await lock.txn({
       success: [
         await shows.putOp(order.show, { seats: seats - 1 }),

@@ -28,8 +28,9 @@ export interface LockHold {
 }
 
 /**
- * Acquires the lock, runs `use` and releases the lock. A lock is an election whose value is empty, as in etcdctl.
- * Resolves with EXIT.no if the wait is interrupted, and rejects with an ExitError if the lock is lost.
+ * Acquires the lock, runs `use` and releases the lock. A lock is an election whose value is empty,
+ * as in etcdctl. Resolves with EXIT.negative if the wait is interrupted, and rejects with an
+ * ExitError if the lock is lost.
  */
 export function withLockHold(
   line: CommandLine,

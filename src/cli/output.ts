@@ -13,7 +13,7 @@ export const formatBytes = (bytes: Uint8Array): string => decodeText(bytes) ?? `
  * commands.
  */
 export const escapeControlChars = (text: string): string =>
-  // oxlint-disable-next-line no-control-regex -- they are what is looked for
+  // oxlint-disable-next-line no-control-regex -- matching them is the purpose
   text.replaceAll(
     /[\u0000-\u0008\u000B-\u001F\u007F-\u009F]/g,
     (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`,

@@ -116,7 +116,7 @@ for (const program of PROGRAMS) {
       await typed.waitForOutput(/password for alice:/);
       typed.child.stdin?.write("wonder land\r");
       assert.equal(await typed.exited, EXIT.ok);
-      assert.equal(typed.stdout.replaceAll("\r", ""), "password of alice:\napp/k\nthe value\n");
+      assert.equal(typed.stdout.replaceAll("\r", ""), "password for alice:\napp/k\nthe value\n");
     });
 
     await context.test("a command exits even if its password pipe stays open, and can read further input from it", async () => {

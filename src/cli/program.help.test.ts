@@ -43,50 +43,50 @@ function aliasRows(): string {
 }
 
 function page(): string {
-  return `# The program \`d-engine\`
+  return `# The \`d-engine\` CLI
 
-\`d-engine\` starts a server, and works with the data of a running one. A test makes this page from the help of the program, which you also get with
+\`d-engine\` runs a server and is also a client for a running one. This page is generated from the CLI help, which is also available with
 \`d-engine COMMAND --help\`.
 
-**Output.** Results go to standard output, and everything else to standard error. Text is printed as it is. Bytes that are not text are printed as \`0x\` with hex
-digits. On a terminal, control characters are shown but not carried out. With \`--output json\`, each answer is one line of JSON. There text stays text, and other
-bytes are \`{"base64": "..."}\`.
+**Output.** Results go to standard output, and everything else to standard error. Text is printed verbatim, and binary data as hexadecimal with a \`0x\`
+prefix. On a terminal, control characters are escaped. With \`--output json\`, each result is one line of JSON, in which text is a string and binary
+data is \`{"base64": "..."}\`.
 
-**Input.** Keys on the command line are UTF-8. Values may be any bytes if you give them on standard input. \`get --raw\` writes them as they are.
+**Input.** Keys on the command line are UTF-8. Values read from standard input may contain arbitrary bytes. \`get --raw\` writes them unmodified.
 
-| exit code | meaning |
+| exit status | meaning |
 | --- | --- |
-| 0 | It is done. |
-| 1 | The answer is no: there is no such key, a comparison did not hold, a lease is gone, or you stopped waiting for a lock. |
-| 2 | The command line or the configuration makes no sense. |
-| 3 | Nobody answered, or not in time. Nothing was changed. |
-| 4 | The server refused it, or a lock was lost. |
-| 5 | The connection ended before the answer came. It may have been done. |
+| 0 | Success. |
+| 1 | Negative result: the key or lease does not exist, a comparison failed, or the wait for a lock was abandoned. |
+| 2 | Invalid command line or configuration. |
+| 3 | No server was reachable, or none responded in time. Nothing was changed. |
+| 4 | The server rejected the request, or a lock was lost. |
+| 5 | Unknown outcome: the connection closed before the response arrived. The request may have been applied. |
 
-\`lock NAME COMMAND...\` ends with the code of its command.
+\`lock NAME COMMAND...\` exits with the status of its command.
 
-Commands that talk to a server also work with etcd, and [log in](auth.md#from-the-cli) if auth is on. You can write the options that all commands share before the command. If a command line begins with a setting of the
-server, \`serve\` runs, as with etcd's own program.
+Client commands also work with etcd, and [authenticate](auth.md#from-the-cli) if auth is enabled. Global options may precede the command. A command line that starts with a server
+flag runs \`serve\`, for compatibility with the \`etcd\` binary.
 
 ${block(formatOverview())}
 ${commands.map(({ spec }) => `## ${spec.name}\n\n${block(formatHelp(spec))}`).join("\n")}
 ## etcd's settings
 
-\`serve\` knows every flag of etcd 3.4 to 3.7, also as an environment variable and as a key of a configuration file. Most command lines that start etcd start
-this server too. Those that need a feature it lacks, such as \`--enable-v2\`, are rejected: the last table lists these flags, and
-[compatibility.md](compatibility.md#starting-and-logging) the other differences. The flags that do something are listed under [serve](#serve). Some have another name here:
+\`serve\` recognizes every flag of etcd 3.4 to 3.7, including its environment variable and configuration file key. Most etcd command lines work
+unchanged. Those that require an unsupported feature, such as \`--enable-v2\`, are rejected: the last table lists these flags, and
+[compatibility.md](compatibility.md#starting-and-logging) the other differences. The flags that take effect are listed under [serve](#serve). Some have a different name:
 
-| in etcd | here |
+| etcd | d-engine |
 | --- | --- |
 ${aliasRows()}
-These settings are accepted but change nothing. The log says so when the server starts:
+These settings are accepted but ignored. The server logs them at startup:
 
-| settings | why they change nothing |
+| settings | why they are ignored |
 | --- | --- |
 ${ignoredRows()}
-These settings are refused, unless they have no value or the value in the second column. If the server accepted them, you would believe that it does what they say:
+These settings are rejected unless they are empty or have a value in the second column, because ignoring them would be misleading:
 
-| setting | accepted | why anything else is refused |
+| setting | accepted | why other values are rejected |
 | --- | --- | --- |
 ${rejectedRows()}`;
 }

@@ -10,8 +10,8 @@
 
 /**
  * Returns a thenable that rejects with `reason`, its stack rewritten to show the awaiting
- * functions. Use `resolve(failure(error))` instead of `reject(error)`. The error is mutated, so
- * each caller needs its own.
+ * functions. Use `resolve(rejectWithCallerStack(error))` instead of `reject(error)`. The error is
+ * mutated, so each caller needs its own.
  */
 export function rejectWithCallerStack(reason: Error): PromiseLike<never> {
   // An already settled promise ignores a thenable, whereas a real promise would cause an unhandled

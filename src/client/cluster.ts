@@ -135,7 +135,7 @@ export interface Status {
   readonly alarms: readonly string[];
   /**
    * One message for each peer that this node cannot connect to, for example "n2 at 10.0.0.2:2380:
-   * nobody listens there (ECONNREFUSED)".
+   * connection refused (ECONNREFUSED)".
    */
   readonly peerProblems: readonly string[];
   /** Human-readable warnings about the membership, for example that durability depends on a single disk. */

@@ -166,12 +166,12 @@ export const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
 /** Default of `closeTimeoutMs`. It is well within the 30 seconds that Kubernetes allows a pod for stopping. */
-export const CLOSE_TIMEOUT_MS = 10_000;
+export const CLOSE_TIMEOUT_MS_DEFAULT = 10_000;
 /**
  * Default limit on the calls in flight per client. Beyond it, calls reject with OVERLOADED instead
  * of using more memory.
  */
-export const PENDING_CALLS_MAX = 100_000;
+export const PENDING_CALLS_DEFAULT = 100_000;
 
 // Watches
 

@@ -21,7 +21,7 @@ export const AUDIT_BUFFER_BYTES_MIN: number = 64 << 10;
 /** Largest audit buffer, which bounds the memory that a stalled destination can hold. */
 export const AUDIT_BUFFER_BYTES_MAX: number = 256 << 20;
 /** Default rate of lines for denied requests, so that an unauthenticated client cannot quickly fill the disk. */
-export const AUDIT_DENIALS_PER_SECOND_DEFAULT = 1_000;
+export const AUDIT_REJECTIONS_PER_SECOND_DEFAULT = 1_000;
 /** Maximum number of omit rules, each of which is tested against every event. */
 export const AUDIT_OMIT_RULES_MAX = 100;
 /** Lines dropped within this window are reported together, so that the reports do not add to the backlog. */

@@ -97,7 +97,7 @@ export const FREE_PORT_ATTEMPTS_MAX = 1_000;
 /** Number of ports to try when any port will do. A port that is free on one address may be in use on the other. */
 export const EPHEMERAL_PORT_ATTEMPTS_MAX = 20;
 
-// Code cache
+// TLS files
 
 /** Maximum size of a certificate, key or revocation list file. It fits any CA bundle. */
 export const PEM_FILE_BYTES_MAX: number = 4 << 20;

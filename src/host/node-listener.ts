@@ -51,7 +51,7 @@ export async function listenAt<S extends Server>(
   const hosts = await resolveHosts(endpoint.host);
   for (let attempt = 1; ; attempt += 1) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- each attempt follows from the one before
+      // oxlint-disable-next-line no-await-in-loop -- each attempt depends on the previous one
       return await listenOnce(create, { hosts, port: endpoint.port }, options);
     } catch (error) {
       const isPortCollision = endpoint.port === 0 && (error as NodeJS.ErrnoException).code === "EADDRINUSE";

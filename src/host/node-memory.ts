@@ -34,7 +34,7 @@ export function threadHeapLimits(): { readonly maxYoungGenerationSizeMb: number 
  * double a small configured heap size, so the configured size is used instead.
  */
 function heapLimit(): number {
-  // oxlint-disable-next-line node/no-process-env -- what V8 was told is said nowhere else
+  // oxlint-disable-next-line node/no-process-env -- V8 flags are not exposed anywhere else
   const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
   const sizes = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].map((match) => Number(match[1]) * 2 ** 20);
   const configuredBytes = sizes.at(-1) ?? 0;

@@ -491,7 +491,9 @@ export const USER_SNAPSHOT_RETRY_MS = 10_000;
 /** A snapshot is aborted if the machine produces no slice for this long. */
 export const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 
-// Event loop
+// Call deadlines
 
-/** The granularity of call deadlines, so that thousands of pending calls are scanned infrequently. */
+/**
+ * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
+ */
 export const CALL_EXPIRY_INTERVAL_MS = 20;

@@ -230,7 +230,7 @@ export type AuthStaleness = "all" | "data" | "none";
 
 /** Updates sent to each thread that subscribes to the auth store. */
 export type AuthUpdate =
-  /** `texts` come from Accounts.copy() and replace the thread's entire copy. */
+  /** `texts` come from AuthStore.copy() and replace the thread's entire copy. */
   | { readonly kind: "copy"; readonly texts: readonly string[]; readonly staleness: AuthStaleness }
   /** `ageMs` is the time since the change was proposed. */
   | { readonly kind: "change"; readonly change: AuthChange; readonly caller: Caller | undefined; readonly ageMs: number }
@@ -282,7 +282,7 @@ export interface NodeStatus {
   /** Peers whose data diverges from the majority's. */
   readonly corruptMembers: readonly string[];
   /**
-   * One message per unreachable peer, for example "n2 at 10.0.0.2:2380: nobody listens there
+   * One message per unreachable peer, for example "n2 at 10.0.0.2:2380: connection refused
    * (ECONNREFUSED)".
    */
   readonly peerProblems: readonly string[];

@@ -103,9 +103,9 @@ export const SCHEDULE_CONCURRENT_RUNS_MAX = 100;
 /** Default misfire grace period with missed: "skip". It leaves time to claim an occurrence that is on time. */
 export const SCHEDULE_SKIP_GRACE_MS = 1_000;
 /**
- * Smallest allowed intervalMs. Each occurrence takes two replicated writes, one to claim it and one
- * to confirm it.
+ * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
+ * confirm it.
  */
 export const SCHEDULE_INTERVAL_MS_MIN = 10;
-/** Largest allowed intervalMs: about ten years. */
+/** Largest allowed everyMs: about ten years. */
 export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * DAY_MS;

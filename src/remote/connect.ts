@@ -1,10 +1,10 @@
 import type { ConnectOptions, RemoteClient } from "./options.ts";
 
 /**
- * Connects to a cluster of d-engine or of etcd, for a process that is no member of it. A text stands
- * for one endpoint. The client keeps the process running until close() or unref().
+ * Connects to a d-engine or etcd cluster from a process that is not a member. A string is shorthand
+ * for a single endpoint. The client keeps the process running until close() or unref().
  *
- * Resolves when a member has answered, even if that has no leader. Rejects with INVALID_ARGUMENT,
+ * Resolves once a member responds, even if it has no leader. Rejects with INVALID_ARGUMENT,
  * UNAUTHENTICATED or ABORTED, or with UNAVAILABLE if none has responded within `connectTimeoutMs`
  * (not counting DNS lookups) or `waitForServerMs`, whichever is longer.
  */

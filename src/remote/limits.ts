@@ -33,7 +33,7 @@ export const REMOTE_RESPONSE_BYTES_MAX: number = 128 << 20;
 export const REMOTE_UNREAD_BYTES_MAX: number = 512 << 20;
 /** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
 export const CONNECT_ENDPOINTS_MAX = 64;
-/** How long close() waits for responses to in-flight calls. It is part of REMOTE_CLOSE_TIMEOUT_MS. */
+/** How long close() waits for responses to in-flight calls. It counts toward CLOSE_TIMEOUT_MS_DEFAULT. */
 export const REMOTE_CLOSE_DRAIN_MS = 1_000;
 /** Maximum number of endpoints discovered from the membership; the same as the number that may be configured. */
 export const DISCOVERED_ENDPOINTS_MAX = 64;
@@ -102,8 +102,11 @@ export const SESSION_OPEN_RETRY_MS = 10_000;
 
 /** Default timeout for connecting to one member, short enough to try another within the deadline of a call. */
 export const REMOTE_CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
-/** Default time after which a silent member is presumed dead and the client fails over. */
-export const REMOTE_SILENCE_MS_DEFAULT = 5_000;
+/**
+ * Default of `pingTimeoutMs`: the time after which a silent member is presumed dead and the client
+ * fails over.
+ */
+export const REMOTE_PING_TIMEOUT_MS_DEFAULT = 5_000;
 
 // Watches
 
@@ -138,8 +141,8 @@ export const DIAL_STAGGER_MS = 100;
 // Connection liveness
 
 /**
- * Number of liveness checks per `silenceMsMax` or `connectTimeoutMs`, whichever is shorter. Silence
- * is counted in checks so that a blocked application does not count against the member.
+ * Number of liveness checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter.
+ * Silence is counted in checks so that a blocked application does not count against the member.
  */
 export const LIVENESS_CHECKS_PER_TIMEOUT = 10;
 /**

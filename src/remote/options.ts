@@ -16,7 +16,7 @@ import { CALL_TIMEOUT_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
-import { REMOTE_CONNECT_TIMEOUT_MS_DEFAULT, REMOTE_SILENCE_MS_DEFAULT, CONNECT_ENDPOINTS_MAX } from "./limits.ts";
+import { REMOTE_CONNECT_TIMEOUT_MS_DEFAULT, REMOTE_PING_TIMEOUT_MS_DEFAULT, CONNECT_ENDPOINTS_MAX } from "./limits.ts";
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
@@ -41,7 +41,10 @@ export interface ConnectTlsOptions {
   readonly key?: string | Uint8Array | undefined;
   /** The name to expect in server certificates, if it differs from the host in the address. */
   readonly serverName?: string | undefined;
-  /** With false, server certificates are not verified, so anybody on the network path can pose as a server. Default: true. */
+  /**
+   * If false, server certificates are not verified, so anyone on the network path can impersonate a
+   * server. Default: true.
+   */
   readonly rejectUnauthorized?: boolean | undefined;
 }
 
@@ -56,7 +59,8 @@ export type ConnectAuthOptions =
 export interface ConnectOptions {
   /**
    * 1 to 64 addresses: "host:port", "http://host[:port]", "https://host[:port]" or "unix:PATH". One
-   * that answers is enough, because it tells the others. These always stay in use.
+   * reachable endpoint is enough, because the others are discovered from it. Configured endpoints
+   * are never dropped.
    */
   readonly endpoints: readonly string[];
   /** With false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
@@ -136,7 +140,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
   const {
     connectTimeoutMs = REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    pingTimeoutMs = REMOTE_SILENCE_MS_DEFAULT,
+    pingTimeoutMs = REMOTE_PING_TIMEOUT_MS_DEFAULT,
     waitForServerMs = 0,
     discovery = true,
     signal,

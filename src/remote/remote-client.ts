@@ -8,8 +8,8 @@ import { rejectWithCallerStack } from "../client/caller-stack.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import {
   CALL_BATCH_BYTES_MAX,
-  CLOSE_TIMEOUT_MS,
-  PENDING_CALLS_MAX,
+  CLOSE_TIMEOUT_MS_DEFAULT,
+  PENDING_CALLS_DEFAULT,
   WATCH_WINDOW_BYTES,
   SCAN_PAGE_BYTES,
 } from "../client/limits.ts";
@@ -199,7 +199,7 @@ class RemotePort implements NodePort, RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
-      closeTimeoutMs: CLOSE_TIMEOUT_MS,
+      closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     });
@@ -268,8 +268,8 @@ function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limi
     timeoutMs,
     log,
     allowConsistencyOverride: true,
-    closeTimeoutMs: CLOSE_TIMEOUT_MS,
-    pendingCallsMax: PENDING_CALLS_MAX,
+    closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
+    pendingCallsMax: PENDING_CALLS_DEFAULT,
     watchersMax: REMOTE_WATCHES_MAX,
     watchCreditBytes: WATCH_WINDOW_BYTES,
     scanPageBytes: SCAN_PAGE_BYTES,

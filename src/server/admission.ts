@@ -6,7 +6,7 @@
  *   3. They start a few per event loop iteration, round-robin by address, so a flood can neither
  *      block the thread nor delay another address's health probe or login.
  *
- * Authorization is not decided here. The guard (api/auth) still checks every request that is served.
+ * Authorization is not decided here. The guard (auth/guard.ts) still checks every request.
  */
 import { setImmediate } from "node:timers/promises";
 import { etcdError, toWireError } from "./grpc/etcd-errors.ts";

@@ -395,7 +395,10 @@ export const QUEUED_RESPONSE_BYTES_MAX: number = 16 << 10;
  * pass until then.
  */
 export const REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES: number = 256 << 10;
-/** Minimum progress interval per thousand watches, so that progress notifications cannot saturate a thread. */
+/**
+ * Minimum progress interval, per thousand open watches, so that progress notifications cannot
+ * saturate a thread.
+ */
 export const REMOTE_WATCH_PROGRESS_MS_MIN = 100;
 /** Maximum page size that a remote client may request for a range. Larger requests are clamped to it. */
 export const REMOTE_PAGE_BYTES_MAX: number = 1 << 20;
@@ -416,10 +419,8 @@ export const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 export const LISTEN_ADDRESSES_MAX = 16;
 /** The largest accepted value of `concurrentStreamsMax`. */
 export const CONCURRENT_STREAMS_CEILING = 1_000_000;
-/** Default idle time before a watch that requested progress notifications gets one. The same as in etcd. */
-export const WATCH_PROGRESS_NOTIFY_MS = 600_000;
 /** Default time that Server.close() waits for in-flight calls before it terminates them. */
-export const SERVER_CLOSE_TIMEOUT_MS = 5_000;
+export const SERVER_CLOSE_TIMEOUT_MS_DEFAULT = 5_000;
 
 // Server threads
 

@@ -23,7 +23,7 @@ import {
   CONCURRENT_STREAMS_CEILING,
   SERVER_THREADS_MAX,
   SERVER_THREADS_DEFAULT_MAX,
-  WATCH_PROGRESS_NOTIFY_MS,
+  WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
 } from "./limits.ts";
 
 /** A server's TLS configuration. */
@@ -260,7 +260,7 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     watchProgressNotifyMs: resolvePositiveInteger(
       options.watchProgressNotifyMs,
       "watchProgressNotifyMs",
-      WATCH_PROGRESS_NOTIFY_MS,
+      WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
       TIMER_MS_MAX,
     ),
     keepaliveMs:

@@ -1,8 +1,9 @@
 /**
- * Runs etcd's own end-to-end tests against this server: by default those of users and roles, or those that
- * match D_ENGINE_ETCD_TESTS. docs/compatibility.md lists the known failures, which are skipped. The tests start the program
- * `etcd` of a folder, which is a script for this server here, and use the real etcdctl.
- * ETCD_AUTH_TESTS names a copy of their module, in which scripts/install-peers.sh has compiled them.
+ * Runs etcd's own end-to-end tests against this server: the user and role tests by default, or
+ * those matching D_ENGINE_ETCD_TESTS. The known failures listed in docs/compatibility.md are
+ * skipped. The tests use the real etcdctl and launch an `etcd` executable, which here is a wrapper
+ * script for this server. ETCD_AUTH_TESTS is the path of a copy of their Go module, compiled by
+ * scripts/install-peers.sh.
  */
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";

@@ -32,7 +32,7 @@ const NO_ETCD = !isInstalled("etcd") && "etcd is not installed";
 
 interface Program {
   readonly name: string;
-  /** The reason that the program cannot run here, or false. */
+  /** The reason why the client program cannot run on this machine, or false. */
   readonly skip: string | false;
   readonly command: readonly [program: string, ...args: string[]];
   readonly environment?: Readonly<Record<string, string>>;

@@ -26,7 +26,7 @@ import {
   type ResolvedServeOptions,
   type ServeOptions,
 } from "./serve-options.ts";
-import { SERVER_CLOSE_TIMEOUT_MS } from "./limits.ts";
+import { SERVER_CLOSE_TIMEOUT_MS_DEFAULT } from "./limits.ts";
 
 export type { ServeOptions, ServerTlsOptions } from "./serve-options.ts";
 
@@ -206,7 +206,7 @@ class RunningServer implements Server {
 
   async close(options: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
     checkOptions(options, KNOWN_CLOSE_OPTIONS, "options");
-    const { timeoutMs = SERVER_CLOSE_TIMEOUT_MS } = options;
+    const { timeoutMs = SERVER_CLOSE_TIMEOUT_MS_DEFAULT } = options;
     checkNumber(timeoutMs, "timeoutMs", { min: 0, max: TIMER_MS_MAX, integer: false });
     this.#closing ??= this.#close(timeoutMs);
     await this.#closing;

@@ -1,11 +1,12 @@
 /**
- * Bounds the connections on which nobody has shown a valid user, while auth is on. Without this,
- * anybody could take all places for connections and keep them for ever.
+ * Limits unauthenticated connections while auth is enabled. Otherwise any client could occupy all
+ * connection slots indefinitely.
  *
- * A stranger is asked to leave after a minute, in a way that costs it no call: with GOAWAY, or
- * with "Connection: close" on its next answer. So probes and scrapers, which never log in, notice
- * nothing. What is still open later is cut off. If there are too many, the oldest one of the
- * address with the most is cut off at once, so that a new client always gets its chance to log in.
+ * After a minute, an unauthenticated connection is drained without failing any call: with GOAWAY,
+ * or with "Connection: close" on its next response. Probes and scrapers, which never authenticate,
+ * are therefore unaffected. A connection that stays open is later destroyed. Over the limit, the
+ * oldest connection of the address with the most connections is closed immediately, so that a new
+ * client always has a chance to authenticate.
  */
 import type { Socket } from "node:net";
 import { FairShare, type Share } from "../host/fair-share.ts";

@@ -15,8 +15,6 @@ export const DIRECTORY_LOCK_RESPONSE_BYTES_MAX = 256;
 /** Maximum size of the member identity, which is read into memory whole. */
 export const IDENTITY_BYTES_MAX: number = 64 * 1024;
 
-// Addresses
-
 // Log appends
 
 /** Appends in flight to the disk thread: one is being synced while the next one is ready. */

@@ -97,7 +97,9 @@ export interface StateStore {
 export interface Recovered {
   /** The bytes saved by saveIdentity(), or undefined in a new directory. */
   readonly identity: Uint8Array | undefined;
-  /** The recovered log, or undefined if neither bootstrap() nor StateStore.name() has started one. */
+  /**
+   * The recovered log, or undefined if neither bootstrap() nor StateStore.activate() created one.
+   */
   readonly log: RecoveredLog | undefined;
   readonly discarded?: readonly DiscardedTail[];
 }

@@ -33,9 +33,9 @@ export const SIM_DISK_BACKGROUND_MS = 2;
 // Simulated network
 
 /** Initial backoff between dials of a simulated peer connection. Mirrors the real transport. */
-export const SIM_REDIAL_MIN_MS = 50;
+export const SIM_REDIAL_MS_MIN = 50;
 /** Maximum backoff between dials of a simulated peer connection. Mirrors the real transport. */
-export const SIM_REDIAL_MAX_MS = 2_000;
+export const SIM_REDIAL_MS_MAX = 2_000;
 /** Delay before redialing a peer after a rejected handshake. Mirrors the real transport. */
 export const SIM_REDIAL_REJECTED_MS = 5_000;
 /**

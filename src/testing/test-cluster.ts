@@ -187,7 +187,8 @@ class VirtualCluster implements TestCluster {
     for (;;) {
       const claimants = (): readonly SimNode[] => this.#running().filter(({ engine }) => engine!.isLeader());
       await this.#waitUntil(() => claimants().length > 0, deadline, "has no leader");
-      // A leader that is cut off does not know it yet. A linearizable read shows whether a majority follows it.
+      // A partitioned leader may still consider itself the leader. A linearizable read shows
+      // whether a majority follows it.
       for (const engine of claimants().map(({ name }) => this.engine(name)))
         if ((await engine.members({ timeoutMs: 5_000 }).catch(() => undefined)) !== undefined && engine.isLeader()) return engine;
       await this.#driver.sleep(1);

@@ -20,7 +20,7 @@ export interface TransportLimits {
   /** Timeout from the start of a connection to the end of its handshake. */
   readonly handshakeTimeoutMs: number;
   /**
-   * How many accepted connections may be in their handshake. If there is one more, the oldest
+   * Maximum number of inbound connections with a handshake in progress. Beyond it, the oldest
    * from the busiest source is closed.
    */
   readonly handshakesMax: number;

@@ -107,13 +107,13 @@ export class PeerConnection {
     this.#socket.end(encodeFrame("control", [body]));
   }
 
-  /** Closes the connection, and calls `written` for every queued frame. */
+  /** Closes the connection, and calls `onWritten` for every queued frame. */
   close(reason: string): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#reader.stop();
-    // Destroy the socket before closing the queue. The queue calls `written`, after which the bytes
-    // may change, so the socket must no longer read them.
+    // Destroy the socket before closing the queue. The queue calls `onWritten`, after which the
+    // bytes may change, so the socket must no longer read them.
     this.#socket.destroy();
     this.#meter?.remove(this);
     this.queue.close();

@@ -1,8 +1,8 @@
 /**
- * TLS between members. Both sides show certificates of the same authority. A certificate only
- * shows that a process may be a member. The handshake of the link then tells which member it is.
- * The side that dials also checks that the certificate names the host that it has dialled, unless
- * members are identified by URI.
+ * Mutual TLS between members. Both sides present certificates from the same CA. A certificate only
+ * proves that a process may be a member; the peer handshake then identifies which one. The dialing
+ * side also verifies that the certificate matches the dialed host, unless members are identified by
+ * URI.
  */
 // oxlint-disable-next-line no-restricted-imports -- it reads certificates, and draws nothing.
 import { X509Certificate } from "node:crypto";

@@ -154,7 +154,7 @@ const violations: readonly (readonly [description: string, expectedError: RegExp
       };
     },
   ],
-  ["the bank loses money", /hold 499 of 500/, withEvents(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
+  ["the bank loses money", /sum to 499 instead of 500/, withEvents(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
   ["a retry increments twice", /from 1 to 3/, withEvents(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
   ["a retry appends twice", /an element is there twice/, withEvents(put("list/0", "one two two"))],
   [

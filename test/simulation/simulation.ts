@@ -370,7 +370,7 @@ class Simulation {
       throw new CheckFailure("answered", `a call got no response in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
   }
 
-  /** No client may be told that history starts later than it does on any member. */
+  /** A COMPACTED error must not report a later start of history than any member has. */
   #checkCompacted(): void {
     const { history } = this.#cluster.observer;
     for (const operation of this.#workload.operations) {

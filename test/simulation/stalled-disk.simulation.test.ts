@@ -176,7 +176,7 @@ test("a former leader with a stalled disk learns from the new leader what is com
       await cluster.scheduler.advance(47);
     }
     assert.ok(leader.disk.isHung);
-    // Every heartbeat tells the member what is committed.
+    // Every heartbeat carries the commit index.
     stall.assertUnder(TIMING.heartbeatMs + 20);
     assert.equal(cluster.inspect(leader)?.raft?.role, "follower");
     leader.disk.release();

@@ -183,7 +183,7 @@ export class NodeProcess<Command> {
     const id = (this.#lastId += 1);
     return new Promise<T>((resolve, reject) => {
       this.#pending.set(id, { resolve: resolve as (result: unknown) => void, reject });
-      child.send({ id, order: command }, (error) => {
+      child.send({ id, command }, (error) => {
         if (error !== null) reject(goneError(String(error)));
       });
     });

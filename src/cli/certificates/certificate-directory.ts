@@ -38,7 +38,7 @@ export class CertificateDirectory {
   /** The first is the signing CA. */
   #cas: readonly KeyPair[];
 
-  /** Throws ExitError (refused) if the CA cannot be read. */
+  /** Throws ExitError (EXIT.rejected) if the CA cannot be read. */
   constructor(directory: string) {
     this.#directory = directory;
     this.#cas = readCas(path.join(directory, CA_FILE));

@@ -26,7 +26,7 @@ export const SELF_SIGNED_DIRECTORY = "fixtures";
 /**
  * Returns the paths of the certificate and key, or PEM text if `dataDir` is undefined and nothing
  * is stored. Creates a missing certificate, and renews one that expires soon with the same key.
- * Rejects with ExitError (refused) if the files cannot be written.
+ * Rejects with ExitError (EXIT.rejected) if the files cannot be written.
  */
 export async function ensureSelfSignedCertificate(
   { use, hosts, validityMs }: SelfSignedCertificateRequest,

@@ -51,7 +51,7 @@ import { CERTIFICATE_BACKDATE_MS } from "../limits.ts";
 export interface CertificateRequest {
   readonly name: string;
   /**
-   * An "authority" (CA) signs other certificates. A "server" certificate is for listeners and peer
+   * A "ca" certificate signs other certificates. A "server" certificate is for listeners and peer
    * connections. A "client" certificate is only for outgoing connections.
    */
   readonly kind: "ca" | "server" | "client";

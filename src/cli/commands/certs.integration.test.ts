@@ -128,7 +128,7 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
     [["create", "n2=10.0.0.1", "n2"], EXIT.usage, /duplicate name n2/],
     [["create", "../n2"], EXIT.usage, /expected NAME=HOST/],
     [["create", "n2=a b"], EXIT.usage, /invalid host name or address/],
-    [["create", "n2", "--days", "0"], EXIT.usage, /--days must be between 1/],
+    [["create", "n2", "--days", "0"], EXIT.usage, /--days must be from 1/],
     [["ca", "use"], EXIT.rejected, /add one first/],
     [["ca", "drop"], EXIT.rejected, /cannot drop the only CA/],
     [["ca", "change"], EXIT.usage, /STEP must be one of add, use, drop/],

@@ -49,7 +49,7 @@ const userAdd = authChangeCommand(
     const hasNoPassword = line.flag("no-password");
     const hasPasswordOption = line.has("new-user-password");
     if (hasNoPassword && hasPasswordOption) throw usageError("--no-password and --new-user-password are mutually exclusive");
-    // As in etcdctl, a name may have a colon if an option says what its password is.
+    // As in etcdctl, a name may contain a colon if a flag specifies the password.
     const argument = requireName(line, "name");
     const { name, password: inline } =
       hasNoPassword || hasPasswordOption ? { name: argument, password: undefined } : splitUser(argument);

@@ -64,7 +64,8 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
   const members = isBootstrapped ? parseInitialCluster(list) : parseBootstrapMembers(list, name);
   const { peer, selfSignedCertificate: peerSelfSigned } = parsePeerOptions(settings, members);
   const replacesIfWiped = settings.text("if-wiped") === "replace";
-  // An existing member looks there for peers that have moved, and asks them for a replacement if it is corrupt.
+  // An existing member uses these addresses to find peers that have moved, and to request a
+  // replacement if it is corrupt.
   const join =
     isBootstrapped && peer === undefined
       ? undefined

@@ -7,7 +7,7 @@
  * effect are accepted with a log message (`ignoredReason`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
-import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_DENIALS_PER_SECOND_DEFAULT } from "../../engine/limits.ts";
+import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_REJECTIONS_PER_SECOND_DEFAULT } from "../../engine/limits.ts";
 import { TXN_OPS_CEILING } from "../../core/limits.ts";
 import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import type { OptionKind } from "../command-line.ts";
@@ -498,7 +498,7 @@ const SUPPORTED: readonly Setting[] = [
     name: "audit-rejections-per-second",
     kind: "number",
     value: "COUNT",
-    help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_DENIALS_PER_SECOND_DEFAULT}`,
+    help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_REJECTIONS_PER_SECOND_DEFAULT}`,
   },
   {
     name: "wait-for-dir",

@@ -27,7 +27,7 @@ function formatFieldValue(value: string | number | boolean): string {
   return /^[^\s"=\p{C}]+$/u.test(text) ? text : JSON.stringify(text);
 }
 
-/** Throws ExitError (refused) if a file is not writable. */
+/** Throws ExitError (EXIT.rejected) if a file is not writable. */
 export function createServerLog(io: ProcessIo, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
   const outputs = settings.logOutputs.map((output) => openOutput(output, io));
   const writeLine = (line: string): void => {

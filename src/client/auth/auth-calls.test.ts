@@ -80,7 +80,7 @@ test("enabling auth requires a root user, who must remain while it is enabled", 
   const { auth } = await open(t);
   await assert.rejects(auth.enable(), { code: "REJECTED", message: /user "root" does not exist/ });
   await auth.addUser({ name: "root" });
-  await assert.rejects(auth.enable(), { code: "REJECTED", message: /role is not granted/ });
+  await assert.rejects(auth.enable(), { code: "REJECTED", message: /does not have the "root" role/ });
   await auth.grantRole("root", "root");
   await auth.enable();
   for (const call of [() => auth.deleteUser("root"), () => auth.deleteRole("root"), () => auth.revokeRole("root", "root")])

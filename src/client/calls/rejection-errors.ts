@@ -14,8 +14,8 @@ export function packingError(error: unknown): unknown {
 }
 
 /**
- * Returns the error of a write whose outcome is known, but whose values cannot be returned. `outcome`
- * says what happened, and names the values.
+ * Returns the error of a write whose outcome is known, but whose values cannot be returned.
+ * `outcome` describes what happened and names the values.
  */
 export function writeResultTooLargeError(outcome: string, max: number, hasWritten = true): EngineError {
   const details = { limit: "responseBytes", max, retryAfterMs: 0 };

@@ -39,7 +39,7 @@ interface Fetch extends IncompleteResult {
   bytes: number;
 }
 
-/** Sends a read, and calls back once with its answers, or with its error. */
+/** Sends a read, and calls back once with its response or error. */
 type SendRead = (read: (call: CallId) => ToNode, timeoutMs: number, done: (response: Uint8Array | EngineError) => void) => void;
 
 export class ValueFetcher {

@@ -41,9 +41,9 @@ export interface WatchReader {
   /** Signals that every event after `revision` will follow. Called first, and again after a restore. */
   onRegistered(revision: number): void;
   /**
-   * Consumes feed entries (events or parts of a reset) from position `at` up to `end`. Returns the
-   * position of the first unconsumed entry, `at` itself to wait for more, or NEEDS_PRIVATE_FEED if the
-   * entry can only be consumed from a private feed.
+   * Consumes feed entries (events or parts of a reset) from `position` up to `end`. Returns the
+   * position of the first unconsumed entry, `position` itself to wait for more, or
+   * NEEDS_PRIVATE_FEED if the entry can only be consumed from a private feed.
    */
   take(feed: WatchFeed, position: number, end: number): number;
   /** Signals that there are no further events up to this revision. */

@@ -47,7 +47,7 @@ export function isSessionIdleTimeout(lifeMs: number): boolean {
   return Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
-/** How many revoked tokens of an external issuer are remembered in total. */
+/** Maximum total number of revoked tokens recorded for an external issuer. */
 export const ISSUER_REVOCATIONS_MAX = 8_192;
 /** The length of a token's id. */
 export const TOKEN_ID_LENGTH = 16;

@@ -11,20 +11,20 @@ import { createConfiguration, memberIdOf } from "./test/cluster.ts";
 import { repoPath } from "../../../test/support/paths.ts";
 
 // The loop begins here.
-/** The program around Raft provides these things. */
+/** The services that the host provides to Raft. */
 interface World {
   /** The monotonic clock and the wall clock, in milliseconds. */
   now(): number;
   wallNow(): number;
   /** Sends a message to the member `message.to`. It may be lost. */
   send(message: Message): void;
-  /** Writes to the log. It returns when the vote and the entries are on disk. */
+  /** Writes to the log. Returns once the vote and the entries are durable. */
   write(vote: Vote | undefined, entries: readonly Entry[]): void;
-  /** Reads entries of the log from disk. */
+  /** Reads log entries from disk. */
   read(from: number, through: number): readonly Entry[];
   /** Applies a command to the state machine. */
   apply(command: Uint8Array): void;
-  /** Answers a read: from the state machine as it is, or with an error. */
+  /** Responds to a read, either from the current state or with an error. */
   answerRead(requestId: number, succeeds: boolean): void;
 }
 
@@ -34,7 +34,7 @@ class Member {
   #appliedIndex: number;
   #reads: ReadState[] = [];
 
-  /** The input that has arrived since the last turn. */
+  /** The input that has arrived since the last iteration. */
   messages: Message[] = [];
   commands: Uint8Array[] = [];
   readRequests: number[] = [];
@@ -45,7 +45,7 @@ class Member {
     this.#appliedIndex = this.raft.commitIndex;
   }
 
-  /** Runs one turn. Call it when input has arrived, and at `raft.nextDeadline()` at the latest. */
+  /** Runs one iteration. Call it when input arrives, and no later than `raft.nextDeadline()`. */
   turn(): void {
     const { raft } = this;
 
@@ -56,18 +56,18 @@ class Member {
     this.readRequests = [];
     raft.advance(this.#world.now(), this.#world.wallNow());
 
-    // 2. Give the input to Raft.
+    // 2. Pass the input to Raft.
     for (const message of messages) raft.step(message);
     for (const requestId of readRequests) raft.requestRead(requestId);
     for (const command of commands) {
       const record = new Uint8Array(ENTRY_HEADER_BYTES + command.length);
       record.set(command, ENTRY_HEADER_BYTES);
       if (raft.propose(record, "command") === undefined) {
-        // Only the leader takes proposals. A real program forwards the command to `raft.leader`.
+        // Only the leader accepts proposals. A real host forwards the command to `raft.leader`.
       }
     }
 
-    // 3. Do what Raft asks for, in this order.
+    // 3. Process the Ready, in this order.
     while (raft.hasReady()) {
       const ready = raft.takeReady();
       for (const message of ready.messages) this.#world.send(message);
@@ -89,7 +89,7 @@ class Member {
     }
     raft.onApplied(this.#appliedIndex);
 
-    // 5. Answer the reads whose index is applied.
+    // 5. Respond to the reads whose read index has been applied.
     this.#reads = this.#reads.filter(({ requestId, index }) => {
       if (index !== undefined && index > this.#appliedIndex) return true;
       this.#world.answerRead(requestId, index !== undefined);

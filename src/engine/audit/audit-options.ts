@@ -7,7 +7,7 @@ import {
   AUDIT_BUFFER_BYTES_DEFAULT,
   AUDIT_BUFFER_BYTES_MIN,
   AUDIT_BUFFER_BYTES_MAX,
-  AUDIT_DENIALS_PER_SECOND_DEFAULT,
+  AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
   AUDIT_OMIT_RULES_MAX,
 } from "../limits.ts";
 
@@ -65,7 +65,7 @@ export function resolveAudit(options: AuditOptions | undefined): AuditSettings |
     to,
     omit = [],
     bufferBytesMax = AUDIT_BUFFER_BYTES_DEFAULT,
-    rejectionsPerSecondMax = AUDIT_DENIALS_PER_SECOND_DEFAULT,
+    rejectionsPerSecondMax = AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
   } = options;
   if (typeof to !== "string" || to === "")
     throw invalidArgument("audit.to", `must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);

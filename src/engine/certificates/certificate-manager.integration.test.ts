@@ -65,7 +65,7 @@ test(
     let isDone = false;
     const writing = (async () => {
       for (; !isDone; written += 1) {
-        // oxlint-disable-next-line no-await-in-loop -- what is looked for is one that fails
+        // oxlint-disable-next-line no-await-in-loop -- stops at the first failure
         await engines[0]!.put(`k${written}`, "v");
         // oxlint-disable-next-line no-await-in-loop -- the same
         await sleep(5);

@@ -55,8 +55,8 @@ import { resolveStore } from "./store-option.ts";
 import type { LogRecord, ClientSettings } from "../../client/settings.ts";
 import {
   WATCH_WINDOW_BYTES,
-  CLOSE_TIMEOUT_MS,
-  PENDING_CALLS_MAX,
+  CLOSE_TIMEOUT_MS_DEFAULT,
+  PENDING_CALLS_DEFAULT,
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
@@ -312,10 +312,10 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
     electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT,
     heartbeatMs = HEARTBEAT_MS_DEFAULT,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
-    closeTimeoutMs = CLOSE_TIMEOUT_MS,
+    closeTimeoutMs = CLOSE_TIMEOUT_MS_DEFAULT,
   } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS_DEFAULT } = options;
-  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_MAX, txnOpsMax = TXN_OPS_MAX } = limits;
+  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_DEFAULT, txnOpsMax = TXN_OPS_MAX } = limits;
   const memory = computeMemoryLimits(usableMemory());
   const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
   checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });

@@ -75,7 +75,7 @@ export class ForwardedWrites {
     if (this.#term !== raft.term) this.#startTerm(raft.term);
     const stream = this.#getStream(from, forward, header.bootId);
     if (forward.ordinal !== stream.nextOrdinal) {
-      // The ordinal is a duplicate or follows a gap. Tell the forwarder which one is expected.
+      // The ordinal is a duplicate or follows a gap. Reply with the expected ordinal.
       stream.acked = -1;
       return;
     }

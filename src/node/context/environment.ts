@@ -21,7 +21,7 @@ export interface Environment {
   readonly random: Random;
   /**
    * Locks and recovers the data directory. Rejects with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE or
-   * DISK_FAILED. With `isCorrupt` it only locks the directory (Storage.setAside).
+   * DISK_FAILED. With `isCorrupt` it only locks the directory (Storage.archiveCorrupt).
    */
   openStorage(options: {
     readonly unsafeNoFsync: boolean;

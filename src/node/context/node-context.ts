@@ -56,7 +56,7 @@ export interface Identity {
   /** The bootstrap list. Undefined if the cluster started with this node alone. */
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   /**
-   * A "founding" member has no configuration yet. A "pending" member has persisted the initial
+   * A "bootstrapping" member has no configuration yet. A "pending" member has persisted the initial
    * configuration but does not know whether all others have. A "joining" node is not yet a member
    * and does not know its cluster. An "active" member participates normally.
    */

@@ -62,7 +62,7 @@ export interface NodeOptions {
   readonly pendingBytesMax: number;
   readonly requestBytesMax: number;
   readonly watchersMax: number;
-  /** Maximum size of one entry's results. Default: ANSWER_BYTES_MAX. */
+  /** Maximum size of one entry's results. Default: RESULT_BYTES_MAX. */
   readonly responseBytesMax?: number;
   /**
    * A new snapshot is taken once the log after the last one exceeds both this size and that

@@ -1,7 +1,7 @@
 /**
  * Decides when a leader compacts history by age, and sets the other history limits.
  *
- * Each member samples the lease clock and revision from the entries that it applies, which tells it
+ * Each member samples the lease clock and revision from the entries that it applies, so it knows
  * which revision was current, say, an hour ago. All members see the same values, so a new leader
  * resumes where the old one left off and none of this needs to be replicated. A newly opened member
  * starts with one sample of the state that it finds. Until that sample is old enough, history is

@@ -1,8 +1,8 @@
 /**
- * Counts the bytes of answers that each thread was sent and has not looked at. A request for a
- * large value is short. Without this bound, the answers could fill the memory if a thread is slower
- * than the node. Reads wait for room. Committed writes cannot wait, because all later entries would
- * wait with them. So their results omit long values, and wide writes wait before they are proposed.
+ * Tracks the response bytes that each thread has been sent but has not read. A small request can
+ * return a large value, so without this limit a thread that is slower than the node could exhaust
+ * memory. Reads wait for capacity. Committed writes cannot, because that would block all later
+ * entries, so their results omit long values and wide writes wait before they are proposed.
  */
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";

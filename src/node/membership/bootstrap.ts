@@ -16,7 +16,7 @@
  *   3. Each member persists them and says so in its next request. If a member shows up with a
  *      different data directory in the meantime, the coordinator restarts with a new ID.
  *   4. Once all have confirmed, the coordinator records that the cluster is active. Any active
- *      member tells those still waiting that this ID is in effect.
+ *      member notifies those still waiting that this ID is in effect.
  *
  * This is the only time that all members must be up. A coordinator that is wiped later finds
  * members that already have a cluster, and they reject it.

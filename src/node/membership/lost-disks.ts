@@ -1,6 +1,6 @@
 /**
  * Tracks members that have come back without their disks. If the remaining disks are not a quorum,
- * no leader can ever be elected and waiting is pointless, so every requester is told about the
+ * no leader can ever be elected and waiting is pointless, so every requester is notified of the
  * quorum loss and how to recover.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";

@@ -148,8 +148,8 @@ export interface SnapshotSink<Restorer extends StateRestorer> {
    */
   prepare?(restorer: Restorer, onProgress: () => void): Promise<void>;
   /**
-   * Makes the log reference the new state, from which recovery then starts. See StateStore.name()
-   * for `resetLog`.
+   * Makes the log reference the new state, from which recovery then starts. See
+   * StateStore.activate() for `resetLog`.
    */
   commit(options: { readonly resetLog: boolean }): Promise<void>;
   /** Removes what was written. No-op after commit(). */
@@ -206,7 +206,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
     return this.#options.begin.meta;
   }
 
-  /** Tells a sender that has restarted the transfer how much has arrived. */
+  /** Reports the bytes received so far to a sender that has restarted the transfer. */
   onDuplicateBegin(): void {
     if (!this.#done) this.#acknowledge("receiving");
   }

@@ -54,7 +54,7 @@ export class UserSnapshotSource implements SnapshotSource {
     while (!this.#exhausted && offset < bytesMax) {
       let chunk = this.#rest;
       if (chunk === undefined) {
-        // oxlint-disable-next-line no-await-in-loop -- a piece is asked for when the one before it was read
+        // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
         chunk = await this.#next();
         if (chunk === undefined) continue;
       }

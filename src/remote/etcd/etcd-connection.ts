@@ -67,7 +67,7 @@ class EtcdMemberConnection implements MemberConnection {
    */
   #writeBarrier: Promise<unknown> = Promise.resolve();
   readonly #barrierReleases = new Map<CallId, () => void>();
-  /** The calls in flight that cannot be resent over the next link. */
+  /** In-flight calls that cannot be resent on the next connection. */
   readonly #changes = new Set<CallId>();
   #drainTimer: Timer | undefined;
   #isPinging = false;
@@ -209,7 +209,8 @@ class EtcdMemberConnection implements MemberConnection {
       }
     }
     this.#remove(call.call);
-    // A read that GOAWAY rejected was retried on a new connection, perhaps to a lagging member. The next link repeats it.
+    // A read that GOAWAY rejected was retried on a new connection, perhaps to a lagging member. The
+    // next member connection resends it.
     if (isChange || !this.isDraining) this.#output.emit(response);
     if (this.isDraining) this.#drain();
   }

@@ -28,7 +28,7 @@ export class ClientSession {
   #nextSequence = 1;
   /** Writes that a caller is waiting for, in sequence order. */
   readonly #pending = new Set<WriteSequence>();
-  /** Until when the last known session state (open, or refused for lack of capacity) is valid. */
+  /** Until when the last known session state (open, or rejected for lack of capacity) is valid. */
   #validUntil = Number.NEGATIVE_INFINITY;
   #openRequestedAt = 0;
 
@@ -38,7 +38,7 @@ export class ClientSession {
 
   /**
    * Stamps the record with the next sequence numbers. "closed": a session must be opened first.
-   * "full": earlier writes must settle first. "refused": the write must be sent without
+   * "full": earlier writes must settle first. "rejected": the write must be sent without
    * deduplication.
    */
   assignSequence({ record, commands }: PackedWrite): WriteSequence | "closed" | "full" | "rejected" {

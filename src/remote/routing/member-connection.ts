@@ -28,7 +28,7 @@ export interface MemberConnection {
   readonly bytesReceived: number;
   /** Why watches cannot request progress, or undefined if they can. */
   readonly progressError?: EngineError | undefined;
-  /** The link accepts no new calls, and ends when its writes in flight have completed. */
+  /** The connection accepts no new calls, and closes once its in-flight writes complete. */
   readonly isDraining?: boolean;
   /** Replaces the listener. If the connection has already ended, the new one is notified immediately. */
   listen(listener: MemberConnectionListener): void;

@@ -159,7 +159,7 @@ export class Sender {
     output.position = stop;
   }
 
-  /** Reserves space in the output for stream data. See Stream.room for the caller's obligations. */
+  /** Reserves output space for stream data. See Stream.reserveData for the caller's obligations. */
   reserveData(stream: Stream, length: number, flags: number, referencedBytes: number): number {
     const { output } = this;
     if (

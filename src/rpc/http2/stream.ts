@@ -138,7 +138,7 @@ export class Stream {
    *
    * The caller must fill the space before anything else is sent and then, with `end`, call
    * `commitEnd`. No space is reserved for the last `referencedBytes` bytes: they follow as a separate
-   * piece (Output.piece) once the rest is filled.
+   * segment (OutputBuffer.appendSegment) once the rest is filled.
    */
   reserveData(length: number, end: boolean, referencedBytes = 0): number {
     if (this.isClosed || this.localEnded) return -1;

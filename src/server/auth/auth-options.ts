@@ -168,7 +168,10 @@ function readEnvVariable(name: string): string | undefined {
   return [process.env[name], process.env[name.toUpperCase()]].find((value) => value !== undefined && value !== "");
 }
 
-/** Returns whether keys may be fetched from this URL: nobody on the network can change them, or the operator accepts that. */
+/**
+ * Returns whether keys may be fetched from this URL: they cannot be tampered with in transit, or
+ * the operator accepts that risk.
+ */
 export function isSafeUrl(text: string, allowHttp = false): boolean {
   const url = URL.parse(text);
   return url?.protocol === "https:" || (url?.protocol === "http:" && (allowHttp || isLoopback(url.hostname)));

@@ -158,7 +158,7 @@ export class Guard {
     return this.#rule.mode === "continuous" || this.#rule.mode === "inBand";
   }
 
-  /** Runs the handler of an admitted call. `needs` is undefined while auth is disabled. */
+  /** Runs the handler of an admitted call. `required` is undefined while auth is disabled. */
   #run(
     request: unknown,
     call: CallContext,

@@ -151,7 +151,10 @@ export class OidcVerifier {
     return `audience is ${formatClaim(tokenAudience)}, expected ${audience.map(formatClaim).join(" or ")}`;
   }
 
-  /** Returns the caller, or why there is none. `authRevision` is set if its roles depend on the accounts. */
+  /**
+   * Returns the caller, or the reason for rejecting the token. `authRevision` is set if the
+   * caller's roles depend on the auth store.
+   */
   #identify(claims: JWTPayload): { readonly caller: Caller; readonly authRevision?: number } | string {
     const { userClaim, rolesClaim, allowRoot } = this.#options;
     const name = getClaim(claims, userClaim);

@@ -152,8 +152,9 @@ export class Backend {
   }
 
   /**
-   * Returns the batch for the current event-loop tick. Pack one command into it, then call wrote().
-   * Throws the errors that a call would reject with. An urgent command skips the batching delay.
+   * Returns the batch for the current event-loop tick. Pack one command into it, then call
+   * submit(). Throws the errors that a call would reject with. An urgent command skips the batching
+   * delay.
    */
   currentBatch(isUrgent = false): CommandBatch {
     return this.#internals.context.calls.beginWrite(SERVER_REQUEST_TIMEOUT_MS, isUrgent);

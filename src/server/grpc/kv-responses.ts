@@ -191,7 +191,7 @@ function writeBytes(buffer: Uint8Array, start: number, tag: number, bytes: Uint8
   return position + bytes.length;
 }
 
-/** Encodes a PutResponse. `before` is its prev_kv. */
+/** Encodes a PutResponse. */
 export function encodePutResponse(headerEncoder: HeaderEncoder, revision: number, prevKv: UnpackedKv | undefined): Uint8Array {
   const prevKvBytes = prevKv === undefined ? 0 : kvBytes(prevKv, true);
   const size = headerEncoder.size(revision) + (prevKv === undefined ? 0 : 1 + varintBytes(prevKvBytes) + prevKvBytes);
@@ -254,7 +254,7 @@ export function encodeRangeResponse(headerEncoder: HeaderEncoder | undefined, ra
   return buffer;
 }
 
-/** Encodes a DeleteRangeResponse. `before` is its prev_kvs. */
+/** Encodes a DeleteRangeResponse. */
 export function encodeDeleteResponse(
   headerEncoder: HeaderEncoder,
   revision: number,

@@ -90,8 +90,9 @@ export class ServiceContext {
   }
 
   /**
-   * Writes one command as the caller's. `take` reads its result. Rejects with an error for clients. An urgent
-   * command does not wait for others. A result with long values waits while `outlet` is congested.
+   * Writes one command on behalf of `caller` and decodes its result with `readResult`. Rejects with
+   * a client-facing error. An urgent command skips the batching delay. A result with large values
+   * is held back while `outlet` is congested.
    */
   write<T>(
     caller: Caller | undefined,

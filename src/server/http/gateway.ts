@@ -58,7 +58,7 @@ export class Gateway {
     return this.#methods.get(canonicalizePath(path))?.isProtected === true;
   }
 
-  /** Answers a call. There must be a method at its path. An unauthenticated call has a `ticket`. */
+  /** Handles a call, whose path must match a method. An unauthenticated call has a `ticket`. */
   async handle(call: HttpCall, ticket?: Ticket): Promise<void> {
     const method = this.#methods.get(canonicalizePath(call.path))!;
     if (call.method !== "POST") {

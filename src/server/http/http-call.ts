@@ -72,10 +72,11 @@ export function parseRequestTarget(text: string): RequestTarget {
 }
 
 /**
- * Collects the body and then calls back. It answers 413 if the body is larger than its bound, and
- * 503 if all running bodies are larger than theirs. It answers 400 to a request with two Host
- * headers, because only one of them would be checked. An unauthenticated request is charged to its
- * ticket instead of `bodies`, and `onCall` gets `isDenied` if it must not be served.
+ * Buffers the request body, then calls `onCall`. Responds with 413 if the body exceeds its size
+ * limit, and with 503 if in-flight bodies exceed their shared budget. A request with two Host
+ * headers gets 400, because only one of them would be checked. An unauthenticated request is
+ * charged to its ticket instead of `bodies`, and `onCall` receives `isDenied` if it must not be
+ * served.
  */
 export function readHttp1Request(
   request: IncomingMessage,

@@ -29,7 +29,7 @@ const RANGE: TxnCommandOp = {
 const txnOf = (...success: TxnCommandOp[]): Uint8Array => packTxn({ compare: [], success, failure: [] }, 1_000).slice();
 
 function write(add: (batch: CommandBatch) => unknown, session?: MessageInit<"d_engine.remote.Session">): Request {
-  const batch = new CommandBatch(4_096, 2_000_000, 2);
+  const batch = new CommandBatch(4_096, 2_000_000, 1);
   add(batch);
   return { write: { commands: batch.finish().subarray(BATCH_PREFIX_BYTES), session } };
 }
@@ -80,7 +80,7 @@ test("a stream limits its in-flight calls and leaks nothing when it closes", asy
   const { watches } = internalsOf(engine)!;
   for (let id = 1; id <= 4; id++) stream.send({ id, backup: 0, timeout_ms: 60_000 });
   stream.send({ id: 5, watch: ALL });
-  for (let i = 0; i < 5; i++) assert.match((await next()).kind, /backup|watching/);
+  for (let i = 0; i < 5; i++) assert.match((await next()).kind, /backup|watchCreated/);
   for (let i = 0; i < 2 * REMOTE_STREAM_CALLS_MAX; i++)
     stream.send({ id: 6 + i, read: READ, freshness: { min_revision: 99 }, timeout_ms: 60_000 });
   const response = await next();
@@ -101,13 +101,13 @@ test("a member's responses have the documented fields and expose no member secre
   };
   for (const [request, fields] of [
     [write((batch) => batch.put(KEY, KEY)), "written: call kind results"],
-    [{ read: READ }, "read: answers call kind leftOut"],
+    [{ read: READ }, "read: call kind omitted results"],
     [{ range: { txn: txnOf(RANGE) } }, "range: call count kind kvs more returned revision"],
     [{ leases: true }, "leases: call count idHigh idLow kind"],
     [{ hash: 0 }, "hash: call compactRevision hash kind revision"],
     [{}, "failed: call error kind"],
-    [{ watch: { ...ALL, initial: true } }, "watching: call kind revision"],
-    [{ credit: 1 }, "watched: bytes call compactRevision count kind more reason revision what"],
+    [{ watch: { ...ALL, initial: true } }, "watchCreated: call kind revision"],
+    [{ credit: 1 }, "watchUpdate: bytes call compactRevision count kind more reason revision type"],
   ] as const) {
     stream.send({ id: 1, timeout_ms: 5_000, ...request });
     assert.equal(await fieldsOfNext(), fields);

@@ -115,7 +115,7 @@ export class RemoteStream implements WatchTransport {
     }
   }
 
-  /** Returns a promise while so many writes wait that no further request should be read. */
+  /** Backpressure: returns a promise while too many writes are queued to read more requests. */
   whenReadable(): Promise<void> | undefined {
     return this.#queued.freeBytes >= 0 ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
   }

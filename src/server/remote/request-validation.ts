@@ -133,7 +133,7 @@ function checkNextCommand(reader: command.CommandReader, position: number, limit
   if (fault !== undefined) throw commandRejection(fault);
   if (reader.length > limits.requestBytesMax) throw commandRejection("requestBytes", limits.requestBytesMax);
   ensure(CLIENT_OPS.has(reader.op), "only members may send this command");
-  // Only a member may say that somebody has logged in or out.
+  // Only a member may announce a login or logout.
   const change = reader.op === command.OP_AUTH ? readAuthChange(reader.value()) : undefined;
   ensure(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === command.OP_TXN) return isWideTxn(parseTxn(reader.value(), limits));

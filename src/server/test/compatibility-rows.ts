@@ -144,14 +144,14 @@ unary(KV, "Put", "ignore_value, and a key that does not exist", { key: c, ignore
 unary(KV, "Put", "ignore_value with a value", { key: a, value: bytes("1"), ignore_value: true });
 unary(KV, "Put", "ignore_lease with a lease", { key: a, lease: LEASE, ignore_lease: true });
 unary(KV, "Put", "without a key", { value: bytes("1") });
-unary(KV, "Put", "1.5 MiB and more", { key: a, value: new Uint8Array(1_600_000) });
-unary(KV, "Put", "2 MiB and more", { key: a, value: new Uint8Array(2_100_000) });
+unary(KV, "Put", "1.5 MiB or more", { key: a, value: new Uint8Array(1_600_000) });
+unary(KV, "Put", "2 MiB or more", { key: a, value: new Uint8Array(2_100_000) });
 unary(
   KV,
   "Put",
   "a key of more than 32 KiB",
   { key: new Uint8Array(40_000).fill(0x70), value: bytes("1") },
-  { differs: "refused with `request is too large`", skipEtcdReason: "it would accept the key" },
+  { differs: "rejected with `request is too large`", skipEtcdReason: "it would accept the key" },
 );
 for (const key of ["p/3", "p/1", "p/2"])
   unary(KV, "Put", `for the ranges, ${key}`, { key: bytes(key), value: bytes(`v${key.charCodeAt(2) % 3}`) });
@@ -192,14 +192,14 @@ streamed(
   "RangeStream",
   "all keys, in several responses",
   { key: ZERO, range_end: ZERO },
-  { differs: "it is served, as in 3.7" },
+  { differs: "supported, as in 3.7" },
 );
 streamed(
   KV,
   "RangeStream",
   "sort_order",
   { key: ZERO, range_end: ZERO, sort_order: 2 },
-  { differs: "UNIMPLEMENTED, with the text of 3.7" },
+  { differs: "UNIMPLEMENTED, with the error message of 3.7" },
 );
 
 const compare = (comparison: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> => ({
@@ -240,13 +240,13 @@ unary(KV, "Txn", "a nested transaction", {
   success: [{ request_txn: { success: [{ request_put: { key: c, value: bytes("n"), prev_kv: true } }] } }],
 });
 unary(KV, "Txn", "one key twice", { success: [{ request_put: { key: c } }, { request_put: { key: c } }] });
-unary(KV, "Txn", "a put that a deletion of the branch covers", {
+unary(KV, "Txn", "a put that overlaps a delete in the same branch", {
   success: [{ request_put: { key: c } }, { request_delete_range: { key: a, range_end: bytes("d") } }],
 });
 unary(
   KV,
   "Txn",
-  "a put that a deletion to the last key covers",
+  "a put that overlaps an open-ended delete",
   {
     success: [
       { request_put: { key: c } },
@@ -254,7 +254,7 @@ unary(
       { request_delete_range: { key: c, range_end: ZERO } },
     ],
   },
-  { skipEtcdReason: "it does not notice the deletion", differs: "refused with `duplicate key given in txn request`" },
+  { skipEtcdReason: "it does not detect the overlap", differs: "rejected with `duplicate key given in txn request`" },
 );
 unary(KV, "Txn", "more than 128 operations", { success: Array.from({ length: 129 }, () => ({ request_range: { key: a } })) });
 unary(KV, "Txn", "an empty operation", { success: [{}] });
@@ -285,7 +285,7 @@ const keepAlive = (option: string, ID: string): void => {
 keepAlive("", LEASE);
 keepAlive("a lease that does not exist", NO_LEASE);
 
-watched("a watch of the present", [{ create_request: { key: a } }], 3, { writes: ["a", "b", "-a"] });
+watched("a watch from the current revision", [{ create_request: { key: a } }], 3, { writes: ["a", "b", "-a"] });
 watched("a past start_revision", [{ create_request: { key: a, start_revision: 2 } }], 2);
 watched("range_end, prev_kv", [{ create_request: { key: p, range_end: q, prev_kv: true } }], 3, { writes: ["p/1", "-p/1"] });
 watched("filters NOPUT", [{ create_request: { key: p, range_end: q, filters: [0] } }], 2, { writes: ["p/1", "-p/1"] });
@@ -349,14 +349,14 @@ unary(
   "Campaign",
   "a second time, with another value",
   { name: bytes("E"), lease: LEASE, value: bytes("2") },
-  { differs: "the header has the newest revision" },
+  { differs: "the header has the latest revision" },
 );
 unary("v3electionpb.Election", "Leader", "", { name: bytes("E") });
 unary("v3electionpb.Election", "Proclaim", "from a caller that is not the leader", {
   leader: { ...leader, rev: 1 },
   value: bytes("x"),
 });
-unary("v3electionpb.Election", "Proclaim", "without the field leader", { value: bytes("x") });
+unary("v3electionpb.Election", "Proclaim", "without the leader field", { value: bytes("x") });
 unary(KV, "Put", "for a campaign, its key", { key: bytes("F/ff"), value: bytes("1") });
 unary("v3electionpb.Election", "Campaign", "with another value, and a lease that does not exist", {
   name: bytes("F"),
@@ -366,7 +366,7 @@ unary("v3electionpb.Election", "Campaign", "with another value, and a lease that
 unary("v3electionpb.Election", "Leader", "after a campaign with a lease that does not exist", { name: bytes("F") });
 streamed("v3electionpb.Election", "Observe", "", { name: bytes("E") }, { count: 1 });
 unary("v3electionpb.Election", "Resign", "from a caller that is not the leader", { leader: { ...leader, rev: 1 } });
-unary("v3electionpb.Election", "Resign", "without the field leader", {});
+unary("v3electionpb.Election", "Resign", "without the leader field", {});
 
 unary("etcdserverpb.Cluster", "MemberList", "", {}, { select: shapeOfMembers });
 unary("etcdserverpb.Cluster", "MemberList", "linearizable", { linearizable: true }, { select: shapeOfMembers });
@@ -394,7 +394,7 @@ unary(
   "Alarm",
   "ACTIVATE",
   { action: 1, alarm: 1 },
-  { select: onlyCode, skipEtcdReason: "it would refuse all later writes", differs: "" },
+  { select: onlyCode, skipEtcdReason: "it would reject all later writes", differs: "" },
 );
 unary("etcdserverpb.Maintenance", "Defragment", "", {});
 unary("etcdserverpb.Maintenance", "Hash", "", {}, { select: fields });
@@ -423,7 +423,7 @@ unary(
   "Downgrade",
   "VALIDATE of an invalid version",
   { action: 0, version: "x" },
-  { differs: "refused with `wrong downgrade target version format`, as in 3.6" },
+  { differs: "rejected with `wrong downgrade target version format`, as in 3.6" },
 );
 
 for (const [method, request] of Object.entries({
@@ -445,13 +445,7 @@ for (const [method, request] of Object.entries({
   UserAdd: { name: "u", password: "p" },
   RoleAdd: { name: "r" },
 })) {
-  unary(
-    "etcdserverpb.Auth",
-    method,
-    "",
-    request,
-    method === "AuthStatus" ? { differs: "it is served, as in 3.5 and later" } : {},
-  );
+  unary("etcdserverpb.Auth", method, "", request, method === "AuthStatus" ? { differs: "supported, as in 3.5 and later" } : {});
 }
 unary("grpc.health.v1.Health", "Check", "", {});
 unary("grpc.health.v1.Health", "Check", "a service that does not exist", { service: "x" });

@@ -106,7 +106,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_network_peer_received_failures_total",
       "etcd_server_heartbeat_send_failures_total",
     ],
-    instead: "`etcd_network_active_peers` and `etcd_network_peer_sent_failures_total`, which have a series for each other member",
+    instead: "`etcd_network_active_peers` and `etcd_network_peer_sent_failures_total`, which have one series per peer",
   },
   {
     names: [
@@ -130,7 +130,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_mvcc_db_open_read_transactions",
     ],
     instead:
-      "absent: they measure parts of etcd's storage. `etcd_disk_backend_commit_duration_seconds` and `etcd_disk_wal_fsync_duration_seconds` have the whole times",
+      "absent: they measure parts of etcd's storage. `etcd_disk_backend_commit_duration_seconds` and `etcd_disk_wal_fsync_duration_seconds` report the total durations",
   },
   {
     names: [
@@ -150,7 +150,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_snap_db_save_total_duration_seconds",
       "etcd_snap_fsync_duration_seconds",
     ],
-    instead: "absent: the state is written as records, and streamed from memory to a member that lags",
+    instead: "absent: the state is written as records, and streamed from memory to a lagging member",
   },
   {
     names: [
@@ -162,7 +162,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_disk_backend_defrag_duration_seconds",
       "etcd_disk_defrag_inflight",
     ],
-    instead: "absent: compaction does not pause, and nothing has to be defragmented",
+    instead: "absent: compaction does not pause, and defragmentation is unnecessary",
   },
   {
     names: [
@@ -186,7 +186,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_server_learner_promote_failures",
       "etcd_server_learner_promote_successes",
     ],
-    instead: "absent: AuthStatus has the revision of the accounts, there are no feature gates, and promotions are in the log",
+    instead: "absent: AuthStatus returns the auth revision, there are no feature gates, and promotions are logged",
   },
   {
     names: [
@@ -201,7 +201,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_http_received_total",
       "etcd_http_successful_duration_seconds",
     ],
-    instead: "absent: they belong to etcd's older API, which this server does not have",
+    instead: "absent: they belong to etcd's v2 API, which this server does not implement",
   },
   {
     names: [
@@ -258,7 +258,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "promhttp_metric_handler_requests_in_flight",
       "promhttp_metric_handler_requests_total",
     ],
-    instead: "absent: they belong to Go and its library for Prometheus",
+    instead: "absent: they belong to the Go runtime and its Prometheus client",
   },
 ];
 

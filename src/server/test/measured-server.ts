@@ -1,7 +1,7 @@
 /**
- * A server with users in a child process, which reports what its requests cost. It answers each message
- * with the CPU time and the allocations since the message before. It needs --expose-gc, and a young
- * generation so large that nothing is collected in between.
+ * An auth-enabled server in a child process that reports the cost of its requests. It replies to
+ * each message with the CPU time and allocations since the previous one. Requires --expose-gc and a
+ * young generation large enough that no collection runs in between.
  */
 import { startWithUsers, fetchAuthToken } from "./http-users.ts";
 

@@ -94,7 +94,7 @@ test("a thread that leaves the futex after each request misses none", async () =
       parentPort.on("message", (message) => {
         receiver.onMessage(message);
         do receiver.receive();
-        while (!receiver.leave());
+        while (!receiver.tryStopWaiting());
       });
     });`;
   const worker = new Worker(program, {

@@ -15,7 +15,7 @@ export interface OpenRequest {
   readonly id: number;
   readonly kind: "open";
   readonly tailBytesMax: number;
-  /** Reads only the identity, if that is intact, and changes nothing until "setAside". */
+  /** Reads only the identity, if that is intact, and changes nothing until "archiveCorrupt". */
   readonly isCorrupt?: boolean | undefined;
 }
 
@@ -88,7 +88,8 @@ export interface RecoveredWire {
 
 /**
  * The result of a request: RecoveredWire for open; a Uint8Array for read, openStore and readStore;
- * a number for makeRoom and beginReading; the store's name for createStore; and a InlineGrant for tail.
+ * a number for restoreReserve and openCursor; the store's name for createStore; and an InlineGrant
+ * for tail.
  */
 export type DiskValue = RecoveredWire | InlineGrant | Uint8Array | number | string | undefined;
 

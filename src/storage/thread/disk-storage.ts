@@ -32,7 +32,7 @@ export interface DiskStorageOptions {
   readonly fileSystem?: FileSystem | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
   readonly tailBytesMax?: number | undefined;
-  /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
+  /** Skips recovery, which has failed with CORRUPT. See Storage.archiveCorrupt(). */
   readonly isCorrupt?: boolean | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }

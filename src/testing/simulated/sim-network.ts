@@ -17,8 +17,8 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import {
-  SIM_REDIAL_MIN_MS,
-  SIM_REDIAL_MAX_MS,
+  SIM_REDIAL_MS_MIN,
+  SIM_REDIAL_MS_MAX,
   SIM_REDIAL_REJECTED_MS,
   SIM_RESET_DELAY_MS,
   SIM_REQUEST_TIMEOUT_MS,
@@ -237,7 +237,7 @@ export class SimEndpoint implements Transport {
         peer,
         state: "down",
         generation: 0,
-        redialMs: SIM_REDIAL_MIN_MS,
+        redialMs: SIM_REDIAL_MS_MIN,
         wasDialedByPeer: false,
         remote: undefined,
         bootId: 0,
@@ -437,7 +437,7 @@ export class SimEndpoint implements Transport {
 
   #finishHandshake(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello, rejection: string | undefined): void {
     if (rejection !== undefined) {
-      this.#dialAfter(connection, connection.wasDialedByPeer ? SIM_REDIAL_MIN_MS : SIM_REDIAL_REJECTED_MS);
+      this.#dialAfter(connection, connection.wasDialedByPeer ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
       this.#events.onRejected(connection.peer.id, rejection);
       return;
     }
@@ -454,7 +454,7 @@ export class SimEndpoint implements Transport {
     connection.state = "up";
     connection.remote = remote;
     connection.bootId = remoteHello.bootId;
-    connection.redialMs = SIM_REDIAL_MIN_MS;
+    connection.redialMs = SIM_REDIAL_MS_MIN;
     for (const lane of ["urgent", "bulk", "snapshot"] as const) connection.arrival[lane] = this.#scheduler.now;
     this.#watchRemote(connection);
     this.#events.onUp(connection.peer.id, remoteHello);
@@ -494,7 +494,7 @@ export class SimEndpoint implements Transport {
 
   #redial(connection: SimPeerConnection): void {
     const delayMs = connection.redialMs * this.#random.between(0.5, 1);
-    connection.redialMs = nextBackoff(connection.redialMs, SIM_REDIAL_MIN_MS, SIM_REDIAL_MAX_MS);
+    connection.redialMs = nextBackoff(connection.redialMs, SIM_REDIAL_MS_MIN, SIM_REDIAL_MS_MAX);
     this.#dialAfter(connection, delayMs);
   }
 

@@ -44,7 +44,7 @@ test("operations see earlier operations' writes, and all comparisons see the dat
         response: {
           succeeded: true,
           revision: 5,
-          results: [{ kind: "range", found: { values: [c], count: 1, more: false }, revision: 5 }],
+          results: [{ kind: "range", result: { values: [c], count: 1, more: false }, revision: 5 }],
         },
       },
       {

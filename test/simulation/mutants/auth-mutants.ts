@@ -70,7 +70,7 @@ export const AUTH_MUTANTS: readonly AuthMutant[] = [
         "return this.#calls.finishWrite(waiter, this.caller);",
         `{
             const reader = new AdmissionReader();
-            reader.open(batch.lastCommand(), 2);
+            reader.open(batch.lastCommand(), 1);
             reader.next();
             return this.#calls.finishWrite(waiter, this.allows(admissionPermissions(reader)) ? undefined : this.caller);
           }`,

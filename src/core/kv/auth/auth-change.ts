@@ -9,7 +9,7 @@ import type { LimitSubject } from "../rejections.ts";
 import { readLimitValues, readLimitSubject, type LimitValues } from "./usage-limits.ts";
 
 export type AuthChange =
-  /** The first `secret` becomes the key that hides the ids of leases (Accounts.leaseCipher). */
+  /** The first `secret` becomes the key that obfuscates lease IDs (AuthStore.leaseCipher). */
   | { readonly kind: "enable"; readonly secret?: string | undefined }
   | { readonly kind: "disable" }
   /** A user without a hash has no password. */

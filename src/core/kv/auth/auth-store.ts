@@ -39,7 +39,7 @@ export interface UserRecord {
   readonly name: string;
   /** A bcrypt hash, or undefined if the user has no password. */
   readonly passwordHash: string | undefined;
-  /** Tokens of an earlier revision of the accounts are invalid. Adding the user and changing its password set it. */
+  /** Tokens from an earlier auth revision are invalid. Set on creation and password change. */
   readonly since: number;
   /** The ids of revoked tokens, each with the revision at which it was issued. The oldest revocation is first. */
   readonly revoked: ReadonlyMap<string, number>;

@@ -106,7 +106,7 @@ function parseCaller(text: string): Caller {
   const [user, flags, revision, rolesOrToken, issuerToken] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
   if (!(user === "" || isAuthName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return MALFORMED_CALLER;
   const token = isTokenId(rolesOrToken) ? rolesOrToken : undefined;
-  const roles = token === undefined && rolesOrToken !== null ? rolesOrToken : undefined;
+  const roles = token === undefined && (rolesOrToken !== null || issuerToken === undefined) ? rolesOrToken : undefined;
   if (issuerToken !== undefined && !isIssuerToken(issuerToken)) return MALFORMED_CALLER;
   if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAuthName)) return MALFORMED_CALLER;
   return createCaller({

@@ -17,8 +17,9 @@ const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
 
 /**
- * How many wide writes may be in flight. Most have small results, and need group commit like any other
- * write. So the window doubles per round trip while results are small, and one large result closes it.
+ * Limits the number of wide writes in flight. Most have small results and need group commit like
+ * any other write, so the window doubles per round trip while results are small. One large result
+ * shrinks it to its minimum.
  */
 export class WideWindow {
   size: number;

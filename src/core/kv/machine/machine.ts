@@ -275,8 +275,8 @@ export class KvMachine {
   }
 
   /**
-   * Answers packed point reads with the record that each key got at its entry of `modRevisions`. Compacted
-   * records are found while they are in memory, and are absent afterwards.
+   * Serves packed point reads, returning each key's record at the corresponding revision in
+   * `modRevisions`. Compacted records are found only while they are still in memory.
    */
   readVersions(reads: Uint8Array, modRevisions: readonly number[], bytesMax: number): Uint8Array<ArrayBuffer> {
     const lookup = { reads, count: modRevisions.length, revision: this.#context.revision, bytesMax, modRevisions };

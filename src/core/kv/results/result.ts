@@ -295,7 +295,7 @@ export class ResultWriter {
     return results.buffer.byteLength > 2 * results.length + RESULT_SLACK_BYTES_MAX ? results.slice() : results;
   }
 
-  /** Starts the results of a log entry, which omit long values. Removes any that nobody has taken. */
+  /** Starts the results of a log entry, which omit long values. Discards any unclaimed results. */
   beginEntry(): void {
     this.#mayOmit = true;
     this.#earlierBytes = 0;

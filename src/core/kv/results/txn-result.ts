@@ -67,7 +67,7 @@ export class OpResultReader {
   /** The number of operations in the branch that was taken. */
   readonly operations: number;
 
-  /** Created by ResultReader.answers(). `view` must cover all of `bytes`. */
+  /** Created by ResultReader.opResults(). `view` must cover all of `bytes`. */
   constructor(bytes: Uint8Array, view: DataView, at: number) {
     this.#bytes = bytes;
     this.#view = view;

@@ -1,7 +1,7 @@
 /**
- * Turns the state of a backup into the state with which a new cluster begins.
+ * Converts a backup's state into the initial state of a new cluster.
  *
- * Every lease gets its whole time again, because nobody knows how long ago the backup was made.
+ * Every lease is reset to its full TTL, because the backup's age is unknown.
  * The state has no sessions, because their clients numbered their writes for another log.
  *
  * No token of the old cluster is valid, because the backup may lack a later logout or password change.
@@ -16,7 +16,7 @@ import { parseAsciiJson } from "../auth/ascii-json.ts";
 import { leaseDeadline } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 
-/** The first text of the accounts has their revision (Accounts.copy). */
+/** The first string from AuthStore.copy() holds the auth revision. */
 function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
   if (head === undefined) return [];
   const authStore = new AuthStore();

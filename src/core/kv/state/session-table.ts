@@ -183,8 +183,8 @@ export class SessionTable {
 
   /**
    * Checks a command against its session. On SESSION_APPLY, the caller applies it and then calls
-   * cacheResult(). SESSION_DUPLICATE means a duplicate, whose result is in the answered* fields. Any
-   * other verdict is a reason not to apply it.
+   * cacheResult(). SESSION_DUPLICATE means that it was already applied and its result is cached.
+   * Any other verdict is a reason not to apply it.
    */
   begin({ high, low, sequence, acked }: BatchSession, clockMs: number): number {
     const session = this.#find(high, low);

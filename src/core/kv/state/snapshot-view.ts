@@ -13,7 +13,7 @@ export interface SnapshotView {
   readonly limits: HistoryLimits;
   readonly leases: LeaseColumns;
   readonly sessions: SessionsCopy;
-  /** The results of Accounts.copy() and Authors.copy(). */
+  /** The results of AuthStore.copy() and RevisionAuthors.copy(). */
   readonly authStore: readonly string[];
   readonly authors: readonly (() => string)[];
   /** Pins the compact revision. */

@@ -15,7 +15,7 @@ export class EventQueue {
   /** The position just past the last event. */
   end = 0;
   #chunks: Uint32Array[] = [];
-  /** The position at which the first chunk starts, a multiple of CHUNK. */
+  /** The position at which the first chunk starts, a multiple of CHUNK_EVENTS. */
   #base = 0;
   #spare: Uint32Array | undefined;
 

@@ -25,7 +25,7 @@ export function areValidHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits)
   return Number.isSafeInteger(revisionsMax) && revisionsMax >= 1 && Number.isSafeInteger(bytesMax) && bytesMax >= 0;
 }
 
-/** A bucket with the sizes of SHARE revisions, indexed by `revision % SHARE`. */
+/** The sizes of HISTORY_BUCKET_REVISIONS revisions, indexed by revision modulo that number. */
 interface Bucket {
   readonly bytes: Float64Array;
   /** Total size of the uncompacted revisions. */

@@ -2,9 +2,9 @@
  * The watches of one node.
  *
  * Watchers that have received every event are **synced**. They form one cohort (watches/cohort.ts)
- * at the end of history, called the front. The others must catch up, because they requested past
+ * at the end of history, the synced cohort. The others must catch up, because they requested past
  * revisions or had no credit when output was ready. They read history in slices, in a few
- * additional cohorts, and join the front when they reach it.
+ * additional cohorts, and join the synced cohort when they reach it.
  *
  * Watchers have no event queues. Backpressure is credit-based: a watcher without credit falls
  * behind and reads from history when it resumes. No watcher can delay another, and each one's cost
@@ -68,7 +68,7 @@ export class WatchHub {
   readonly #multipartRevisions: Map<number, number> = new Map();
   /** Revisions that some watcher is in the middle of, plus those in #large. */
   #retainedRevisions: ReadonlySet<number> = new Set();
-  /** Watchers at the front that have requested a progress notification. */
+  /** Synced watchers that have requested a progress notification. */
   readonly #progress: Set<Watcher> = new Set();
   #outputs: WatchOutput[] = [];
   readonly #sink: CohortSink;
@@ -185,8 +185,8 @@ export class WatchHub {
    *
    * A single revision can exceed the history limit, and is then compacted by the next entry.
    * Watchers that are reading it, or are about to, still receive all of it: see
-   * HistoryLedger.freedAnyway(). In the middle of a revision they may hold back up to RETAINED_HISTORY_LIMITS,
-   * however low the history limits are.
+   * HistoryLedger.forcedFreeRevision(). In the middle of a revision they may retain up to
+   * RETAINED_HISTORY_LIMITS, however low the history limits are.
    */
   oldestNeededRevision(): number {
     let oldest = Number.POSITIVE_INFINITY;
@@ -285,7 +285,7 @@ export class WatchHub {
   }
 
   /**
-   * Assigns a watcher that has no cohort to the front, to a catch-up cohort, or to the waiting
+   * Assigns a watcher that has no cohort to the synced cohort, a catch-up cohort, or the waiting
    * queue. A watcher that cannot make progress is left unassigned.
    */
   #assign(watcher: Watcher): void {
@@ -341,8 +341,8 @@ export class WatchHub {
   #joinSynced(watcher: Watcher): void {
     const synced = this.#synced;
     const machine = this.#machine;
-    // An empty front has sent nothing recently, so it can skip the events that this watcher does
-    // not need.
+    // An empty synced cohort has sent nothing recently, so it can skip the events that this watcher
+    // does not need.
     if (synced.members.size === 0) synced.moveTo(Math.max(synced.boundary, Math.min(watcher.next, machine.revision + 1)));
     this.#join(synced, watcher);
     if (watcher.progressAt >= 0) this.#progress.add(watcher);
@@ -387,8 +387,8 @@ export class WatchHub {
   }
 
   /**
-   * Advances the catch-up cohorts. The one nearest to the front gets half of the budget, so that
-   * they reach it one after another. The other half is shared by all of them.
+   * Advances the catch-up cohorts. The one nearest to the synced cohort gets half of the budget,
+   * so that they reach it one after another. The other half is shared by all of them.
    */
   #advanceCohorts(budget: number): void {
     if (this.#cohorts.length === 0) return;
@@ -483,14 +483,14 @@ export class WatchHub {
     this.remove(id);
   }
 
-  /** Sends "progress" to the watchers at the front that requested it and are fully caught up. */
+  /** Sends "progress" to the synced watchers that requested it and are fully caught up. */
   #sendProgress(): void {
     if (this.#progress.size === 0) return;
     const synced = this.#synced;
     const machine = this.#machine;
     for (const watcher of this.#progress) {
       if (watcher.cohort !== synced) {
-        this.#progress.delete(watcher); // Added again when it rejoins the front.
+        this.#progress.delete(watcher); // Added again when it is synced again.
         continue;
       }
       const next = synced.nextOf(watcher);

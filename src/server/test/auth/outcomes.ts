@@ -1,4 +1,4 @@
-/** Expected call outcomes for auth tests, in the format of `Answer.outcome`. */
+/** Expected call outcomes for auth tests: "OK", or the gRPC status name and the error message. */
 
 export const OK = "OK";
 export const NO_USER = "INVALID_ARGUMENT etcdserver: user name is empty";

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Only what Client.java is compiled and run with: mvn dependency:build-classpath tells the class path, javac does the rest. -->
+<!-- Dependencies of JetcdClient.java only: mvn dependency:build-classpath prints the class path, and javac compiles it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>d-engine</groupId>

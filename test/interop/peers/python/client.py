@@ -230,7 +230,7 @@ def recipes(client, address):
     unlock({1: first[2]}, timeout=WAIT_SECONDS)
     check(waits.result()[2] == b"L/%x" % two.id, "the next of the queue")
     impatient = lock.future({1: b"L", 2: one.id}, timeout=0.3)
-    # If a real etcd notices the deadline before the client does, it answers UNKNOWN. Our server must not.
+    # If a real etcd notices the deadline before the client does, it returns UNKNOWN. Our server must not.
     is_etcds = "IS_REAL_ETCD" in os.environ and impatient.code() == grpc.StatusCode.UNKNOWN
     check(is_etcds or impatient.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a lock that nobody waits for any more", impatient.code())
     refused(grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not found", lambda: lock({1: b"M", 2: 12345}, timeout=WAIT_SECONDS))
@@ -339,7 +339,7 @@ def logins(host, port):
 
     def log_in(user, password):
         client = etcd3.client(host=host, port=port, timeout=WAIT_SECONDS, user=user, password=password)
-        # The package sends the token as a header and as credentials. grpcio refuses the second without TLS.
+        # The package sends the token as a header and as credentials. grpcio rejects the latter without TLS.
         client.call_credentials = client.watcher._credentials = None
         return client
 

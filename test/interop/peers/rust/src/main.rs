@@ -49,7 +49,7 @@ async fn keys(client: &Client) -> Result<(), Failure> {
     check(client.get("b").await?.is_none(), "delete")
 }
 
-/// The client waits for the head of the answer, so a watch exists before its first event.
+/// The client waits for the response headers, so a watch exists before its first event.
 async fn watches(client: &Client) -> Result<(), Failure> {
     let mut one = client.watch("watched").await?;
     let mut below = client.watch_prefix("/watched/").await?;
