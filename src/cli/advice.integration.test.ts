@@ -117,7 +117,7 @@ test("the advice about settings leads to a valid configuration", async (context)
       ["--audit-omit user=a", /require audit-log/, "+--audit-log stdout"],
       [
         "--auth-token jwt,sign-method=ES256",
-        /needs priv-key or pub-key/,
+        /priv-key or pub-key is required/,
         "--auth-token jwt,sign-method=ES256,priv-key=@/n1/key.pem",
       ],
       ["--oidc-issuer https://login.test", /requires both oidc-issuer and oidc-audience/, "+--oidc-audience a"],
