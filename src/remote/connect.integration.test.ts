@@ -77,7 +77,7 @@ test("connect() skips dead and hung endpoints, and names each if none responds",
   const expectedError = {
     code: "UNAVAILABLE",
     details: { reason: "noEndpoint" },
-    message: /(?=.*ECONNREFUSED)(?=.*timed out after 200 ms)/,
+    message: /(?=.*ECONNREFUSED)(?=.*(no response within|timed out after) 200 ms)/,
   };
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), expectedError);
   await assert.rejects(connect(endpoints as never), { code: "INVALID_ARGUMENT", message: /endpoints: \[/ });

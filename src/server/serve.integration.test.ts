@@ -118,7 +118,7 @@ void test("a call that fails with an internal server error is logged, but not ev
     throw new TypeError("a fault");
   };
   const { calls } = internalsOf(engine)!.context;
-  Object.defineProperty(calls, "writes", { value: fault });
+  Object.defineProperty(calls, "beginWrite", { value: fault });
   Object.defineProperty(calls, "inspect", { value: fault });
   const [address = ""] = server.addresses;
   const client = new WireClient(context, address);

@@ -70,7 +70,7 @@ class Client {
         this.onEvents(Buffer.concat(parts));
         return this.credits > 0;
       },
-      sendLarge: (message: LongMessage) => this.onLong(message),
+      sendLong: (message: LongMessage) => this.onLong(message),
       drained: () => new Promise<void>((resolve) => (this.#drained = resolve)),
       fail: (error: unknown) => (this.closeReason = error),
     };

@@ -45,7 +45,7 @@ const OP_OFFSET = 4;
 const UNKNOWN_MEMBER_ID = idOf(5);
 const reveals = { reveals: true };
 const revealsAndChanges = { ...reveals, ...reseed };
-const onlyMembers = { served: /^INVALID_ARGUMENT .*only d-engine supports/ };
+const onlyMembers = { served: /^INVALID_ARGUMENT .*only members may send/ };
 const noMember = { served: /^(REJECTED|NOT_FOUND)/ };
 
 const packedTxn = (txn: Partial<TxnCommand>): Uint8Array =>
