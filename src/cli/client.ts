@@ -11,10 +11,8 @@ import type { CommandLine } from "./command-line.ts";
 import type { ProcessIo } from "./command.ts";
 import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { connectionOf } from "./remote.ts";
-import { CLI_OUTAGE_MS_MAX } from "./limits.ts";
+import { CLI_OUTAGE_MS_MAX, CONNECT_TIMEOUT_RANGE_MS } from "./limits.ts";
 
-/** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
-const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 /** A server that is slow or was shutting down is retried until --timeout. Any other connection error is reported at once. */
 const TRANSIENT_CONNECT_ERROR = /(within|timed out after) \d+ ms|deadline|\blost\b|too many requests/i;
 

@@ -217,3 +217,11 @@ export const CLI_OUTAGE_MS_MAX = 30_000;
  * probably unreachable by then, so the CLI does not wait for a full --timeout.
  */
 export const LOST_LOCK_CALL_TIMEOUT_MS = 500;
+
+// Locks and connections
+
+/** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
+export const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
+
+/** Largest accepted safety margin of `lock`: a day, beyond which a value is probably a typo. */
+export const LOCK_MARGIN_MS_MAX = 86_400_000;

@@ -243,3 +243,11 @@ export const WATCH_CREDIT_PLAIN_ARRAY_MAX = 16;
 export const WATCH_CREDIT_DELAY_MS = 20;
 /** The retry delay suggested when a thread has reached watchersMax. */
 export const WATCH_LIMIT_RETRY_AFTER_MS = 1_000;
+
+// bcrypt
+
+/** The valid range of bcrypt costs, and etcd's default. Each step doubles the time. */
+export const BCRYPT_COSTS = { min: 4, max: 31, default: 10 } as const;
+
+/** bcrypt ignores any bytes beyond this length. */
+export const PASSWORD_BYTES_MAX = 72;

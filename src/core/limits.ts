@@ -1,4 +1,8 @@
-/** Limits and timeouts of src/core. */
+/**
+ * Limits and timeouts of src/core. Those marked "Replicated" are part of the format: a member with
+ * another value would apply the same log differently, so changing one needs a new feature level. The
+ * same holds for any other limit that can make a command fail.
+ */
 
 // Authentication
 
@@ -7,6 +11,7 @@ export const TOKEN_DIGEST_LENGTH_MAX = 128;
 /**
  * Maximum number of revoked tokens recorded per user. Evicting one invalidates all of the user's
  * tokens that are at least as old.
+ * Replicated.
  */
 export const USER_REVOCATIONS_MAX = 32;
 
@@ -34,19 +39,20 @@ export const LEASE_DENIED_KEYS_MAX = 256;
  * 500,000 revisions that they wrote.
  */
 export const AUTHORS_BYTES_MAX: number = 1 << 20;
-/** Maximum length of a user or role name, in UTF-16 code units. */
+/** Maximum length of a user or role name, in UTF-16 code units. Replicated. */
 export const AUTH_NAME_LENGTH_MAX = 256;
-/** Maximum number of users. AUTH_STORE_BYTES_MAX also limits their total size. */
+/** Maximum number of users. AUTH_STORE_BYTES_MAX also limits their total size. Replicated. */
 export const USERS_MAX = 65_536;
-/** Maximum number of roles. AUTH_STORE_BYTES_MAX also limits their total size. */
+/** Maximum number of roles. AUTH_STORE_BYTES_MAX also limits their total size. Replicated. */
 export const ROLES_MAX = 65_536;
-/** Maximum number of roles per user, which bounds the work of one permission check. */
+/** Maximum number of roles per user, which bounds the work of one permission check. Replicated. */
 export const USER_ROLES_MAX = 256;
-/** Maximum number of permissions per role. Every change to a role rebuilds all of them. */
+/** Maximum number of permissions per role. Every change to a role rebuilds all of them. Replicated. */
 export const ROLE_GRANTS_MAX = 4_096;
 /**
  * Limit on the JSON size of all users and roles. 10,000 users with ten roles each plus 1,000 roles
  * with 100 ranges each take about 7 MB.
+ * Replicated.
  */
 export const AUTH_STORE_BYTES_MAX = 16_777_216;
 
@@ -60,13 +66,15 @@ export const TXN_OPS_MAX = 128;
 /**
  * Hard limit on the comparisons and operations in one transaction, including nested ones. It
  * applies even if `limits.txnOpsMax` is higher.
+ * Replicated.
  */
 export const TXN_OPS_CEILING = 10_000;
-/** Maximum nesting depth of transactions, which bounds the recursion that decodes and validates them. */
+/** Maximum nesting depth of transactions, which bounds the recursion that decodes and validates them. Replicated. */
 export const TXN_DEPTH_MAX = 16;
 /**
  * Maximum number of keys that the comparisons and ranges of one write transaction may scan. Such a
  * transaction blocks all other writes, and this many keys take tens of milliseconds.
+ * Replicated.
  */
 export const TXN_KEYS_MAX = 100_000;
 
@@ -90,19 +98,22 @@ export const WIDE_WINDOW_BYTES: number = 1 << 20;
 /**
  * A write's result includes long values only within this many bytes, and the rest are fetched from
  * history (kv/results/omitted-values.ts). It is below CACHED_RESULT_BYTES_MAX.
+ * Replicated.
  */
 export const RESULT_INLINE_BYTES = 3_072;
 /**
  * Maximum size of a result without its values, above which a command counts as wide
  * (kv/commands/wide-commands.ts).
+ * Replicated.
  */
 export const NARROW_RESULT_BYTES = 4_096;
 /**
  * A result up to this size is never truncated, however far behind its caller is. It fits the result
  * of any command that is not wide.
+ * Replicated.
  */
 export const RESULT_BYTES_GUARANTEED: number = RESULT_INLINE_BYTES + NARROW_RESULT_BYTES + 16;
-/** Limit on the total result size of one batch or one range. A larger range must be paginated. */
+/** Limit on the total result size of one batch or one range. A larger range must be paginated. Replicated. */
 export const RESULT_BYTES_MAX = 67_108_864;
 /**
  * Unused space in a result buffer that is not worth a copy to reclaim, because a ByteWriter can
@@ -120,25 +131,29 @@ export const VALUE_INLINE_BYTES = 64;
 /**
  * Maximum key size. An interval bound may be one byte longer. Like every limit in this section, it
  * is part of the format: a member with another value would apply the same log differently.
+ * Replicated.
  */
 export const KEY_BYTES_MAX = 32_768;
-/** Maximum size of a command, excluding its session. Also the ceiling for the `requestBytesMax` option. */
+/** Maximum size of a command, excluding its session. Also the ceiling for the `requestBytesMax` option. Replicated. */
 export const COMMAND_BYTES_MAX = 16_777_216;
 /**
  * Maximum number of live keys. It is fixed, so that whether a command is applied never depends on
  * an individual member's memory.
+ * Replicated.
  */
 export const KEYS_MAX = 16_777_216;
-/** Maximum logical size of the live keys (docs/formats.md). Fixed for the same reason as KEYS_MAX. */
+/** Maximum logical size of the live keys (docs/formats.md). Fixed for the same reason as KEYS_MAX. Replicated. */
 export const DATA_BYTES_MAX = 4_294_967_296;
 /**
  * Limit on the total size of the values that one batch's `ignoreValue` puts keep, and thus write to
  * history again. Without it, a few bytes of log could consume a lot of memory.
+ * Replicated.
  */
 export const KEPT_BYTES_MAX = 67_108_864;
 /**
  * Maximum number of commands in a batch; any beyond it are not applied. Generated lease and session
  * IDs have 16 bits for a command's position.
+ * Replicated.
  */
 export const COMMANDS_MAX = 65_536;
 
@@ -147,24 +162,27 @@ export const COMMANDS_MAX = 65_536;
 /**
  * Default for `requestBytesMax`, which covers one command's key, value and header. It matches
  * etcd's --max-request-bytes (1.5 MiB).
+ * Replicated.
  */
 export const REQUEST_BYTES_MAX = 1_572_864;
 
 // Leases
 
-/** Maximum TTL: 285 years, the same as in etcd. */
+/** Maximum TTL: 285 years, the same as in etcd. Replicated. */
 export const TTL_MS_MAX = 9_000_000_000_000;
 /**
  * Maximum number of leases in the store. It is fixed, so that whether a command is applied never
  * depends on an individual member's memory.
+ * Replicated.
  */
 export const LEASES_MAX = 1_000_000;
 /**
  * Once an entry has expired this many keys, it expires no more leases, which bounds the delay to
  * its commands. The remaining due leases expire with the next entry.
+ * Replicated.
  */
 export const EXPIRED_KEYS_MAX = 1_000;
-/** Maximum number of IDs in one renewal. A node that keeps more leases alive sends several. */
+/** Maximum number of IDs in one renewal. A node that keeps more leases alive sends several. Replicated. */
 export const RENEWED_LEASES_MAX = 65_536;
 /**
  * Number of shards in the lease lookup map, because a single large map would cause a long pause on
@@ -174,31 +192,34 @@ export const LEASE_TABLE_SHARDS = 64;
 
 // Sessions
 
-/** Maximum number of open sessions, which bounds the replicated deduplication state. Opening another is rejected. */
+/** Maximum number of open sessions, which bounds the replicated deduplication state. Opening another is rejected. Replicated. */
 export const SESSIONS_MAX = 4_096;
-/** Maximum number of in-flight writes per session. A full batch of COMMANDS_MAX commands fits. */
+/** Maximum number of in-flight writes per session. A full batch of COMMANDS_MAX commands fits. Replicated. */
 export const SESSION_WINDOW_MAX = 65_536;
-/** Limit on the sum of all session windows, which bounds the memory of their ring buffers. */
+/** Limit on the sum of all session windows, which bounds the memory of their ring buffers. Replicated. */
 export const SESSION_SLOTS_MAX = 4_194_304;
 /**
  * The fraction of SESSIONS_MAX and SESSION_SLOTS_MAX that client sessions may use. The rest is
  * reserved for members.
+ * Replicated.
  */
 export const CLIENT_SESSIONS_SHARE = 0.75;
-/** Minimum idle timeout of a session. */
+/** Minimum idle timeout of a session. Replicated. */
 export const SESSION_LIFE_MS_MIN = 1_000;
-/** Maximum idle timeout of a session: 30 days. After that, the window of a client that never returns is reclaimed. */
+/** Maximum idle timeout of a session: 30 days. After that, the window of a client that never returns is reclaimed. Replicated. */
 export const SESSION_LIFE_MS_MAX = 2_592_000_000;
 /**
  * Maximum size of a result that a session caches, excluding its header. For a larger result, only
  * the outcome and the revision are cached.
+ * Replicated.
  */
 export const CACHED_RESULT_BYTES_MAX = 4_096;
-/** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. */
+/** The overhead that each cached result is charged against RESULT_CACHE_BYTES_MAX, in addition to its size. Replicated. */
 export const CACHED_RESULT_OVERHEAD_BYTES = 256;
 /**
  * Limit on the cached results of all sessions combined. Beyond it, the oldest results are reduced
  * to their outcome and revision.
+ * Replicated.
  */
 export const RESULT_CACHE_BYTES_MAX = 67_108_864;
 /** Initial length of a session's ring buffer, which doubles as needed to fit its window. Must be a power of two. */
@@ -209,15 +230,16 @@ export const SESSION_RING_SLOTS_MIN = 64;
 /**
  * Maximum number of users and prefixes that can have limits. Each takes one slot in which threads
  * count its usage.
+ * Replicated.
  */
 export const USAGE_LIMITS_MAX = 1_024;
-/** Maximum size of a prefix that has limits. */
+/** Maximum size of a prefix that has limits. Replicated. */
 export const USAGE_LIMIT_PREFIX_BYTES_MAX = 256;
-/** Default limit on one user's leases: a quarter of LEASES_MAX, so that one user cannot take them all. */
+/** Default limit on one user's leases: a quarter of LEASES_MAX, so that one user cannot take them all. Replicated. */
 export const USER_LEASES_MAX = 250_000;
-/** Default limit on one user's sessions: a third of the clients' share of SESSIONS_MAX. */
+/** Default limit on one user's sessions: a third of the clients' share of SESSIONS_MAX. Replicated. */
 export const USER_SESSIONS_MAX = 1_024;
-/** Default limit on one user's open scans: a quarter of SCANS_MAX. */
+/** Default limit on one user's open scans: a quarter of SCANS_MAX. Replicated. */
 export const USER_SCANS_MAX = 2_500;
 /**
  * A user with more writable ranges than this is indexed by a single span that encloses them all,
@@ -474,3 +496,75 @@ export const PEER_SILENT_MS = 30_000;
  * so their commit is announced immediately.
  */
 export const REPLICATION_IDLE_MS = 20;
+
+// Token revocation
+
+/** Maximum total number of revoked tokens recorded for an external issuer. Replicated. */
+/** Maximum number of revoked OpenID Connect tokens. Evicting one raises a cutoff, so it stays invalid. Replicated. */
+export const ISSUER_REVOCATIONS_MAX = 8_192;
+
+// History retention
+
+/**
+ * History limits. History beyond either one is compacted, except that the last entry's revisions
+ * are always kept.
+ */
+export interface HistoryLimits {
+  readonly revisionsMax: number;
+  readonly bytesMax: number;
+}
+
+/** The history limits until a command sets others. Replicated. */
+export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+
+/**
+ * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
+ * middle of a revision are also capped by the history limits themselves.
+ */
+export const RETAINED_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
+
+// Large revisions
+
+/** Size limits for a part. A part ends with the event that fills it. */
+export interface PartLimits {
+  events: number;
+  bytes: number;
+  /**
+   * Limit on the total size of the parts that a cohort's watchers hold at once. Above it, a part is
+   * full at `bytesMin`.
+   */
+  totalBytes: number;
+  bytesMin: number;
+}
+
+/** Keeps each part of a large revision, and all buffered parts together, to a bounded amount of memory. */
+export const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, bytesMin: 4_096 };
+
+// Raft flow control
+
+/** Limits on memory and on in-flight messages. */
+export interface RaftLimits {
+  /**
+   * Persisted and applied entries are evicted from memory while the log exceeds this size. Default:
+   * 64 MiB.
+   */
+  readonly entriesInMemoryBytesMax: number;
+  /** Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and 8 MiB. */
+  readonly inflightMessagesMax: number;
+  readonly inflightBytesMax: number;
+  /** Limit on the size of the entries in one append. A single larger entry is still sent. Default: 1 MiB. */
+  readonly appendBytesMax: number;
+  /**
+   * Limit on the size of the leader's entries that are not yet committed or not yet persisted
+   * locally. Above it, proposals are rejected. Default: 64 MiB.
+   */
+  readonly uncommittedBytesMax: number;
+}
+
+export const RAFT_LIMITS_DEFAULT: RaftLimits = {
+  entriesInMemoryBytesMax: 64 << 20,
+  inflightMessagesMax: 256,
+  inflightBytesMax: 8 << 20,
+  appendBytesMax: 1 << 20,
+  uncommittedBytesMax: 64 << 20,
+};

@@ -148,3 +148,12 @@ export const WATCHERS_CEILING = 10_000_000;
  * derived from it.
  */
 export const IDLE_WATCH_BYTES = 8_192;
+
+// Calls that wait for authorization
+
+/**
+ * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
+ * Each class has its own limit, so that unauthenticated clients and regular users cannot starve
+ * authentication or administrators.
+ */
+export const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;

@@ -205,3 +205,115 @@ export const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
 export const INFLATION_FREE_RATIO = 64;
 /** Decompressed bytes beyond the free ratio that count as one overhead frame. */
 export const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
+
+// HTTP/2 connections
+
+/** The limits of one HTTP/2 connection and its streams. */
+export interface Http2Limits {
+  /**
+   * Maximum number of streams that the peer may have open (SETTINGS_MAX_CONCURRENT_STREAMS).
+   * Further ones are refused with REFUSED_STREAM.
+   */
+  readonly concurrentStreamsMax: number;
+  /** The stream flow-control window: how many unread bytes the peer may send. */
+  readonly streamWindowBytes: number;
+  /**
+   * The connection flow-control window. It is replenished when bytes arrive rather than when they
+   * are read, so that one unread stream does not block the others.
+   */
+  readonly connectionWindowBytes: number;
+  /**
+   * Number of unread bytes above which the connection's window shrinks. Together with
+   * connectionWindowBytes, this bounds a connection's unread bytes.
+   */
+  readonly unreadBytesMax: number;
+  /**
+   * Maximum decoded header list size (SETTINGS_MAX_HEADER_LIST_SIZE). A call that exceeds it fails,
+   * and the excess is not stored.
+   */
+  readonly headerListBytesMax: number;
+  /**
+   * Maximum encoded header block size: HEADERS plus its CONTINUATION frames. Exceeding it closes
+   * the connection with ENHANCE_YOUR_CALM.
+   */
+  readonly headerBlockBytesMax: number;
+  /**
+   * Maximum number of CONTINUATION frames per block. Exceeding it closes the connection with
+   * ENHANCE_YOUR_CALM.
+   */
+  readonly continuationFramesMax: number;
+  /**
+   * Burst size and per-second rate for overhead frames from the peer: PING, SETTINGS, PRIORITY,
+   * WINDOW_UPDATE, empty DATA, unknown frames, and frames for closed streams. Each frame that does
+   * useful work earns one more.
+   *
+   * Compressed messages count too: expansion up to 64 times is free, and each further 256 KiB
+   * counts as one frame. Exceeding the limit closes the connection with ENHANCE_YOUR_CALM.
+   */
+  readonly controlFramesBurst: number;
+  readonly controlFramesPerSecond: number;
+  /**
+   * Burst size and per-second rate for stream resets that the peer sends or provokes. Each call
+   * that ends normally earns one more. Exceeding the limit closes the connection with
+   * ENHANCE_YOUR_CALM.
+   *
+   * The burst should be at least concurrentStreamsMax, or a client that cancels all its calls
+   * together looks like an attacker.
+   */
+  readonly resetsBurst: number;
+  readonly resetsPerSecond: number;
+  /**
+   * Thresholds for bytes waiting to be written to the socket. Above the first, data is held in its
+   * stream. Above the second, a server stops reading and a client closes the connection. This is
+   * checked after each read, so the responses to one read may overshoot it.
+   */
+  readonly outputBytesHigh: number;
+  readonly outputBytesMax: number;
+  /**
+   * Maximum bytes queued across a connection's streams, waiting for a window or the socket. Above
+   * this, a stream that sends more is reset with ENHANCE_YOUR_CALM.
+   */
+  readonly sendQueueBytesMax: number;
+  /** Timeout from the first byte to the peer's SETTINGS, and from our SETTINGS to their acknowledgment. */
+  readonly handshakeTimeoutMs: number;
+  /**
+   * Timeout from HEADERS without END_HEADERS to the last CONTINUATION, and from a frame's first
+   * byte to its last.
+   */
+  readonly frameTimeoutMs: number;
+  /**
+   * The connection is destroyed if the socket completes no write for this long. A gracefully closed
+   * connection gets the same time to deliver its last bytes.
+   */
+  readonly writeTimeoutMs: number;
+  /** A stream with queued data is reset with CANCEL if the peer grants it no window for this long. */
+  readonly windowTimeoutMs: number;
+  /** Time without any received bytes after which a PING is sent. 0 disables keepalive. */
+  readonly keepaliveTimeMs: number;
+  /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
+  readonly keepaliveTimeoutMs: number;
+}
+
+/** The defaults for servers and clients. */
+export const HTTP2_LIMITS: Http2Limits = {
+  concurrentStreamsMax: 1000,
+  streamWindowBytes: 262_144,
+  connectionWindowBytes: 1_048_576,
+  unreadBytesMax: 8_388_608,
+  headerListBytesMax: 16_384,
+  headerBlockBytesMax: 32_768,
+  continuationFramesMax: 16,
+  controlFramesBurst: 2000,
+  controlFramesPerSecond: 200,
+  resetsBurst: 1000,
+  resetsPerSecond: 100,
+  outputBytesHigh: 131_072,
+  outputBytesMax: 1_048_576,
+  sendQueueBytesMax: 67_108_864,
+  handshakeTimeoutMs: 10_000,
+  frameTimeoutMs: 10_000,
+  writeTimeoutMs: 30_000,
+  windowTimeoutMs: 300_000,
+  keepaliveTimeMs: 60_000,
+  keepaliveTimeoutMs: 20_000,
+};

@@ -498,3 +498,25 @@ export const CANDIDATE_LEASE_TTL_SECONDS = 60;
 export const SNAPSHOT_RPC_CHUNK_BYTES: number = 32 << 10;
 /** Timeout of Hash and HashKV. Hashing the whole store may take longer than SERVER_REQUEST_TIMEOUT_MS. */
 export const HASH_RPC_TIMEOUT_MS = 60_000;
+
+// Token lifetimes, keys and revocation
+
+/** Minimum and maximum token TTL, in milliseconds. */
+export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
+
+/** Anybody can log out with an unknown token, so each thread limits the rate of the resulting writes. */
+export const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
+
+/** Maximum number of such logouts that wait for their turn, which bounds their delay to a few seconds. */
+export const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
+
+/** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
+export const TOKEN_SECRET_BYTES_MIN = 32;
+
+/** The minimum RSA key size of RFC 7518. */
+export const TOKEN_RSA_BITS_MIN = 2_048;
+
+// Login backlog
+
+/** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
+export const BACKLOG_FAILURE_MS = 1_000;

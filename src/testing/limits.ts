@@ -1,4 +1,5 @@
 /** Limits and timeouts of src/testing. */
+import type { Lane } from "../transport/transport.ts";
 
 // Simulated clients
 
@@ -95,3 +96,11 @@ export const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
  * scales with a long election timeout.
  */
 export const TEST_CLUSTER_WAIT_ELECTIONS = 30;
+
+// Simulated lanes
+
+/**
+ * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
+ * limits.
+ */
+export const SIM_LANE_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };

@@ -5,10 +5,10 @@ import { printResult, OUTPUT_OPTION, type CliCommand, type ProcessIo } from "../
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
 import { holdUntilAborted, TTL_OPTION, withLockHold, type LockHold } from "../holding.ts";
 import { REMOTE_OPTIONS } from "../remote.ts";
+import { LOCK_MARGIN_MS_MAX } from "../limits.ts";
 
 /** The client considers a lock lost when this fraction of its TTL remains. */
 const MARGIN_SHARE = 0.1;
-const MARGIN_MS_MAX = 86_400_000;
 
 export const lock: CliCommand = {
   spec: {
@@ -44,7 +44,7 @@ async function runWhileLocked(
   if (signal.aborted) return EXIT.negative;
   const env = { ...io.environment, D_ENGINE_LOCK_KEY: keepAlive.key, D_ENGINE_LOCK_TOKEN: String(keepAlive.token) };
   const child = spawn(file, args, { env, stdio: "inherit" });
-  const marginMs = Math.min(ttlMs * MARGIN_SHARE, MARGIN_MS_MAX);
+  const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
   // The deadline cannot be read after a loss. A process that was suspended past it must not wait for another margin.
   let expiresAt = 0;
   const noteDeadline = (): void => {

@@ -1,7 +1,8 @@
 /** Maps settings to the `auth` option of serve(): tokens, passwords and certificate users. */
-import { TOKEN_TTL_MS_RANGE, type AuthOptions, type OidcOptions } from "../../server/auth/auth-options.ts";
+import { TOKEN_TTL_MS_RANGE } from "../../server/limits.ts";
+import type { AuthOptions, OidcOptions } from "../../server/auth/auth-options.ts";
 import type { SignedTokenOptions } from "../../server/auth/token-keys.ts";
-import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
+import { BCRYPT_COSTS } from "../../client/limits.ts";
 import { parseDurationMs } from "../duration.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";

@@ -12,12 +12,15 @@ import { checkNumber } from "../validation.ts";
 import { FairQueue, type Requester } from "./fair-queue.ts";
 import type { PasswordResponse, PasswordRequest } from "./password-worker.ts";
 import { isPasswordHash } from "../../core/kv/auth/auth-change.ts";
-import { PASSWORD_THREADS_MAX, PASSWORD_QUEUE_MAX, PASSWORD_THREAD_IDLE_MS, PASSWORD_HASH_TIMEOUT_MS } from "../limits.ts";
+import {
+  PASSWORD_THREADS_MAX,
+  PASSWORD_QUEUE_MAX,
+  PASSWORD_THREAD_IDLE_MS,
+  PASSWORD_HASH_TIMEOUT_MS,
+  BCRYPT_COSTS,
+  PASSWORD_BYTES_MAX,
+} from "../limits.ts";
 
-/** The valid range of bcrypt costs, and etcd's default. Each step doubles the time. */
-export const BCRYPT_COSTS = { min: 4, max: 31, default: 10 } as const;
-/** bcrypt ignores any bytes beyond this length. */
-const PASSWORD_BYTES_MAX = 72;
 const APPLICATION: Requester = { source: "" };
 
 /** Returns why the string is not a valid password, or undefined if it is valid. */

@@ -1,8 +1,4 @@
-/**
- * Hard limits on the replicated data. They are part of the format: a member with different limits
- * would apply the same log differently. Callers can set lower limits for themselves through the
- * engine options (engine/options/engine-options.ts).
- */
+/** Checks values against the replicated limits in core/limits.ts. */
 import type { KeyInterval } from "../bytes.ts";
 import { KEY_BYTES_MAX, TTL_MS_MAX, SESSION_WINDOW_MAX, SESSION_LIFE_MS_MIN, SESSION_LIFE_MS_MAX } from "../limits.ts";
 
@@ -47,7 +43,5 @@ export function isSessionIdleTimeout(lifeMs: number): boolean {
   return Number.isSafeInteger(lifeMs) && lifeMs >= SESSION_LIFE_MS_MIN && lifeMs <= SESSION_LIFE_MS_MAX;
 }
 
-/** Maximum total number of revoked tokens recorded for an external issuer. */
-export const ISSUER_REVOCATIONS_MAX = 8_192;
 /** The length of a token's id. */
 export const TOKEN_ID_LENGTH = 16;

@@ -3,7 +3,7 @@ import { assert } from "../assert.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import type { RecoveredLog } from "./ready.ts";
-import { SUSPENSION_MS } from "../limits.ts";
+import { SUSPENSION_MS, type RaftLimits, RAFT_LIMITS_DEFAULT } from "../limits.ts";
 
 /** Timing parameters, in milliseconds. */
 export interface RaftTiming {
@@ -23,25 +23,6 @@ export interface RaftTiming {
    * (replication.ts). Defaults to 0, which sends every entry to all members immediately.
    */
   readonly batchDelayMs?: number;
-}
-
-/** Limits on memory and on in-flight messages. */
-export interface RaftLimits {
-  /**
-   * Persisted and applied entries are evicted from memory while the log exceeds this size. Default:
-   * 64 MiB.
-   */
-  readonly entriesInMemoryBytesMax: number;
-  /** Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and 8 MiB. */
-  readonly inflightMessagesMax: number;
-  readonly inflightBytesMax: number;
-  /** Limit on the size of the entries in one append. A single larger entry is still sent. Default: 1 MiB. */
-  readonly appendBytesMax: number;
-  /**
-   * Limit on the size of the leader's entries that are not yet committed or not yet persisted
-   * locally. Above it, proposals are rejected. Default: 64 MiB.
-   */
-  readonly uncommittedBytesMax: number;
 }
 
 export interface RaftOptions {
@@ -64,14 +45,6 @@ export interface RaftOptions {
   readonly wallNow?: number | undefined;
 }
 
-const DEFAULT_LIMITS: RaftLimits = {
-  entriesInMemoryBytesMax: 64 << 20,
-  inflightMessagesMax: 256,
-  inflightBytesMax: 8 << 20,
-  appendBytesMax: 1 << 20,
-  uncommittedBytesMax: 64 << 20,
-};
-
 /**
  * Fills in the defaults. Heartbeats must be more frequent than election timeouts.
  */
@@ -86,7 +59,7 @@ export function resolveTiming(timing: RaftTiming): Required<RaftTiming> {
 
 /** Fills in the defaults. Each limit must allow at least one message or byte. */
 export function resolveRaftLimits(limits: Partial<RaftLimits> = {}): RaftLimits {
-  const resolved = { ...DEFAULT_LIMITS, ...limits };
+  const resolved = { ...RAFT_LIMITS_DEFAULT, ...limits };
   assert(
     resolved.inflightMessagesMax >= 1 && resolved.inflightBytesMax >= 1,
     "inflightMessagesMax and inflightBytesMax must be at least 1",

@@ -59,7 +59,8 @@ import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotIn
 import { RaftState } from "./state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
 
-export type { RaftLimits, RaftOptions, RaftTiming } from "./options.ts";
+export type { RaftLimits } from "../limits.ts";
+export type { RaftOptions, RaftTiming } from "./options.ts";
 export type { MemberProgress } from "./progress.ts";
 export type { AddressChange, ConfigurationChange } from "./membership.ts";
 

@@ -26,14 +26,13 @@ import { RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
 import type { UsageMeters } from "./usage-meters.ts";
 import { RateLimiter } from "./rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
-import { AUTH_CACHE_STALE_MS_MAX, AUTH_CACHE_REFRESH_MS, AUTH_CACHE_CATCH_UP_TIMEOUT_MS } from "../limits.ts";
+import {
+  AUTH_CACHE_STALE_MS_MAX,
+  AUTH_CACHE_REFRESH_MS,
+  AUTH_CACHE_CATCH_UP_TIMEOUT_MS,
+  AUTH_CACHE_WAITING_MAX,
+} from "../limits.ts";
 
-/**
- * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
- * Each class has its own limit, so that unauthenticated clients and regular users cannot starve
- * authentication or administrators.
- */
-const WAITING_MAX = { unauthenticated: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
 /** Changes that never revoke a permission. */
 const NON_REVOKING_CHANGES: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn", "requestLogOut"]);
 
@@ -196,7 +195,7 @@ export class AuthCache {
   async #limitWaiters(caller: Caller | undefined, wait: () => Promise<void>): Promise<void> {
     const kind =
       caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "unauthenticated" : "users";
-    const max = WAITING_MAX[kind];
+    const max = AUTH_CACHE_WAITING_MAX[kind];
     if (this.#waiting[kind] >= max) {
       const details = { limit: "pendingAuthorizations", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `too many calls are waiting for authorization (limit ${max})`, details);

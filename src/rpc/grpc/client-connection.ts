@@ -5,13 +5,12 @@ import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
 import type { Http2Error } from "../http2/errors.ts";
-import type { Http2Limits } from "../http2/connection-limits.ts";
+import { type Http2Limits, GRPC_HEADER_TEMPLATES_MAX } from "../limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { GRPC_HEADER_TEMPLATES_MAX } from "../limits.ts";
 
 const USER_AGENT = "grpc-typescript/1.0";
 

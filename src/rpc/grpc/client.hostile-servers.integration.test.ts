@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { ByteBudget } from "../../host/byte-budget.ts";
-import { HTTP2_LIMITS } from "../http2/connection-limits.ts";
+import { HTTP2_LIMITS } from "../limits.ts";
 import { Http2ErrorCode, FrameType, Http2Setting, STREAM_ID_MAX } from "../http2/protocol.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";

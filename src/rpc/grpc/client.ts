@@ -4,8 +4,9 @@
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { ConnectionOptions } from "node:tls";
-import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption, type Http2Limits } from "../http2/connection-limits.ts";
+import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption } from "../http2/connection-limits.ts";
 import {
+  type Http2Limits,
   GRPC_MESSAGE_BYTES_DEFAULT,
   GRPC_SEND_MEMORY_BYTES_DEFAULT,
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,

@@ -8,7 +8,7 @@ import { ByteBudget } from "../../host/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
-import { HTTP2_LIMITS } from "../http2/connection-limits.ts";
+import { HTTP2_LIMITS } from "../limits.ts";
 import type { Stream } from "../http2/stream.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { Echo, Hang, startClient, startServer } from "../test/server.ts";

@@ -16,10 +16,11 @@ import {
   GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
   GRPC_SERVER_CALLS_DEFAULT,
   GRPC_REQUEST_TIMEOUT_MS_DEFAULT,
+  type Http2Limits,
 } from "../limits.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";
-import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption, type Http2Limits } from "../http2/connection-limits.ts";
+import { resolveHttp2Limits, sweepIntervalMs, resolveIntegerOption } from "../http2/connection-limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";

@@ -7,7 +7,8 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
-import { HTTP2_LIMITS, resolveHttp2Limits, sweepIntervalMs } from "./connection-limits.ts";
+import { HTTP2_LIMITS } from "../limits.ts";
+import { resolveHttp2Limits, sweepIntervalMs } from "./connection-limits.ts";
 import { errorCodeName } from "./protocol.ts";
 import { StreamSendQueue } from "./send-queue.ts";
 

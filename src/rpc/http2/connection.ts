@@ -15,7 +15,13 @@ import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { Http2Error } from "./errors.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
-import type { Http2Limits } from "./connection-limits.ts";
+import {
+  type Http2Limits,
+  HTTP2_PINGS_IN_FLIGHT_MAX,
+  INFLATION_FREE_RATIO,
+  INFLATION_BYTES_PER_CHARGE,
+  HTTP2_LINGER_MS,
+} from "../limits.ts";
 import {
   CLIENT_PREFACE,
   Http2ErrorCode,
@@ -31,7 +37,6 @@ import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-even
 import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
 import type { WriteBatcher } from "./write-batcher.ts";
 import { StreamTable } from "./stream-table.ts";
-import { HTTP2_PINGS_IN_FLIGHT_MAX, INFLATION_FREE_RATIO, INFLATION_BYTES_PER_CHARGE, HTTP2_LINGER_MS } from "../limits.ts";
 
 /**
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its

@@ -4,7 +4,7 @@
  * others. It shrinks only when more than `unreadBytesMax` bytes are unread.
  */
 import { assert } from "../../core/assert.ts";
-import type { Http2Limits } from "./connection-limits.ts";
+import type { Http2Limits } from "../limits.ts";
 
 /** The receive window of one connection. */
 export class ReceiveWindow {

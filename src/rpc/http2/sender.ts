@@ -10,8 +10,7 @@ import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
-import type { Http2Limits } from "./connection-limits.ts";
-import { GOAWAY_REASON_BYTES_MAX, HTTP2_COPIED_PAYLOAD_BYTES_MAX, STREAM_WRITABLE_BYTES } from "../limits.ts";
+import { type Http2Limits, GOAWAY_REASON_BYTES_MAX, HTTP2_COPIED_PAYLOAD_BYTES_MAX, STREAM_WRITABLE_BYTES } from "../limits.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { OutputBuffer } from "./output-buffer.ts";
 import {

@@ -1,12 +1,12 @@
 /** Defines and validates the `auth` option of serve(), which configures client authentication. */
 import { accessSync, constants } from "node:fs";
-import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
+import { BCRYPT_COSTS } from "../../client/limits.ts";
 import { readPem } from "../../host/node-pem.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
-import { TOKEN_TTL_MS_DEFAULT } from "../limits.ts";
+import { TOKEN_TTL_MS_DEFAULT, TOKEN_TTL_MS_RANGE } from "../limits.ts";
 
 /** An external OpenID Connect token issuer. */
 export interface OidcOptions {
@@ -95,8 +95,6 @@ const OIDC_OPTION_NAMES = new Set([
   ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
   ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
 ]);
-/** Minimum and maximum token TTL, in milliseconds. */
-export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
 
 /** Validates the options and loads the keys. Throws INVALID_ARGUMENT. */
 export function resolveAuthOptions(options: AuthOptions = {}): ResolvedAuthOptions {

@@ -24,12 +24,11 @@ import {
   PASSWORD_ATTEMPT_INTERVAL_MS,
   PASSWORD_ATTEMPT_WAIT_MS_MAX,
   PASSWORD_CACHE_BYTES_MAX,
+  BACKLOG_FAILURE_MS,
 } from "../limits.ts";
 
 /** A queue with this many pending checks has a backlog. */
 const BACKLOG_CHECKS = 8;
-/** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
-const BACKLOG_FAILURE_MS = 1_000;
 
 export interface PasswordAttempt {
   readonly user: string;

@@ -17,6 +17,8 @@ import {
   SIMPLE_TOKEN_REANNOUNCE_FRACTION,
   SIMPLE_TOKENS_MAX,
   SIMPLE_TOKENS_PER_USER_MAX,
+  UNKNOWN_LOGOUT_INTERVAL_MS,
+  UNKNOWN_LOGOUTS_WAITING_MAX,
 } from "../limits.ts";
 
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -26,9 +28,6 @@ const TOKEN_PATTERN = /^[a-zA-Z]{16}\.\d{1,20}$/;
 export function isSimpleToken(text: string): boolean {
   return TOKEN_PATTERN.test(text);
 }
-/** Anybody can log out with an unknown token, so each thread limits the rate of the resulting writes. */
-const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
-const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
 
 interface SimpleToken {
   readonly caller: Caller;

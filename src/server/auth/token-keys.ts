@@ -8,7 +8,7 @@ import path from "node:path";
 import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import { TOKEN_KEY_FILE_BYTES_MAX, TOKEN_KEYS_MAX } from "../limits.ts";
+import { TOKEN_KEY_FILE_BYTES_MAX, TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES_MIN, TOKEN_RSA_BITS_MIN } from "../limits.ts";
 
 /** The key type that each algorithm requires. For ECDSA, the curve name. */
 const KEY_TYPES = {
@@ -65,9 +65,6 @@ export interface AcceptedKey {
 
 const OPTION = "auth.signedTokens";
 const OPTION_NAMES = new Set(["algorithm", "privateKey", "publicKey"]);
-/** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
-const SECRET_BYTES_MIN = 32;
-const RSA_BITS_MIN = 2_048;
 const PEM_BLOCK = /-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----/g;
 
 /** Loads and validates the keys. Throws INVALID_ARGUMENT. */
@@ -99,8 +96,8 @@ function readKeyMaterial(value: string | Uint8Array | undefined, argument: strin
 
 function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: KeyObject | undefined; accepted: KeyObject[] } {
   if (KEY_TYPES[algorithm] === "secret") {
-    if (privateKey === undefined || privateKey.bytes.length < SECRET_BYTES_MIN)
-      throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} requires a secret of at least ${SECRET_BYTES_MIN} bytes`);
+    if (privateKey === undefined || privateKey.bytes.length < TOKEN_SECRET_BYTES_MIN)
+      throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} requires a secret of at least ${TOKEN_SECRET_BYTES_MIN} bytes`);
     const secret = createSecretKey(privateKey.bytes);
     return { signing: secret, accepted: [secret] };
   }
@@ -127,11 +124,12 @@ function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObjec
   } catch (cause) {
     throw invalidArgument(`${OPTION}.${name}`, `failed to parse PEM key: ${messageOf(cause)}`);
   }
-  const { namedCurve, modulusLength = RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
+  const { namedCurve, modulusLength = TOKEN_RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
   const keyType = namedCurve ?? key.asymmetricKeyType;
   if (keyType !== KEY_TYPES[algorithm])
     throw invalidArgument(`${OPTION}.${name}`, `${algorithm} requires a key of type ${KEY_TYPES[algorithm]}, got ${keyType}`);
-  if (modulusLength < RSA_BITS_MIN) throw invalidArgument(`${OPTION}.${name}`, `RSA key must have at least ${RSA_BITS_MIN} bits`);
+  if (modulusLength < TOKEN_RSA_BITS_MIN)
+    throw invalidArgument(`${OPTION}.${name}`, `RSA key must have at least ${TOKEN_RSA_BITS_MIN} bits`);
   return key;
 }
 

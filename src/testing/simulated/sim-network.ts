@@ -23,6 +23,7 @@ import {
   SIM_RESET_DELAY_MS,
   SIM_REQUEST_TIMEOUT_MS,
   SIM_SILENCE_MS,
+  SIM_LANE_BYTES_MAX,
 } from "../limits.ts";
 
 /** Faults for the frames in one direction between two members. */
@@ -57,12 +58,6 @@ export interface NetworkCounts {
   reordered: number;
   resets: number;
 }
-
-/**
- * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
- * limits.
- */
-const PENDING_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };
 
 export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
@@ -262,7 +257,7 @@ export class SimEndpoint implements Transport {
       !this.isOpen ||
       connection === undefined ||
       connection.state !== "up" ||
-      connection.pendingBytes[lane] + copy.byteLength > PENDING_BYTES_MAX[lane];
+      connection.pendingBytes[lane] + copy.byteLength > SIM_LANE_BYTES_MAX[lane];
     if (isRejected) {
       if (written !== undefined) this.#deliverAfter(0, written);
       return false;

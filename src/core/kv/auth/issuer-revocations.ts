@@ -7,8 +7,7 @@
  * user, and when the user is evicted too, the cutoff of all users. New tokens are never below one.
  */
 import { isCount } from "../../count.ts";
-import { ISSUER_REVOCATIONS_MAX } from "../limit-checks.ts";
-import { USER_REVOCATIONS_MAX } from "../../limits.ts";
+import { ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX } from "../../limits.ts";
 import { asciiJson, isListOf, parsedFields } from "./ascii-json.ts";
 import { isAuthName, isIssuerToken, type IssuerToken } from "./caller.ts";
 

@@ -4,8 +4,8 @@
  * knows nothing about commands, results or entries.
  */
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { HistoryLedger, type HistoryLimits } from "../table/history-ledger.ts";
-import { DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
+import { HistoryLedger } from "../table/history-ledger.ts";
+import { type HistoryLimits, DATA_BYTES_MAX, KEYS_MAX } from "../../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
 import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";

@@ -1,4 +1,4 @@
-import type { HistoryLimits } from "../table/history-ledger.ts";
+import type { HistoryLimits } from "../../limits.ts";
 import type { LeaseColumns } from "./lease-table.ts";
 import type { Pin } from "../table/pins.ts";
 import type { SessionsCopy } from "./session-table.ts";

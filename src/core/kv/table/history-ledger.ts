@@ -6,19 +6,7 @@
  * and must be identical on all members. So must the two limits, which is why snapshots carry them.
  */
 import { assert } from "../../assert.ts";
-import { HISTORY_BUCKET_REVISIONS } from "../../limits.ts";
-
-/**
- * History limits. History beyond either one is compacted, except that the last entry's revisions
- * are always kept.
- */
-export interface HistoryLimits {
-  readonly revisionsMax: number;
-  readonly bytesMax: number;
-}
-
-/** The default limits. */
-export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
+import { HISTORY_BUCKET_REVISIONS, type HistoryLimits } from "../../limits.ts";
 
 /** Returns whether these are valid history limits. */
 export function areValidHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {

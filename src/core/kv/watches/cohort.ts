@@ -20,21 +20,7 @@ import type { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { watchEventBytes, writeWatchEvent } from "./event.ts";
 import type { Watcher, WatchOutput, RevisionPart } from "./watcher.ts";
-import { REVISION_PART_EVENTS } from "../../limits.ts";
-
-/** Size limits for a part. A part ends with the event that fills it. */
-export interface PartLimits {
-  events: number;
-  bytes: number;
-  /**
-   * Limit on the total size of the parts that a cohort's watchers hold at once. Above it, a part is
-   * full at `bytesMin`.
-   */
-  totalBytes: number;
-  bytesMin: number;
-}
-
-export const PART_LIMITS: PartLimits = { events: REVISION_PART_EVENTS, bytes: 2 << 20, totalBytes: 32 << 20, bytesMin: 4_096 };
+import type { PartLimits } from "../../limits.ts";
 
 /** The hub's callbacks for its cohorts. */
 export interface CohortSink {

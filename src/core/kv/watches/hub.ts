@@ -16,9 +16,10 @@
 import { assert } from "../../assert.ts";
 import { boundBytes } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import { PART_LIMITS, WatchCohort, type CohortSink, type PartLimits } from "./cohort.ts";
-import { watchForcedFreeRevision, RETAINED_HISTORY_LIMITS, WatchResets } from "./resets.ts";
 import {
+  PART_LIMITS,
+  type PartLimits,
+  RETAINED_HISTORY_LIMITS,
   RESET_BYTES_MAX,
   RESET_BYTES_MIN,
   WATCH_MESSAGE_OVERHEAD_BYTES,
@@ -30,6 +31,8 @@ import {
   REVISION_PART_WAIT_MS_MAX,
   REVISION_PART_RESUME_MS,
 } from "../../limits.ts";
+import { WatchCohort, type CohortSink } from "./cohort.ts";
+import { watchForcedFreeRevision, WatchResets } from "./resets.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
 
 export { REVISION_PART_EVENTS } from "../../limits.ts";

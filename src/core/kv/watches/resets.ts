@@ -7,16 +7,9 @@
 import { assert } from "../../assert.ts";
 import { keyAfter } from "../../bytes.ts";
 import type { KvMachine } from "../machine/machine.ts";
-import type { HistoryLimits } from "../table/history-ledger.ts";
+import { RESET_READS_MAX, RESET_PINS_MAX, RETAINED_HISTORY_LIMITS } from "../../limits.ts";
 import { decodeKv } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
-import { RESET_READS_MAX, RESET_PINS_MAX } from "../../limits.ts";
-
-/**
- * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
- * middle of a revision are also capped by the history limits themselves.
- */
-export const RETAINED_HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
 
 const EMPTY_BYTES = new Uint8Array(0);
 
