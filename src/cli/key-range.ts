@@ -52,7 +52,7 @@ export function clientTargetOf({ key, range_end: end }: KeyRangeFields): Target 
   return equalBytes(end, ZERO) ? { start: key } : { start: key, end };
 }
 
-/** Returns the keys with the optional word PREFIX, or all keys. */
+/** Returns the range for the optional PREFIX argument, or all keys if it is omitted. */
 export function prefixOf(line: CommandLine): KeyRange {
   const prefix = line.optionalPositional("prefix") ?? "";
   return prefix === "" ? { all: true } : { prefix };

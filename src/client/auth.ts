@@ -42,7 +42,7 @@ export interface AuthStatus {
  */
 export type LimitTarget = { readonly user: string } | { readonly prefix: Key };
 
-/** The limits of a user or a prefix. All are whole numbers. What is left out has its default, or else no limit. */
+/** The limits of a user or a prefix. All are integers. An omitted limit has its default, or else is unlimited. */
 export interface UsageLimits {
   /**
    * Maximum total size of live keys and values. For a prefix this counts the keys under it; for a

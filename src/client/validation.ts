@@ -47,7 +47,7 @@ export function checkSignal(signal: AbortSignal | undefined): void {
 
 export const SUBSCRIBE_OPTIONS: ReadonlySet<string> = new Set(["signal"]);
 /**
- * Returns the signal that stops following a value. Throws INVALID_ARGUMENT if `options` is not an
+ * Returns the signal that ends a subscription. Throws INVALID_ARGUMENT if `options` is not an
  * object or has other properties.
  */
 export function checkSubscribeOptions(options: { readonly signal?: AbortSignal | undefined }): AbortSignal | undefined {

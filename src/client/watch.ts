@@ -13,7 +13,7 @@ export interface WatchOptions {
    * the watch with COMPACTED. "reset" yields all matching key-values and continues.
    */
   readonly onGap?: "throw" | "reset" | undefined;
-  /** Requests a "progress" batch after this much idle time. Defaults to 10,000; 0 disables it. */
+  /** Requests a "progress" batch after this much idle time. Defaults to 10,000 ms; 0 disables it. */
   readonly progressMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }

@@ -6,7 +6,7 @@
  *
  * Not public API; used by this package's server threads.
  */
-// oxlint-disable-next-line no-restricted-imports -- a type alone
+// oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";
 import { EngineError } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";

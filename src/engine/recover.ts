@@ -4,7 +4,7 @@
  * (node/disaster-recovery.ts) and seeds a new member with that state, as Engine.restore does with a backup.
  * The old files are preserved.
  */
-// oxlint-disable-next-line no-restricted-imports -- there is no node yet, and no thread of a disk
+// oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";

@@ -3,9 +3,9 @@
  * into memory and verified before anything is written to disk. All work, including file I/O, runs
  * in short steps on the caller's thread. On failure or abort, everything it created is removed.
  */
-// oxlint-disable-next-line no-restricted-imports -- there is no node yet, and no thread of a disk
+// oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
 import { lstatSync, readdirSync, rmSync, type Stats } from "node:fs";
-// oxlint-disable-next-line no-restricted-imports -- as the name is chosen at an opening
+// oxlint-disable-next-line no-restricted-imports -- the default member name is the hostname, as in Engine.open
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { EngineError, asEngineError, invalidArgument } from "../errors.ts";

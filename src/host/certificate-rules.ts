@@ -2,7 +2,7 @@
  * Certificate checks beyond the CA signature: allowed names and revocation. Listeners apply them to
  * each new connection, and members also apply them to the peers that they dial.
  */
-// oxlint-disable-next-line no-restricted-imports -- it reads certificates, and draws nothing.
+// oxlint-disable-next-line no-restricted-imports -- only parses certificates and uses no randomness
 import type { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 

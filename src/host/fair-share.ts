@@ -37,7 +37,7 @@ export class FairShare {
     return this.#amount;
   }
 
-  /** Adds a holder of nothing. `evict` must free what it holds; its share is already released by then. */
+  /** Adds a holder with an empty share. `evict` must free what it holds; its share is already released by then. */
   add(address: string, connectionKey: object, evict: () => void): Share {
     const sourceKey = networkSource(address);
     const source = this.#sources.get(sourceKey) ?? { amount: 0, members: new Map() };

@@ -88,7 +88,7 @@ async function listenOnce<S extends Server>(
     if (!hosts.all && servers.length > 0) break;
     const server = create();
     try {
-      // oxlint-disable-next-line no-await-in-loop -- the second takes the port that the first was given
+      // oxlint-disable-next-line no-await-in-loop -- later servers reuse the port assigned to the first
       await listen(server, { ...options, host, port: boundPort });
       servers.push(server);
       boundPort = (server.address() as AddressInfo).port;

@@ -56,19 +56,19 @@ export class Cancellation {
     throw reason;
   }
 
-  /** Calls the listener when this ends, or immediately if it already has. */
+  /** Calls the listener on cancellation, or immediately if already canceled. */
   onCancel(listener: () => void): Undo {
     if (this.isCancelled()) listener();
     else this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
-  /** Ends when `other` does, with the same reason. */
+  /** Cancels when `other` is canceled, with the same reason. */
   cancelWith(other: Cancellation): Undo {
     return other.onCancel(() => this.cancel(() => other.reason!));
   }
 
-  /** Ends when the signal aborts. The default reason is ABORTED. */
+  /** Cancels when the signal aborts. The default reason is ABORTED. */
   cancelOnAbort(signal: AbortSignal | undefined, createReason: (reason: unknown) => EngineError = createAbortError): Undo {
     if (signal === undefined) return NOTHING_TO_UNDO;
     const onAbort = (): void => this.cancel(() => createReason(signal.reason));
@@ -77,14 +77,14 @@ export class Cancellation {
     return () => removeSharedAbortListener(signal, onAbort);
   }
 
-  /** Ends after `ms`, which may be Infinity. */
+  /** Cancels after `ms`, which may be Infinity. */
   cancelAfter(clock: Clock, ms: number, createReason: () => EngineError): Undo {
     if (ms === Number.POSITIVE_INFINITY) return NOTHING_TO_UNDO;
     const timer = clock.setTimer(ms, () => this.cancel(createReason));
     return () => timer.cancel();
   }
 
-  /** Settles like the promise, or rejects with the reason if this ends first. */
+  /** Settles like the promise, or rejects with the reason if canceled first. */
   async race<T>(promise: Promise<T>): Promise<T> {
     let undo = NOTHING_TO_UNDO;
     await new Promise<unknown>((resolve) => {
@@ -95,7 +95,7 @@ export class Cancellation {
     return await (this.reason === undefined ? promise : rejectWithCallerStack(this.reason));
   }
 
-  /** Resolves after `ms`, or earlier if this ends. */
+  /** Resolves after `ms`, or earlier if canceled. */
   sleep(clock: Clock, ms: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = clock.setTimer(ms, () => {
@@ -109,7 +109,7 @@ export class Cancellation {
     });
   }
 
-  /** Consumes the watch until `isDone` accepts a batch or this ends, then closes it. */
+  /** Consumes the watch until `isDone` accepts a batch or this is canceled, then closes it. */
   async consumeWatch(watch: Watch, isDone: (batch: WatchBatch) => boolean): Promise<void> {
     const undo = this.onCancel(() => void watch.close().catch(() => {}));
     try {
@@ -120,7 +120,7 @@ export class Cancellation {
   }
 
   /**
-   * Returns the lease, arranging to abandon it when this ends. A closed engine likewise does not
+   * Returns the lease, arranging to abandon it on cancellation. A closed engine likewise does not
    * revoke its leases, because a job may still be running under one.
    */
   abandonOnCancel(lease: Lease): Lease {

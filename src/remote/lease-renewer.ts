@@ -1,5 +1,5 @@
 /**
- * Renews a remote client's leases, using the same keeper as a node. If the client has a renewal
+ * Renews a remote client's leases, using the same KeepAliveManager as a node. If the client has a renewal
  * thread, the caller's thread renews only until that thread has connected, and takes over again if
  * it exits. Overlap is harmless, because a renewal only ever extends a deadline.
  */
@@ -12,7 +12,7 @@ import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {
-  /** Accepts "keep" and "cancel" messages. */
+  /** Accepts "keepAlive" and "cancel" messages. */
   post(messages: readonly ToNode[]): void;
   /** Terminates the thread. No events are emitted afterwards. */
   stop(): void;

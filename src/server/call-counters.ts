@@ -8,7 +8,7 @@ import { LATENCY_BUCKETS_MS, latencyBucket, type LatencyCounts } from "../engine
 
 /** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
 const STATUS_CODE_COUNT = 17;
-/** The places that do not belong to a method: bytes received, bytes sent, and evictions. */
+/** The slots that do not belong to a method: bytes received, bytes sent, and evictions. */
 const COMMON_SLOTS = 3;
 const BUCKET_COUNT = LATENCY_BUCKETS_MS.length + 1;
 /**

@@ -29,7 +29,7 @@ export function formatListenAddress(address: ListenAddress): string {
   return address.kind === "tcp" ? formatAddress(address) : `${address.isSecure ? "unixs" : "unix"}:${address.path}`;
 }
 
-/** Returns whether two places are the http and the https URL of one port, which one listener then serves. */
+/** Returns whether two addresses are the http and the https URL of one port, which one listener then serves. */
 export function sharePort(a: ListenAddress, b: ListenAddress): boolean {
   if (a.kind !== "tcp" || b.kind !== "tcp") return false;
   return a.port !== 0 && a.port === b.port && a.host === b.host && a.isSecure !== b.isSecure;

@@ -48,7 +48,7 @@ export class Listeners {
       readonly hasHttp: boolean;
       readonly reserve: DescriptorReserve;
       readonly unauthenticated: UnauthenticatedConnections;
-      /** All places that will be opened. */
+      /** All addresses that will be opened. */
       readonly addresses: readonly ListenAddress[];
       readonly log: Log;
     },

@@ -53,7 +53,7 @@ export class Metrics {
 
   /**
    * Returns the response of /metrics. Concurrent scrapes share one rendering, which starts after the
-   * last of them has arrived. At most one runs at a time, because anybody may ask for it.
+   * last of them has arrived. At most one runs at a time, because anyone can request it.
    */
   render(): Promise<Uint8Array> {
     this.#next ??= this.#running.then(() => {

@@ -1,4 +1,4 @@
-/* oxlint-disable no-restricted-globals, no-restricted-imports -- as the disk thread, in which it runs */
+/* oxlint-disable no-restricted-globals, no-restricted-imports -- runs in the disk thread, outside the deterministic core */
 /**
  * Ensures that only one engine uses a data directory. The lock is a Unix socket in the directory,
  * on which its holder listens. The OS closes the socket when the process exits, so a dead process

@@ -19,7 +19,7 @@ export interface SuiteCase {
 
 /**
  * Creates the test cases. `open` must return an empty store whose log starts at index 1. For a
- * Storage, it must first call actual() with index 0 and term 0.
+ * Storage, it must first call bootstrap() with index 0 and term 0.
  */
 export function logStoreSuite(open: () => Promise<LogStore>): readonly SuiteCase[] {
   return CASES.map(({ name, check }) => ({

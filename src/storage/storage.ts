@@ -90,7 +90,7 @@ export interface StateStore {
     readonly start: Uint8Array;
     readonly end: Uint8Array;
   }): (recycled?: Uint8Array) => Promise<Uint8Array | undefined>;
-  /** Removes a store that the log never referenced. A no-op after name(). */
+  /** Removes a store that the log never referenced. A no-op after activate(). */
   abandon(): Promise<void>;
 }
 

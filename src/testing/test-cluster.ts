@@ -83,8 +83,8 @@ export interface TestCluster extends AsyncDisposable {
    */
   disk(name: string, fault: "slow" | "full" | "failing" | "ok"): void;
   /**
-   * Ends all faults of the network. Waits until all engines that run have one leader and have
-   * applied the same. Engines that are paused, failed, closed or removed, or whose disk is full, are
+   * Clears all network faults. Waits until all running engines agree on a leader and have the same
+   * applied index. Engines that are paused, failed, closed or removed, or whose disk is full, are
    * not waited for. Rejects with TIMEOUT after two minutes, for example without a majority.
    */
   settle(): Promise<void>;

@@ -3,7 +3,7 @@
  * as a TLS 1.3 pre-shared key (RFC 8446, section 2.2): it is never transmitted, and each side
  * proves that it has it. It therefore protects every peer connection, not just a join request.
  */
-// oxlint-disable-next-line no-restricted-imports -- it derives keys, and draws nothing.
+// oxlint-disable-next-line no-restricted-imports -- used only for key derivation, which is deterministic
 import { createHmac } from "node:crypto";
 import type { ConnectionOptions, TlsOptions } from "node:tls";
 

@@ -5,10 +5,10 @@
  * Only the dialing side sends messages, so each direction between two members fails and recovers
  * independently, and simultaneous dials are harmless.
  *
- *   idle -> dialling -> up -> waiting -> dialling -> ...
+ *   idle -> dialing -> up -> waiting -> dialing -> ...
  *
- * "dialling" ends in "up" once both handshakes are accepted, and otherwise in "waiting". "waiting"
- * ends after a backoff, or when the peer shows that it is alive (nudge). For snapshots, it ends in
+ * "dialing" ends in "up" once both handshakes are accepted, and otherwise in "waiting". "waiting"
+ * ends after a backoff, or when the peer dials this member (onInboundDial). For snapshots, it ends in
  * "idle".
  */
 import { isIP } from "node:net";
@@ -74,7 +74,7 @@ export class OutboundConnection {
   #state: "idle" | "dialing" | "up" | "waiting" | "closed" = "idle";
   #connection: PeerConnection | undefined;
   #timer: Timer | undefined;
-  /** Number of failures since the last connection that survived at least one beat. */
+  /** The current backoff. Reset once a connection survives a keepalive interval. */
   #backoffMs = 0;
   /** Index of the next dial among all targets. */
   #attempts = 0;

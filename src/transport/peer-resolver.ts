@@ -50,7 +50,6 @@ interface HostEntry {
   problem: string | undefined;
   timer: Timer | undefined;
   refCount: number;
-  /** Number of consecutive failed lookups. */
   /** The backoff after the last of consecutive failures, or 0. */
   backoffMs: number;
   /** When the last lookup started. */

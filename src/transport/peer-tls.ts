@@ -4,7 +4,7 @@
  * side also verifies that the certificate matches the dialed host, unless members are identified by
  * URI.
  */
-// oxlint-disable-next-line no-restricted-imports -- it reads certificates, and draws nothing.
+// oxlint-disable-next-line no-restricted-imports -- used only to parse certificates, which is deterministic
 import { X509Certificate } from "node:crypto";
 import { connect as connectPlain, type Socket } from "node:net";
 import { checkServerIdentity, connect as connectTls, createSecureContext } from "node:tls";

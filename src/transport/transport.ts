@@ -21,7 +21,7 @@ export interface Hello {
   readonly protocolMin: number;
   readonly protocolMax: number;
   readonly featureLevel: number;
-  /** How long the member stays loyal to a leader that it has heard from. Leader leases depend on it. */
+  /** How long the member rejects votes after hearing from a leader. Leader leases depend on it. */
   readonly electionTimeoutMs: number;
 }
 

@@ -31,7 +31,7 @@ export async function perform(
     }
     case "txn": {
       const result = (await engine.txn(body.txn as Txn)) as TxnResult;
-      return { revision: result.revision, answer: toReferenceTxnResult(body.txn, result) };
+      return { revision: result.revision, result: toReferenceTxnResult(body.txn, result) };
     }
     case "query":
     case "increment":

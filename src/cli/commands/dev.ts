@@ -22,7 +22,7 @@ interface DevNode {
   running: { readonly engine: Engine; readonly server: Server } | undefined;
 }
 
-/** `all` is a function because the list includes this command. It is evaluated when the prompt starts. */
+/** `getCommands` is a function because the list includes this command. It is evaluated when the prompt starts. */
 export const createDevCommand = (getCommands: () => readonly CliCommand[]): CliCommand => ({
   spec: {
     name: "dev",
@@ -130,7 +130,7 @@ async function runPrompt(cluster: DevCluster, io: ProcessIo): Promise<void> {
   // On a terminal, Ctrl-C interrupts the running command, or exits the prompt if there is none.
   let running: AbortController | undefined;
   lines.on("SIGINT", () => (running === undefined ? lines.close() : running.abort()));
-  // Ctrl-D also ends the command that runs. The end of piped input does not, because its lines are still to run.
+  // Ctrl-D also interrupts the running command. The end of piped input does not, because its lines have yet to run.
   const inputClosed = new AbortController();
   if (isTerminal) lines.on("close", () => inputClosed.abort());
   if (isTerminal) lines.prompt();

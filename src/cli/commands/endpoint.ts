@@ -12,12 +12,12 @@ interface EndpointResult<T> {
   readonly endpoint: string;
   readonly response?: T;
   readonly error?: string;
-  /** The exit status for the error, or "done" if there was none. */
+  /** The exit status for the error, or EXIT.ok if there was none. */
   readonly code: ExitCode;
   readonly tookMs: number;
 }
 
-/** Returns "done" if all endpoints responded, and otherwise the status of the first failure. */
+/** Returns EXIT.ok if all endpoints responded, and otherwise the status of the first failure. */
 const firstFailureCode = (results: readonly EndpointResult<unknown>[]): ExitCode =>
   results.find(({ code }) => code !== EXIT.ok)?.code ?? EXIT.ok;
 

@@ -159,7 +159,7 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
 
 /**
  * Returns the settings with the certificate files filled in, generating any that are missing. If
- * `isKept`, they are stored in the data directory for reuse.
+ * `isPersistent`, they are stored in the data directory for reuse.
  */
 export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
   const { engine, serve, selfSignedCertificates } = settings;
@@ -167,7 +167,7 @@ export async function withOwnCertificates(settings: NodeConfig, isKept: boolean)
   let { tls } = serve;
   let { peer } = engine;
   for (const wanted of selfSignedCertificates) {
-    // oxlint-disable-next-line no-await-in-loop -- two at most
+    // oxlint-disable-next-line no-await-in-loop -- at most two certificates
     const files = await ensureSelfSignedCertificate(wanted, dataDir);
     if (wanted.use === "client") tls = { ...tls, ...files };
     else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };

@@ -33,7 +33,7 @@ export interface Setting {
   readonly ignoredReason?: string;
   /** With `ignoredReason`: values that match what this server does anyway, and are not logged. */
   readonly equivalentValues?: readonly string[];
-  /** With `ignoredReason`: only the usual values are accepted. */
+  /** With `ignoredReason`: only `equivalentValues` are accepted. */
   readonly isStrict?: true;
   /** Aliases, for example from older versions of etcd. */
   readonly aliases?: readonly string[];

@@ -111,7 +111,7 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
       const endpoint = parseListenAddress(text, false);
       if (endpoint === undefined) continue;
       try {
-        // oxlint-disable-next-line no-await-in-loop -- a few, and in the order in which they were given
+        // oxlint-disable-next-line no-await-in-loop -- the few listeners open in configuration order
         const { servers: opened, port } = await listenAt(() => create(endpoint.isSecure), endpoint);
         servers.push(...opened);
         const address = formatListenAddress(endpoint.kind === "tcp" ? { ...endpoint, port } : endpoint);

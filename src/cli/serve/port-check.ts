@@ -35,7 +35,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
       if (otherSetting !== undefined)
         throw new ExitError(EXIT.usage, `${setting}: ${address} is already used by ${otherSetting}`);
       claimed.set(address, [setting, endpoint]);
-      // oxlint-disable-next-line no-await-in-loop -- the next one may be the same port at another address
+      // oxlint-disable-next-line no-await-in-loop -- the next listener may use the same port on another address
       await tryPort(endpoint, deadline).catch((error: unknown) => {
         throw listenFailure(error, setting, address);
       });
@@ -47,7 +47,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
 async function tryPort(endpoint: Address, deadline: number): Promise<void> {
   for (;;) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- one try after the other
+      // oxlint-disable-next-line no-await-in-loop -- attempts are sequential
       const { servers } = await listenAt(createServer, endpoint, { exclusive: true });
       // oxlint-disable-next-line no-await-in-loop -- the same
       await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));

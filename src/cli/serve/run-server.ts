@@ -68,12 +68,12 @@ async function waitForDataDir(
   const directory = path.resolve(String(dataDir));
   const deadline = performance.now() + waitForDirMs;
   for (let hasWaited = false; ; hasWaited = true) {
-    // oxlint-disable-next-line no-await-in-loop -- one look after the other
+    // oxlint-disable-next-line no-await-in-loop -- polling is sequential
     const inUse = existsSync(directory) ? await checkDirectoryInUse(directory) : undefined;
     if (inUse === undefined || signal.aborted) return hasWaited;
     if (performance.now() >= deadline) throw inUse;
     if (!hasWaited) log.write("info", `${inUse.message}: waiting for it to be released`, { waitMs: waitForDirMs });
-    // oxlint-disable-next-line no-await-in-loop -- the same
+    // oxlint-disable-next-line no-await-in-loop -- polling is sequential
     // The next iteration checks the signal.
     await sleep(DATA_DIR_POLL_MS, undefined, { signal }).catch(() => {});
   }

@@ -166,7 +166,7 @@ export function hashPassword(password: string, cost?: number): Promise<string> {
   return (applicationPool ??= new PasswordPool()).hash(password, cost);
 }
 
-/** Verifies a password on the same pool. See `PasswordPool.check`. */
+/** Verifies a password on the same pool. See `PasswordPool.verify`. */
 export function verifyPassword(password: string, hash: string): Promise<boolean> {
   return (applicationPool ??= new PasswordPool()).verify(password, hash);
 }

@@ -28,7 +28,7 @@ export interface IncompleteResult {
   readonly bytesMax: number;
   /** While this returns true, the values are not read. */
   readonly isCongested: () => boolean;
-  /** Called once, with the complete result or with one that is marked as cut. */
+  /** Called once, with the complete result or with one that is marked as truncated. */
   readonly done: (result: Uint8Array) => void;
 }
 

@@ -70,7 +70,7 @@ export class ClusterCalls implements Cluster {
     return this.#changeMember({ what: "repair", id }, options);
   }
 
-  // oxlint-disable-next-line require-await -- what it throws rejects
+  // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
   async updateAddress(id: MemberId, peerAddress: string, options?: CallOptions): Promise<Members> {
     checkAddress(peerAddress, "peerAddress");
     return this.#changeMember({ what: "update", id, peerAddress }, options);

@@ -33,7 +33,7 @@ export class LocalMaintenance implements Maintenance {
   }
 
   /**
-   * Limits are omitted unless `limitsOf` is given, because a thousand of them are too expensive for
+   * Limits are omitted unless `limitsFor` is given, because a thousand of them are too expensive for
    * etcd's Status.
    */
   async readStatus(options: CallOptions, limitsOf?: "all"): Promise<Status> {
@@ -69,7 +69,7 @@ export class LocalMaintenance implements Maintenance {
     };
   }
 
-  // oxlint-disable-next-line require-await -- what it throws rejects
+  // oxlint-disable-next-line require-await -- async turns a thrown error into a rejection
   async compact(revision: number, options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS, "options");
     checkNumber(revision, "revision", { min: 1 });

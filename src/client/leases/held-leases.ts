@@ -1,6 +1,6 @@
 /**
  * Tracks the leases held by an engine's clients. The node sends the keep-alives; the application's
- * thread emits a liveness pulse and monitors the deadlines.
+ * thread emits a liveness heartbeat and monitors the deadlines.
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Timer } from "../../host/clock.ts";

@@ -7,7 +7,7 @@ import { EngineError, type ErrorDetails } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { readClocks, type LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 
-/** Implements the members of Held, except those that release it. */
+/** Implements the members of HeldResource, except those that release it. */
 export class HoldDeadline {
   readonly slot: LeaseDeadline;
   readonly #clock: Clock;

@@ -100,12 +100,12 @@ export class WatchFeed {
   key: string | undefined = undefined;
   readonly #watches: FeedOwner;
   readonly #subscribers = new Set<FeedSubscriber>();
-  /** Number of members with batching readers. */
+  /** Number of subscribers with batching readers. */
   #batchingCount = 0;
   #isRegistered = false;
   /** Set once nothing more will arrive from the node. */
   #hasEnded = false;
-  /** The members to serve in this pass, round-robin, and the index of the next one. */
+  /** The subscribers to serve in this pass, round-robin, and the index of the next one. */
   #queue: FeedSubscriber[] = [];
   #queueIndex = 0;
   /**
@@ -118,7 +118,7 @@ export class WatchFeed {
   /** Number of evicted slots at the start of #log, and the position of the first remaining entry. */
   #evictedSlots = 0;
   #firstPosition = 0;
-  /** Number of members that are fully caught up. */
+  /** Number of subscribers that are fully caught up. */
   #caughtUpCount = 0;
   #bytes = 0;
   /** Credit that the node charged for the entries in the log, and credit not yet returned to it. */
@@ -139,7 +139,7 @@ export class WatchFeed {
   passElapsedMs = 0;
   pendingCreditBytes = 0;
 
-  /** `entries` are those that the first member still needs from its previous feed. */
+  /** `entries` are those that the first subscriber still needs from its previous feed. */
   constructor(
     watches: FeedOwner,
     { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
@@ -211,7 +211,7 @@ export class WatchFeed {
   }
 
   /**
-   * Adds a watch that needs only the events after member.deliveredRevision. Returns false if the log does not
+   * Adds a watch that needs only the events after its `deliveredRevision`. Returns false if the log does not
    * have all of them.
    */
   joinBehind(subscriber: FeedSubscriber): boolean {
@@ -231,7 +231,7 @@ export class WatchFeed {
     else this.#returnCredit();
   }
 
-  /** Requests progress for a member that asked when the store was at `revision`. */
+  /** Requests progress for a subscriber that asked when the store was at `revision`. */
   requestProgress(revision: number): void {
     // A pending request at the same revision covers this one too.
     if (this.#progressRequestedAt >= revision || this.#hasEnded) return;
@@ -240,7 +240,7 @@ export class WatchFeed {
   }
 
   /**
-   * Must be called when a member's reader becomes ready again. Serves it immediately, so that the
+   * Must be called when a subscriber's reader becomes ready again. Serves it immediately, so that the
    * caller can see whether the reader can accept more.
    */
   wake(subscriber: FeedSubscriber): void {
@@ -250,7 +250,7 @@ export class WatchFeed {
     this.#serve(subscriber);
   }
 
-  /** Serves the next member and returns the number of bytes delivered. */
+  /** Serves the next subscriber and returns the number of bytes delivered. */
   serve(): number {
     if (this.#pass === "starting") {
       this.#pass = "serving";
@@ -261,7 +261,7 @@ export class WatchFeed {
       this.#queue = [];
       this.#queueIndex = 0;
     }
-    // The member may have left.
+    // The subscriber may have left.
     if (subscriber.feed !== this) return 0;
     subscriber.isQueued = false;
     return this.#serve(subscriber);
@@ -282,7 +282,7 @@ export class WatchFeed {
     try {
       bytes = this.#send(subscriber);
     } catch (error) {
-      // Allocating the response may fail, which must not affect the other members. This may run in
+      // Allocating the response may fail, which must not affect the other subscribers. This may run in
       // a timer or promise callback, where no caller could catch the error.
       subscriber.close();
       reader.onEnd(error as EngineError);
@@ -311,7 +311,7 @@ export class WatchFeed {
     this.#watches.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
   }
 
-  /** Enqueues every member that is behind. Later events wait for the next pass. */
+  /** Enqueues every subscriber that is behind. Later events wait for the next pass. */
   #startPass(): void {
     const { head } = this;
     this.#pass = "done";
@@ -320,7 +320,7 @@ export class WatchFeed {
     for (const subscriber of this.#subscribers) {
       if (subscriber.position !== head && subscriber.waitingAtHead !== head && !subscriber.isBlocked) this.#enqueue(subscriber);
     }
-    // The pass also covers anything that arrives before its first member is served.
+    // The pass also covers anything that arrives before its first subscriber is served.
     if (this.hasWork) this.#pass = "starting";
   }
 
@@ -337,7 +337,7 @@ export class WatchFeed {
       return 0;
     }
     if (type === "ended") {
-      // Each member retries from its own position and gets its own result from the node.
+      // Each subscriber retries from its own position and gets its own result from the node.
       if (this.isLive) this.#detach(subscriber);
       else subscriber.onCompacted(compactRevision);
       return 0;
@@ -365,7 +365,7 @@ export class WatchFeed {
   }
 
   /**
-   * Called when the member has everything up to `revision`. It joins the live feed, or this feed
+   * Called when the subscriber has everything up to `revision`. It joins the live feed, or this feed
    * becomes the live one.
    */
   #onCaughtUp(subscriber: FeedSubscriber, revision: number): void {
@@ -392,7 +392,7 @@ export class WatchFeed {
       this.#enqueue(subscriber);
     }
     this.#returnCredit();
-    // A sole member applies backpressure to the node, but one of several does not.
+    // A sole subscriber applies backpressure to the node, but one of several does not.
     this.#evictOverLimit();
   }
 
@@ -444,12 +444,12 @@ export class WatchFeed {
     this.#owedBytes += creditBytes;
   }
 
-  /** Evicts entries that have been delivered to all members. */
+  /** Evicts entries that have been delivered to all subscribers. */
   #trim(): void {
     while (this.head > this.#firstPosition && this.entry(this.#firstPosition).subscriberCount === 0) this.#evictFirst();
   }
 
-  /** Evicts entries that exceed the limits. Members that still need them fall back to history. */
+  /** Evicts entries that exceed the limits. Subscribers that still need them fall back to history. */
   #evictOverLimit(): void {
     if (!this.isShared) return;
     const bytesMax =
@@ -499,7 +499,7 @@ export class WatchFeed {
     }
   }
 
-  /** Returns credit to the node, except for what a sole member has not consumed. */
+  /** Returns credit to the node, except for what a sole subscriber has not consumed. */
   #returnCredit(): void {
     if (this.#hasEnded) return;
     const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
@@ -510,7 +510,7 @@ export class WatchFeed {
     this.#uncreditedBytes = uncredited;
   }
 
-  /** Bytes that the log may buffer for a sole member beyond its credit. */
+  /** Bytes that the log may buffer for a sole subscriber beyond its credit. */
   get #freeBytes(): number {
     if (this.#batchingCount === 0) return 0;
     const { bytes, bytesMax } = this.#watches;
@@ -522,7 +522,7 @@ export class WatchFeed {
   }
 
   /**
-   * Moves a member to a private feed because the entries it needs are gone, or it needs them
+   * Moves a subscriber to a private feed because the entries it needs are gone, or it needs them
    * delivered differently.
    */
   #detach(subscriber: FeedSubscriber): void {
@@ -531,7 +531,7 @@ export class WatchFeed {
     subscriber.moveToPrivateFeed(next);
   }
 
-  /** Returns the member's next complete revisions from the log, up to the usual credit. */
+  /** Returns the subscriber's next complete revisions from the log, up to the usual credit. */
   #nextEvents({ position, deliveredRevision }: FeedSubscriber): readonly FeedEntry[] {
     const entries: FeedEntry[] = [];
     let completeCount = 0;
@@ -554,7 +554,7 @@ export class WatchFeed {
     this.#stop();
   }
 
-  /** Stops receiving from the node. Members can still read the log. */
+  /** Stops receiving from the node. Subscribers can still read the log. */
   #stop(): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
@@ -566,7 +566,7 @@ export class WatchFeed {
     this.#isRegistered = true;
     this.#evictedRevision = revision;
     this.#lastRevision = revision;
-    // Iterate over a copy, since a member may close others.
+    // Iterate over a copy, since a subscriber may close others.
     for (const subscriber of [...this.#subscribers]) if (subscriber.feed === this) subscriber.onRegistered(revision);
     if (!this.isLive) this.requestProgress(this.#watches.revision());
   }
@@ -579,7 +579,7 @@ export class WatchFeed {
       return;
     }
     if (type === "ended" || (type === "reset" && this.isLive)) {
-      // Members of a live feed are reset individually, each from its own position.
+      // Subscribers of a live feed are reset individually, each from its own position.
       this.#append(new FeedEntry(type === "ended" ? message : { ...message, type: "ended" }));
       this.#stop();
       return;
@@ -593,7 +593,7 @@ export class WatchFeed {
     const isPeriodic = this.#progressRequestedAt === 0;
     this.#progressRequestedAt = 0;
     const last = this.#log.at(-1);
-    // Coalesce with the last progress entry if no member has received it yet.
+    // Coalesce with the last progress entry if no subscriber has received it yet.
     if (last === undefined || last.message.type !== "progress" || this.#caughtUpCount > 0) {
       this.#append(new FeedEntry(message, isPeriodic));
       return;

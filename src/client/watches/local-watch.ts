@@ -37,7 +37,7 @@ export class LocalWatch implements Watch, WatchReader {
     else addSharedAbortListener(signal, this.#onAbort);
   }
 
-  /** Must be called once, with the member whose reader is this watch. */
+  /** Must be called once, with the subscription whose reader is this watch. */
   open(subscriber: FeedSubscription): void {
     this.#subscriber = subscriber;
     subscriber.open();

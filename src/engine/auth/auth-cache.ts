@@ -312,7 +312,7 @@ export class AuthCache {
   }
 
   /**
-   * Reauthorizes all holds if the auth store changed. Must be called before any other message from
+   * Reauthorizes all tracked calls if the auth store changed. Must be called before any other message from
    * the node is delivered. Deferring the check lets a thousand consecutive changes share one pass.
    */
   reauthorize(): void {

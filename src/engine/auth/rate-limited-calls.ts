@@ -1,5 +1,5 @@
 /**
- * Decides which of a user's calls count as operations and charges them to the throttle. An
+ * Decides which of a user's calls count as operations and charges them to the rate limiter. An
  * operation reads or writes keys or grants a lease. Deletes and keep-alives are exempt, so that a
  * limit never prevents freeing space or holding a lock.
  */

@@ -99,7 +99,7 @@ export class WatchedCertificate {
   }
 
   /**
-   * Returns the current warning. Its text changes only when there is news, which is at most daily
+   * Returns the current warning. Its text changes only when the status does, which is at most daily
    * until shortly before expiry.
    */
   #warning(wallMs: number): string | undefined {

@@ -114,10 +114,10 @@ export interface HistoryOptions {
 
 export interface LimitOptions {
   /**
-   * How many logical bytes (docs/formats.md) the keys, values and history may have. Beyond that,
+   * Quota for keys, values and history, in logical bytes (docs/formats.md). Beyond that,
    * writes that make the data grow reject with NO_SPACE. The default is a quarter of the memory
    * that this process may use beyond the first 96 MiB, and 2 GiB at most. At most 4 GiB are
-   * allowed. Give all members the same, because the limit of the leader decides. A node also
+   * allowed. Use the same value on all members, because the leader's limit applies. A node also
    * checks its own callers' writes against its own limit.
    */
   readonly dataBytesMax?: number | undefined;

@@ -15,7 +15,7 @@ import { FORWARDED_BYTES_MAX, FORWARD_STREAMS_MAX, FORWARDED_RECORD_BYTES_MAX } 
 
 /**
  * What the leader of `term` has received from one boot of another member. Urgent batches have a
- * separate inflow, so that they get through while other batches are under backpressure.
+ * separate stream, so that they get through while other batches are under backpressure.
  */
 interface InboundStream {
   readonly term: number;
@@ -43,7 +43,7 @@ export interface ForwardedWritesOptions {
 export class ForwardedWrites {
   readonly #options: ForwardedWritesOptions;
   /**
-   * Each member's inflows, oldest first. Earlier boots are retained for deduplication: a duplicate
+   * Each member's streams, oldest first. Earlier boots are retained for deduplication: a duplicate
    * batch from one may arrive on a connection that is read late, long after its caller learned that
    * it was applied, and must not be accepted again.
    */

@@ -38,7 +38,7 @@ export class NodeSession {
   #session: SequenceRange["session"] | undefined;
   #next = 1;
   #acked = 0;
-  /** Stamps in sequence order. Those before `#head` are settled. */
+  /** Ranges in sequence order. Those before `#head` are settled. */
   #ranges: SequenceRange[] = [];
   #head = 0;
   /** The session is guaranteed to exist until this time. If idle any longer, it may have expired. */
@@ -82,7 +82,7 @@ export class NodeSession {
     return range;
   }
 
-  /** Returns whether the stamp's session still exists, as far as this node knows. */
+  /** Returns whether the range's session still exists, as far as this node knows. */
   isCurrent(range: SequenceRange): boolean {
     return range.session === this.#session;
   }
@@ -93,7 +93,7 @@ export class NodeSession {
     this.settle(range);
   }
 
-  /** Marks the stamp's results as no longer needed. */
+  /** Marks the range's results as no longer needed. */
   settle(range: SequenceRange): void {
     range.isSettled = true;
     if (range.session !== this.#session) return;

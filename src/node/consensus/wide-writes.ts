@@ -22,7 +22,7 @@ export class WideWrites {
   /** Only threads with batches in either collection. */
   readonly #threads = new Map<number, ThreadWrites>();
 
-  /** A batch has left since the last admit(), so another may be due. */
+  /** Whether a batch was removed since the last admit(), so that another may be admitted. */
   mayAdmit = false;
 
   get hasHeldBack(): boolean {

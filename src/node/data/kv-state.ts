@@ -206,7 +206,7 @@ export class KvState implements ReplicatedState {
   begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
     const { kv } = this.#machine;
     const { unread } = this.#ranges;
-    // Every command that is not wide still has space for its result. A wide one has waited for its turn.
+    // Every command that is not wide still has space for its result. A wide one was already subject to backpressure.
     const isCallerFarBehind = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
     const isPulled = call === undefined || delivery?.isRelayed === true;
     this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#responseBytesMax - unread.freeBytes(call));

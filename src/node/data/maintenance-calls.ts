@@ -52,7 +52,7 @@ interface ChunkRequest {
 
 function backupTooSlowError(max: number): EngineError {
   const message = `backup aborted: it retained more than ${max} bytes of compacted history`;
-  return new EngineError("OVERLOADED", message, { limit: "heldBytes", max, retryAfterMs: 0 });
+  return new EngineError("OVERLOADED", message, { limit: "retainedBytes", max, retryAfterMs: 0 });
 }
 
 export interface MaintenanceCallsOptions {

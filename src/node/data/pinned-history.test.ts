@@ -70,8 +70,8 @@ test("a backup that pins too much history is aborted with an error, and the hist
   assert.deepEqual(
     failures.map(({ call, error }) => [call, error.code, (error.details as { readonly limit: string }).limit]),
     [
-      [3, "OVERLOADED", "heldBytes"],
-      [4, "OVERLOADED", "heldBytes"],
+      [3, "OVERLOADED", "retainedBytes"],
+      [4, "OVERLOADED", "retainedBytes"],
     ],
   );
 });

@@ -40,7 +40,7 @@ export class ScanPins {
 
   /**
    * Pins a revision for a new scan. Returns when the scan loses the pin if nobody reads it. Throws
-   * OVERLOADED if there are SCANS_MAX scans, or if the user's `quota` is used up. `pin` returns undefined if the revision cannot be
+   * OVERLOADED if there are SCANS_MAX scans, or if the user's `quota` is used up. `createPin` returns undefined if the revision cannot be
    * pinned.
    */
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {

@@ -30,7 +30,7 @@ export interface MoveLeaderFrame {
 /** An outcome's index in this list is its wire value. */
 export const MOVE_OUTCOMES = ["started", "unknown", "learner", "unreachable", "lagging", "noCandidate"] as const;
 
-/** The leader's decision. Only "begun" starts a transfer. The rest are rejections with no effect. */
+/** The leader's decision. Only "started" begins a transfer. The rest are rejections with no effect. */
 export type MoveOutcome = (typeof MOVE_OUTCOMES)[number];
 
 export interface MoveLeaderResponseFrame {

@@ -30,7 +30,7 @@ export class Admission implements PolledComponent {
   readonly #deniedAt = new Map<MemberId, number>();
   /** Addresses of peers that were admitted despite not being in the configuration. */
   readonly #unknownPeers = new Map<MemberId, string>();
-  /** The leader when the peers were last chosen, if there were outsiders at the time. */
+  /** The leader when the peers were last chosen, if there were unknown peers at the time. */
   #leader: MemberId | undefined;
   readonly #onDialed: (name: string) => void;
 
@@ -196,7 +196,7 @@ export class Admission implements PolledComponent {
   }
 
   /**
-   * Disconnects outsiders as soon as another member is leader. They are rejected when they
+   * Disconnects unknown peers as soon as another member is leader. They are rejected when they
    * reconnect, which is the only way a member learns that it was removed.
    */
   poll(raft: Raft): void {

@@ -9,7 +9,7 @@
  * No member therefore votes until all have persisted the initial configuration, which identifies
  * each one's data directory.
  *
- *   1. Each member repeatedly polls all others and identifies itself. The coordinator is the first
+ *   1. Each member repeatedly polls all others and identifies itself. The bootstrap leader (the coordinator) is the first
  *      in the sorted bootstrap list.
  *   2. Once all have contacted the coordinator, it generates the cluster ID, persists it with the
  *      configuration, and proposes both in its responses from then on.

@@ -1,5 +1,5 @@
 /**
- * What a member does whose data directory is corrupt. It must not vote, because it may have lost
+ * Handles a member with a corrupt data directory. It must not vote, because it may have lost
  * entries or a vote that others rely on. By default it does not start. With `ifWiped: "replace"`:
  *
  *   1. It asks to join as a new member of the same name (joining.ts), and leaves its files alone.

@@ -12,7 +12,7 @@ import type { NodeContext } from "../context/node-context.ts";
 
 export class LivenessCheck {
   readonly #context: NodeContext;
-  /** The heartbeat round after which each roll call started. A roll call lasts two election timeouts. */
+  /** The heartbeat round after which each check started. A check lasts two election timeouts. */
   readonly #checks = new Map<string, { readonly round: number; readonly expiresAt: number }>();
 
   constructor(context: NodeContext) {

@@ -205,7 +205,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       endpointsOverlap(this.#advertisedAddress(member.id) || member.peerAddress, member.peerAddress);
     const conflict = findAddressConflict(members.filter(isAtRecordedAddress), peerAddress, id);
     if (conflict !== undefined) return conflict;
-    // The quorum is unchanged, so no roll call is needed. If the leader cannot propose yet, the
+    // The quorum is unchanged, so no liveness check is needed. If the leader cannot propose yet, the
     // request is resent.
     raft.proposeAddresses(id, { peerAddress });
     return undefined;

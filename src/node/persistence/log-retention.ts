@@ -29,7 +29,7 @@ export class LogRetention {
   }
 
   /**
-   * Returns how far the log may be discarded, at most through `index`. `bytes` is the larger of the
+   * Returns how far the log may be discarded, at most through `index`. `thresholdBytes` is the larger of the
    * log size limit and the state's size.
    */
   discardable(index: number, followers: readonly Pick<MemberProgress, "id" | "matchIndex">[], bytes: number): number {

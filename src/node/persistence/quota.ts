@@ -6,7 +6,7 @@
  * do not grow the data always pass.
  *
  * Rejection starts with the first write that does not fit, and ends once that write would fit and
- * usage is below RESUME of the limit. This hysteresis prevents flapping. Before rejecting anything,
+ * usage is below QUOTA_RESUME_FRACTION of the limit. This hysteresis prevents flapping. Before rejecting anything,
  * a leader compacts history early unless it is kept "forever". The hard limits that no member may
  * exceed are part of the state and are enforced at apply time.
  */

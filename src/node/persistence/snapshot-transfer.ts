@@ -179,7 +179,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   readonly #options: SnapshotReceiverOptions<Restorer>;
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
-  /** Offset of the next expected chunk. The bytes between #received and here are queued. */
+  /** Offset of the next expected chunk. The bytes between #receivedBytes and here are queued. */
   #expected = 0;
   #received = 0;
   /** Whether the empty end-of-stream chunk has arrived. */

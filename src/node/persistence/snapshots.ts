@@ -62,7 +62,7 @@ export class Snapshots implements PolledComponent {
   readonly #waiting = new Set<MemberId>();
   /** Members that rejected the last snapshot, and when to offer the next. */
   readonly #backoffs = new Map<MemberId, { readonly backoffMs: number; readonly until: number }>();
-  /** Once started, a node has either a maker or a writer. */
+  /** Once started, a node has either a snapshotter or a store writer. */
   #snapshotter: Snapshotter | undefined;
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();

@@ -2,7 +2,7 @@
  * Loads the key-value state from a store, which holds either records or a snapshot. See
  * docs/formats.md for the format.
  *
- *   "r" revision, place   a put or deletion in the portable stream format. `subRevision` is its
+ *   "r" revision, sub     a put or deletion in the portable stream format. `sub` is its
  *                         position within the revision.
  *   "p" number, 0         a page of the stream. A snapshot stores the whole stream in pages.
  *                         Other stores keep only the part before the first record.

@@ -29,7 +29,7 @@ import {
 
 export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
 
-/** A lease's entry in one of the keeper's heaps. */
+/** A lease's entry in one of the manager's heaps. */
 interface HeapEntry extends DeadlineItem {
   readonly keepAlive: KeepAlive;
 }
@@ -77,7 +77,7 @@ export class KeepAliveManager {
   readonly #keepAlives = new Map<number, KeepAlive>();
   readonly #checks = new DeadlineHeap<HeapEntry>();
   readonly #piggybacks = new DeadlineHeap<HeapEntry>();
-  /** The shortest TTL seen since the keeper was last empty. */
+  /** The shortest TTL seen since the manager was last empty. */
   #shortestTtlMs = Number.POSITIVE_INFINITY;
   /** Offset of the wall clock from the monotonic clock when they last agreed. */
   #wallOffset = 0;

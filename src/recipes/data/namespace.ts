@@ -198,7 +198,7 @@ export class Namespace implements Client {
     return this.close();
   }
 
-  /** Returns an Ending that fires with the namespace's or with the signal, and then unregisters itself. */
+  /** Returns a Cancellation that fires with the namespace's or with the signal, and then unregisters itself. */
   #createStreamCancellation(signal: AbortSignal | undefined): Cancellation {
     const cancellation = new Cancellation();
     cancellation.onCancel(cancellation.cancelWith(this.#cancellation));

@@ -84,7 +84,7 @@ function omitPaths(document: unknown, paths: readonly Path[]): unknown {
 }
 
 /**
- * Compares `candidate` with `first`, ignoring positions where `first` and `other` differ, such as
+ * Compares `candidate` with `first`, ignoring positions where `first` and `second` differ, such as
  * random defaults.
  */
 function matchesStableFields(candidate: unknown, first: unknown, second: unknown): boolean {

@@ -19,7 +19,7 @@ export interface JobTenureOptions {
 export class JobTenure {
   readonly holder: Candidate;
   readonly report: JobTenureOptions["report"];
-  /** Ends when the lock is lost or the job closes. A closing job still holds the lock and can write. */
+  /** Canceled when the lock is lost or the job closes. A closing job still holds the lock and can write. */
   readonly cancellation: Cancellation = new Cancellation();
   /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();

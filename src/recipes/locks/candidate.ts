@@ -21,7 +21,7 @@ export class Candidate {
   readonly key: string;
   /** The fencing token: the key's create revision. */
   readonly token: number;
-  /** Ends with LOST as soon as the candidate cannot rely on its key, including on release. */
+  /** Canceled with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #client: Primitives;
   readonly #clock: Clock;

@@ -70,7 +70,7 @@ export class ConnectionEmitter {
     if (this.#error !== undefined) listener.onEnd(this.#error);
   }
 
-  emit(emit: FromNode): void {
+  emit(response: FromNode): void {
     if (!this.isEnded) this.#listener?.onResponse(emit);
   }
 

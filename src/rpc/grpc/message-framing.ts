@@ -224,7 +224,7 @@ export function writeMessageParts(stream: Stream, first: Uint8Array, second: Uin
   else buffer.set(third, position);
 }
 
-/** Writes the prefix of an uncompressed message at target[at]. */
+/** Writes the prefix of an uncompressed message at target[position]. */
 export function writePrefix(target: Uint8Array, position: number, length: number): void {
   target[position] = 0;
   target[position + 1] = length >>> 24;

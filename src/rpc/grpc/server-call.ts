@@ -71,7 +71,7 @@ export class ServerCall
    * handler have ended.
    */
   #reservedBytes: number;
-  /** Decoded only when the request has ended, so that its bytes are all that a waiting request holds. */
+  /** Decoded only when the request has ended, so a pending request holds only its encoded bytes. */
   #request: Uint8Array | undefined = undefined;
   #reservedRequestBytes = 0;
   requestBytes = 0;
@@ -91,7 +91,7 @@ export class ServerCall
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
   #writableWaiters: { resolve: () => void; reject: (error: RpcError) => void }[] | undefined = undefined;
 
-  /** `reservedBytes` were already taken from `memory`. The call gives them back at the end. */
+  /** `reservedBytes` are already reserved in `memory`. The call releases them when it ends. */
   constructor(
     stream: Stream,
     session: CallSession,
@@ -165,7 +165,7 @@ export class ServerCall
     this.#stream.consumed(end - start - this.#deferredWindowBytes);
     if (error !== undefined) this.#reject(error.code === GrpcStatus.RESOURCE_EXHAUSTED ? (this.#ticket?.deny() ?? error) : error);
     else if (last) this.#onRequestEnd();
-    // A view that waits would keep the socket's whole read buffer in memory.
+    // Copy the request, because a retained view would pin the socket's entire read buffer.
     else if (this.#request?.buffer === source.buffer) this.#request = new Uint8Array(this.#request);
   }
 
@@ -309,12 +309,12 @@ export class ServerCall
     }
   }
 
-  /** Receives the response of a Later. */
+  /** Receives the result of a DeferredResponse. */
   onResponse(response: unknown): void {
     this.#onHandlerResult(response, true);
   }
 
-  /** Receives the error of a Later. */
+  /** Receives the error of a DeferredResponse. */
   onError(error: unknown): void {
     this.#onHandlerError(error);
   }

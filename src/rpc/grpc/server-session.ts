@@ -57,7 +57,7 @@ export class ServerSession implements CallSession {
   readonly #connection: Http2Connection;
   readonly #handlersMax: number;
   #running = 0;
-  /** The tickets that wait for their turn. */
+  /** Number of tickets that are queued and have not started yet. */
   #queuedTickets = 0;
 
   constructor(connection: Http2Connection, owner: SessionOwner) {

@@ -341,7 +341,7 @@ export class RpcServer {
 
   /**
    * Frees memory when many connections together have too much to write, although each is within
-   * its limit. Connections with many waiting bytes are destroyed, the unauthenticated ones first.
+   * its limit. Congested connections are destroyed, unauthenticated ones first.
    */
   #shedConnections(excessBytes: number): void {
     const ordered = [...this.#connections].toSorted(([, a], [, b]) => Number(a.session.isTrusted) - Number(b.session.isTrusted));

@@ -23,7 +23,7 @@ export class Http2FrameReader {
   #partial: Buffer | undefined;
   #partialBytes = 0;
   #stopped = false;
-  /** The bytes that have arrived during a pause. Undefined if there is no pause. */
+  /** Chunks received while paused. Undefined if the reader is not paused. */
   #unread: Buffer[] | undefined;
 
   constructor(sink: FrameSink) {

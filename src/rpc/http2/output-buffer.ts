@@ -1,7 +1,7 @@
 /**
  * A socket's outgoing frame buffer. Frames are built in pooled chunks, and everything produced in
  * one event-loop iteration is written together. An idle connection holds no chunk. Large payloads
- * are not copied, but written as separate pieces between the chunks.
+ * are not copied, but written as separate segments between the chunks.
  */
 import type { Socket } from "node:net";
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES, FrameType } from "./protocol.ts";

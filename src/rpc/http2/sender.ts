@@ -93,7 +93,7 @@ export class Sender {
     this.#events.onDirty();
   }
 
-  /** Sends a PING or its acknowledgment, with the eight bytes at source[at] as payload. */
+  /** Sends a PING or its acknowledgment, with the eight bytes at source[offset] as payload. */
   ping(ack: boolean, source: Buffer, offset: number): void {
     const { output } = this;
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8);

@@ -1,6 +1,6 @@
 /**
  * An HTTP/2 stream (RFC 9113, section 5), as seen by the layer above. Its state is two flags that
- * record whether each side has ended. `Sender` implements outbound flow control, and `Connection`
+ * record whether each side has ended. `Sender` implements outbound flow control, and `Http2Connection`
  * inbound flow control.
  */
 import type { Socket } from "node:net";

@@ -25,7 +25,7 @@ export interface OidcOptions {
   readonly jwksFile?: string | undefined;
   /** A file with a bearer token for the discovery document and the key set. It is read again at each refresh. */
   readonly bearerTokenFile?: string | undefined;
-  /** Permits fetching keys over plain http. Anybody on that network can then forge tokens. Default false. */
+  /** Permits fetching keys over plain http. Anyone on that network can then forge tokens. Default false. */
   readonly allowHttp?: boolean | undefined;
   /** The claim that holds the user name. Default "sub". Dots select nested properties, as in "a.b". */
   readonly userClaim?: string | undefined;

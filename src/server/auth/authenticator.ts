@@ -41,7 +41,7 @@ export interface Login {
   readonly expiresAtMs: number;
 }
 
-/** The environment in which a Logins runs. */
+/** The environment in which an Authenticator runs. */
 export interface AuthenticatorEnvironment {
   /** Number of server threads that share the machine's cores. Default 1. */
   readonly serverThreads?: number | undefined;

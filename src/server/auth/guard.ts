@@ -27,7 +27,7 @@ import type { Rule } from "./rule.ts";
 import { limitError } from "../../client/calls/limit-errors.ts";
 
 /** The handler of any method (ServiceHandlers). */
-// oxlint-disable-next-line typescript/no-explicit-any -- requests and calls of one method agree; a table of all cannot say so
+// oxlint-disable-next-line typescript/no-explicit-any -- request and call types agree per method, which a shared table cannot express
 export type CallerHandler = (request: any, call: any, caller: Caller) => unknown;
 
 const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("permissionDenied").message]);

@@ -1,7 +1,7 @@
 /**
  * Keeps the key set of an issuer up to date in the background. It comes from OpenID Connect
  * Discovery 1.0 (section 4), from a URL or from a file. A request waits for the issuer only if no
- * known key fits its token. jose could fetch keys too, but limits no size and refreshes in the foreground.
+ * cached key matches its token. jose's own fetcher has no size limit and refreshes in the foreground.
  */
 import { createReadStream } from "node:fs";
 import { text } from "node:stream/consumers";
@@ -40,7 +40,7 @@ export class JwksCache {
   #timer: Timer | undefined;
   #isClosed = false;
 
-  /** Starts the first refresh, so that the log shows a wrong configuration at startup. */
+  /** Starts the first refresh, so that the log shows a misconfiguration at startup. */
   constructor(options: ResolvedOidcOptions, clock: Clock, warn: AuthWarningLogger) {
     this.#options = options;
     this.#clock = clock;

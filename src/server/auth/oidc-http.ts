@@ -48,7 +48,7 @@ export async function fetchDocument(initialUrl: URL, options: FetchOptions): Pro
     }
     throw new Error(`stopped after ${OIDC_REDIRECTS_MAX} redirects`);
   } catch (cause) {
-    // Node.js gives the failure of a host with several addresses no message.
+    // For a host with several addresses, Node.js throws an AggregateError without a message.
     const reason = options.signal.aborted ? options.signal.reason : cause instanceof AggregateError ? cause.errors[0] : cause;
     throw new Error(`GET ${url.origin}${url.pathname}: ${messageOf(reason)}`, { cause });
   }

@@ -35,7 +35,7 @@ export class OidcVerifier {
   readonly #deps: OidcVerifierDeps;
   readonly #keys: JwksCache;
   readonly #issuers: readonly string[];
-  /** Anybody can forge unverified tokens, so those must not use up the log lines of verified ones. */
+  /** Anyone can forge unverified tokens, so they must not exhaust the log rate limit of verified ones. */
   readonly #logLimiters = { verified: new LogRateLimiter(), unverified: new LogRateLimiter() };
 
   constructor(options: ResolvedOidcOptions, deps: OidcVerifierDeps) {
@@ -109,7 +109,8 @@ export class OidcVerifier {
     const verifyOptions = {
       issuer: [...this.#issuers],
       algorithms: ALGORITHMS,
-      requiredClaims: ["exp"],
+      // Without `iat`, a revocation cutoff could not tell new tokens from old ones, and would reject both.
+      requiredClaims: ["exp", "iat"],
       clockTolerance: OIDC_CLOCK_SKEW_SECONDS,
     };
     return this.#deps.signatures.run(requester, async ({ jwtVerify, errors }) => {

@@ -4,12 +4,12 @@ import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 /**
  * When a call is authorized. All but the first two are checked before the handler runs.
  *
- *   open     never; the token is not even examined
- *   inBand   per request on the stream, by the handler; a denial does not end the stream
- *   write    again when its command is applied
- *   read     again when its response is ready
- *   settled  against the leader's auth store, because there is no later check
- *   held     again whenever users or roles change, for the lifetime of the call
+ *   open          never; the token is not even examined
+ *   inBand        per request on the stream, by the handler; a denial does not end the stream
+ *   write         again when its command is applied
+ *   read          again when its response is ready
+ *   linearizable  against the leader's auth store, because there is no later check
+ *   continuous    again whenever users or roles change, for the lifetime of the call
  */
 export type AuthorizationMode = "open" | "inBand" | "write" | "read" | "linearizable" | "continuous";
 
@@ -27,12 +27,12 @@ export interface Rule<Request> {
    * own counting.
    */
   readonly isOperation?: (request: Request, txnOpsMax: number) => boolean;
-  /** The guard counts this held call against watch limits, because its handler watches as the application. */
+  /** The guard counts this continuous call against watch limits, because its handler watches as the application. */
   readonly isWatch?: boolean;
   /** As in etcd, locks and elections report a denial with status UNKNOWN. */
   readonly isRecipe?: boolean;
   /**
-   * Grace period before a held call with an invalidated token is aborted. The handler must
+   * Grace period before a continuous call with an invalidated token is aborted. The handler must
    * authorize each request itself.
    */
   readonly graceMs?: number;

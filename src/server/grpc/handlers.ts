@@ -45,7 +45,7 @@ export type ServiceHandlers<Service extends ServiceName> = {
 
 export interface ServedMethod {
   // Within each method, the request and response types agree.
-  // oxlint-disable-next-line typescript/no-explicit-any -- a table of all cannot say so
+  // oxlint-disable-next-line typescript/no-explicit-any -- a shared table cannot express this
   readonly method: Method<any, any>;
   readonly kind: MethodKind;
   readonly request: MessageName;
@@ -54,7 +54,7 @@ export interface ServedMethod {
   readonly isProtected: boolean;
   /** JSON gateway paths. */
   readonly paths: readonly string[];
-  // oxlint-disable-next-line typescript/no-explicit-any -- the same
+  // oxlint-disable-next-line typescript/no-explicit-any -- as above
   readonly handler: (requestOrStream: any, call: any) => unknown;
 }
 

@@ -29,7 +29,7 @@ export interface EventBatch extends SharedResponse {
 }
 
 /**
- * Batches as many complete revisions from feed position `at` as fit in one response. The batch ends
+ * Batches as many complete revisions from `position` in the feed as fit in one response. The batch ends
  * before `end`, except that its first revision may extend past it. Returns undefined if the first
  * revision is still incomplete.
  */
@@ -108,7 +108,7 @@ export function splitIntoFragments(encoded: Uint8Array): Uint8Array[] {
   return parts;
 }
 
-/** Returns the offset after the encoded event at `at`. */
+/** Returns the offset after the encoded event at `position`. */
 export function encodedEventEnd(encoded: Uint8Array, position: number): number {
   let length = 0;
   let shift = 1;

@@ -51,7 +51,7 @@ function getSubprotocolToken(head: Head): string | undefined {
 
 /**
  * Returns the cookie's name. Browsers accept a "__Host-" cookie only from that exact host over TLS,
- * so a sibling in the same domain cannot plant one.
+ * so a sibling in the same domain cannot inject one.
  */
 function getCookieName({ isSecure }: Pick<Head, "isSecure">): string {
   return isSecure ? "__Host-d-engine-token" : "d-engine-token";

@@ -251,7 +251,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
   }
 }
 
-/** Releases the resources that a message holds until its pieces are read. */
+/** Releases the resources that a message holds until its chunks are read. */
 function discard({ chunks }: LongMessage): void {
   const iterator = chunks[Symbol.asyncIterator]();
   // Start the generator first, because an unstarted one does not run its `finally`.
@@ -262,12 +262,12 @@ function discard({ chunks }: LongMessage): void {
 }
 
 /**
- * Streams a chunked message as JSON. Each piece contains whole fields, and the last field of one
- * piece may continue in the next. Rejects if a piece fails, or if `signal` is aborted because the
+ * Streams a chunked message as JSON. Each chunk contains whole fields, and the last field of one
+ * chunk may continue in the next. Rejects if a chunk fails, or if `signal` is aborted because the
  * client is no longer waiting.
  */
 export async function writeLongJson(call: HttpCall, name: MessageName, message: LongMessage, signal: AbortSignal): Promise<void> {
-  /** The name of the list that may continue in the next piece. */
+  /** The name of the list that may continue in the next chunk. */
   let openList = "";
   let isFirst = true;
   const serializeChunk = (chunk: Uint8Array): string => {
@@ -287,7 +287,7 @@ export async function writeLongJson(call: HttpCall, name: MessageName, message: 
   };
   const chunks = message.chunks[Symbol.asyncIterator]();
   /**
-   * Writes the next piece and returns whether there was one. A separate function, so that the piece
+   * Writes the next chunk and returns whether there was one. A separate function, so that the chunk
    * is not retained while the client reads.
    */
   const writeNext = async (): Promise<boolean> => {

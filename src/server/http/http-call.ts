@@ -32,7 +32,7 @@ export interface HttpCall {
   writeHead(status: number, headers: Readonly<Record<string, string>>): void;
   /**
    * Sends a chunk, which must not be modified afterward. Returns false to signal backpressure, in
-   * which case the caller should await drainWaiters().
+   * which case the caller should await drained().
    */
   write(chunk: string | Uint8Array): boolean;
   /**

@@ -1,5 +1,5 @@
 /**
- * WebSocketAcceptor on the gateway's paths, as in etcd. Each client message is a JSON request, and each
+ * WebSockets on the gateway's paths, as in etcd. Each client message is a JSON request, and each
  * server message is one line of the response. This lets an HTTP-only client multiplex watches on
  * one connection, request their progress and cancel them.
  */

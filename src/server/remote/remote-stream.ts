@@ -53,7 +53,7 @@ interface RelayedCall {
   /** The call's ID on the node. */
   id: CallId;
   isDeferred: boolean;
-  /** What a write has reserved in the window. */
+  /** Bytes that a write has reserved in the write window. */
   resultBytes: number;
 }
 
@@ -77,12 +77,12 @@ export class RemoteStream implements WatchTransport {
   readonly #deferredReads = new Set<RelayedCall>();
   /** The writes that have not been passed to the node yet, in order. */
   readonly #queuedWrites = new Map<RelayedCall, QueuedWrite>();
-  /** Their bytes, which also count against the budget that all streams share. */
+  /** Size of the queued writes, also charged to the budget that all streams share. */
   readonly #queued: ByteBudget;
   /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
   readonly #wideWrites = new Set<RelayedCall>();
   readonly #wideWindow = new WideWindow(1);
-  /** The node's ids of the writes whose omitted values it keeps, by the client's ids. */
+  /** Node call IDs of writes whose omitted values are pinned, keyed by client call ID. */
   readonly #pinnedWrites = new Map<CallId, CallId>();
   #onReadable: (() => void) | undefined;
   readonly #closed = new AbortController();

@@ -8,12 +8,12 @@ import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 
-/** All streams of a server thread share one window, and get it in order of arrival. */
+/** All streams of a server thread share one window, which is granted in FIFO order. */
 export class WriteWindow {
-  /** The bytes of the writes that wait. The streams count them. */
+  /** Memory budget for queued writes, charged by the streams. */
   readonly queued: ByteBudget;
   readonly #results: ByteBudget;
-  /** Each stream that waits has one function here. */
+  /** The retry callback of each waiting stream. */
   readonly #waiters = new Set<() => void>();
 
   constructor(resultBytesMax: number, queuedBytesMax: number) {
@@ -21,7 +21,7 @@ export class WriteWindow {
     this.queued = new ByteBudget(queuedBytesMax);
   }
 
-  /** Reserves the bytes, or returns false and calls `retry` later. A write that has the window to itself always fits. */
+  /** Reserves the bytes, or returns false and calls `retry` later. An empty window admits a write of any size. */
   reserve(bytes: number, retry: () => void): boolean {
     if (bytes === 0) return true;
     const [first = retry] = this.#waiters;

@@ -89,7 +89,7 @@ async function sendPart(
   for (let offset = 0; offset < part.byteLength; offset += SNAPSHOT_RPC_CHUNK_BYTES) {
     const blob = part.subarray(offset, offset + SNAPSHOT_RPC_CHUNK_BYTES);
     remainingBytes = Math.max(BACKUP_DIGEST_BYTES, remainingBytes - blob.byteLength);
-    // oxlint-disable-next-line no-await-in-loop -- one after another
+    // oxlint-disable-next-line no-await-in-loop -- chunks are sent in order, with backpressure
     await send(blob, remainingBytes);
   }
   return remainingBytes;

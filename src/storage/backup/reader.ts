@@ -4,7 +4,7 @@
  * the slices until readBackup() resolves. The input is untrusted, and at most one slice is held in
  * memory.
  */
-// oxlint-disable-next-line no-restricted-imports -- a digest, which draws nothing
+// oxlint-disable-next-line no-restricted-imports -- used only for hashing, which is deterministic
 import { createHash } from "node:crypto";
 import { types } from "node:util";
 import { decodeJson } from "../../host/text.ts";

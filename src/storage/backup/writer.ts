@@ -2,7 +2,7 @@
  * Writes a backup (backup/format.ts) from the slices of a stream: the header, the slices and the
  * end marker. Retains only the running digest.
  */
-// oxlint-disable-next-line no-restricted-imports -- a digest, which draws nothing
+// oxlint-disable-next-line no-restricted-imports -- used only for hashing, which is deterministic
 import { createHash, type Hash } from "node:crypto";
 import { encodeJson } from "../../host/text.ts";
 import { assert } from "../../core/assert.ts";

@@ -152,7 +152,7 @@ export class SegmentReader {
   }
 
   /** Reads the head of a log segment. */
-  readLogHead(): { readonly readLogHead: SegmentHead; readonly number: number; readonly bytes: number } {
+  readLogHead(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
     return this.readHead(RECORD_HEAD, readSegmentHead);
   }
 
@@ -163,18 +163,18 @@ export class SegmentReader {
   readHead<Head extends { readonly segment: number }>(
     kind: number,
     read: (value: object | undefined) => Head | undefined,
-  ): { readonly readLogHead: Head; readonly number: number; readonly bytes: number } {
+  ): { readonly head: Head; readonly number: number; readonly bytes: number } {
     const group = this.readGroup(0);
     const view =
       group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
     const isHead = group?.header.kind === "head" && view!.getUint32(GROUP_HEADER_BYTES + 4, true) === kind;
-    const readLogHead = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
-    if (group === undefined || readLogHead?.segment !== this.number) {
+    const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
+    if (group === undefined || head?.segment !== this.number) {
       const found = describeBytes(this.view(0, GROUP_HEADER_BYTES));
       throw corruptFileError({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
     }
     this.nonce = group.header.nonce;
-    return { readLogHead, number: group.header.number, bytes: group.end };
+    return { head, number: group.header.number, bytes: group.end };
   }
 
   /**

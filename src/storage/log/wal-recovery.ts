@@ -283,7 +283,7 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
       const result = reader.readLogHead();
       chain.unshift({
         number,
-        head: result.readLogHead,
+        head: result.head,
         groupNumber: result.number,
         headBytes: result.bytes,
         nonce: reader.nonce,

@@ -100,8 +100,8 @@ export interface OpenedStoreSegment {
 export function openStoreSegment(options: SegmentStoreOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
   const reader = openStoreReader(options, number, window);
   try {
-    const { readLogHead, bytes, number: groupNumber } = reader.readHead(RECORD_STORE_HEAD, parseStoreHead);
-    return { reader, head: readLogHead, headBytes: bytes, groupNumber };
+    const { head, bytes, number: groupNumber } = reader.readHead(RECORD_STORE_HEAD, parseStoreHead);
+    return { reader, head, headBytes: bytes, groupNumber };
   } catch (error) {
     reader.close();
     throw error;

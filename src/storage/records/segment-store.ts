@@ -75,7 +75,7 @@ export class SegmentStore {
   /** `bytes` is the part of `buffer` that was filled by the last read. */
   readonly #windows = new Map<StoreSegment, { from: number; buffer: Uint8Array; bytes: Uint8Array; lastEnd: number }>();
 
-  /** `found` comes from recovery or create(). The last segment is synced and open for writing. */
+  /** `initial` comes from recovery or create(). The last segment is synced and open for writing. */
   constructor(
     options: SegmentStoreOptions,
     initial: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },

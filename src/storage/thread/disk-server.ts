@@ -61,7 +61,7 @@ export class DiskServer {
   #spareBytes = 0;
   #identityBytes = 0;
   #opened = false;
-  /** The directory holds corrupt files, which must not be modified until they are set aside. */
+  /** The directory holds corrupt files, which must not be modified until they are archived. */
   #isCorrupt = false;
   readonly #discarded: DiscardedTail[] = [];
   /** The progress that was last reported. */

@@ -191,7 +191,7 @@ class InlinePort implements DiskPort {
 
   #schedule(): void {
     clearTimeout(this.#idleTimer);
-    // Run one piece of work per event-loop iteration, so that the application can run in between.
+    // Run one unit of work per event-loop iteration, so that the application can run in between.
     if (this.#scheduled) return;
     this.#scheduled = true;
     setImmediate(() => {

@@ -55,7 +55,7 @@ export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   /** How many of the nodes, counted from the end, join the cluster formed by the others. Default: none. */
   readonly joiners?: number;
   readonly engine?: Partial<EngineOptions>;
-  /** Options that applications cannot set. They make much happen with little data. */
+  /** Options that applications cannot set. They exercise many code paths with little data. */
   readonly node?: Partial<NodeOptions>;
   readonly settings?: Partial<EngineSettings>;
   /** Node priorities, in node order. Default: 0. */

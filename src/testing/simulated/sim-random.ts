@@ -47,7 +47,7 @@ export class SimRandom implements Random {
     return this.uint32() / 4294967296;
   }
 
-  /** Returns an integer x with 0 <= x < bound. */
+  /** Returns an integer x with 0 <= x < limit. */
   below(limit: number): number {
     return Math.floor(this.fraction() * limit);
   }

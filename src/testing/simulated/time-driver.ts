@@ -61,7 +61,7 @@ export class TimeDriver {
   /** Waits until `condition` returns true, polling every millisecond. */
   async waitUntil(condition: () => boolean): Promise<void> {
     while (!condition()) {
-      // oxlint-disable-next-line no-await-in-loop -- time goes on event by event
+      // oxlint-disable-next-line no-await-in-loop -- each poll must wait for virtual time to advance
       await this.sleep(1);
     }
   }
@@ -109,14 +109,14 @@ export class TimeDriver {
   async #runReal(): Promise<void> {
     while (!this.#isClosed) {
       const now = this.#realNow();
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      // oxlint-disable-next-line no-await-in-loop -- each step must finish before the next
       await this.#scheduler.run(() => this.#isClosed || (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) > now);
       this.#scheduler.now = this.#realNow();
       const sleepMs = Math.min(
         SIM_REAL_TIME_POLL_MS_MAX,
         (this.#scheduler.nextTime ?? Number.POSITIVE_INFINITY) - this.#scheduler.now,
       );
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      // oxlint-disable-next-line no-await-in-loop -- each step must finish before the next
       await new Promise<void>((resolve) => void setTimeout(resolve, Math.max(0, sleepMs)));
     }
   }

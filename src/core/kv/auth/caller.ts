@@ -11,7 +11,7 @@ import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX, CALLER_CACHE_ENTRIES_MAX } from "
 import { TOKEN_ID_LENGTH } from "../limit-checks.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
-/** Identifies a token of an external issuer. Both times are in seconds since 1970. `issuedAt` is 0 if unknown. */
+/** Identifies a token of an external issuer. Both times are in seconds since 1970. */
 export type IssuerToken = readonly [id: string, issuedAt: number, expiresAt: number];
 
 /** A caller's user name and the other attributes that affect authorization. */

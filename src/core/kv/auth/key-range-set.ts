@@ -59,7 +59,7 @@ export class KeyRangeSet {
     return Array.from({ length: this.size }, (_, at) => [this.#boundText(2 * at), this.#boundText(2 * at + 1)]);
   }
 
-  /** Returns the smallest span that contains all covered keys. The cover must not be empty. */
+  /** Returns the smallest span that contains all covered keys. The set must not be empty. */
   hull(): Span {
     return [this.#boundText(0), this.#boundText(2 * this.size - 1)];
   }

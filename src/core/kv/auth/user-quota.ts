@@ -14,12 +14,12 @@ const DEFAULTS: Readonly<Record<QuotaName, number>> = {
 };
 
 export interface UserQuota {
-  /** Whom the resource is counted for (sessionOwnerOf). */
+  /** The owner that the resource is charged to (sessionOwnerOf). */
   readonly owner: string;
   readonly max: number;
 }
 
-/** Returns undefined if the caller is no user. An administrator has no limit unless one is set. */
+/** Returns undefined if the caller is not a user. An administrator has no limit unless one is set. */
 export function getUserQuota(authStore: AuthStore, caller: Caller | undefined, name: QuotaName): UserQuota | undefined {
   const owner = sessionOwnerOf(caller);
   if (caller === undefined || owner === "") return undefined;

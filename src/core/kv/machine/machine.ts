@@ -195,7 +195,7 @@ export class KvMachine {
     return this.data.usageCounters.usageOf(limit);
   }
 
-  /** Returns a user's leases and sessions, as far as the limit sets a maximum for them. */
+  /** Returns a user's leases and sessions, each only if the limit sets a maximum for it. */
   ownedResourceCounts({ of, values }: UsageLimit): { readonly leases?: number; readonly sessions?: number } {
     const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
     return {

@@ -22,7 +22,7 @@ export class TxnGrowth {
   isDone = false;
   readonly #data: MvccStore;
   readonly #user: string | undefined;
-  /** The growth of each tally. After the first step, only tallies that would exceed their limit remain. */
+  /** The growth of each counter. After the first step, only counters that would exceed their limit remain. */
   readonly #growths = new Map<UsageCounter, StorageUsage>();
   readonly #deleted: (Uint8Array | KeyInterval)[] = [];
   #iterator: SpanIterator | undefined = undefined;

@@ -53,7 +53,7 @@ export interface TxnContext {
    */
   readonly results: ByteWriter | undefined;
   readonly resultsEnd: number;
-  /** Long values that would end behind this offset are omitted. Default: none is. */
+  /** Long values that would extend past this offset are omitted. By default, none are. */
   readonly inlineEnd?: number | undefined;
   /**
    * For a transaction that reads concurrently with writes, returns whether the table currently
@@ -66,7 +66,7 @@ export interface TxnContext {
 export interface TxnRejection {
   readonly code: RejectionCode;
   /**
-   * For "compacted" the first readable revision, for "future" the present one, for "userLeasesMax"
+   * For "compacted" the first readable revision, for "future" the current one, for "userLeasesMax"
    * the user's limit. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;

@@ -28,7 +28,7 @@ export interface RangeReaderOptions {
   readonly skip?: number | undefined;
   /** For an unpaginated range, the result size limit. Defaults to, and is capped at, RESULT_BYTES_MAX. */
   readonly responseBytesMax?: number | undefined;
-  /** For the result of a write: long values that would end behind this many bytes are omitted. */
+  /** For the result of a write: long values that would extend past this many bytes are omitted. */
   readonly inlineBytesMax?: number | undefined;
   /** Whether nothing will be written until the read finishes, which lets it skip tombstones faster. */
   readonly isExclusive?: boolean | undefined;

@@ -2,7 +2,7 @@
  * The size of a write's result is unknown until the write is applied, and then it is too late to reject
  * it. So results omit long values (table/packed-kv.ts) and stay small. A key and its modRevision identify
  * a value in the MVCC history of every member, so the values are added later, as fast as the caller
- * consumes them. That also works for a result that a session repeats.
+ * consumes them. That also works for a result that a session replays.
  */
 import { ByteWriter } from "../../bytes.ts";
 import { OP_PUT, OP_TXN } from "../commands/command.ts";

@@ -112,7 +112,7 @@ export class ResultWriter {
     if (this.#mayOmit) this.#earlierBytes = this.#writer.length;
   }
 
-  /** The offset behind which the current result omits long values, or undefined if it omits none. */
+  /** The offset past which the current result omits long values, or undefined if it omits none. */
   get inlineEnd(): number | undefined {
     return this.#mayOmit ? this.#start + RESULT_INLINE_BYTES : undefined;
   }

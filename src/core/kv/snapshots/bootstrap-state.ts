@@ -6,9 +6,9 @@
  *
  * No token of the old cluster is valid, because the backup may lack a later logout or password change.
  *
- * With `bumpRevision`, the data get a revision that is higher by this number, and the history
+ * With `bumpRevision`, the revision is increased by that amount, and the history
  * before it is removed. This helps a client that saw more of the old cluster than the backup
- * holds. It finds the revisions that it has seen compacted, and does not find other events under
+ * holds: the revisions that it has seen are reported as compacted, so it never sees different events under
  * the same numbers.
  */
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";

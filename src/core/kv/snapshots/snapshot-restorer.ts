@@ -82,7 +82,7 @@ export class SnapshotRestorer {
   #offset = 0;
   #crc = 0;
   #ended = false;
-  /** Whether the limit tallies have yet to pick up the restored auth store. */
+  /** The owner of the lease records that follow. */
   #leaseOwner: string | undefined = undefined;
   #hasAuthChanges = false;
   #revision = 0;
@@ -282,7 +282,7 @@ export class SnapshotRestorer {
     }
   }
 
-  /** Auth records precede all keys, so the limit tallies start empty and count each key as it arrives. */
+  /** Auth records precede all keys, so the usage counters start empty and count each key as it arrives. */
   #syncUsageCounters(): void {
     if (!this.#hasAuthChanges) return;
     this.#hasAuthChanges = false;

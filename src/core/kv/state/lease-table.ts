@@ -27,7 +27,7 @@ export interface NewLease {
   readonly dueMs: number;
   /** LEASE_GRANTED or LEASE_IMPLICIT. */
   readonly kind: number;
-  /** The user who has created it (auth/user-quota.ts), if any. */
+  /** The user who created it (auth/user-quota.ts), if any. */
   readonly owner?: string | undefined;
 }
 
@@ -74,7 +74,7 @@ export class LeaseTable {
   #singleRef: Float64Array = new Float64Array(0);
   /** The newest records of the keys, for a lease that has had more than one. */
   readonly #refSets: Map<number, RecordSet> = new Map();
-  /** By slot. It is only filled as far as leases have had owners. */
+  /** Indexed by slot. Extends only to the highest slot that has had an owner. */
   readonly #owners: (OwnerUsage | undefined)[] = [];
   readonly #usageByOwner: Map<string, OwnerUsage> = new Map();
   #size = 0;

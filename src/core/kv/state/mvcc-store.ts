@@ -99,7 +99,7 @@ export class MvccStore {
 
   /**
    * Returns the `ordinal` of leaseIdOf() for the next lease of a command, from `from` on. While auth is
-   * on, it passes over ids that are taken. Or any user could grant them ahead, and make the puts of others fail.
+   * enabled, it skips IDs in use. Otherwise a user could grant them in advance and make other users' puts fail.
    */
   nextFreeLeaseOrdinal(index: number, command: number, from: number): number {
     let ordinal = from;

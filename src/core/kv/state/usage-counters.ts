@@ -1,6 +1,6 @@
 /**
  * Tracks the number and size of the live keys under each key or byte limit. A prefix limit counts
- * the keys under the prefix, and a user limit counts the keys that the user may write. The tallies
+ * the keys under the prefix, and a user limit counts the keys that the user may write. The counters
  * derive solely from the data and the auth store, so they are identical on all members and are not
  * stored in snapshots.
  */
@@ -82,7 +82,7 @@ export class UsageCounters {
     return counter?.isCounted === true ? counter : undefined;
   }
 
-  /** Updates the tallies after an auth store change. All tallies whose key set changed share one scan. */
+  /** Updates the counters after an auth store change. All counters whose key set changed share one scan. */
   sync(): void {
     const { limits } = this.#authStore;
     for (const counter of this.#counters.values()) {
@@ -115,7 +115,7 @@ export class UsageCounters {
     return remaining;
   }
 
-  /** Returns the tallies that count the key. */
+  /** Returns the counters that cover the key. */
   forKey(key: Uint8Array): UsageCounter[] {
     const sets: Set<UsageCounter>[] = [];
     this.#index.collect(key, sets);
@@ -140,7 +140,7 @@ export class UsageCounters {
     return roles.flatMap((name) => this.#authStore.role(name)?.write ?? []).filter(({ size }) => size > 0);
   }
 
-  /** A role gets new covers whenever it changes, so comparing them by identity is enough. */
+  /** A role gets new key sets whenever it changes, so comparing them by identity is enough. */
   #hasSameKeys({ limit, covers }: UsageCounter): boolean {
     if ("prefix" in limit.of) return true;
     const current = this.#coversOf(limit);

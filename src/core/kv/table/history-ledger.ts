@@ -34,7 +34,7 @@ export class HistoryLedger {
   #limits: HistoryLimits;
   #compacted: number;
   #bytes = 0;
-  /** Buckets keyed by the revision divided by SHARE. A missing bucket is all zeros. */
+  /** Buckets keyed by the revision divided by HISTORY_BUCKET_REVISIONS. A missing bucket is all zeros. */
   readonly #buckets: Map<number, Bucket> = new Map();
   /** The most recently updated bucket. */
   #newest: Bucket | undefined = undefined;

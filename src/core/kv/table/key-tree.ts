@@ -208,7 +208,7 @@ export class KeyTree {
     this.#low = readPrefixWord(this.#bytes, this.#from + at + 4, this.#length - at - 4);
   }
 
-  /** Descends to the leaf for the search key, recording the path in #path and #taken. */
+  /** Descends to the leaf for the search key, recording the path in #path and #pathSlots. */
   #descend(): number {
     let node = this.root;
     for (let level = this.height - 1; level >= 0; level--) {

@@ -34,7 +34,7 @@ export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOn
   writer.length += bytes;
 }
 
-/** Returns whether a result omits the value, because it is long and would end behind `inlineEnd`. */
+/** Returns whether a result omits the value, because it is long and would extend past `inlineEnd`. */
 export function isOmitted(writer: ByteWriter, table: Table, ref: RecordRef, inlineEnd: number): boolean {
   const valueBytes = table.valueBytes(ref);
   return valueBytes > VALUE_INLINE_BYTES && writer.length + KV_HEADER_BYTES + table.keyBytes(ref) + valueBytes > inlineEnd;

@@ -69,7 +69,7 @@ export class WatchHub {
   readonly #midRevision: Set<Watcher> = new Set();
   /** Revisions that were recently sent in parts, and when. */
   readonly #multipartRevisions: Map<number, number> = new Map();
-  /** Revisions that some watcher is in the middle of, plus those in #large. */
+  /** Revisions that some watcher is in the middle of, plus those in #multipartRevisions. */
   #retainedRevisions: ReadonlySet<number> = new Set();
   /** Synced watchers that have requested a progress notification. */
   readonly #progress: Set<Watcher> = new Set();

@@ -87,7 +87,7 @@ export class Watcher {
    */
   next: number;
   /**
-   * How many events of revision `next` this watcher has passed. Nonzero only while a large revision
+   * How many events of its next revision this watcher has passed. Nonzero only while a large revision
    * is being sent in parts. Not valid while in a cohort.
    */
   skip = 0;
