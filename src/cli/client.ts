@@ -41,14 +41,14 @@ export async function withClient<T>(
   const unreachable = new AbortController();
   const abortUnreachable = (reason: string): void => unreachable.abort(unavailable(reason));
   const signal = AbortSignal.any([io.signal, unreachable.signal]);
-  let outage: NodeJS.Timeout | undefined;
+  let outageTimer: NodeJS.Timeout | undefined;
   // connect() reports its connection state only through its log.
   const log = ({ fields: { member, address, reason } }: LogRecord): void => {
-    if (member !== undefined) clearTimeout(outage);
+    if (member !== undefined) clearTimeout(outageTimer);
     if (typeof reason !== "string") return;
     if (address !== undefined) {
       options.onConnectionLost?.(reason);
-      outage = setTimeout(abortUnreachable, options.outageMsMax ?? CLI_OUTAGE_MS_MAX, reason);
+      outageTimer = setTimeout(abortUnreachable, options.outageMsMax ?? CLI_OUTAGE_MS_MAX, reason);
     } else if (client === undefined) {
       if (TRANSIENT_CONNECT_ERROR.test(reason)) options.onConnectionLost?.(reason);
       else abortUnreachable(reason);
@@ -65,7 +65,7 @@ export async function withClient<T>(
     throw toGrpcError(error);
   } finally {
     await client?.close();
-    clearTimeout(outage);
+    clearTimeout(outageTimer);
   }
 }
 

@@ -25,12 +25,12 @@ interface Group<Key, Member> {
 type Connection = Group<Holder, Share>;
 
 export class FairShare {
-  readonly #max: number;
+  readonly #capacity: number;
   readonly #sources = new Map<string, Group<object, Connection>>();
   #amount = 0;
 
   constructor(max: number) {
-    this.#max = max;
+    this.#capacity = max;
   }
 
   get amount(): number {
@@ -43,19 +43,19 @@ export class FairShare {
     const source = this.#sources.get(sourceKey) ?? { amount: 0, members: new Map() };
     const connection: Connection = source.members.get(connectionKey) ?? { amount: 0, members: new Map() };
     const holder = { amount: 0, evict };
-    const change = (amount: number): void => {
+    const adjustAmount = (amount: number): void => {
       for (const level of [holder, connection, source]) level.amount += amount;
       this.#amount += amount;
     };
     const share: Share = {
       grow: (amount) => {
         if (!connection.members.has(holder)) return;
-        change(amount);
-        while (this.#amount > this.#max) this.#evict();
+        adjustAmount(amount);
+        while (this.#amount > this.#capacity) this.#evict();
       },
       release: () => {
         if (!connection.members.delete(holder)) return;
-        change(-holder.amount);
+        adjustAmount(-holder.amount);
         if (connection.members.size === 0) source.members.delete(connectionKey);
         if (source.members.size === 0) this.#sources.delete(sourceKey);
       },

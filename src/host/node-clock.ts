@@ -63,21 +63,21 @@ function readSystemFile(path: string): string {
  * indicates either a suspend or a clock adjustment.
  */
 class SuspendTime {
-  #ms = Number.NEGATIVE_INFINITY;
+  #suspendedMs = Number.NEGATIVE_INFINITY;
   #refreshAt = Number.NEGATIVE_INFINITY;
   #wallOffset = 0;
 
   ms(): number {
     const now = monotonicMs();
     const wallOffset = Date.now() - now;
-    if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return this.#ms;
+    if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return this.#suspendedMs;
     this.#refreshAt = now + UPTIME_REFRESH_MS;
     this.#wallOffset = wallOffset;
     // Read the monotonic clock last, so that a pause between the two reads does not count as a
     // suspend.
     const ms = uptime() * 1_000 - monotonicMs();
-    if (ms > this.#ms + UPTIME_NOISE_MS) this.#ms = ms;
-    return this.#ms;
+    if (ms > this.#suspendedMs + UPTIME_NOISE_MS) this.#suspendedMs = ms;
+    return this.#suspendedMs;
   }
 }
 

@@ -99,7 +99,7 @@ class NodeFileSystem implements FileSystem {
       // Create the directories one at a time, because Node.js's `recursive` option never returns
       // for some paths on some systems.
       const target = resolve(path);
-      for (let at = target; !existsSync(at); at = dirname(at)) missing.push(at);
+      for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) missing.push(ancestor);
       for (const directory of missing.toReversed()) createDirectory(directory);
       if (missing.length === 0) createDirectory(target);
     } catch (error) {
@@ -170,24 +170,30 @@ class NodeFileHandle implements FileHandle {
   }
 
   read(into: Uint8Array, position: number): number {
-    let done = 0;
+    let bytesRead = 0;
     try {
-      while (done < into.byteLength) {
-        const count = readSync(this.#descriptor, into, done, into.byteLength - done, position + done);
+      while (bytesRead < into.byteLength) {
+        const count = readSync(this.#descriptor, into, bytesRead, into.byteLength - bytesRead, position + bytesRead);
         if (count === 0) break;
-        done += count;
+        bytesRead += count;
       }
     } catch (error) {
       throw fileError("read", this.path, error);
     }
-    return done;
+    return bytesRead;
   }
 
   write(bytes: Uint8Array, position: number): void {
-    let done = 0;
+    let bytesWritten = 0;
     try {
-      while (done < bytes.byteLength) {
-        done += writeSync(this.#descriptor, bytes, done, bytes.byteLength - done, position + done);
+      while (bytesWritten < bytes.byteLength) {
+        bytesWritten += writeSync(
+          this.#descriptor,
+          bytes,
+          bytesWritten,
+          bytes.byteLength - bytesWritten,
+          position + bytesWritten,
+        );
       }
     } catch (error) {
       throw fileError("write", this.path, error);

@@ -43,7 +43,7 @@ export class LineOutput {
   /** The output may end in a partial line, to which the next line must not be appended. */
   #isTorn = false;
   #file: { readonly descriptor: number; readonly isRegular: boolean } | undefined;
-  #running: Promise<void> | undefined;
+  #writeLoop: Promise<void> | undefined;
   #isClosed = false;
 
   constructor(destination: string, listener: LineOutputListener) {
@@ -57,17 +57,17 @@ export class LineOutput {
   add(lines: string): void {
     if (this.#isClosed) return;
     this.#queued.push(lines);
-    this.#running ??= this.#run();
+    this.#writeLoop ??= this.#run();
   }
 
   /** Waits up to `timeoutMs` for the lines to be flushed. Resolves to the number left unwritten. */
   async close(timeoutMs: number): Promise<number> {
     const controller = new AbortController();
-    await Promise.race([this.#running, sleep(timeoutMs, undefined, { signal: controller.signal }).catch(() => {})]);
+    await Promise.race([this.#writeLoop, sleep(timeoutMs, undefined, { signal: controller.signal }).catch(() => {})]);
     controller.abort();
     this.#isClosed = true;
     // An in-flight write still uses the descriptor, and closes it when done.
-    if (this.#running === undefined) this.#closeFile();
+    if (this.#writeLoop === undefined) this.#closeFile();
     return [this.#writing.toString(), ...this.#queued].join("").split("\n").length - 1;
   }
 
@@ -78,7 +78,7 @@ export class LineOutput {
       await this.#write().catch((error: unknown) => this.#backOff(error));
       if (this.#file?.isRegular === true || this.#isClosed) this.#closeFile();
     } while (!this.#isClosed && this.#writing.length + this.#queued.length > 0);
-    this.#running = undefined;
+    this.#writeLoop = undefined;
   }
 
   async #write(): Promise<void> {

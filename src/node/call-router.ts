@@ -108,8 +108,8 @@ export class CallRouter {
   expire(now: number): void {
     this.#expireBy(this.#context.state.expireAt);
     if (now < this.#expireAt) return;
-    const next = Math.min(...this.#options.parts.map((component) => component.expire?.(now) ?? Number.POSITIVE_INFINITY));
-    this.#expireAt = Math.max(next, now + CALL_EXPIRY_INTERVAL_MS);
+    const nextDeadline = Math.min(...this.#options.parts.map((component) => component.expire?.(now) ?? Number.POSITIVE_INFINITY));
+    this.#expireAt = Math.max(nextDeadline, now + CALL_EXPIRY_INTERVAL_MS);
   }
 
   /** Fails every pending call when the node stops. */

@@ -58,7 +58,7 @@ export class Node {
   readonly #inbox = new Inbox();
   #outbox: FromNode[] = [];
   readonly #timer: IterationTimer;
-  #scheduled = false;
+  #isIterationScheduled = false;
   /** The clock reading of the current or last iteration. */
   #iterationNow = 0;
 
@@ -179,8 +179,9 @@ export class Node {
     deliver: (messages: readonly FromNode[]) => void,
     corruption: Corruption | undefined,
   ): Promise<Node> {
-    const report = createOpenProgressLogger(environment.clock, deliver);
-    const onProgress = ({ bytes, bytesMax }: DiskProgress): void => report("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
+    const reportProgress = createOpenProgressLogger(environment.clock, deliver);
+    const onProgress = ({ bytes, bytesMax }: DiskProgress): void =>
+      reportProgress("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
     let opened: OpenedState | undefined;
@@ -191,14 +192,14 @@ export class Node {
             log: undefined,
           }
         : await recoverMember(storage, options, environment);
-      const open = await openState({
+      const stateFactory = await openState({
         environment,
         options,
         storage,
         log: log ?? storage.recovered.log,
-        onProgress: (fraction) => report("loading", fraction),
+        onProgress: (fraction) => reportProgress("loading", fraction),
       });
-      const createState = (host: StateHost): OpenedState => (opened = open(host));
+      const createState = (host: StateHost): OpenedState => (opened = stateFactory(host));
       const node = new Node({
         environment,
         options: withAdvertised(options, identity),
@@ -313,17 +314,17 @@ export class Node {
    */
   receiveImmediately(messages: readonly ToNode[]): void {
     this.#inbox.addCalls(messages);
-    if (!this.#scheduled) this.#runIteration();
+    if (!this.#isIterationScheduled) this.#runIteration();
   }
 
   #wake(): void {
-    if (this.#scheduled || this.#phase === "closed") return;
-    this.#scheduled = true;
+    if (this.#isIterationScheduled || this.#phase === "closed") return;
+    this.#isIterationScheduled = true;
     this.#environment.clock.defer(this.#runIteration);
   }
 
   readonly #runIteration = (): void => {
-    this.#scheduled = false;
+    this.#isIterationScheduled = false;
     try {
       this.#iterate();
     } catch (error) {
@@ -473,7 +474,7 @@ export class Node {
    */
   #fail(error: EngineError): void {
     if (this.#phase === "failed" || this.#phase === "closed") return;
-    const closing = this.#phase === "closing";
+    const wasClosing = this.#phase === "closing";
     this.#phase = "failed";
     this.#failure = error;
     this.#stopComponents();
@@ -481,7 +482,7 @@ export class Node {
     this.#publish();
     this.#components.status.refresh();
     this.#flush();
-    if (closing) this.#finish();
+    if (wasClosing) this.#finish();
     else this.#armTimer(this.#iterationNow);
   }
 

@@ -56,11 +56,17 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
   },
 ];
 
+/** Some mutants show only if a fault hits a short window, which not every seed does. */
+const MUTANT_SEEDS_MAX = 4;
+
 for (const { name, violates, ...edit } of MUTANTS) {
   test(`the soak simulation detects that ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/recipes/test/soak-simulation.ts");
     context.after(() => built.close());
-    const { violations } = await built.simulate({ seed, hours: 2, stopOn: violates });
-    assert.ok(violations.some(({ guarantee }) => guarantee === violates));
+    for (let next = seed; next < seed + MUTANT_SEEDS_MAX; next++) {
+      const { violations } = await built.simulate({ seed: next, hours: 2, stopOn: violates });
+      if (violations.some(({ guarantee }) => guarantee === violates)) return context.diagnostic(`detected by seed ${next}`);
+    }
+    assert.fail(`not detected within ${MUTANT_SEEDS_MAX} seeds`);
   });
 }

@@ -45,8 +45,8 @@ test("each write through connect() is applied once, and watches miss nothing, wh
 const MUTANTS = {
   "a retry that applies twice through connect()": {
     file: "remote/routing/router.ts",
-    find: " || routed.numbers !== undefined) return true;",
-    replace: ") return true; if (routed.numbers) this.#session.settle(routed.numbers, undefined);",
+    find: " || routed.sequence !== undefined) return true;",
+    replace: ") return true; if (routed.sequence) this.#session.settle(routed.sequence, undefined);",
     expectedFailure: /each call is applied once/,
   },
   "a watch that is resumed at the present": {

@@ -60,7 +60,7 @@ class NativeConnection implements MemberConnection, CallStreamListener {
   leaderlessMs = 0;
   user = "";
   readonly #stream: CallStream;
-  readonly #output = new ConnectionEmitter(() => this.#stream.close());
+  readonly #emitter = new ConnectionEmitter(() => this.#stream.close());
   readonly #onHandshake: () => void;
 
   constructor(open: (listener: CallStreamListener) => CallStream, options: DialOptions, onHandshake: () => void) {
@@ -74,11 +74,11 @@ class NativeConnection implements MemberConnection, CallStreamListener {
   }
 
   listen(listener: MemberConnectionListener): void {
-    this.#output.listen(listener);
+    this.#emitter.listen(listener);
   }
 
   send(call: ToNode): void {
-    if (this.#output.isEnded) return;
+    if (this.#emitter.isEnded) return;
     const request = toRequest(call);
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
@@ -86,7 +86,7 @@ class NativeConnection implements MemberConnection, CallStreamListener {
     if (bytes + REQUEST_OVERHEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));
-    queueMicrotask(() => this.#output.emit({ kind: "failed", call: id!, error }));
+    queueMicrotask(() => this.#emitter.emit({ kind: "failed", call: id!, error }));
   }
 
   ping(): void {
@@ -94,7 +94,7 @@ class NativeConnection implements MemberConnection, CallStreamListener {
   }
 
   close(): void {
-    this.#output.end();
+    this.#emitter.end();
   }
 
   onMessage(message: ProtoMessage<"d_engine.remote.Answer">): void {
@@ -109,14 +109,14 @@ class NativeConnection implements MemberConnection, CallStreamListener {
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";
         this.#onHandshake();
-      } else if (response.kind !== "pong") this.#output.emit(response);
+      } else if (response.kind !== "pong") this.#emitter.emit(response);
     } catch (error) {
       this.onEnd(noEndpointError(`invalid response from member: ${messageOf(error)}`, error));
     }
   }
 
   onEnd(error: EngineError): void {
-    this.#output.end(error);
+    this.#emitter.end(error);
   }
 }
 

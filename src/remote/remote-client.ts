@@ -58,7 +58,7 @@ class RemotePort implements NodePort, RouterListener {
   readonly #host: RemoteHost;
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
   readonly #router: Router;
-  readonly #renewals: LeaseRenewer;
+  readonly #leaseRenewer: LeaseRenewer;
   /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
   #connectTimer: Timer | undefined;
   /** Undefined until the first connection is established. */
@@ -78,7 +78,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#host = host;
     this.#settle = settle;
     this.#router = new Router({ ...settings, ...host, addresses }, this);
-    this.#renewals = new LeaseRenewer({
+    this.#leaseRenewer = new LeaseRenewer({
       clock,
       log: settings.log,
       write: (write) => this.#router.write(write),
@@ -133,12 +133,12 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   readonly #keepAliveFor = <T>(pending: Promise<T>): Promise<T> => {
-    const count = (delta: number): void => {
+    const adjustWaitingCalls = (delta: number): void => {
       this.#waitingCalls += delta;
       this.#updateKeepAlive();
     };
-    const onSettled = (): void => count(-1);
-    count(1);
+    const onSettled = (): void => adjustWaitingCalls(-1);
+    adjustWaitingCalls(1);
     pending.then(onSettled, onSettled);
     return pending;
   };
@@ -151,7 +151,7 @@ class RemotePort implements NodePort, RouterListener {
     if (!isRestored) return;
     watches.onRestored();
     // The backup may contain a lease but not the lock that was acquired with it.
-    this.#renewals.loseAll();
+    this.#leaseRenewer.loseAll();
   }
 
   #open({ status, limits, protocol }: MemberConnection): ClientCore {
@@ -187,7 +187,7 @@ class RemotePort implements NodePort, RouterListener {
         return Object.assign(watch, { ready: () => this.#keepAliveFor(ready()) });
       },
       lease: async (options) => {
-        if (options?.keepAlive !== false) this.#renewals.ensureThread();
+        if (options?.keepAlive !== false) this.#leaseRenewer.ensureThread();
         return await operations.lease(options);
       },
       ref: () => (this.ref(), client as RemoteClient),
@@ -211,10 +211,10 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   post(messages: readonly ToNode[]): void {
-    for (const message of this.#renewals.intercept(messages)) {
+    for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind !== "close") this.#router.post(message);
       else {
-        this.#renewals.close();
+        this.#leaseRenewer.close();
         this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => queueMicrotask(() => this.onResponse({ kind: "closed" })));
       }
     }
@@ -240,7 +240,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#isClosed = true;
     this.#updateKeepAlive();
     this.#stopConnecting();
-    this.#renewals.close();
+    this.#leaseRenewer.close();
     this.#router.close();
     this.#host.close();
   }

@@ -34,7 +34,7 @@ export class RequestAdmission implements AdmissionControl {
   readonly #options: AdmissionOptions;
   readonly #budget: FairShare;
   /** Each connection has only a few requests in this queue. */
-  readonly #starts = new FairQueue({
+  readonly #startQueue = new FairQueue({
     limit: "unauthenticatedRequests",
     runningMax: UNAUTHENTICATED_STARTS_PER_ITERATION,
     waitingMax: Infinity,
@@ -71,7 +71,7 @@ export class RequestAdmission implements AdmissionControl {
       evict();
     });
     const requiresAuth = isProtected(headers);
-    const started = this.#starts.run({ source: networkSource(peer.address) }, async () =>
+    const started = this.#startQueue.run({ source: networkSource(peer.address) }, async () =>
       isReleased ? undefined : setImmediate(),
     );
     const decide = async (): Promise<Verdict> => {

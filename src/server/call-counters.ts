@@ -24,41 +24,41 @@ export function createCallCounters(methods: number, serverThreads: number): Shar
 
 /** One server thread's view of the counters. */
 export class CallCounters {
-  readonly #all: Float64Array;
-  readonly #own: Float64Array;
+  readonly #allSlots: Float64Array;
+  readonly #threadSlots: Float64Array;
   readonly #stride: number;
 
   constructor(buffer: SharedArrayBuffer, thread: { readonly threadIndex: number; readonly serverThreads: number }) {
-    this.#all = new Float64Array(buffer);
-    this.#stride = this.#all.length / thread.serverThreads;
-    this.#own = this.#all.subarray(thread.threadIndex * this.#stride, (thread.threadIndex + 1) * this.#stride);
+    this.#allSlots = new Float64Array(buffer);
+    this.#stride = this.#allSlots.length / thread.serverThreads;
+    this.#threadSlots = this.#allSlots.subarray(thread.threadIndex * this.#stride, (thread.threadIndex + 1) * this.#stride);
   }
 
   recordStarted(method: number): void {
-    this.#own[COMMON_SLOTS + method * METHOD_SLOTS]!++;
+    this.#threadSlots[COMMON_SLOTS + method * METHOD_SLOTS]!++;
   }
 
   recordHandled(method: number, code: number): void {
-    this.#own[COMMON_SLOTS + method * METHOD_SLOTS + 1 + code]!++;
+    this.#threadSlots[COMMON_SLOTS + method * METHOD_SLOTS + 1 + code]!++;
   }
 
   /** Records the latency of a completed call. */
   recordLatency(method: number, ms: number): void {
     const slot = COMMON_SLOTS + method * METHOD_SLOTS + 1 + STATUS_CODE_COUNT;
-    this.#own[slot + latencyBucket(ms)]!++;
-    this.#own[slot + BUCKET_COUNT]! += ms;
+    this.#threadSlots[slot + latencyBucket(ms)]!++;
+    this.#threadSlots[slot + BUCKET_COUNT]! += ms;
   }
 
   recordReceived(bytes: number): void {
-    this.#own[0]! += bytes;
+    this.#threadSlots[0]! += bytes;
   }
 
   recordSent(bytes: number): void {
-    this.#own[1]! += bytes;
+    this.#threadSlots[1]! += bytes;
   }
 
   recordEviction(): void {
-    this.#own[2]!++;
+    this.#threadSlots[2]!++;
   }
 
   get evictions(): number {
@@ -89,7 +89,7 @@ export class CallCounters {
 
   #sum(slot: number): number {
     let sum = 0;
-    for (let i = slot; i < this.#all.length; i += this.#stride) sum += this.#all[i]!;
+    for (let i = slot; i < this.#allSlots.length; i += this.#stride) sum += this.#allSlots[i]!;
     return sum;
   }
 }

@@ -24,19 +24,19 @@ type TcpListenAddress = ListenAddress & { readonly kind: "tcp" };
 export class Listeners {
   readonly #rpc: RpcServer;
   readonly #connectionsMax: number;
-  readonly #reserve: DescriptorReserve;
-  readonly #unauthenticated: UnauthenticatedConnections;
+  readonly #descriptorReserve: DescriptorReserve;
+  readonly #unauthenticatedConnections: UnauthenticatedConnections;
   readonly #alpn: string[];
   readonly #listeners: NetServer[] = [];
   readonly #tlsServers: TlsServer[] = [];
   readonly #handshakes: HandshakeTracker[] = [];
   readonly #addresses: readonly ListenAddress[];
-  readonly #opened: ListenAddress[] = [];
+  readonly #openedAddresses: ListenAddress[] = [];
   /** Connections to a port for both http and https that have not sent their first bytes. */
-  readonly #sniffing = new Set<Socket>();
-  readonly #undecidedBudget: FairShare;
+  readonly #sniffingSockets = new Set<Socket>();
+  readonly #sniffingBudget: FairShare;
   readonly #log: Log;
-  readonly #rejections = new LogRateLimiter();
+  readonly #rejectionLogLimiter = new LogRateLimiter();
   /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
@@ -55,9 +55,9 @@ export class Listeners {
   ) {
     this.#rpc = rpc;
     this.#connectionsMax = options.connectionsMax;
-    this.#reserve = options.reserve;
-    this.#unauthenticated = options.unauthenticated;
-    this.#undecidedBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.countMax / 2)));
+    this.#descriptorReserve = options.reserve;
+    this.#unauthenticatedConnections = options.unauthenticated;
+    this.#sniffingBudget = new FairShare(Math.min(SNIFFING_CONNECTIONS_MAX, Math.ceil(options.unauthenticated.countMax / 2)));
     this.#addresses = options.addresses;
     this.#log = options.log;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
@@ -69,8 +69,8 @@ export class Listeners {
    */
   async open(address: ListenAddress, tls: ListenerTls | undefined, reusePort = false): Promise<ListenAddress> {
     this.#tls = tls;
-    if (this.#opened.some((other) => sharePort(other, address))) return address;
-    this.#opened.push(address);
+    if (this.#openedAddresses.some((other) => sharePort(other, address))) return address;
+    this.#openedAddresses.push(address);
     const { servers, port } = await listenAt(() => this.#create(address), address, reusePort ? { reusePort } : {});
     this.#listeners.push(...servers);
     return address.kind === "unix" ? address : { ...address, port };
@@ -80,7 +80,7 @@ export class Listeners {
     const isMixed = this.#addresses.some((other) => sharePort(other, address));
     const listener = address.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#connectionsMax;
-    listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
+    listener.on("connection", (socket: Socket) => this.#descriptorReserve.check(socket));
     if (isMixed) {
       const tlsServer = this.#createTls();
       listener.on("connection", (socket: Socket) => this.#sniff(socket, tlsServer));
@@ -91,13 +91,13 @@ export class Listeners {
   /** `tlsServer` does not listen. It only performs handshakes. */
   #sniff(socket: Socket, tlsServer: TlsServer): void {
     if (socket.destroyed) return;
-    const share = this.#undecidedBudget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
-    this.#sniffing.add(socket);
+    const share = this.#sniffingBudget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
+    this.#sniffingSockets.add(socket);
     const timer = setTimeout(() => socket.destroy(), CLIENT_TLS_HANDSHAKE_TIMEOUT_MS);
     const stopSniffing = (): void => {
       clearTimeout(timer);
       share.release();
-      this.#sniffing.delete(socket);
+      this.#sniffingSockets.delete(socket);
     };
     socket.on("error", () => {}).once("close", stopSniffing);
     const onTls = (): void => {
@@ -113,13 +113,13 @@ export class Listeners {
 
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
-    const times = this.#rejections.record(`${ip} ${error}`, performance.now());
+    const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());
     if (times > 0) this.#log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 
   #accept(socket: Socket): void {
     this.#rpc.accept(socket);
-    if (!socket.destroyed) this.#unauthenticated.add(socket);
+    if (!socket.destroyed) this.#unauthenticatedConnections.add(socket);
   }
 
   #createTls(): TlsServer {
@@ -134,7 +134,7 @@ export class Listeners {
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticated.countMax / 2)));
+    this.#handshakes.push(new HandshakeTracker(listener, Math.ceil(this.#unauthenticatedConnections.countMax / 2)));
     listener.on("secureConnection", (socket) => {
       if (!rejectByCertificateRules(socket, this.#tls)) this.#accept(socket);
     });
@@ -154,7 +154,7 @@ export class Listeners {
   /** Stops accepting and aborts pending handshakes. Established connections stay with the RPC server. */
   close(): void {
     for (const listener of this.#listeners) listener.close();
-    for (const socket of this.#sniffing) socket.destroy();
+    for (const socket of this.#sniffingSockets) socket.destroy();
     for (const handshakes of this.#handshakes) handshakes.destroyAll();
   }
 }

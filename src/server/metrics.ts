@@ -32,8 +32,8 @@ export class Metrics {
   /** Labels per method, in counter order. */
   readonly #labels: Labels[] = [];
   readonly #backend: Backend;
-  #running: Promise<unknown> = Promise.resolve();
-  #next: Promise<Uint8Array> | undefined;
+  #currentRender: Promise<unknown> = Promise.resolve();
+  #nextRender: Promise<Uint8Array> | undefined;
 
   /**
    * `counters` must have a slot for every method passed to instrument(). All server threads must
@@ -56,13 +56,13 @@ export class Metrics {
    * last of them has arrived. At most one runs at a time, because anyone can request it.
    */
   render(): Promise<Uint8Array> {
-    this.#next ??= this.#running.then(() => {
-      this.#next = undefined;
+    this.#nextRender ??= this.#currentRender.then(() => {
+      this.#nextRender = undefined;
       const rendered = this.#render();
-      this.#running = rendered.then(() => setTimeout(METRICS_RENDER_PAUSE_MS, undefined, { ref: false })).catch(() => {});
+      this.#currentRender = rendered.then(() => setTimeout(METRICS_RENDER_PAUSE_MS, undefined, { ref: false })).catch(() => {});
       return rendered;
     });
-    return this.#next;
+    return this.#nextRender;
   }
 
   async #render(): Promise<Uint8Array> {

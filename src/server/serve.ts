@@ -60,7 +60,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   const addresses: ListenAddress[] = [];
   const serverThreads = supportsMultipleThreads(engine, resolved) ? resolved.serverThreads : 1;
   const clientUrls = (): readonly string[] => resolved.advertise ?? getClientUrls(addresses, engine);
-  const first = new ServerStack(engine, resolved, { threadIndex: 0, serverThreads, counters: undefined }, clientUrls);
+  const mainStack = new ServerStack(engine, resolved, { threadIndex: 0, serverThreads, counters: undefined }, clientUrls);
   const { status, addresses: clientAddresses } = internalsOf(engine)!;
   let threads: ServerWorkerPool | undefined;
   try {
@@ -68,7 +68,9 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
       // Bind sequentially, so that the addresses keep the order of the options and port 0 cannot
       // take a port that an earlier address specifies.
       // oxlint-disable-next-line no-await-in-loop -- at most sixteen
-      addresses.push(await openFirst(first, address, serverThreads > 1 && !addresses.some((bound) => sharePort(bound, address))));
+      addresses.push(
+        await openFirst(mainStack, address, serverThreads > 1 && !addresses.some((bound) => sharePort(bound, address))),
+      );
     }
     if (serverThreads > 1) {
       const log: ServerThreadLog = (...line) => status.log(...line);
@@ -78,13 +80,13 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
         addresses,
         clientUrls: clientUrls(),
         serverThreads,
-        counters: first.counters,
+        counters: mainStack.counters,
         log,
       });
       await threads.open();
     }
   } catch (error) {
-    await first.close(0);
+    await mainStack.close(0);
     throw toListenError(error, resolved);
   }
   const withdrawAddresses = clientAddresses.add(filterPublishableUrls(clientUrls()));
@@ -92,16 +94,16 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   const certificate =
     resolved.certificate === undefined
       ? undefined
-      : watchCertificate(engine, resolved.certificate, { first, threads, presented });
+      : watchCertificate(engine, resolved.certificate, { first: mainStack, threads, presented });
   const server = new RunningServer({
-    first,
+    first: mainStack,
     threads,
     addresses: addresses.map(formatListenAddress),
     serverThreads,
     certificate,
     withdrawAddresses,
   });
-  routes.set(server, first.routes);
+  routes.set(server, mainStack.routes);
   presentedCertificates.set(server, presented);
   return server;
 }

@@ -76,23 +76,23 @@ async function lockPipe(directory: string): Promise<DataDirectoryLock> {
 async function lockSocket(directory: string, random: Random): Promise<DataDirectoryLock> {
   const id = randomId(random);
   const sockets = openSocketDirectory(directory, `lock-${id}.sock`);
-  let held = false;
-  const server = createLockServer(() => (held ? "holder" : "candidate"));
+  let isHeld = false;
+  const server = createLockServer(() => (isHeld ? "holder" : "candidate"));
   const path = `${directory}/lock-${id}.sock`;
-  let renamed = false;
+  let isRenamed = false;
   const release = (): void => {
     server.close();
-    if (renamed) removeSocket(path);
-    renamed = false;
+    if (isRenamed) removeSocket(path);
+    isRenamed = false;
     sockets.close();
   };
   try {
     const temporary = `lock-${id}.new`;
     await listen(server, sockets.pathOf(temporary));
     renameSync(`${directory}/${temporary}`, path);
-    renamed = true;
+    isRenamed = true;
     await waitForRivals(directory, { id, sockets });
-    held = true;
+    isHeld = true;
     return { release };
   } catch (error) {
     release();
@@ -106,11 +106,11 @@ async function waitForRivals(directory: string, own: { readonly id: string; read
   for (;;) {
     let rival: Holder | undefined;
     for (const name of readdirSync(directory)) {
-      const other = SOCKET_NAME.exec(name)?.[1];
-      if (other === undefined || other === own.id) continue;
+      const otherId = SOCKET_NAME.exec(name)?.[1];
+      if (otherId === undefined || otherId === own.id) continue;
       const holder = await probe(own.sockets.pathOf(name));
       if (holder.state === "dead") removeSocket(`${directory}/${name}`);
-      else if (holder.state === "holder" || other < own.id) throw inUseError(directory, holder.pid);
+      else if (holder.state === "holder" || otherId < own.id) throw inUseError(directory, holder.pid);
       else rival = holder;
     }
     if (rival === undefined) return;

@@ -71,12 +71,12 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       const entries = Array.from({ length: 300 }, (_, i) => createEntry(i + 1, 1 + Math.floor(i / 100), i % 37));
       const order: number[] = [];
       await Promise.all(
-        entries.map(async (written) => {
-          await store.append({ vote: undefined, entries: [written] });
-          order.push(written.index);
+        entries.map(async (entry) => {
+          await store.append({ vote: undefined, entries: [entry] });
+          order.push(entry.index);
         }),
       );
-      assertEqual(order.join(), entries.map((written) => written.index).join(), "completion order");
+      assertEqual(order.join(), entries.map((entry) => entry.index).join(), "completion order");
       await assertLogContains(store, entries);
     },
   },

@@ -20,9 +20,9 @@ export const PAGE_TAG = 112;
 export class SnapshotStreamWriter {
   readonly #storage: Pick<Storage, "createStore">;
   readonly #meta: SnapshotMeta;
-  readonly #parts = new PartWriter();
+  readonly #partWriter = new PartWriter();
   #store: Promise<StateStore> | undefined;
-  #pages = 0;
+  #pageCount = 0;
   #bytes = 0;
 
   constructor(storage: Pick<Storage, "createStore">, meta: SnapshotMeta) {
@@ -38,11 +38,11 @@ export class SnapshotStreamWriter {
   /** Appends the next chunk of the stream, up to one slice in size. */
   async write(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength === 0) return;
-    this.#parts.put(numberKey(PAGE_TAG, this.#pages++, 0), bytes);
+    this.#partWriter.put(numberKey(PAGE_TAG, this.#pageCount++, 0), bytes);
     this.#bytes += bytes.byteLength;
     // Each part is its own batch. This is safe because the store holds no state until it has a
     // header.
-    if (this.#parts.isFull) await (await this.#getStore()).write(this.#parts.take(), { last: true });
+    if (this.#partWriter.isFull) await (await this.#getStore()).write(this.#partWriter.take(), { last: true });
   }
 
   /**
@@ -71,7 +71,10 @@ export class SnapshotStreamWriter {
    */
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
     const store = await this.#getStore();
-    await store.write(this.#parts.take(), { last: true, header: { meta: this.#meta, pageBytes: this.#bytes, isSnapshot: true } });
+    await store.write(this.#partWriter.take(), {
+      last: true,
+      header: { meta: this.#meta, pageBytes: this.#bytes, isSnapshot: true },
+    });
     await store.activate(options);
   }
 
@@ -93,10 +96,10 @@ export class SnapshotStreamWriter {
  */
 export async function* readPages(store: Pick<StateStore, "file" | "header" | "read">): AsyncGenerator<Uint8Array, void> {
   const { file, header } = store;
-  const next = store.read({ start: numberKey(PAGE_TAG, 0, 0), end: numberKey(PAGE_TAG + 1, 0, 0) });
+  const readNextPart = store.read({ start: numberKey(PAGE_TAG, 0, 0), end: numberKey(PAGE_TAG + 1, 0, 0) });
   let pages = 0;
   let bytes = 0;
-  for (let part = await next(); part !== undefined; part = await next(part)) {
+  for (let part = await readNextPart(); part !== undefined; part = await readNextPart(part)) {
     const pageViews: Uint8Array[] = [];
     const records = part;
     readRecords(records, {

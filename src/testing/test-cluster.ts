@@ -127,7 +127,7 @@ class VirtualCluster implements TestCluster {
   readonly #cluster: SimCluster;
   readonly #driver: TimeDriver;
   readonly #engines = new Map<string, DrivenEngine>();
-  readonly #remotes: SimClients;
+  readonly #simClients: SimClients;
   readonly #clients: Client[] = [];
   readonly #fullDisks = new Set<string>();
   readonly #waitMsMax: number;
@@ -139,10 +139,10 @@ class VirtualCluster implements TestCluster {
     this.#cluster = cluster;
     const driver = new TimeDriver(cluster.scheduler, time);
     this.#driver = driver;
-    this.#remotes = new SimClients(cluster);
+    this.#simClients = new SimClients(cluster);
     cluster.onOpened = (node, engine) => {
       this.#engines.set(node.name, createDrivenEngine(engine, driver));
-      this.#remotes.serve(node);
+      this.#simClients.serve(node);
     };
     const sleep = async (ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void> => {
       if (typeof ms !== "number" || Number.isNaN(ms)) throw invalidArgument("ms", `must be a number, got ${describeValue(ms)}`);
@@ -177,7 +177,7 @@ class VirtualCluster implements TestCluster {
 
   async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<RemoteClient> {
     if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
-    const { engine: client } = createDrivenEngine(await this.#driver.wait(this.#remotes.connect(options)), this.#driver);
+    const { engine: client } = createDrivenEngine(await this.#driver.wait(this.#simClients.connect(options)), this.#driver);
     this.#clients.push(client);
     return client;
   }
@@ -315,7 +315,7 @@ class VirtualCluster implements TestCluster {
 
   /** Returns the name of a client or a node. Throws if it is neither. */
   #machine(name: string): string {
-    return this.#remotes.names.includes(name) ? name : this.#node(name).name;
+    return this.#simClients.names.includes(name) ? name : this.#node(name).name;
   }
 
   #node(name: string): SimNode {

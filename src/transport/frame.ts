@@ -25,18 +25,18 @@ const LANES: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 
 /** Writes the header of a frame whose body consists of these parts. */
 export function writeFrameHeader(target: Uint8Array, offset: number, lane: FrameLane, body: readonly Uint8Array[]): void {
-  const code = LANES.indexOf(lane);
+  const laneCode = LANES.indexOf(lane);
   let length = 0;
   for (const part of body) length += part.byteLength;
-  const mix = mixHeader(length, FRAME_VERSION, code);
-  let crc = mix;
+  const headerHash = mixHeader(length, FRAME_VERSION, laneCode);
+  let crc = headerHash;
   for (const part of body) crc = crc32(part, crc);
   putUint32(target, offset, length);
   putUint32(target, offset + 4, crc);
   target[offset + 8] = FRAME_VERSION;
-  target[offset + 9] = code;
-  target[offset + 10] = mix >>> 16;
-  target[offset + 11] = mix >>> 24;
+  target[offset + 9] = laneCode;
+  target[offset + 10] = headerHash >>> 16;
+  target[offset + 11] = headerHash >>> 24;
 }
 
 /** Returns a whole frame as a new array. This copies the body, so use it only for small frames. */
@@ -68,9 +68,9 @@ export class PeerFrameReader {
   /** The partially received body. `#body` is undefined between frames. */
   #body: Uint8Array | undefined;
   #bodyFilled = 0;
-  #length = 0;
+  #bodyLength = 0;
   #crc = 0;
-  #mix = 0;
+  #headerHash = 0;
   #lane: FrameLane = "control";
   #stopped = false;
 
@@ -94,11 +94,11 @@ export class PeerFrameReader {
     let offset = 0;
     while (offset < end && !this.#stopped) {
       if (this.#body !== undefined) {
-        const copied = Math.min(this.#length - this.#bodyFilled, end - offset);
+        const copied = Math.min(this.#bodyLength - this.#bodyFilled, end - offset);
         this.#body.set(chunk.subarray(offset, offset + copied), this.#bodyFilled);
         this.#bodyFilled += copied;
         offset += copied;
-        if (this.#bodyFilled < this.#length) return undefined;
+        if (this.#bodyFilled < this.#bodyLength) return undefined;
         const body = this.#body;
         this.#body = undefined;
         if (!this.#deliver(body)) return this.#fail("frame checksum mismatch");
@@ -118,14 +118,14 @@ export class PeerFrameReader {
         problem = this.#readHeader(this.#header, 0);
       }
       if (problem !== undefined) return this.#fail(problem);
-      if (end - offset >= this.#length) {
+      if (end - offset >= this.#bodyLength) {
         // Bodies are always plain Uint8Arrays. subarray() would return a Buffer if the chunk is
         // one.
-        const body = new Uint8Array(chunk.buffer, chunk.byteOffset + offset, this.#length);
-        offset += this.#length;
+        const body = new Uint8Array(chunk.buffer, chunk.byteOffset + offset, this.#bodyLength);
+        offset += this.#bodyLength;
         if (!this.#deliver(body)) return this.#fail("frame checksum mismatch");
       } else {
-        this.#body = new Uint8Array(this.#length);
+        this.#body = new Uint8Array(this.#bodyLength);
         this.#bodyFilled = 0;
       }
     }
@@ -135,24 +135,24 @@ export class PeerFrameReader {
   #readHeader(bytes: Uint8Array, offset: number): string | undefined {
     const length = getUint32(bytes, offset);
     const version = bytes[offset + 8] as number;
-    const code = bytes[offset + 9] as number;
-    const mix = mixHeader(length, version, code);
-    if (bytes[offset + 10] !== ((mix >>> 16) & 0xff) || bytes[offset + 11] !== mix >>> 24)
+    const laneCode = bytes[offset + 9] as number;
+    const headerHash = mixHeader(length, version, laneCode);
+    if (bytes[offset + 10] !== ((headerHash >>> 16) & 0xff) || bytes[offset + 11] !== headerHash >>> 24)
       return "invalid frame header: not the d-engine peer protocol";
-    const lane = LANES[code];
+    const lane = LANES[laneCode];
     if (version !== FRAME_VERSION) return `unsupported frame version ${version}, expected ${FRAME_VERSION}`;
-    if (lane === undefined) return `frame on unknown lane ${code}`;
+    if (lane === undefined) return `frame on unknown lane ${laneCode}`;
     if (length === 0) return "empty frame";
     if (length > this.bodyBytesMax) return `frame of ${length} bytes exceeds the limit of ${this.bodyBytesMax}`;
-    this.#length = length;
+    this.#bodyLength = length;
     this.#lane = lane;
-    this.#mix = mix;
+    this.#headerHash = headerHash;
     this.#crc = getUint32(bytes, offset + 4);
     return undefined;
   }
 
   #deliver(body: Uint8Array): boolean {
-    if (crc32(body, this.#mix) !== this.#crc) return false;
+    if (crc32(body, this.#headerHash) !== this.#crc) return false;
     this.#onFrame(this.#lane, body);
     return true;
   }

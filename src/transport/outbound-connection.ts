@@ -85,14 +85,14 @@ export class OutboundConnection {
    * process may respond there, so a rejection says nothing about the peer and the next address is
    * tried immediately.
    */
-  #isGuess = false;
+  #isGuessedTarget = false;
   /** The boot ID of the remote process, while the connection is up. */
   #bootId = 0;
   /**
    * The peer dialed us during this dial. It may have rejected ours just before, when it did not
    * know this member yet.
    */
-  #wasDialed = false;
+  #wasDialedByPeer = false;
   /** Why either side rejected the other during the last dial. */
   #rejection: string | undefined;
   /** Why none of the peer's own addresses can be dialed. */
@@ -164,7 +164,7 @@ export class OutboundConnection {
    */
   onInboundDial(bootId: number): void {
     if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the peer restarted");
-    this.#wasDialed = true;
+    this.#wasDialedByPeer = true;
     this.#dialNow();
   }
 
@@ -172,8 +172,8 @@ export class OutboundConnection {
   #dialNow(): void {
     if (this.#purpose === "snapshot") return;
     const { own, called, guessed } = this.#targets();
-    const likely = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
-    const isElsewhere = !likely.some((target) => isSameTarget(target, this.#target));
+    const likelyTargets = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
+    const isElsewhere = !likelyTargets.some((target) => isSameTarget(target, this.#target));
     if (this.#state === "dialing" && isElsewhere) {
       this.#mayFallBack = false;
       this.#connection?.close("the peer moved to another address");
@@ -230,14 +230,14 @@ export class OutboundConnection {
       );
     const own = resolve(this.#endpoints);
     const { ip: sourceIp, endpoints = [] } = this.#context.lastInboundDial(this.#peer) ?? {};
-    const isKnown = sourceIp === undefined || own.some((target) => "ip" in target && target.ip === sourceIp);
+    const isSourceKnown = sourceIp === undefined || own.some((target) => "ip" in target && target.ip === sourceIp);
     const called = endpoints.flatMap((endpoint): readonly DialTarget[] => {
       if ("path" in endpoint) return [endpoint];
       if (isIP(endpoint.host) !== 0) return [{ ip: endpoint.host, ...endpoint }];
-      return isKnown ? [] : [{ ip: sourceIp, ...endpoint }];
+      return isSourceKnown ? [] : [{ ip: sourceIp, ...endpoint }];
     });
     const guessed = endpoints.flatMap((endpoint): readonly DialTarget[] =>
-      isKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
+      isSourceKnown || "path" in endpoint || isIP(endpoint.host) === 0 ? [] : [{ ip: sourceIp, ...endpoint }],
     );
     const isNew = (target: DialTarget): boolean => !own.some((other) => isSameTarget(other, target));
     return { own, called: called.filter(isNew), guessed: [...guessed, ...resolve(hints).filter(isNew)] };
@@ -249,11 +249,11 @@ export class OutboundConnection {
     const targets = [...called, ...own, ...guessed];
     const position = this.#attempts % Math.max(1, targets.length);
     const isDialBack = this.#attempts === 0 && called.length > 0;
-    this.#isGuess = isDialBack || position >= called.length + own.length;
+    this.#isGuessedTarget = isDialBack || position >= called.length + own.length;
     const target = targets[position];
     this.#attempts += 1;
     this.#target = target;
-    this.#wasDialed = false;
+    this.#wasDialedByPeer = false;
     this.#rejection = undefined;
     const hosts = own.length > 0 ? [] : this.#endpoints.flatMap((endpoint) => ("host" in endpoint ? [endpoint.host] : []));
     const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
@@ -289,7 +289,7 @@ export class OutboundConnection {
       case "rejection":
         this.#rejection = `rejected by the peer: ${control.reason}`;
         connection.close(this.#rejection);
-        if (!this.#isGuess) this.#events.onRejected(control.reason);
+        if (!this.#isGuessedTarget) this.#events.onRejected(control.reason);
         return;
       case "hello":
         if (this.#state === "dialing" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
@@ -323,13 +323,13 @@ export class OutboundConnection {
     if (this.#connection !== connection || this.#state !== "dialing") return;
     if (rejection !== undefined) {
       this.#rejection = `rejected by this member: ${rejection}`;
-      if (!this.#isGuess) this.#lastFailure = this.#rejection;
+      if (!this.#isGuessedTarget) this.#lastFailure = this.#rejection;
       // The handshake timer bounds the wait for the peer.
       connection.reject(rejection);
       return;
     }
     this.#timer?.cancel();
-    this.#isGuess = false;
+    this.#isGuessedTarget = false;
     this.#state = "up";
     this.#bootId = hello.bootId;
     this.#lastFailure = undefined;
@@ -373,14 +373,14 @@ export class OutboundConnection {
     this.#state = "waiting";
     // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
-    const problem = this.#isGuess ? this.#resolveProblem : reason;
+    const problem = this.#isGuessedTarget ? this.#resolveProblem : reason;
     if (problem !== undefined) {
       this.#lastFailure = problem;
       this.#events.onProblem(problem);
     }
     this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
     const backoffMs =
-      this.#isGuess || (this.#rejection !== undefined && this.#wasDialed)
+      this.#isGuessedTarget || (this.#rejection !== undefined && this.#wasDialedByPeer)
         ? limits.backoffMinMs
         : this.#rejection !== undefined
           ? limits.backoffRejectedMs

@@ -64,7 +64,7 @@ export class PeerResolver {
   readonly #refreshMs: number;
   readonly #retryMs: number;
   readonly #query: DnsQuery;
-  readonly #names = new Map<string, HostEntry>();
+  readonly #entries = new Map<string, HostEntry>();
   readonly #listeners = new Set<(host: string) => void>();
   /** The hosts file as last read. It is parsed again only when it changes. */
   #hosts = { text: "", names: parseHosts("") };
@@ -91,13 +91,13 @@ export class PeerResolver {
   /** Resolves the host now and periodically, until every retain() has been matched by a release(). */
   retain(host: string): void {
     if (this.#closed || isIP(host) !== 0) return;
-    let name = this.#names.get(host);
-    if (name === undefined) {
-      name = { addresses: [], problem: "not resolved yet", timer: undefined, refCount: 0, backoffMs: 0, lookedUpAt: 0 };
-      this.#names.set(host, name);
-      this.#lookUp(host, name);
+    let entry = this.#entries.get(host);
+    if (entry === undefined) {
+      entry = { addresses: [], problem: "not resolved yet", timer: undefined, refCount: 0, backoffMs: 0, lookedUpAt: 0 };
+      this.#entries.set(host, entry);
+      this.#lookUp(host, entry);
     }
-    name.refCount += 1;
+    entry.refCount += 1;
   }
 
   /**
@@ -106,37 +106,37 @@ export class PeerResolver {
    * schedule.
    */
   refresh(host: string): void {
-    const name = this.#names.get(host);
+    const entry = this.#entries.get(host);
     // No timer means that a lookup is in flight.
-    if (name?.timer === undefined || (name.backoffMs > 0 && this.#resolveLocally(host) === undefined)) return;
-    name.timer.cancel();
-    const delayMs = Math.max(0, name.lookedUpAt + this.#retryMs - this.#clock.now());
-    name.timer = this.#clock.setTimer(delayMs, () => this.#lookUp(host, name));
+    if (entry?.timer === undefined || (entry.backoffMs > 0 && this.#resolveLocally(host) === undefined)) return;
+    entry.timer.cancel();
+    const delayMs = Math.max(0, entry.lookedUpAt + this.#retryMs - this.#clock.now());
+    entry.timer = this.#clock.setTimer(delayMs, () => this.#lookUp(host, entry));
   }
 
   release(host: string): void {
-    const name = this.#names.get(host);
-    if (name === undefined) return;
-    name.refCount -= 1;
-    if (name.refCount > 0) return;
-    name.timer?.cancel();
-    this.#names.delete(host);
+    const entry = this.#entries.get(host);
+    if (entry === undefined) return;
+    entry.refCount -= 1;
+    if (entry.refCount > 0) return;
+    entry.timer?.cancel();
+    this.#entries.delete(host);
   }
 
   /** Returns IP addresses, never names. The list is empty if none is known. */
   addresses(host: string): readonly string[] {
-    return isIP(host) === 0 ? (this.#names.get(host)?.addresses ?? []) : [host];
+    return isIP(host) === 0 ? (this.#entries.get(host)?.addresses ?? []) : [host];
   }
 
   /** Returns why the last lookup failed, or undefined if it succeeded. */
   problem(host: string): string | undefined {
-    return this.#names.get(host)?.problem;
+    return this.#entries.get(host)?.problem;
   }
 
   close(): void {
     this.#closed = true;
-    for (const name of this.#names.values()) name.timer?.cancel();
-    this.#names.clear();
+    for (const entry of this.#entries.values()) entry.timer?.cancel();
+    this.#entries.clear();
     this.#listeners.clear();
   }
 
@@ -147,23 +147,25 @@ export class PeerResolver {
     return this.#hosts.names.get(host) ?? (host === "localhost" ? ["127.0.0.1"] : undefined);
   }
 
-  #lookUp(host: string, name: HostEntry): void {
-    name.timer = undefined;
-    name.lookedUpAt = this.#clock.now();
+  #lookUp(host: string, entry: HostEntry): void {
+    entry.timer = undefined;
+    entry.lookedUpAt = this.#clock.now();
     this.#resolve(host, (addresses, problem) => {
-      if (this.#closed || this.#names.get(host) !== name) return;
+      if (this.#closed || this.#entries.get(host) !== entry) return;
       if (addresses.length === 0) {
-        name.problem = problem ?? "no addresses";
-        name.backoffMs = nextBackoff(name.backoffMs, this.#retryMs, this.#refreshMs);
+        entry.problem = problem ?? "no addresses";
+        entry.backoffMs = nextBackoff(entry.backoffMs, this.#retryMs, this.#refreshMs);
       } else {
         const changed =
-          name.addresses.length !== addresses.length || name.addresses.some((address, i) => address !== addresses[i]);
-        name.addresses = addresses;
-        name.problem = undefined;
-        name.backoffMs = 0;
+          entry.addresses.length !== addresses.length || entry.addresses.some((address, i) => address !== addresses[i]);
+        entry.addresses = addresses;
+        entry.problem = undefined;
+        entry.backoffMs = 0;
         if (changed) for (const listener of this.#listeners) listener(host);
       }
-      name.timer = this.#clock.setTimer(name.backoffMs === 0 ? this.#refreshMs : name.backoffMs, () => this.#lookUp(host, name));
+      entry.timer = this.#clock.setTimer(entry.backoffMs === 0 ? this.#refreshMs : entry.backoffMs, () =>
+        this.#lookUp(host, entry),
+      );
     });
   }
 

@@ -67,13 +67,13 @@ export class PeerSendQueue {
   readonly #laneBytesMax: readonly number[];
   readonly #queues: readonly FrameQueue[] = LANE_ORDER.map(() => new FrameQueue());
   /** Per lane, the bytes that were offered but not yet written. */
-  readonly #pending: number[] = LANE_ORDER.map(() => 0);
+  readonly #pendingBytesByLane: number[] = LANE_ORDER.map(() => 0);
   readonly #batches: Batch[] = [];
   #bytesInSocket = 0;
   #bytesQueued = 0;
   #batchesWritten = 0;
   /** The frame that did not fit into the last batch, and how much of it was sent. */
-  #current: QueuedFrame | undefined;
+  #currentFrame: QueuedFrame | undefined;
   #currentPart = 0;
   #currentOffset = 0;
   #flowing = false;
@@ -97,14 +97,14 @@ export class PeerSendQueue {
    * `onWritten` is not called.
    */
   offer(lane: FrameLane, parts: readonly Uint8Array[], onWritten: (() => void) | undefined): boolean {
-    const code = LANE_ORDER.indexOf(lane);
+    const laneIndex = LANE_ORDER.indexOf(lane);
     let bytes = PEER_FRAME_HEADER_BYTES;
     for (const part of parts) bytes += part.byteLength;
     const pending = this.pendingBytes(lane) + bytes + QUEUED_FRAME_OVERHEAD_BYTES;
-    if (this.#closed || pending > (this.#laneBytesMax[code] as number)) return false;
-    this.#pending[code] = pending;
+    if (this.#closed || pending > (this.#laneBytesMax[laneIndex] as number)) return false;
+    this.#pendingBytesByLane[laneIndex] = pending;
     this.#bytesQueued += bytes;
-    (this.#queues[code] as FrameQueue).add({ lane: code, parts, bytes, onWritten });
+    (this.#queues[laneIndex] as FrameQueue).add({ lane: laneIndex, parts, bytes, onWritten });
     this.#flushSoon();
     return true;
   }
@@ -114,7 +114,7 @@ export class PeerSendQueue {
    * per-frame overhead.
    */
   pendingBytes(lane: FrameLane): number {
-    return this.#pending[LANE_ORDER.indexOf(lane)] as number;
+    return this.#pendingBytesByLane[LANE_ORDER.indexOf(lane)] as number;
   }
 
   /** Whether the socket has bytes that the kernel has not accepted yet. */
@@ -136,15 +136,15 @@ export class PeerSendQueue {
     this.#closed = true;
     const dropped: QueuedFrame[] = [];
     for (const batch of this.#batches) dropped.push(...batch.frames);
-    if (this.#current !== undefined) dropped.push(this.#current);
+    if (this.#currentFrame !== undefined) dropped.push(this.#currentFrame);
     for (const queue of this.#queues) {
       for (let frame = queue.dequeue(); frame !== undefined; frame = queue.dequeue()) dropped.push(frame);
     }
     this.#batches.length = 0;
-    this.#current = undefined;
+    this.#currentFrame = undefined;
     this.#bytesInSocket = 0;
     this.#bytesQueued = 0;
-    this.#pending.fill(0);
+    this.#pendingBytesByLane.fill(0);
     for (const frame of dropped) frame.onWritten?.();
   }
 
@@ -192,11 +192,11 @@ export class PeerSendQueue {
       to = 0;
     };
     while (bytes < freeBytes) {
-      let frame = this.#current;
+      let frame = this.#currentFrame;
       if (frame === undefined) {
         frame = this.#dequeue();
         if (frame === undefined) break;
-        this.#current = frame;
+        this.#currentFrame = frame;
         this.#currentPart = 0;
         this.#currentOffset = 0;
         reserve(PEER_FRAME_HEADER_BYTES);
@@ -232,7 +232,7 @@ export class PeerSendQueue {
       }
       if (this.#currentPart < frame.parts.length) break;
       frames.push(frame);
-      this.#current = undefined;
+      this.#currentFrame = undefined;
     }
     if (to > from) chunks.push(chunk.subarray(from, to));
     this.#bytesInSocket += bytes;
@@ -264,7 +264,8 @@ export class PeerSendQueue {
     this.#bytesInSocket -= batch.bytes;
     this.#batchesWritten += 1;
     for (const frame of batch.frames) {
-      this.#pending[frame.lane] = (this.#pending[frame.lane] as number) - frame.bytes - QUEUED_FRAME_OVERHEAD_BYTES;
+      this.#pendingBytesByLane[frame.lane] =
+        (this.#pendingBytesByLane[frame.lane] as number) - frame.bytes - QUEUED_FRAME_OVERHEAD_BYTES;
     }
     this.#flushSoon();
     for (const frame of batch.frames) frame.onWritten?.();

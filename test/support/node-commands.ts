@@ -42,7 +42,7 @@ export interface PerformResult {
   readonly swapped?: boolean;
   readonly count?: number;
   readonly values?: readonly ReadValue[];
-  readonly answer?: ReferenceTxnResult;
+  readonly result?: ReferenceTxnResult;
 }
 
 /** Running totals across all watches. */

@@ -132,15 +132,15 @@ const limitSet = authChangeCommand(
     ],
   },
   async (remote, line, io) => {
-    const of = parseSubject(line);
-    const choices = "user" in of ? "--watches, --operations, --leases, --sessions or --scans" : "--watches or --operations";
+    const subject = parseSubject(line);
+    const choices = "user" in subject ? "--watches, --operations, --leases, --sessions or --scans" : "--watches or --operations";
     if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError(`specify --bytes, --keys, ${choices}`);
     const userOnlyOption = ["leases", "sessions", "scans"].find((name) => line.has(name));
-    if (userOnlyOption !== undefined && !("user" in of))
+    if (userOnlyOption !== undefined && !("user" in subject))
       throw usageError(`--${userOnlyOption} applies only to users, not to prefixes`);
     const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, i) => [name, line.number(LIMIT_OPTIONS[i]!.name)]));
-    await setLimits(remote, io, of, limits);
-    return { json: { of, limits }, text: `limits set for ${describeSubject(of)}` };
+    await setLimits(remote, io, subject, limits);
+    return { json: { of: subject, limits }, text: `limits set for ${describeSubject(subject)}` };
   },
 );
 
@@ -151,9 +151,9 @@ const limitDelete = authChangeCommand(
     positionals: SUBJECT_POSITIONALS,
   },
   async (remote, line, io) => {
-    const of = parseSubject(line);
-    await setLimits(remote, io, of, {});
-    return { json: { of }, text: `limits removed for ${describeSubject(of)}` };
+    const subject = parseSubject(line);
+    await setLimits(remote, io, subject, {});
+    return { json: { of: subject }, text: `limits removed for ${describeSubject(subject)}` };
   },
 );
 

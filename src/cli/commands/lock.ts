@@ -37,29 +37,29 @@ export const lock: CliCommand = {
 /** Runs the command while the lock is held, and resolves to its exit status. */
 async function runWhileLocked(
   command: readonly string[],
-  { lock: keepAlive, ttlMs, signal }: LockHold,
+  { lock: heldLock, ttlMs, signal }: LockHold,
   io: ProcessIo,
 ): Promise<number> {
   const [file = "", ...args] = command;
   if (signal.aborted) return EXIT.negative;
-  const env = { ...io.environment, D_ENGINE_LOCK_KEY: keepAlive.key, D_ENGINE_LOCK_TOKEN: String(keepAlive.token) };
+  const env = { ...io.environment, D_ENGINE_LOCK_KEY: heldLock.key, D_ENGINE_LOCK_TOKEN: String(heldLock.token) };
   const child = spawn(file, args, { env, stdio: "inherit" });
   const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
   // The deadline cannot be read after a loss. A process that was suspended past it must not wait for another margin.
   let expiresAt = 0;
-  const noteDeadline = (): void => {
-    const remainingMs = keepAlive.remainingMs();
+  const recordDeadline = (): void => {
+    const remainingMs = heldLock.remainingMs();
     if (remainingMs > 0) expiresAt = performance.now() + remainingMs + marginMs;
   };
-  noteDeadline();
-  let timer = setInterval(noteDeadline, marginMs);
+  recordDeadline();
+  let timer = setInterval(recordDeadline, marginMs);
   const terminate = (): void => void child.kill("SIGTERM");
-  const killSoon = (): void => {
+  const scheduleKill = (): void => {
     clearInterval(timer);
     timer = setTimeout(() => child.kill("SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
   };
   signal.addEventListener("abort", terminate);
-  keepAlive.signal.addEventListener("abort", killSoon);
+  heldLock.signal.addEventListener("abort", scheduleKill);
   try {
     return await new Promise((resolve, reject) => {
       child.once("error", (error) => reject(new ExitError(EXIT.usage, `${file}: ${error.message}`)));
@@ -68,6 +68,6 @@ async function runWhileLocked(
   } finally {
     clearTimeout(timer);
     signal.removeEventListener("abort", terminate);
-    keepAlive.signal.removeEventListener("abort", killSoon);
+    heldLock.signal.removeEventListener("abort", scheduleKill);
   }
 }

@@ -126,12 +126,12 @@ async function changeMember(
   remote: Remote,
   change: string,
   id: string,
-  by?: string,
+  replacement?: string,
 ): Promise<{ readonly members: readonly Member[] }> {
   await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
     change,
     id: await resolveMemberId(remote, id),
-    by: by === undefined ? NO_ID : await resolveMemberId(remote, by),
+    by: replacement === undefined ? NO_ID : await resolveMemberId(remote, replacement),
   });
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }

@@ -47,10 +47,10 @@ export const status: CliCommand = {
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
       const revision = response.header?.revision ?? 0;
       // A member that has not caught up since it started reports no revision, and serves no reads.
-      const unknown = revision === 0 ? "unknown until this member has caught up" : undefined;
-      const count = unknown === undefined ? await countKeys(remote) : undefined;
+      const unknownText = revision === 0 ? "unknown until this member has caught up" : undefined;
+      const count = unknownText === undefined ? await countKeys(remote) : undefined;
       // A real etcd has neither feature levels nor limits.
-      const limits = unknown !== undefined || response.featureLevels === undefined ? [] : await readLimits(remote, io);
+      const limits = unknownText !== undefined || response.featureLevels === undefined ? [] : await readLimits(remote, io);
       const leader = members.find(({ ID }) => ID === response.leader);
       if (isJson(line, io)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", response }) as Record<string, unknown>;
@@ -71,9 +71,9 @@ export const status: CliCommand = {
                 .toSorted()
                 .join(", "),
             ],
-            ["revision", unknown ?? String(revision)],
-            ["keys", String(count ?? unknown ?? "unknown (permission denied)")],
-            ["data", unknown ?? `${formatSize(response.dbSizeInUse)}${quota}`],
+            ["revision", unknownText ?? String(revision)],
+            ["keys", String(count ?? unknownText ?? "unknown (permission denied)")],
+            ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
             ["on disk", formatSize(response.diskBytes || response.dbSize)],
             ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
             ...featureLevelRows(response.featureLevels),

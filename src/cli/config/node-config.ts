@@ -161,15 +161,15 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
  * Returns the settings with the certificate files filled in, generating any that are missing. If
  * `isPersistent`, they are stored in the data directory for reuse.
  */
-export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
+export async function withOwnCertificates(settings: NodeConfig, isPersistent: boolean): Promise<NodeConfig> {
   const { engine, serve, selfSignedCertificates } = settings;
-  const dataDir = isKept && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
+  const dataDir = isPersistent && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
   let { tls } = serve;
   let { peer } = engine;
-  for (const wanted of selfSignedCertificates) {
+  for (const request of selfSignedCertificates) {
     // oxlint-disable-next-line no-await-in-loop -- at most two certificates
-    const files = await ensureSelfSignedCertificate(wanted, dataDir);
-    if (wanted.use === "client") tls = { ...tls, ...files };
+    const files = await ensureSelfSignedCertificate(request, dataDir);
+    if (request.use === "client") tls = { ...tls, ...files };
     else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };
   }
   return {

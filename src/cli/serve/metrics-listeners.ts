@@ -63,7 +63,7 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
         return closed;
       }),
     );
-    for (const unfinished of handshakes) unfinished.destroyAll();
+    for (const tracker of handshakes) tracker.destroyAll();
     await closing;
   };
   const inFlight = new WeakMap<Socket, number>();

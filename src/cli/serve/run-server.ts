@@ -69,10 +69,10 @@ async function waitForDataDir(
   const deadline = performance.now() + waitForDirMs;
   for (let hasWaited = false; ; hasWaited = true) {
     // oxlint-disable-next-line no-await-in-loop -- polling is sequential
-    const inUse = existsSync(directory) ? await checkDirectoryInUse(directory) : undefined;
-    if (inUse === undefined || signal.aborted) return hasWaited;
-    if (performance.now() >= deadline) throw inUse;
-    if (!hasWaited) log.write("info", `${inUse.message}: waiting for it to be released`, { waitMs: waitForDirMs });
+    const inUseError = existsSync(directory) ? await checkDirectoryInUse(directory) : undefined;
+    if (inUseError === undefined || signal.aborted) return hasWaited;
+    if (performance.now() >= deadline) throw inUseError;
+    if (!hasWaited) log.write("info", `${inUseError.message}: waiting for it to be released`, { waitMs: waitForDirMs });
     // oxlint-disable-next-line no-await-in-loop -- polling is sequential
     // The next iteration checks the signal.
     await sleep(DATA_DIR_POLL_MS, undefined, { signal }).catch(() => {});

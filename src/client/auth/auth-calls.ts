@@ -55,13 +55,13 @@ export function createEnableChange(random: Random): AuthChange {
 export class AuthCalls implements Auth {
   readonly #context: SenderContext;
   readonly #random: Random;
-  readonly #hash: (password: string) => Promise<string>;
+  readonly #hashPassword: (password: string) => Promise<string>;
 
-  /** `hash` converts a password to the form carried in a change. */
+  /** `hashPassword` converts a password to the form carried in a change. */
   constructor(context: SenderContext, random: Random, hash: (password: string) => Promise<string> = hashPassword) {
     this.#context = context;
     this.#random = random;
-    this.#hash = hash;
+    this.#hashPassword = hash;
   }
 
   enable(options?: CallOptions): Promise<void> {
@@ -86,7 +86,7 @@ export class AuthCalls implements Auth {
         kind: "addUser",
         user: name,
         roles,
-        hash: user.password === undefined ? undefined : await this.#hash(checkPasswordArgument(user.password)),
+        hash: user.password === undefined ? undefined : await this.#hashPassword(checkPasswordArgument(user.password)),
       };
     });
   }
@@ -95,7 +95,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, async () => ({
       kind: "changePassword",
       user: checkUserOrRoleName(name, "name"),
-      hash: await this.#hash(checkPasswordArgument(password)),
+      hash: await this.#hashPassword(checkPasswordArgument(password)),
     }));
   }
 

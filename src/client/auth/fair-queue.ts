@@ -30,8 +30,8 @@ export class FairQueue {
   readonly #options: FairQueueOptions;
   /** Non-empty queues in round-robin order, next source first. */
   readonly #queues = new Map<string, Waiter[]>();
-  #running = 0;
-  #waiting = 0;
+  #runningCount = 0;
+  #waitingCount = 0;
 
   constructor(options: FairQueueOptions) {
     this.#options = options;
@@ -43,7 +43,7 @@ export class FairQueue {
    */
   async run<T>(requester: Requester, work: () => Promise<T>): Promise<T> {
     if (requester.signal?.aborted === true) throw cancelledError(requester.signal);
-    if (this.#running < this.#options.runningMax) this.#running++;
+    if (this.#runningCount < this.#options.runningMax) this.#runningCount++;
     else await this.#wait(requester);
     try {
       return await work();
@@ -59,7 +59,7 @@ export class FairQueue {
         signal?.removeEventListener("abort", onAbort);
         queue.splice(queue.indexOf(waiter), 1);
         if (queue.length === 0) this.#queues.delete(source);
-        this.#waiting--;
+        this.#waitingCount--;
       };
       const waiter: Waiter = {
         start: () => {
@@ -75,7 +75,7 @@ export class FairQueue {
       this.#queues.set(source, queue);
       queue.push(waiter);
       signal?.addEventListener("abort", onAbort);
-      if (++this.#waiting > this.#options.waitingMax) this.#shedLoad(queue);
+      if (++this.#waitingCount > this.#options.waitingMax) this.#shedLoad(queue);
     });
   }
 
@@ -88,7 +88,7 @@ export class FairQueue {
   #startNext(): void {
     const [next] = this.#queues;
     if (next === undefined) {
-      this.#running--;
+      this.#runningCount--;
       return;
     }
     const [source, queue] = next;

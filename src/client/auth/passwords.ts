@@ -81,11 +81,11 @@ export class PasswordPool {
   #run(request: PasswordRequest, requester: Requester): Promise<string | boolean> {
     return this.#queue.run(requester, () => {
       if (this.#isClosed) throw poolClosedError();
-      return ([...this.#threads].find(({ isIdle }) => isIdle) ?? this.#start()).run(request);
+      return ([...this.#threads].find(({ isIdle }) => isIdle) ?? this.#startThread()).run(request);
     });
   }
 
-  #start(): PasswordThread {
+  #startThread(): PasswordThread {
     const file = this.#entry ?? passwordThreadFile();
     checkThreadFile(file, "password");
     const thread: PasswordThread = new PasswordThread(file, () => this.#threads.delete(thread));

@@ -76,8 +76,8 @@ export class Calls extends CallSender {
   /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
   #isFlushScheduled = false;
-  #nextCall: CallId;
-  #pending = 0;
+  #nextCallId: CallId;
+  #pendingCount = 0;
   /** Response bytes consumed since the last acknowledgment to the node. */
   #unackedBytes = 0;
   #sweepTimer: Timer | undefined;
@@ -94,9 +94,9 @@ export class Calls extends CallSender {
   constructor(options: CallsOptions) {
     super();
     this.#options = options;
-    this.#nextCall = options.firstCall ?? 1;
+    this.#nextCallId = options.firstCall ?? 1;
     this.#valueFetcher = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
-      const call = this.#nextCall++;
+      const call = this.#nextCallId++;
       this.#addBatch(call, timeoutMs, 0, {
         isWrite: false,
         fail: done,
@@ -153,7 +153,7 @@ export class Calls extends CallSender {
     hasCaller.push(caller !== undefined);
     if (caller !== undefined) batch.setCaller(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
-    this.#pending++;
+    this.#pendingCount++;
     this.#scheduleFlush();
   }
 
@@ -184,7 +184,7 @@ export class Calls extends CallSender {
     }
     reads.batch.get(key);
     reads.waiters.push(waiter);
-    this.#pending++;
+    this.#pendingCount++;
     this.#scheduleFlush();
   }
 
@@ -193,7 +193,7 @@ export class Calls extends CallSender {
     createRequest: (call: CallId) => ToNode,
     isWrite = false,
   ): InFlightCall<K> {
-    return this.requestWithId(this.#nextCall++, timeoutMs, createRequest, isWrite);
+    return this.requestWithId(this.#nextCallId++, timeoutMs, createRequest, isWrite);
   }
 
   /** Like request(), with an ID from newId(). `reserve` overrides the default for the call's kind. */
@@ -207,7 +207,7 @@ export class Calls extends CallSender {
     const request = createRequest(call);
     this.#admit(reserve ?? reserveForCall(request));
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
-      this.#pending++;
+      this.#pendingCount++;
       this.#addBatch(call, timeoutMs, 1, {
         isWrite,
         fail: (error) => resolve(rejectWithCallerStack(error)),
@@ -229,12 +229,12 @@ export class Calls extends CallSender {
 
   cancel(call: CallId): void {
     if (this.#remove(call) === undefined) return;
-    this.#pending--;
+    this.#pendingCount--;
     this.send({ kind: "cancel", call });
   }
 
   newId(): number {
-    return this.#nextCall++;
+    return this.#nextCallId++;
   }
 
   /** Handles a response to a call. Returns false for any other message. */
@@ -278,7 +278,7 @@ export class Calls extends CallSender {
     const calls = [...this.#calls.values()];
     this.#calls.clear();
     for (const call of calls) call.fail(createError(call.isWrite));
-    this.#pending = 0;
+    this.#pendingCount = 0;
   }
 
   /** Called once per flush. The message it returns is sent last. */
@@ -295,7 +295,7 @@ export class Calls extends CallSender {
   /** Admits a caller whose batch is collected elsewhere. Throws if the call must be rejected. */
   admit(): void {
     this.#admit();
-    this.#pending++;
+    this.#pendingCount++;
     this.#scheduleFlush();
   }
 
@@ -309,7 +309,7 @@ export class Calls extends CallSender {
     readonly fail: (error: EngineError) => void;
     readonly succeed: (message: FromNode) => void;
   }): void {
-    const call = this.#nextCall++;
+    const call = this.#nextCallId++;
     this.#addBatch(call, batch.timeoutMs, batch.count, batch);
     this.#outbox.push(batch.message(call));
   }
@@ -329,7 +329,7 @@ export class Calls extends CallSender {
   #admit(reserve = 0): void {
     if (this.#rejection !== undefined) throw cloneError(this.#rejection);
     const { pendingCallsMax } = this.#options;
-    if (this.#pending >= pendingCallsMax + reserve) {
+    if (this.#pendingCount >= pendingCallsMax + reserve) {
       throw new EngineError("OVERLOADED", `too many pending calls (limit ${pendingCallsMax})`, {
         limit: "pendingCallsMax",
         max: pendingCallsMax,
@@ -369,7 +369,7 @@ export class Calls extends CallSender {
 
   #sendWrites({ batch, waiters, hasCaller, timeoutMs, isAuthChange }: OpenWriteBatch, isUrgent: boolean): void {
     if (waiters.length === 0) return;
-    const call = this.#nextCall++;
+    const call = this.#nextCallId++;
     this.#addBatch(call, timeoutMs, waiters.length, {
       isWrite: true,
       fail: (error) => {
@@ -378,9 +378,9 @@ export class Calls extends CallSender {
       succeed: (message) => {
         const reader = new ResultReader((message as FromNode & { readonly kind: "written" }).results);
         // The node keeps the omitted values of the batch until its call is cancelled.
-        let incomplete = 1;
+        let incompleteCount = 1;
         let omitsValues = false;
-        const onComplete = (): void => void (--incomplete === 0 && this.send({ kind: "cancel", call }));
+        const onComplete = (): void => void (--incompleteCount === 0 && this.send({ kind: "cancel", call }));
         for (let i = 0; i < waiters.length; i++) {
           const waiter = waiters[i]!;
           if (!reader.next())
@@ -391,7 +391,7 @@ export class Calls extends CallSender {
             );
           else if (reader.rejection !== undefined) waiter.reject(rejectionError(reader.rejection));
           else if (reader.omitsValues) {
-            incomplete++;
+            incompleteCount++;
             omitsValues = true;
             this.#fetchOmittedValues(reader, waiter, { timeoutMs, hasCaller: hasCaller[i]!, onComplete });
           } else deliver(reader, waiter);
@@ -418,7 +418,7 @@ export class Calls extends CallSender {
       onComplete,
     }: { readonly timeoutMs: number; readonly hasCaller: boolean; readonly onComplete: () => void },
   ): void {
-    this.#pending++;
+    this.#pendingCount++;
     this.#valueFetcher.add({
       result: reader.bytes(),
       revision: reader.revision,
@@ -426,7 +426,7 @@ export class Calls extends CallSender {
       bytesMax: (hasCaller ? this.#options.userResultBytesMax : undefined) ?? this.resultBytesMax,
       isCongested: () => waiter.outlet?.isCongested === true,
       done: (result) => {
-        this.#pending--;
+        this.#pendingCount--;
         const completeReader = new ResultReader(result);
         completeReader.next();
         deliver(completeReader, waiter);
@@ -443,7 +443,7 @@ export class Calls extends CallSender {
   }
 
   #sendReads(waiters: ReadWaiter[], reads: Uint8Array, options: Freshness): void {
-    const call = this.#nextCall++;
+    const call = this.#nextCallId++;
     const count = waiters.length;
     this.#addBatch(call, options.timeoutMs, count, {
       isWrite: false,
@@ -469,7 +469,7 @@ export class Calls extends CallSender {
         if (retryWaiters.length === 0) return;
         // The values are large, so the node sent only as many as this thread has budget for.
         // Request the rest again.
-        this.#pending += retryWaiters.length;
+        this.#pendingCount += retryWaiters.length;
         this.#sendReads(retryWaiters, omitted ?? new Uint8Array(0), options);
         this.#scheduleFlush();
       },
@@ -487,11 +487,11 @@ export class Calls extends CallSender {
       timeoutMs,
       deadline: this.#responsiveMs + timeoutMs + CALL_TIMEOUT_GRACE_MS,
       fail: (error) => {
-        this.#pending -= count;
+        this.#pendingCount -= count;
         fail(error);
       },
       succeed: (message) => {
-        this.#pending -= count;
+        this.#pendingCount -= count;
         try {
           succeed(message);
         } catch (error) {

@@ -36,10 +36,10 @@ export class LocalMaintenance implements Maintenance {
    * Limits are omitted unless `limitsFor` is given, because a thousand of them are too expensive for
    * etcd's Status.
    */
-  async readStatus(options: CallOptions, limitsOf?: "all"): Promise<Status> {
+  async readStatus(options: CallOptions, limitsFor?: "all"): Promise<Status> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
-    const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsOf);
+    const request = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsFor);
     const { inspection } = await this.#context.cancellable(signal, request.call, request.reply);
     const { clusterId, memberId, role, leader, durable, peerProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } =

@@ -25,30 +25,30 @@ export interface LocalBackupOptions {
 export class LocalBackup implements AsyncIterable<Bytes> {
   readonly #options: LocalBackupOptions;
   readonly #deadline: number;
-  readonly #first: InFlightCall<"backup">;
+  readonly #firstCall: InFlightCall<"backup">;
   /** Requested chunks, in order. */
   readonly #prefetched: InFlightCall<"backup">[] = [];
   #iterated = false;
   #isClosed = false;
   readonly #onAbort = (): void => {
     this.#close();
-    this.#stop(abortedError(this.#options.signal!, false));
+    this.#rejectAborted(abortedError(this.#options.signal!, false));
   };
   /** Rejects when the signal aborts, whatever the node does. */
-  readonly #stopped: Promise<never>;
-  #stop: (error: EngineError) => void = () => {};
+  readonly #aborted: Promise<never>;
+  #rejectAborted: (error: EngineError) => void = () => {};
 
   /** Throws errors detected before the request is sent. */
   constructor(options: LocalBackupOptions) {
     const { context, signal, timeoutMs } = options;
     this.#options = options;
     this.#deadline = context.clock.now() + timeoutMs;
-    this.#stopped = new Promise((_, reject) => {
-      this.#stop = reject;
+    this.#aborted = new Promise((_, reject) => {
+      this.#rejectAborted = reject;
     });
-    this.#stopped.catch(() => {}); // The iterator reports the error.
-    this.#first = context.calls.backup(0, this.#chunkTimeoutMs());
-    this.#first.reply.catch(() => this.#close()); // The iterator reports the error.
+    this.#aborted.catch(() => {}); // The iterator reports the error.
+    this.#firstCall = context.calls.backup(0, this.#chunkTimeoutMs());
+    this.#firstCall.reply.catch(() => this.#close()); // The iterator reports the error.
     if (signal !== undefined) addSharedAbortListener(signal, this.#onAbort);
   }
 
@@ -66,7 +66,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     const { clusterId } = this.#options;
     const writer = new BackupWriter();
     try {
-      const { description } = await this.#awaitResponse(this.#first.reply);
+      const { description } = await this.#awaitResponse(this.#firstCall.reply);
       for (let i = 0; i < BACKUP_PREFETCH_CHUNKS; i++) this.#requestChunk();
       yield writer.begin({ clusterId, ...description! });
       for (;;) {
@@ -84,7 +84,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
 
   #requestChunk(): void {
     const { calls } = this.#options.context;
-    const request = calls.backup(this.#first.call, this.#chunkTimeoutMs());
+    const request = calls.backup(this.#firstCall.call, this.#chunkTimeoutMs());
     request.reply.catch(() => {}); // Reported when this chunk is read.
     this.#prefetched.push(request);
   }
@@ -93,7 +93,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   async #awaitResponse<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
-      const response = await Promise.race([this.#stopped, reply]);
+      const response = await Promise.race([this.#aborted, reply]);
       if (context.clock.now() < this.#deadline) return response;
     } catch (error) {
       if (context.clock.now() < this.#deadline || !EngineError.is(error, "TIMEOUT")) throw error;
@@ -111,8 +111,8 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     const { context, signal } = this.#options;
     if (signal !== undefined) removeSharedAbortListener(signal, this.#onAbort);
     for (const { call } of this.#prefetched) context.calls.cancel(call);
-    context.calls.cancel(this.#first.call);
+    context.calls.cancel(this.#firstCall.call);
     // Release the backup, which the node tracks under the first call's ID.
-    context.calls.send({ kind: "cancel", call: this.#first.call });
+    context.calls.send({ kind: "cancel", call: this.#firstCall.call });
   }
 }

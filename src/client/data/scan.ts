@@ -22,18 +22,18 @@ export interface ScanSource<T> {
 
 export class LocalScan<T extends KeyMeta> implements Scan<T> {
   readonly #source: ScanSource<T>;
-  readonly #first: Promise<RangeReply>;
+  readonly #firstReply: Promise<RangeReply>;
   #iterated = false;
   #closed = false;
-  #pin: number | undefined;
+  #pinnedCall: number | undefined;
 
   constructor(source: ScanSource<T>) {
     this.#source = source;
-    this.#first = source.page(undefined, source.limit);
-    this.#first.then(
+    this.#firstReply = source.page(undefined, source.limit);
+    this.#firstReply.then(
       ({ call }) => {
         if (this.#closed) source.unpin(call);
-        else this.#pin = call;
+        else this.#pinnedCall = call;
       },
       () => {}, // The iterator and ready() report the error.
     );
@@ -46,13 +46,13 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
 
   /** Several callers may await the first page, and each needs an error with its own stack. */
   #firstPage(): Promise<RangeReply> {
-    return this.#first.catch((error: unknown) => rejectWithCallerStack(cloneError(asEngineError(error))));
+    return this.#firstReply.catch((error: unknown) => rejectWithCallerStack(cloneError(asEngineError(error))));
   }
 
   close(): Promise<void> {
     if (!this.#closed) {
       this.#closed = true;
-      if (this.#pin !== undefined) this.#source.unpin(this.#pin);
+      if (this.#pinnedCall !== undefined) this.#source.unpin(this.#pinnedCall);
     }
     return Promise.resolve();
   }

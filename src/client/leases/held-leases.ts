@@ -28,10 +28,10 @@ interface GrantedLease {
 /** One per engine. */
 export class HeldLeases {
   readonly #context: ClientContext;
-  readonly #pulse = new AppHeartbeat();
+  readonly #heartbeat = new AppHeartbeat();
   readonly #keptAlive = new Map<number, LocalLease>();
-  #pulseTimer: Timer | undefined;
-  #pulseMs = APP_PULSE_INTERVAL_MS_MAX;
+  #heartbeatTimer: Timer | undefined;
+  #heartbeatIntervalMs = APP_PULSE_INTERVAL_MS_MAX;
 
   constructor(context: ClientContext) {
     this.#context = context;
@@ -61,15 +61,15 @@ export class HeldLeases {
       stopKeepAlive: () => {
         if (keepAliveId === undefined || !this.#keptAlive.delete(keepAliveId)) return;
         calls.send({ kind: "cancel", call: keepAliveId });
-        if (this.#keptAlive.size === 0) this.#stopPulse();
+        if (this.#keptAlive.size === 0) this.#stopHeartbeat();
       },
     });
     if (keepAliveId === undefined) return handle;
     this.#keptAlive.set(keepAliveId, handle);
-    this.#pulse.beat(clock.now());
-    this.#pulseMs = Math.min(this.#pulseMs, appLagMsMax / 4);
-    this.#startPulse();
-    const { buffer } = this.#pulse;
+    this.#heartbeat.beat(clock.now());
+    this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, appLagMsMax / 4);
+    this.#startHeartbeat();
+    const { buffer } = this.#heartbeat;
     calls.send({
       kind: "keepAlive",
       call: keepAliveId,
@@ -86,43 +86,43 @@ export class HeldLeases {
 
   /** Posting a message also proves that this thread is alive. */
   onPost(): void {
-    if (this.#keptAlive.size > 0) this.#pulse.beat(this.#context.clock.now());
+    if (this.#keptAlive.size > 0) this.#heartbeat.beat(this.#context.clock.now());
   }
 
   onLost(keepAliveId: number): void {
     const handle = this.#keptAlive.get(keepAliveId);
     this.#keptAlive.delete(keepAliveId);
-    if (this.#keptAlive.size === 0) this.#stopPulse();
+    if (this.#keptAlive.size === 0) this.#stopHeartbeat();
     handle?.onLost();
   }
 
   /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
   close(): void {
-    this.#stopPulse();
+    this.#stopHeartbeat();
     const leases = [...this.#keptAlive.values()];
     this.#keptAlive.clear();
     for (const handle of leases) handle.onEngineClosed();
   }
 
-  #startPulse(): void {
-    this.#pulseTimer ??= this.#schedulePulse();
+  #startHeartbeat(): void {
+    this.#heartbeatTimer ??= this.#scheduleHeartbeat();
   }
 
-  #schedulePulse(): Timer {
-    const timer = this.#context.clock.setTimer(this.#pulseMs, () => {
-      this.#pulse.beat(this.#context.clock.now());
+  #scheduleHeartbeat(): Timer {
+    const timer = this.#context.clock.setTimer(this.#heartbeatIntervalMs, () => {
+      this.#heartbeat.beat(this.#context.clock.now());
       // While the machine is suspended, only the wall clock advances, and timers ignore it, so
       // check leases near expiry here.
       for (const handle of this.#keptAlive.values()) handle.checkIfExpiring(2 * APP_PULSE_INTERVAL_MS_MAX);
-      this.#pulseTimer = this.#keptAlive.size > 0 ? this.#schedulePulse() : undefined;
+      this.#heartbeatTimer = this.#keptAlive.size > 0 ? this.#scheduleHeartbeat() : undefined;
     });
     timer.unref?.();
     return timer;
   }
 
-  #stopPulse(): void {
-    this.#pulseTimer?.cancel();
-    this.#pulseTimer = undefined;
-    this.#pulseMs = APP_PULSE_INTERVAL_MS_MAX;
+  #stopHeartbeat(): void {
+    this.#heartbeatTimer?.cancel();
+    this.#heartbeatTimer = undefined;
+    this.#heartbeatIntervalMs = APP_PULSE_INTERVAL_MS_MAX;
   }
 }

@@ -37,7 +37,7 @@ export class HoldDeadline {
 
   throwIfLost(): void {
     if (this.remainingMs() === 0) this.markLost(undefined);
-    if (this.isLost) throw this.lostError(this.#reason);
+    if (this.isLost) throw this.lostError(this.#lostReason);
   }
 
   /** Aborts the signal if the deadline has passed, and otherwise schedules another check at the deadline. */
@@ -55,7 +55,7 @@ export class HoldDeadline {
   }
 
   /**
-   * Marks the resource as lost regardless of the deadline. The default `reason` is that it was not
+   * Marks the resource as lost regardless of the deadline. The default `lostReason` is that it was not
    * renewed in time. Only the first call has any effect.
    */
   markLost(reason: string | undefined): void {
@@ -63,11 +63,11 @@ export class HoldDeadline {
     this.#timer?.cancel();
     this.#timer = undefined;
     this.slot.markLost();
-    this.#reason = reason ?? "not renewed in time";
-    this.#controller.abort(this.lostError(this.#reason));
+    this.#lostReason = reason ?? "not renewed in time";
+    this.#controller.abort(this.lostError(this.#lostReason));
   }
 
-  #reason = "";
+  #lostReason = "";
 
   lostError(reason: string): EngineError<"LOST"> {
     const { what, name } = this.#details;

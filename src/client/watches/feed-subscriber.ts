@@ -30,16 +30,16 @@ export class FeedSubscription implements FeedSubscriber {
   reader: WatchReader;
   readonly #permissions: WatchPermissions | undefined;
   #releasePermissions: (() => void) | undefined;
-  readonly #watches: WatchRegistry;
+  readonly #registry: WatchRegistry;
   #spec: WatchSpec;
   #isOpen = false;
   #isRegistered = false;
   /** The restore count that this watch's revisions belong to. */
-  #restores: number;
+  #restoreCount: number;
   /** Whether the watch was restarted after a restore. */
   isRestored = false;
   /** The store revision when progress was requested, or undefined if no request is pending. */
-  #progressRequestedAt: number | undefined;
+  #progressRequestRevision: number | undefined;
   /** Events consumed from the revision after `deliveredRevision`. Nonzero only between two parts of a revision. */
   #consumedEvents = 0;
   /** Events of that revision that will be redelivered because the watch left its feed between parts. */
@@ -58,10 +58,10 @@ export class FeedSubscription implements FeedSubscriber {
   /** Without `permissions`, the watch runs as the application. */
   constructor(watches: WatchRegistry, spec: WatchSpec, reader: WatchReader, permissions?: WatchPermissions) {
     this.#permissions = permissions;
-    this.#watches = watches;
+    this.#registry = watches;
     this.#spec = { ...spec, interval: truncateBounds(spec.interval) };
     this.reader = reader;
-    this.#restores = watches.restores;
+    this.#restoreCount = watches.restores;
   }
 
   /** Whether there may be entries left to consume. */
@@ -71,7 +71,7 @@ export class FeedSubscription implements FeedSubscriber {
 
   /** Opens the watch. Must be called exactly once. The reader may be invoked before this returns. */
   open(): void {
-    const rejection = this.#watches.admit();
+    const rejection = this.#registry.admit();
     if (rejection !== undefined) {
       this.reader.onEnd(rejection);
       return;
@@ -87,13 +87,13 @@ export class FeedSubscription implements FeedSubscriber {
     // feed.
     const isShared = !initial && (fromRevision === undefined || this.reader.isBatching);
     if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
-    const existing = isShared ? this.#watches.findFeed(this.#spec) : undefined;
+    const existing = isShared ? this.#registry.findFeed(this.#spec) : undefined;
     if (fromRevision !== undefined && existing?.joinBehind(this) === true) return;
-    const feed = fromRevision === undefined && existing !== undefined ? existing : this.#watches.openFeed(this.#spec);
-    if (isShared && feed !== existing) this.#watches.share(feed, fromRevision === undefined);
+    const feed = fromRevision === undefined && existing !== undefined ? existing : this.#registry.openFeed(this.#spec);
+    if (isShared && feed !== existing) this.#registry.share(feed, fromRevision === undefined);
     // Share the feed's range bounds, so that a large key is stored only once.
     this.#spec = feed.spec;
-    feed.join(this, this.#watches.revision());
+    feed.join(this, this.#registry.revision());
   }
 
   #authorize(permissions: WatchPermissions): void {
@@ -129,7 +129,7 @@ export class FeedSubscription implements FeedSubscriber {
       placeholder.replay(reader);
       if (!isDeferred) return this.wake();
       this.#joinFeed();
-      if (this.#progressRequestedAt !== undefined) this.feed?.requestProgress(this.#progressRequestedAt);
+      if (this.#progressRequestRevision !== undefined) this.feed?.requestProgress(this.#progressRequestRevision);
     };
     permissions.admit(required).then(onAdmitted).catch(deny);
     if (!isDeferred) this.#joinFeed();
@@ -139,7 +139,7 @@ export class FeedSubscription implements FeedSubscriber {
     if (!this.#isOpen) return;
     this.#releasePermissions?.();
     this.#isOpen = false;
-    this.#watches.release();
+    this.#registry.release();
     this.feed?.leave(this);
   }
 
@@ -149,10 +149,10 @@ export class FeedSubscription implements FeedSubscriber {
 
   /** Throws UNSUPPORTED if the server cannot report progress. */
   requestProgress(): void {
-    const { progressError } = this.#watches;
+    const { progressError } = this.#registry;
     if (progressError !== undefined) throw cloneError(progressError);
-    this.#progressRequestedAt = this.#watches.revision();
-    this.feed?.requestProgress(this.#progressRequestedAt);
+    this.#progressRequestRevision = this.#registry.revision();
+    this.feed?.requestProgress(this.#progressRequestRevision);
   }
 
   /**
@@ -161,9 +161,9 @@ export class FeedSubscription implements FeedSubscriber {
    */
   skipDuplicates(entry: FeedEntry): FeedEntry | undefined {
     if (this.#duplicateEvents === 0 || entry.message.type !== "events") return entry;
-    const skip = Math.min(this.#duplicateEvents, entry.message.count);
-    this.#duplicateEvents -= skip;
-    return entry.skipEvents(skip);
+    const skipCount = Math.min(this.#duplicateEvents, entry.message.count);
+    this.#duplicateEvents -= skipCount;
+    return entry.skipEvents(skipCount);
   }
 
   // The following methods are called by the feed.
@@ -183,14 +183,14 @@ export class FeedSubscription implements FeedSubscriber {
 
   onProgress(revision: number, isPeriodic: boolean): void {
     // The response to an earlier request by another watch on the feed may be too old for this one.
-    const isResponse = this.#progressRequestedAt !== undefined && revision >= this.#progressRequestedAt;
-    if (isResponse) this.#progressRequestedAt = undefined;
+    const isResponse = this.#progressRequestRevision !== undefined && revision >= this.#progressRequestRevision;
+    if (isResponse) this.#progressRequestRevision = undefined;
     if (isResponse || (isPeriodic && this.#spec.progressMs > 0)) this.reader.onProgress(revision);
   }
 
   onCaughtUp(): void {
     this.#spec = this.feed!.spec;
-    if (this.#progressRequestedAt !== undefined) this.feed!.requestProgress(this.#progressRequestedAt);
+    if (this.#progressRequestRevision !== undefined) this.feed!.requestProgress(this.#progressRequestRevision);
   }
 
   onCompacted(compactRevision: number): void {
@@ -201,32 +201,32 @@ export class FeedSubscription implements FeedSubscriber {
   /** Continues on a private feed, first with the given entries and then from history. */
   moveToPrivateFeed(entries: readonly FeedEntry[] = []): void {
     if (!this.#isOpen) return;
-    const { closedError } = this.#watches;
+    const { closedError } = this.#registry;
     if (closedError !== undefined) {
       this.reader.onEnd(closedError);
       return;
     }
-    if (this.#restores !== this.#watches.restores) return this.#restartAfterRestore();
+    if (this.#restoreCount !== this.#registry.restores) return this.#restartAfterRestore();
     if (entries.length === 0) {
       this.#duplicateEvents += this.#consumedEvents;
       this.#consumedEvents = 0;
     }
     const fromRevision = (entries.at(-1)?.revision ?? this.deliveredRevision) + 1;
     this.#spec = { ...this.#spec, fromRevision, initial: false };
-    this.#watches.openFeed(this.#spec, entries).joinFirst(this);
+    this.#registry.openFeed(this.#spec, entries).joinFirst(this);
   }
 
   /** Restarts after a cluster restore, which counts as a gap unless the watch has no revision yet. */
   #restartAfterRestore(): void {
-    this.#restores = this.#watches.restores;
+    this.#restoreCount = this.#registry.restores;
     if (this.#isRegistered || this.#spec.fromRevision !== undefined) {
-      if (this.#spec.onGap === "throw") return this.onCompacted(this.#watches.revision());
+      if (this.#spec.onGap === "throw") return this.onCompacted(this.#registry.revision());
       this.#spec = { ...this.#spec, fromRevision: undefined, initial: true };
       this.isRestored = true;
     }
     this.#isRegistered = false;
     this.#consumedEvents = this.#duplicateEvents = this.deliveredRevision = 0;
-    if (this.#progressRequestedAt !== undefined) this.#progressRequestedAt = 0;
-    this.#watches.openFeed(this.#spec).joinFirst(this);
+    if (this.#progressRequestRevision !== undefined) this.#progressRequestRevision = 0;
+    this.#registry.openFeed(this.#spec).joinFirst(this);
   }
 }

@@ -98,7 +98,7 @@ export class WatchFeed {
   isLive = false;
   /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
-  readonly #watches: FeedOwner;
+  readonly #owner: FeedOwner;
   readonly #subscribers = new Set<FeedSubscriber>();
   /** Number of subscribers with batching readers. */
   #batchingCount = 0;
@@ -130,7 +130,7 @@ export class WatchFeed {
   #evictedRevision = 0;
   #lastRevision = 0;
   /** The store revision when progress was requested from the node, or 0 once it has responded. */
-  #progressRequestedAt = 0;
+  #progressRequestRevision = 0;
   /**
    * Managed by LocalWatches: whether the feed has work, the time spent in the current pass, and the
    * credit about to be returned to the node.
@@ -145,7 +145,7 @@ export class WatchFeed {
     { id, spec, creditBytes }: { readonly id: number; readonly spec: WatchSpec; readonly creditBytes: number },
     entries: readonly FeedEntry[],
   ) {
-    this.#watches = watches;
+    this.#owner = watches;
     this.id = id;
     this.spec = spec;
     this.creditBytes = creditBytes;
@@ -180,7 +180,7 @@ export class WatchFeed {
    * memory budget.
    */
   get chunkBytes(): number {
-    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#watches.bytesMax / this.#watches.count));
+    return Math.min(WATCH_CHUNK_BYTES_MAX, Math.floor(this.#owner.bytesMax / this.#owner.count));
   }
 
   /** Whether several watches share the entries. */
@@ -234,9 +234,9 @@ export class WatchFeed {
   /** Requests progress for a subscriber that asked when the store was at `revision`. */
   requestProgress(revision: number): void {
     // A pending request at the same revision covers this one too.
-    if (this.#progressRequestedAt >= revision || this.#hasEnded) return;
-    this.#progressRequestedAt = revision;
-    this.#watches.requestProgress(this);
+    if (this.#progressRequestRevision >= revision || this.#hasEnded) return;
+    this.#progressRequestRevision = revision;
+    this.#owner.requestProgress(this);
   }
 
   /**
@@ -308,7 +308,7 @@ export class WatchFeed {
       return;
     }
     this.#pass = "paused";
-    this.#watches.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
+    this.#owner.clock.setTimer(pauseMs, () => this.#startPass()).unref?.();
   }
 
   /** Enqueues every subscriber that is behind. Later events wait for the next pass. */
@@ -347,14 +347,14 @@ export class WatchFeed {
       return 0;
     }
     if (reader.isBatching && !this.#hasFullChunk) return 0;
-    const next = reader.take(this, position, position < this.#passHead ? this.#passHead : this.head);
-    if (subscriber.feed !== this || subscriber.position !== position || next === position) return 0;
-    if (next < position) {
+    const nextPosition = reader.take(this, position, position < this.#passHead ? this.#passHead : this.head);
+    if (subscriber.feed !== this || subscriber.position !== position || nextPosition === position) return 0;
+    if (nextPosition < position) {
       this.#detach(subscriber);
       return 0;
     }
-    subscriber.onConsumed(this.entry(next - 1).message);
-    this.#move(subscriber, next);
+    subscriber.onConsumed(this.entry(nextPosition - 1).message);
+    this.#move(subscriber, nextPosition);
     return entry.response === undefined ? entry.bytes : entry.response.encoded.length;
   }
 
@@ -371,8 +371,8 @@ export class WatchFeed {
   #onCaughtUp(subscriber: FeedSubscriber, revision: number): void {
     if (revision < subscriber.deliveredRevision || this.#hasEnded) return;
     subscriber.deliveredRevision = revision;
-    const live = this.#watches.findFeed({ ...this.spec, fromRevision: undefined });
-    if (live === undefined) this.#watches.share(this, true);
+    const live = this.#owner.findFeed({ ...this.spec, fromRevision: undefined });
+    if (live === undefined) this.#owner.share(this, true);
     else if (!live.joinBehind(subscriber)) return;
     subscriber.onCaughtUp();
   }
@@ -420,7 +420,7 @@ export class WatchFeed {
     if (subscriber.isQueued) return;
     subscriber.isQueued = true;
     this.#queue.push(subscriber);
-    if (this.#queue.length - this.#queueIndex === 1) this.#watches.onWork(this);
+    if (this.#queue.length - this.#queueIndex === 1) this.#owner.onWork(this);
   }
 
   #append(entry: FeedEntry): void {
@@ -460,7 +460,7 @@ export class WatchFeed {
     while (
       this.isShared &&
       this.head > this.#firstPosition &&
-      (this.#watches.isFull || (this.#bytes > bytesMax && this.head - this.#firstPosition > 1))
+      (this.#owner.isFull || (this.#bytes > bytesMax && this.head - this.#firstPosition > 1))
     ) {
       if (this.#detachLaggards()) continue;
       this.#evictFirst();
@@ -503,17 +503,17 @@ export class WatchFeed {
   #returnCredit(): void {
     if (this.#hasEnded) return;
     const owedBytes = this.isShared ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#freeBytes));
-    if (owedBytes < this.#owedBytes) this.#watches.returnCredit(this, this.#owedBytes - owedBytes);
+    if (owedBytes < this.#owedBytes) this.#owner.returnCredit(this, this.#owedBytes - owedBytes);
     this.#owedBytes = owedBytes;
     const uncredited = Math.max(0, this.#bytes - owedBytes);
-    this.#watches.bytes += uncredited - this.#uncreditedBytes;
+    this.#owner.bytes += uncredited - this.#uncreditedBytes;
     this.#uncreditedBytes = uncredited;
   }
 
   /** Bytes that the log may buffer for a sole subscriber beyond its credit. */
   get #freeBytes(): number {
     if (this.#batchingCount === 0) return 0;
-    const { bytes, bytesMax } = this.#watches;
+    const { bytes, bytesMax } = this.#owner;
     const free = bytesMax - bytes + this.#uncreditedBytes - (this.#bytes - this.#chargedBytes);
     return Math.max(
       0,
@@ -526,9 +526,9 @@ export class WatchFeed {
    * delivered differently.
    */
   #detach(subscriber: FeedSubscriber): void {
-    const next = subscriber.reader.isBatching ? [] : this.#nextEvents(subscriber);
+    const pendingEntries = subscriber.reader.isBatching ? [] : this.#nextEvents(subscriber);
     this.leave(subscriber);
-    subscriber.moveToPrivateFeed(next);
+    subscriber.moveToPrivateFeed(pendingEntries);
   }
 
   /** Returns the subscriber's next complete revisions from the log, up to the usual credit. */
@@ -536,8 +536,12 @@ export class WatchFeed {
     const entries: FeedEntry[] = [];
     let completeCount = 0;
     let bytes = 0;
-    for (let next = Math.max(position, this.#firstPosition); position >= this.#firstPosition && next < this.head; next++) {
-      const entry = this.entry(next);
+    for (
+      let nextPosition = Math.max(position, this.#firstPosition);
+      position >= this.#firstPosition && nextPosition < this.head;
+      nextPosition++
+    ) {
+      const entry = this.entry(nextPosition);
       const { type, revision, more } = entry.message;
       bytes += creditOf(entry);
       if (type === "ended" || bytes > FEED_LOG_BYTES_PER_READER) break;
@@ -558,8 +562,8 @@ export class WatchFeed {
   #stop(): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#watches.bytes -= this.#uncreditedBytes;
-    this.#watches.removeFeed(this);
+    this.#owner.bytes -= this.#uncreditedBytes;
+    this.#owner.removeFeed(this);
   }
 
   onRegistered(revision: number): void {
@@ -568,13 +572,13 @@ export class WatchFeed {
     this.#lastRevision = revision;
     // Iterate over a copy, since a subscriber may close others.
     for (const subscriber of [...this.#subscribers]) if (subscriber.feed === this) subscriber.onRegistered(revision);
-    if (!this.isLive) this.requestProgress(this.#watches.revision());
+    if (!this.isLive) this.requestProgress(this.#owner.revision());
   }
 
   onMessage(message: WatchUpdate): void {
     const { type, revision, more } = message;
     if (type === "progress") {
-      this.#watches.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
+      this.#owner.returnCredit(this, WATCH_MESSAGE_OVERHEAD_BYTES);
       this.#onProgress(message);
       return;
     }
@@ -586,12 +590,12 @@ export class WatchFeed {
     }
     this.#lastRevision = revision;
     this.#append(new FeedEntry(message));
-    if (!this.isLive && !more && this.#progressRequestedAt === 0) this.requestProgress(this.#watches.revision());
+    if (!this.isLive && !more && this.#progressRequestRevision === 0) this.requestProgress(this.#owner.revision());
   }
 
   #onProgress(message: WatchUpdate): void {
-    const isPeriodic = this.#progressRequestedAt === 0;
-    this.#progressRequestedAt = 0;
+    const isPeriodic = this.#progressRequestRevision === 0;
+    this.#progressRequestRevision = 0;
     const last = this.#log.at(-1);
     // Coalesce with the last progress entry if no subscriber has received it yet.
     if (last === undefined || last.message.type !== "progress" || this.#caughtUpCount > 0) {

@@ -47,9 +47,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   readonly #warn: (message: string, fields: Readonly<Record<string, number>>) => void;
   readonly #feeds = new Map<number, WatchFeed>();
   /** IDs of feeds that the node has not registered yet. */
-  readonly #unregistered = new Set<number>();
+  readonly #unregisteredIds = new Set<number>();
   /** Feeds that other watches can join, by key. */
-  readonly #shared = new Map<string, WatchFeed>();
+  readonly #sharedFeeds = new Map<string, WatchFeed>();
   readonly #limitWarning: LimitWarning;
   /** The number of open watches. */
   count = 0;
@@ -148,15 +148,15 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** Returns the feed that a watch can join: the live one, or one at the same past start revision. */
   findFeed(spec: WatchSpec): WatchFeed | undefined {
-    return this.#shared.get(feedKey(spec));
+    return this.#sharedFeeds.get(feedKey(spec));
   }
 
   /** Allows other watches to join this feed. */
   share(feed: WatchFeed, isLive: boolean): void {
-    if (feed.key !== undefined) this.#shared.delete(feed.key);
+    if (feed.key !== undefined) this.#sharedFeeds.delete(feed.key);
     feed.isLive = isLive;
     feed.key = feedKey(isLive ? { ...feed.spec, fromRevision: undefined } : feed.spec);
-    this.#shared.set(feed.key, feed);
+    this.#sharedFeeds.set(feed.key, feed);
   }
 
   /** Opens a watch on the node. `entries` are delivered before anything that the node sends. */
@@ -167,7 +167,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     const creditBytes = Math.min(settings.watchCreditBytes, Math.max(FEED_CREDIT_BYTES_MIN, fairShare));
     const feed = new WatchFeed(this, { id, spec, creditBytes }, entries);
     this.#feeds.set(id, feed);
-    this.#unregistered.add(id);
+    this.#unregisteredIds.add(id);
     calls.send({ kind: "watch", call: id, ...spec, creditBytes: creditBytes - feed.owedBytes });
     if (spec.fromRevision !== undefined) feed.requestProgress(this.revision());
     return feed;
@@ -175,9 +175,9 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** Cancels the feed on the node and stops other watches from joining it. */
   removeFeed(feed: WatchFeed): void {
-    this.#unregistered.delete(feed.id);
+    this.#unregisteredIds.delete(feed.id);
     if (this.#feeds.delete(feed.id)) this.#context.calls.send({ kind: "cancel", call: feed.id });
-    if (feed.key !== undefined) this.#shared.delete(feed.key);
+    if (feed.key !== undefined) this.#sharedFeeds.delete(feed.key);
     feed.key = undefined;
   }
 
@@ -187,11 +187,11 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** Whether the node may not yet have registered all of this thread's watches. */
   get isRegistering(): boolean {
-    return this.#unregistered.size > 0;
+    return this.#unregisteredIds.size > 0;
   }
 
   onRegistered(id: number, revision: number): void {
-    this.#unregistered.delete(id);
+    this.#unregisteredIds.delete(id);
     this.#feeds.get(id)?.onRegistered(revision);
   }
 
@@ -266,11 +266,11 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
    * be waiting for it.
    */
   returnCredit(feed: WatchFeed, bytes: number): void {
-    const before = feed.pendingCreditBytes;
+    const previousBytes = feed.pendingCreditBytes;
     feed.pendingCreditBytes += bytes;
-    if (before === 0 && this.#feedsWithCredit.push(feed) === 1)
+    if (previousBytes === 0 && this.#feedsWithCredit.push(feed) === 1)
       this.clock.setTimer(WATCH_CREDIT_DELAY_MS, () => this.#flushCredit()).unref?.();
-    if (2 * before >= feed.creditBytes || 2 * feed.pendingCreditBytes < feed.creditBytes) return;
+    if (2 * previousBytes >= feed.creditBytes || 2 * feed.pendingCreditBytes < feed.creditBytes) return;
     this.#feedsToCredit.push(feed);
     this.#context.calls.flushSoon();
   }

@@ -143,7 +143,7 @@ function encodedBytes(configuration: Configuration): number {
 class Writer {
   readonly bytes: Uint8Array;
   readonly #view: DataView;
-  #at = 0;
+  #offset = 0;
 
   constructor(bytes: Uint8Array) {
     this.bytes = bytes;
@@ -151,19 +151,19 @@ class Writer {
   }
 
   u8(value: number): void {
-    this.#view.setUint8(this.#at, value);
-    this.#at += 1;
+    this.#view.setUint8(this.#offset, value);
+    this.#offset += 1;
   }
 
   u16(value: number): void {
-    this.#view.setUint16(this.#at, value, true);
-    this.#at += 2;
+    this.#view.setUint16(this.#offset, value, true);
+    this.#offset += 2;
   }
 
   id(id: MemberId): void {
-    this.#view.setUint32(this.#at, Number.parseInt(id.slice(8), 16), true);
-    this.#view.setUint32(this.#at + 4, Number.parseInt(id.slice(0, 8), 16), true);
-    this.#at += 8;
+    this.#view.setUint32(this.#offset, Number.parseInt(id.slice(8), 16), true);
+    this.#view.setUint32(this.#offset + 4, Number.parseInt(id.slice(0, 8), 16), true);
+    this.#offset += 8;
   }
 
   text(text: string): void {
@@ -175,7 +175,7 @@ class Writer {
 /** Reading past the end returns zeros and sets `failed`, so the caller has to check only once. */
 class Reader {
   readonly #view: DataView;
-  #at = 0;
+  #offset = 0;
   failed = false;
 
   constructor(bytes: Uint8Array) {
@@ -183,24 +183,24 @@ class Reader {
   }
 
   get atEnd(): boolean {
-    return this.#at === this.#view.byteLength;
+    return this.#offset === this.#view.byteLength;
   }
 
   u8(): number {
-    return this.#has(1) ? this.#view.getUint8(this.#at++) : 0;
+    return this.#has(1) ? this.#view.getUint8(this.#offset++) : 0;
   }
 
   u16(): number {
     if (!this.#has(2)) return 0;
-    this.#at += 2;
-    return this.#view.getUint16(this.#at - 2, true);
+    this.#offset += 2;
+    return this.#view.getUint16(this.#offset - 2, true);
   }
 
   id(): MemberId {
     if (!this.#has(8)) return "";
-    const low = this.#view.getUint32(this.#at, true);
-    const high = this.#view.getUint32(this.#at + 4, true);
-    this.#at += 8;
+    const low = this.#view.getUint32(this.#offset, true);
+    const high = this.#view.getUint32(this.#offset + 4, true);
+    this.#offset += 8;
     return wordsToHex(high, low);
   }
 
@@ -224,7 +224,7 @@ class Reader {
   }
 
   #has(bytes: number): boolean {
-    if (this.#at + bytes > this.#view.byteLength) this.failed = true;
+    if (this.#offset + bytes > this.#view.byteLength) this.failed = true;
     return !this.failed;
   }
 }

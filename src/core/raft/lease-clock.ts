@@ -19,17 +19,17 @@ export class LeaseClock {
   #reading: number;
   #readAt: number;
   /** The reading in the last entry of the log. */
-  #last: number;
+  #lastEntryMs: number;
 
   constructor(reading: number, now: number) {
     this.#reading = reading;
     this.#readAt = now;
-    this.#last = reading;
+    this.#lastEntryMs = reading;
   }
 
   /** Returns the reading for an entry proposed now. */
   now(now: number): number {
-    return Math.max(this.#last, Math.floor(this.#reading + Math.max(0, now - this.#readAt)));
+    return Math.max(this.#lastEntryMs, Math.floor(this.#reading + Math.max(0, now - this.#readAt)));
   }
 
   /** Returns the reading for a leader's heartbeats, rounded down so that it is never ahead of the clock. */
@@ -46,7 +46,7 @@ export class LeaseClock {
    * different rates do not drift apart.
    */
   onLeaderReading(clockMs: number, now: number): void {
-    if (clockMs < this.#last) return;
+    if (clockMs < this.#lastEntryMs) return;
     this.#reading = clockMs;
     this.#readAt = now;
   }
@@ -55,7 +55,7 @@ export class LeaseClock {
   onReceived(clockMs: number, now: number): void {
     this.#reading = clockMs;
     this.#readAt = now;
-    this.#last = clockMs;
+    this.#lastEntryMs = clockMs;
   }
 
   /**
@@ -63,7 +63,7 @@ export class LeaseClock {
    * lose a fraction of a millisecond per entry.
    */
   onProposed(clockMs: number): void {
-    this.#last = clockMs;
+    this.#lastEntryMs = clockMs;
   }
 }
 

@@ -43,7 +43,7 @@ export class RaftLog {
   /** The index of the first entry not yet submitted to the disk. */
   #unsavedFrom: number;
   /** In-flight writes in submission order. There are as many as the caller leaves unconfirmed. */
-  #writes: PendingWrite[] = [];
+  #pendingWrites: PendingWrite[] = [];
   /**
    * All entries through this index are committed and persisted, or were recovered at startup.
    * `#unsettledBytes` is the size of the entries after it.
@@ -51,8 +51,8 @@ export class RaftLog {
   #settledIndex: number;
   #unsettledBytes = 0;
   /** The cached result of the last slice(). Followers that are in sync all request the same entries. */
-  #slice: readonly Entry[] = NO_ENTRIES;
-  #sliceBytesMax = 0;
+  #cachedSlice: readonly Entry[] = NO_ENTRIES;
+  #cachedSliceBytesMax = 0;
 
   constructor(recovered: RecoveredLog) {
     const { base, firstIndex, lastIndex, terms, tail } = recovered;
@@ -167,7 +167,7 @@ export class RaftLog {
     this.#lastIndex = entry.index;
     this.#memoryBytes += entry.record.byteLength;
     this.#unsettledBytes += entry.record.byteLength;
-    this.#slice = NO_ENTRIES;
+    this.#cachedSlice = NO_ENTRIES;
   }
 
   /** Removes the entry at `from` and all that follow it. */
@@ -191,8 +191,8 @@ export class RaftLog {
     this.#unsavedFrom = Math.min(this.#unsavedFrom, from);
     // From this index on, the disk will overwrite what these writes contain, even if the new entry
     // has the same index and term.
-    for (const write of this.#writes) write.validThrough = Math.min(write.validThrough, from - 1);
-    this.#slice = NO_ENTRIES;
+    for (const write of this.#pendingWrites) write.validThrough = Math.min(write.validThrough, from - 1);
+    this.#cachedSlice = NO_ENTRIES;
   }
 
   /** Returns the entries not yet submitted to the disk, and marks them as submitted. */
@@ -200,7 +200,7 @@ export class RaftLog {
     if (!this.hasUnsaved) return NO_ENTRIES;
     const entries = this.#copy(this.#unsavedFrom, this.#lastIndex);
     this.#unsavedFrom = this.#lastIndex + 1;
-    this.#writes.push({ index: this.#lastIndex, term: this.lastTerm, validThrough: this.#lastIndex });
+    this.#pendingWrites.push({ index: this.#lastIndex, term: this.lastTerm, validThrough: this.#lastIndex });
     return entries;
   }
 
@@ -219,10 +219,10 @@ export class RaftLog {
    * that write that has not been overwritten since.
    */
   onPersisted({ index, term }: PersistedTo): void {
-    const at = this.#writes.findIndex((write) => write.index === index && write.term === term);
-    const write = this.#writes[at];
+    const at = this.#pendingWrites.findIndex((write) => write.index === index && write.term === term);
+    const write = this.#pendingWrites[at];
     if (write === undefined) return;
-    this.#writes.splice(0, at + 1);
+    this.#pendingWrites.splice(0, at + 1);
     const through = Math.min(index, write.validThrough);
     if (through > this.#persistedIndex) this.#persistedIndex = through;
   }
@@ -274,8 +274,8 @@ export class RaftLog {
     this.#unsettledBytes = 0;
     this.#runStarts = [base.index];
     this.#runTerms = [base.term];
-    this.#writes = [];
-    this.#slice = NO_ENTRIES;
+    this.#pendingWrites = [];
+    this.#cachedSlice = NO_ENTRIES;
   }
 
   /**
@@ -286,8 +286,8 @@ export class RaftLog {
     if (!(from >= this.#memoryFirst)) return NO_ENTRIES;
     const last = Math.min(through, this.#lastIndex);
     if (!(from <= last)) return NO_ENTRIES;
-    const cached = this.#slice;
-    if (last === this.#lastIndex && bytesMax === this.#sliceBytesMax && cached[0]?.index === from) return cached;
+    const cached = this.#cachedSlice;
+    if (last === this.#lastIndex && bytesMax === this.#cachedSliceBytesMax && cached[0]?.index === from) return cached;
     let bytes = (this.entryAt(from) as Entry).record.byteLength;
     let end = from;
     while (end < last) {
@@ -297,8 +297,8 @@ export class RaftLog {
     }
     const entries = this.#copy(from, end);
     if (last === this.#lastIndex) {
-      this.#slice = entries;
-      this.#sliceBytesMax = bytesMax;
+      this.#cachedSlice = entries;
+      this.#cachedSliceBytesMax = bytesMax;
     }
     return entries;
   }
@@ -317,7 +317,7 @@ export class RaftLog {
       this.#entries.splice(0, this.#head);
       this.#head = 0;
     }
-    if (this.#slice.length > 0 && (this.#slice[0] as Entry).index < this.#memoryFirst) this.#slice = NO_ENTRIES;
+    if (this.#cachedSlice.length > 0 && (this.#cachedSlice[0] as Entry).index < this.#memoryFirst) this.#cachedSlice = NO_ENTRIES;
   }
 
   /**

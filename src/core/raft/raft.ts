@@ -216,10 +216,17 @@ export class Raft {
   /** Returns the deadline for the next call to advance(), on the same clock. */
   nextDeadline(): number {
     const state = this.#state;
-    const reads = readDeadline(state);
-    if (state.role !== "leader") return Math.min(reads, state.election.deadline);
-    const transfer = state.transfer?.deadline ?? Number.POSITIVE_INFINITY;
-    return Math.min(reads, transfer, state.heartbeatDue, state.retryDue, sendDeadline(state), checkQuorumAt(state));
+    const readsDeadline = readDeadline(state);
+    if (state.role !== "leader") return Math.min(readsDeadline, state.election.deadline);
+    const transferDeadline = state.transfer?.deadline ?? Number.POSITIVE_INFINITY;
+    return Math.min(
+      readsDeadline,
+      transferDeadline,
+      state.heartbeatDue,
+      state.retryDue,
+      sendDeadline(state),
+      checkQuorumAt(state),
+    );
   }
 
   /** Processes a message from a peer. Any content is safe: invalid messages are ignored. */
@@ -520,9 +527,9 @@ export class Raft {
     state.log.release(state.appliedIndex, bytesMax);
     // Evict entries that every member has early, and read them from disk if one is needed after
     // all. Short-lived memory is cheapest for the garbage collector.
-    let matched = state.appliedIndex;
-    for (const progress of state.progress.values()) matched = Math.min(matched, progress.matchIndex);
-    state.log.release(matched, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));
+    let matchedIndex = state.appliedIndex;
+    for (const progress of state.progress.values()) matchedIndex = Math.min(matchedIndex, progress.matchIndex);
+    state.log.release(matchedIndex, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));
   }
 
   /** Reports that the log on disk now starts after this index. */

@@ -87,11 +87,11 @@ export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] 
 export function confirmRounds(state: RaftState): void {
   const { rounds } = state.reads;
   if (rounds.length === 0) return;
-  const confirmed = quorumValue(state.configuration, (id) =>
+  const confirmedRound = quorumValue(state.configuration, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),
   );
   let count = 0;
-  while (count < rounds.length && (rounds[count] as Round).round <= confirmed) {
+  while (count < rounds.length && (rounds[count] as Round).round <= confirmedRound) {
     const { round, sentAt, index, batches } = rounds[count] as Round;
     onRoundConfirmed(state, round, sentAt);
     completeReads(state, batches, index);

@@ -80,8 +80,8 @@ export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex
   if (progress === undefined) return;
   progress.snapshotInFlight = false;
   if (progress.state !== "snapshot") return;
-  const next = lastIncludedIndex === undefined ? 0 : Math.min(lastIncludedIndex, state.log.lastIndex);
-  progress.becomeProbe(next + 1);
+  const snapshotIndex = lastIncludedIndex === undefined ? 0 : Math.min(lastIncludedIndex, state.log.lastIndex);
+  progress.becomeProbe(snapshotIndex + 1);
   // After a failure, wait for the next heartbeat before retrying.
   progress.paused = lastIncludedIndex === undefined;
   state.flushNeeded = true;
@@ -89,9 +89,9 @@ export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex
 
 /** Returns the next deadline for sending a follower entries or a commit index. */
 export function sendDeadline(state: RaftState): number {
-  let due = Number.POSITIVE_INFINITY;
-  for (const progress of state.progress.values()) due = Math.min(due, progress.commitDue, progress.entriesDue);
-  return due;
+  let deadline = Number.POSITIVE_INFINITY;
+  for (const progress of state.progress.values()) deadline = Math.min(deadline, progress.commitDue, progress.entriesDue);
+  return deadline;
 }
 
 /** Handles a peer connection going down or coming up. Anything in flight on it may have been lost. */
@@ -233,10 +233,10 @@ function canDelayAppend(state: RaftState, progress: Progress): boolean {
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
   if (log.slice(progress.nextIndex, log.lastIndex, state.batchBytesMax).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;
-  let ahead = configuration.incoming.includes(state.id) ? 1 : 0;
+  let votersAhead = configuration.incoming.includes(state.id) ? 1 : 0;
   for (const other of state.progress.values())
-    if (other.state === "replicate" && isAhead(other, progress) && configuration.incoming.includes(other.id)) ahead++;
-  return ahead > configuration.incoming.length / 2;
+    if (other.state === "replicate" && isAhead(other, progress) && configuration.incoming.includes(other.id)) votersAhead++;
+  return votersAhead > configuration.incoming.length / 2;
 }
 
 /** Returns whether a member has acknowledged more than another, or as much but sooner. There are no ties. */

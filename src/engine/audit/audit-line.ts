@@ -73,12 +73,12 @@ function formatKeyField(name: string, bytes: string): string {
 
 /** Returns a predicate for whether any of the rules omits an event. */
 export function createOmitFilter(rules: readonly AuditRule[]): (event: AuditEvent) => boolean {
-  const prepared = rules.map((rule) => ({
+  const encodedRules = rules.map((rule) => ({
     ...rule,
     prefixes: rule.prefixes?.map((prefix) => Buffer.from(prefix).toString("latin1")),
   }));
   return ({ user, operation, outcome, keys = [] }) =>
-    prepared.some(
+    encodedRules.some(
       ({ users, operations, outcomes, prefixes }) =>
         (users === undefined || (user !== undefined && users.includes(user))) &&
         (operations?.includes(operation) ?? true) &&

@@ -39,8 +39,8 @@ export class AuditLog {
   #bytes = 0;
   #timer: Timer | undefined;
   /** The current second and its count of rejected calls. */
-  #second = 0;
-  #rejections = 0;
+  #currentSecond = 0;
+  #rejectionsThisSecond = 0;
   /** Cached line prefix for the current millisecond. */
   #prefix = { wallMs: Number.NaN, text: "" };
   #isClosed = false;
@@ -82,12 +82,12 @@ export class AuditLog {
   /** Any client can trigger rejections, so they get only half the buffer, reserving the rest for changes. */
   #freeBytesFor({ outcome }: AuditEvent): number {
     const { counts, settings } = this.shared;
-    const used = Number(Atomics.load(counts, AUDIT_COUNT.waitingBytes)) + this.#bytes;
-    if (outcome !== "denied" && outcome !== "unauthenticated") return settings.bufferBytesMax - used;
+    const usedBytes = Number(Atomics.load(counts, AUDIT_COUNT.waitingBytes)) + this.#bytes;
+    if (outcome !== "denied" && outcome !== "unauthenticated") return settings.bufferBytesMax - usedBytes;
     const second = Math.floor(this.#clock.now() / 1_000);
-    this.#rejections = second === this.#second ? this.#rejections + 1 : 1;
-    this.#second = second;
-    return this.#rejections > settings.rejectionsPerSecondMax ? 0 : settings.bufferBytesMax / 2 - used;
+    this.#rejectionsThisSecond = second === this.#currentSecond ? this.#rejectionsThisSecond + 1 : 1;
+    this.#currentSecond = second;
+    return this.#rejectionsThisSecond > settings.rejectionsPerSecondMax ? 0 : settings.bufferBytesMax / 2 - usedBytes;
   }
 
   #flush(): void {

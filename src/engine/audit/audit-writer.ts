@@ -36,8 +36,8 @@ const writers = new WeakMap<AuditLog, AuditWriter>();
 export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps: AuditDependencies): AuditLog {
   if (link !== undefined) {
     const { counts, port } = link;
-    const outlet: AuditSink = { add: (lines) => port.postMessage(lines), close: () => Promise.resolve(port.close()) };
-    return new AuditLog({ settings, counts }, outlet, deps);
+    const sink: AuditSink = { add: (lines) => port.postMessage(lines), close: () => Promise.resolve(port.close()) };
+    return new AuditLog({ settings, counts }, sink, deps);
   }
   const counts = new BigInt64Array(new SharedArrayBuffer(Object.keys(AUDIT_COUNT).length * BigInt64Array.BYTES_PER_ELEMENT));
   const writer = new AuditWriter({ settings, counts }, deps);
@@ -89,22 +89,22 @@ class AuditWriter implements AuditSink {
     this.#scheduleDropReport();
   }
 
-  get #dropped(): number {
+  get #droppedLines(): number {
     return Number(Atomics.load(this.#counts, AUDIT_COUNT.droppedLines));
   }
 
   #scheduleDropReport(): void {
-    if (this.#timer !== undefined || this.#dropped === this.#reportedDrops) return;
+    if (this.#timer !== undefined || this.#droppedLines === this.#reportedDrops) return;
     this.#timer = this.#deps.clock.setTimer(AUDIT_DROP_REPORT_MS, () => {
       this.#timer = undefined;
-      this.#warn("dropped audit log lines", { droppedLines: this.#dropped });
+      this.#warn("dropped audit log lines", { droppedLines: this.#droppedLines });
       if (!this.#isReportBuffered) this.#reportDrops();
     });
     this.#timer.unref?.();
   }
 
   #reportDrops(): void {
-    const droppedLines = this.#dropped - this.#reportedDrops;
+    const droppedLines = this.#droppedLines - this.#reportedDrops;
     if (droppedLines === 0) return;
     this.#reportedDrops += droppedLines;
     this.#isReportBuffered = true;
@@ -126,7 +126,7 @@ class AuditWriter implements AuditSink {
     this.#timer?.cancel();
     this.#reportDrops();
     const unwrittenLines = await this.#output.close(timeoutMs);
-    if (unwrittenLines + this.#dropped > 0)
-      this.#deps.warn("audit log is incomplete", { droppedLines: this.#dropped, unwrittenLines });
+    if (unwrittenLines + this.#droppedLines > 0)
+      this.#deps.warn("audit log is incomplete", { droppedLines: this.#droppedLines, unwrittenLines });
   }
 }

@@ -68,7 +68,7 @@ export class AuthCache {
   #freshAt = Number.NEGATIVE_INFINITY;
   #freshWallAt = Number.NEGATIVE_INFINITY;
   #nextCatchUp: Promise<void> | undefined;
-  readonly #waiting = { unauthenticated: 0, users: 0, admins: 0, logins: 0 };
+  readonly #waiterCounts = { unauthenticated: 0, users: 0, admins: 0, logins: 0 };
   #isRefreshing = false;
   #hasAlwaysAuthorizeCaller = false;
 
@@ -196,33 +196,33 @@ export class AuthCache {
     const kind =
       caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "unauthenticated" : "users";
     const max = AUTH_CACHE_WAITING_MAX[kind];
-    if (this.#waiting[kind] >= max) {
+    if (this.#waiterCounts[kind] >= max) {
       const details = { limit: "pendingAuthorizations", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `too many calls are waiting for authorization (limit ${max})`, details);
     }
-    this.#waiting[kind]++;
+    this.#waiterCounts[kind]++;
     try {
       await wait();
     } catch (error) {
       throw EngineError.is(error) ? cloneError(error) : error;
     } finally {
-      this.#waiting[kind]--;
+      this.#waiterCounts[kind]--;
     }
   }
 
   async #syncWithLeader(timeoutMs: number): Promise<void> {
     const { calls, clock } = this.#context;
     if (this.#staleness === undefined) await this.open();
-    const [at, wallAt] = [clock.now(), clock.wallNow()];
+    const [requestedAt, requestedWallAt] = [clock.now(), clock.wallNow()];
     const createRequest = (call: CallId): ToNode => ({ kind: "members", call, timeoutMs });
     const { reply } = calls.requestWithId<"members">(calls.newId(), timeoutMs, createRequest, false, RESERVED_CALLS.authCache);
     calls.flush();
     const { members } = await reply;
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
     this.#staleness = "none";
-    if (at < this.#freshAt) return;
-    this.#freshAt = at;
-    this.#freshWallAt = wallAt;
+    if (requestedAt < this.#freshAt) return;
+    this.#freshAt = requestedAt;
+    this.#freshWallAt = requestedWallAt;
   }
 
   /** Also consult the wall clock, because the monotonic clock stops while the machine is suspended. */
@@ -256,24 +256,25 @@ export class AuthCache {
 
   /** Announces a simple token to all threads of all members. Resolves with the entry's index. */
   announce(caller: Caller, digest: string): Promise<number> {
-    return this.#change(caller, { kind: "logIn", digest });
+    return this.#proposeChange(caller, { kind: "logIn", digest });
   }
 
   /** Revokes the caller's token on all members. Resolves with false if it has none. */
   async revoke(caller: Caller): Promise<boolean> {
     const { user, token, issuerToken, revision } = caller;
-    if (issuerToken !== undefined) await this.#change(caller, { kind: "revokeIssuerToken", user, token: issuerToken });
-    else if (token !== undefined && revision !== undefined) await this.#change(caller, { kind: "logOut", user, token, revision });
+    if (issuerToken !== undefined) await this.#proposeChange(caller, { kind: "revokeIssuerToken", user, token: issuerToken });
+    else if (token !== undefined && revision !== undefined)
+      await this.#proposeChange(caller, { kind: "logOut", user, token, revision });
     else return false;
     return true;
   }
 
   /** Asks all threads of all members to revoke a simple token if they know it. */
   async requestLogOut(digest: string): Promise<void> {
-    await this.#change(undefined, { kind: "requestLogOut", digest });
+    await this.#proposeChange(undefined, { kind: "requestLogOut", digest });
   }
 
-  async #change(caller: Caller | undefined, change: AuthChange): Promise<number> {
+  async #proposeChange(caller: Caller | undefined, change: AuthChange): Promise<number> {
     const { calls } = this.#context;
     return await new Promise((resolve, reject) => {
       calls.beginWrite(AUTH_CACHE_CATCH_UP_TIMEOUT_MS, false, caller !== undefined && this.isAdmin(caller)).changeAuth(change);

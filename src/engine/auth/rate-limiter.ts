@@ -42,7 +42,7 @@ export class RateLimiter {
   #prefixes = new IntervalIndex<LimitedPrefix>();
   /** The limits from which #prefixes and the watch counts were built. */
   #syncedLimits: AuthStore["limits"] | undefined;
-  #syncedChanges = 0;
+  #syncedChangeCount = 0;
 
   /** `meters` is undefined on the thread that opened the node, which creates them lazily. */
   constructor(authCache: { readonly authStore: AuthStore }, clock: Clock, meters: UsageMeters | undefined) {
@@ -112,9 +112,9 @@ export class RateLimiter {
   /** Recounts open watches if the limits changed. Lowering a limit does not cancel any. */
   syncLimits(): void {
     const { limits } = this.#authCache.authStore;
-    if (limits === this.#syncedLimits && limits.changeCount === this.#syncedChanges) return;
+    if (limits === this.#syncedLimits && limits.changeCount === this.#syncedChangeCount) return;
     this.#syncedLimits = limits;
-    this.#syncedChanges = limits.changeCount;
+    this.#syncedChangeCount = limits.changeCount;
     if (limits.size === 0 && this.#meters === undefined) return;
     this.#prefixes = new IntervalIndex();
     for (const limit of limits.all()) {

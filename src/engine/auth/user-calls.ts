@@ -55,9 +55,9 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly #authCache: AuthCache;
   readonly #audit: AuditLog | undefined;
   /** In-flight requests that must be reported to the audit log. */
-  readonly #audited = new Map<CallId, AuditedCall>();
+  readonly #auditedCalls = new Map<CallId, AuditedCall>();
   /** Requests waiting on the auth cache. */
-  readonly #waiting = new Set<CallId>();
+  readonly #awaitingAuthorization = new Set<CallId>();
   /** Keeps writes and backup chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
   readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
@@ -136,10 +136,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
     if (this.#audit === undefined) return this.#request<K>({ call, request, required, timeoutMs, isWrite });
     const audited = new AuditedCall(this.#audit, this.caller, request, required);
     const { reply } = this.#request<K>({ call, request, required, timeoutMs, isWrite });
-    this.#audited.set(call, audited);
+    this.#auditedCalls.set(call, audited);
     void reply.then(
-      (response) => this.#audited.delete(call) && audited.onResponse(response),
-      (error: unknown) => this.#audited.delete(call) && audited.onError(asEngineError(error)),
+      (response) => this.#auditedCalls.delete(call) && audited.onResponse(response),
+      (error: unknown) => this.#auditedCalls.delete(call) && audited.onError(asEngineError(error)),
     );
     return { call, reply };
   }
@@ -153,20 +153,20 @@ export class UserCalls extends CallSender implements WatchPermissions {
     const isOrdered = message.kind === "backup" || message.kind === "write";
     const previous = isOrdered ? this.#lastOrdered : undefined;
     if (previous === undefined && !mustCatchUp && this.allows(required)) return { call, reply: send() };
-    this.#waiting.add(call);
+    this.#awaitingAuthorization.add(call);
     const authorized = this.#admitWithin(timeoutMs, required, mustCatchUp);
     const admitted = previous === undefined ? authorized : Promise.all([previous, authorized]);
     const reply = new Promise<Awaited<InFlightCall<K>["reply"]>>((resolve) => {
       const sent = admitted
         .then(() => {
-          if (this.#waiting.has(call)) resolve(send());
+          if (this.#awaitingAuthorization.has(call)) resolve(send());
         })
         .catch((error: unknown) => {
-          if (this.#waiting.has(call)) resolve(rejectWithCallerStack(asEngineError(error)));
+          if (this.#awaitingAuthorization.has(call)) resolve(rejectWithCallerStack(asEngineError(error)));
         })
         .finally(() => {
-          this.#waiting.delete(call);
-          if (this.#waiting.size === 0) this.#lastOrdered = undefined;
+          this.#awaitingAuthorization.delete(call);
+          if (this.#awaitingAuthorization.size === 0) this.#lastOrdered = undefined;
         });
       if (isOrdered) this.#lastOrdered = Promise.all([previous, sent]);
     });
@@ -223,9 +223,9 @@ export class UserCalls extends CallSender implements WatchPermissions {
   }
 
   cancel(call: CallId): void {
-    this.#audited.get(call)?.onCancel();
-    this.#audited.delete(call);
-    this.#waiting.delete(call);
+    this.#auditedCalls.get(call)?.onCancel();
+    this.#auditedCalls.delete(call);
+    this.#awaitingAuthorization.delete(call);
     this.#calls.cancel(call);
   }
 

@@ -34,7 +34,7 @@ export class CertificateManager {
   #lastReport = JSON.stringify({ certificates: [] });
   #isAuthEnabled = false;
   /** The cached peer port warning and the CAs it was computed for. */
-  #peerPort: { readonly caPems: string; readonly warning: string | undefined } | undefined;
+  #peerPortCheck: { readonly caPems: string; readonly warning: string | undefined } | undefined;
   #timer: Timer | undefined;
 
   constructor(options: CertificateManagerOptions) {
@@ -74,7 +74,7 @@ export class CertificateManager {
   setAuthEnabled(isEnabled: boolean): void {
     if (isEnabled === this.#isAuthEnabled) return;
     this.#isAuthEnabled = isEnabled;
-    this.#peerPort = undefined;
+    this.#peerPortCheck = undefined;
     this.#report();
   }
 
@@ -136,10 +136,10 @@ export class CertificateManager {
         .trim();
     const trusted = { members: joinCaPems("members"), clients: joinCaPems("clients") };
     const caPems = JSON.stringify(trusted);
-    if (caPems === this.#peerPort?.caPems) return this.#peerPort.warning;
+    if (caPems === this.#peerPortCheck?.caPems) return this.#peerPortCheck.warning;
     const warning = getPeerPortWarning(this.#options.peerAdmission, trusted);
-    if (warning !== undefined && warning !== this.#peerPort?.warning) this.#options.log("warn", warning, {});
-    this.#peerPort = { caPems, warning };
+    if (warning !== undefined && warning !== this.#peerPortCheck?.warning) this.#options.log("warn", warning, {});
+    this.#peerPortCheck = { caPems, warning };
     return warning;
   }
 

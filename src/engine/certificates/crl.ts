@@ -57,11 +57,11 @@ function parseDerValues(der: Buffer): readonly DerValue[] {
   const values: DerValue[] = [];
   for (let offset = 0; offset < der.length;) {
     const tag = der.readUInt8(offset);
-    const first = der.readUInt8(offset + 1);
-    const lengthBytes = first < 0x80 ? 0 : first - 0x80;
-    const length = lengthBytes === 0 ? first : der.readUIntBE(offset + 2, lengthBytes);
+    const firstLengthByte = der.readUInt8(offset + 1);
+    const lengthBytes = firstLengthByte < 0x80 ? 0 : firstLengthByte - 0x80;
+    const length = lengthBytes === 0 ? firstLengthByte : der.readUIntBE(offset + 2, lengthBytes);
     const start = offset + 2 + lengthBytes;
-    if (first === 0x80 || start + length > der.length) throw new RangeError("DER value is truncated");
+    if (firstLengthByte === 0x80 || start + length > der.length) throw new RangeError("DER value is truncated");
     values.push({ tag, body: der.subarray(start, start + length) });
     offset = start + length;
   }

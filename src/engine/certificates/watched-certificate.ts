@@ -38,9 +38,9 @@ export class WatchedCertificate {
   readonly #options: WatchedCertificateOptions;
   #current: Certificate;
   /** The contents seen by the last poll, if they differ from those in use. */
-  #lastSeen: string | undefined;
+  #lastSeenContents: string | undefined;
   /** Why those contents were not loaded. */
-  #problem: string | undefined;
+  #loadError: string | undefined;
 
   constructor(options: WatchedCertificateOptions) {
     this.#options = options;
@@ -67,23 +67,23 @@ export class WatchedCertificate {
       contents = messageOf(error);
     }
     if (contents === joinPems(this.#current)) {
-      this.#lastSeen = undefined;
-      this.#problem = undefined;
+      this.#lastSeenContents = undefined;
+      this.#loadError = undefined;
       return "same";
     }
-    if (contents !== this.#lastSeen) {
-      this.#lastSeen = contents;
+    if (contents !== this.#lastSeenContents) {
+      this.#lastSeenContents = contents;
       return "changed";
     }
     if (pems === undefined) {
-      this.#problem = contents;
+      this.#loadError = contents;
       return "same";
     }
     try {
       this.#load(pems, wallMs);
       return "renewed";
     } catch (error) {
-      this.#problem = messageOf(error);
+      this.#loadError = messageOf(error);
       return "same";
     }
   }
@@ -104,7 +104,7 @@ export class WatchedCertificate {
    */
   #warning(wallMs: number): string | undefined {
     const { validFromMs, expiresAtMs } = this.#current;
-    if (this.#problem !== undefined) return `failed to load new certificate files: ${this.#problem}`;
+    if (this.#loadError !== undefined) return `failed to load new certificate files: ${this.#loadError}`;
     const [problem] = certificateProblemsAt(this.#current, wallMs);
     if (problem !== undefined) return `connections will be rejected: ${problem}`;
     const remainingMs = expiresAtMs - wallMs;
@@ -127,8 +127,8 @@ export class WatchedCertificate {
     if (newProblem !== undefined) throw invalidArgument(source.option, `new certificate would be rejected: ${newProblem}`);
     onRenewed(renewed);
     this.#current = renewed;
-    this.#lastSeen = undefined;
-    this.#problem = undefined;
+    this.#lastSeenContents = undefined;
+    this.#loadError = undefined;
   }
 }
 

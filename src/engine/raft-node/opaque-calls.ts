@@ -46,37 +46,37 @@ export class OpaqueCalls {
   /** Copies the bytes immediately. Throws if the call must be rejected. */
   propose(command: Uint8Array, timeoutMs: number, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    let open = this.#commands;
-    if (open === undefined || !canAppend(open, timeoutMs)) {
-      this.#seal(open);
-      open = { batch: new OpaqueBatch(), waiters: [], timeoutMs, consistency: undefined };
-      this.#commands = open;
+    let openBatch = this.#commands;
+    if (openBatch === undefined || !canAppend(openBatch, timeoutMs)) {
+      this.#seal(openBatch);
+      openBatch = { batch: new OpaqueBatch(), waiters: [], timeoutMs, consistency: undefined };
+      this.#commands = openBatch;
     }
-    open.batch.add(command);
-    open.waiters.push(waiter);
+    openBatch.batch.add(command);
+    openBatch.waiters.push(waiter);
   }
 
   /** Like propose(), for a query. */
   read(query: Uint8Array, { consistency, stalenessMsMax, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    let open = this.#queries;
+    let openBatch = this.#queries;
     if (
-      open === undefined ||
-      open.consistency !== consistency ||
-      open.stalenessMsMax !== stalenessMsMax ||
-      !canAppend(open, timeoutMs)
+      openBatch === undefined ||
+      openBatch.consistency !== consistency ||
+      openBatch.stalenessMsMax !== stalenessMsMax ||
+      !canAppend(openBatch, timeoutMs)
     ) {
-      this.#seal(open);
-      open = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, stalenessMsMax };
-      this.#queries = open;
+      this.#seal(openBatch);
+      openBatch = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, stalenessMsMax };
+      this.#queries = openBatch;
     }
-    open.batch.add(query);
-    open.waiters.push(waiter);
+    openBatch.batch.add(query);
+    openBatch.waiters.push(waiter);
   }
 
-  #seal(open: OpenBatch | undefined): void {
-    if (open === undefined) return;
-    const { batch, waiters, timeoutMs, consistency, stalenessMsMax } = open;
+  #seal(openBatch: OpenBatch | undefined): void {
+    if (openBatch === undefined) return;
+    const { batch, waiters, timeoutMs, consistency, stalenessMsMax } = openBatch;
     const count = waiters.length;
     const bytes = batch.finish();
     this.#calls.sendBatch({

@@ -82,10 +82,10 @@ export class Applier implements PolledComponent {
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
-  #isReplaced = false;
-  #reading = false;
+  #isStateReplaced = false;
+  #isReading = false;
   #block: readonly Entry[] = [];
-  #at = 0;
+  #blockOffset = 0;
 
   constructor(options: ApplierOptions) {
     this.#options = options;
@@ -100,14 +100,14 @@ export class Applier implements PolledComponent {
   /** Called when a snapshot has replaced the state. */
   onStateReplaced(): void {
     this.#stateGeneration++;
-    this.#isReplaced = true;
+    this.#isStateReplaced = true;
     this.#current = undefined;
     this.#block = [];
-    this.#at = 0;
+    this.#blockOffset = 0;
   }
 
   isIdle(raft: Raft): boolean {
-    return this.isBetweenEntries && this.#isCaughtUp && !this.#isReplaced && this.#state.appliedIndex >= raft.commitIndex;
+    return this.isBetweenEntries && this.#isCaughtUp && !this.#isStateReplaced && this.#state.appliedIndex >= raft.commitIndex;
   }
 
   deadline(): number {
@@ -115,15 +115,15 @@ export class Applier implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
-    this.#isReplaced = false;
-    const deleted = this.#state.kv?.leasedKeysDeleted;
+    this.#isStateReplaced = false;
+    const leasedKeysDeletedBefore = this.#state.kv?.leasedKeysDeleted;
     const term = this.#term;
     const { hasCaughtUp } = raft;
     const hasMore = this.#run();
     // Writes may be waiting for a new term or for catch-up, and have already been polled in this
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
-    if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#expediteCommit(raft);
+    if (this.#state.kv?.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
     this.#state.onApplied();
     if (!this.#isCaughtUp) this.#checkCaughtUp(now);
     this.#options.onApplied();
@@ -151,13 +151,13 @@ export class Applier implements PolledComponent {
     const { raft, now } = this.#options;
     if (!this.#state.isReady || this.#options.isSuspended()) return false;
     const deadline = now() + APPLY_ITERATION_MS_MAX;
-    let remaining = this.#options.iterationRecordsMax ?? Number.POSITIVE_INFINITY;
+    let remainingRecords = this.#options.iterationRecordsMax ?? Number.POSITIVE_INFINITY;
     for (;;) {
       if (this.#current !== undefined) {
-        if (remaining <= 0) return true;
-        const slice = Math.min(APPLY_SLICE_RECORDS, remaining);
-        remaining -= slice;
-        if (!this.#state.step(slice)) {
+        if (remainingRecords <= 0) return true;
+        const sliceRecords = Math.min(APPLY_SLICE_RECORDS, remainingRecords);
+        remainingRecords -= sliceRecords;
+        if (!this.#state.step(sliceRecords)) {
           if (now() >= deadline) return true;
           continue;
         }
@@ -173,7 +173,7 @@ export class Applier implements PolledComponent {
       // Completing the copy schedules another iteration.
       if (entry === undefined || this.#options.copyLag?.blocksApply === true) return false;
       if (now() >= deadline) return true;
-      this.#at++;
+      this.#blockOffset++;
       this.#begin(entry);
     }
   }
@@ -216,33 +216,33 @@ export class Applier implements PolledComponent {
    * a block of them can be cached.
    */
   #peek(index: number): Entry | undefined {
-    const entry = this.#block[this.#at];
+    const entry = this.#block[this.#blockOffset];
     if (entry?.index === index) return entry;
     const { raft } = this.#options;
     this.#block = raft.entries(index, raft.commitIndex, APPLY_READ_BYTES_MAX);
-    this.#at = 0;
+    this.#blockOffset = 0;
     if (this.#block.length === 0) this.#read(index);
     return this.#block[0];
   }
 
   #read(from: number): void {
-    if (this.#reading) return;
-    this.#reading = true;
+    if (this.#isReading) return;
+    this.#isReading = true;
     const { raft, storage } = this.#options;
     const generation = this.#stateGeneration;
     storage.read({ from, through: raft.commitIndex, bytesMax: APPLY_READ_BYTES_MAX }).then(
       (entries) => {
-        this.#reading = false;
+        this.#isReading = false;
         if (generation === this.#stateGeneration) {
           this.#block = entries;
-          this.#at = 0;
+          this.#blockOffset = 0;
         }
         this.#options.wake();
       },
       () => {
         // Storage reports its own failures, and entries superseded by a snapshot are no longer
         // needed.
-        this.#reading = false;
+        this.#isReading = false;
       },
     );
   }

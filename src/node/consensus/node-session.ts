@@ -36,8 +36,8 @@ export interface NodeSessionOptions {
 export class NodeSession {
   readonly #options: NodeSessionOptions;
   #session: SequenceRange["session"] | undefined;
-  #next = 1;
-  #acked = 0;
+  #nextSequence = 1;
+  #ackedSequence = 0;
   /** Ranges in sequence order. Those before `#head` are settled. */
   #ranges: SequenceRange[] = [];
   #head = 0;
@@ -72,11 +72,11 @@ export class NodeSession {
    */
   assign(record: Uint8Array, commands: number, now: number): SequenceRange | undefined {
     const session = this.#session;
-    if (session === undefined || this.#next + commands - 1 > this.#acked + NODE_SESSION_WINDOW) return undefined;
-    const first = this.#next;
-    assert(first > this.#acked, "an acknowledged sequence number is never reused");
-    writeBatchSession(record, { high: session.high, low: session.low, sequence: first, acked: this.#acked });
-    this.#next += commands;
+    if (session === undefined || this.#nextSequence + commands - 1 > this.#ackedSequence + NODE_SESSION_WINDOW) return undefined;
+    const first = this.#nextSequence;
+    assert(first > this.#ackedSequence, "an acknowledged sequence number is never reused");
+    writeBatchSession(record, { high: session.high, low: session.low, sequence: first, acked: this.#ackedSequence });
+    this.#nextSequence += commands;
     const range = { session, first, count: commands, sentAt: now, isSettled: false };
     this.#ranges.push(range);
     return range;
@@ -99,8 +99,8 @@ export class NodeSession {
     if (range.session !== this.#session) return;
     while (this.#head < this.#ranges.length && this.#ranges[this.#head]!.isSettled) {
       const { first, count } = this.#ranges[this.#head++]!;
-      assert(first === this.#acked + 1, "sequence numbers are acknowledged in order, without gaps");
-      this.#acked = first + count - 1;
+      assert(first === this.#ackedSequence + 1, "sequence numbers are acknowledged in order, without gaps");
+      this.#ackedSequence = first + count - 1;
     }
     if (this.#head < 1_024 && this.#head < this.#ranges.length) return;
     this.#ranges = this.#ranges.slice(this.#head);
@@ -139,8 +139,8 @@ export class NodeSession {
 
   #reset(): void {
     this.#session = undefined;
-    this.#next = 1;
-    this.#acked = 0;
+    this.#nextSequence = 1;
+    this.#ackedSequence = 0;
     this.#ranges = [];
     this.#head = 0;
   }

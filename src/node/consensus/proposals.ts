@@ -113,7 +113,7 @@ export class Proposals implements PolledComponent, PendingCalls {
   readonly #waiting = new TwoPriorityQueue<number>();
   readonly #wideWrites = new WideWrites();
   readonly #batches = new Map<number, Batch>();
-  readonly #calls = new Map<CallId, number>();
+  readonly #sequenceByCall = new Map<CallId, number>();
   /** Writes forwarded by other members while this node is leader. */
   readonly #forwarded: ForwardedWrites;
   /** Alternates between local and forwarded writes. */
@@ -128,7 +128,7 @@ export class Proposals implements PolledComponent, PendingCalls {
   /** Bytes forwarded in that term and not yet applied. */
   #forwardBytes = 0;
   #resendAt = Number.POSITIVE_INFINITY;
-  #proposedAt = Number.NEGATIVE_INFINITY;
+  #lastProposedAt = Number.NEGATIVE_INFINITY;
   #heldUntil = Number.POSITIVE_INFINITY;
   #nextSequence = 1;
   #pendingBytes = 0;
@@ -223,7 +223,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       isWide: call.isWide === true,
       isRelayed: call.isRelayed === true,
     });
-    this.#calls.set(call.call, sequence);
+    this.#sequenceByCall.set(call.call, sequence);
     const isHeldBack =
       call.call >= 0 && call.isUrgent !== true && this.#wideWrites.holdIfNeeded(call.call, sequence, call.isWide === true);
     if (!isHeldBack) this.#waiting.add(sequence, call.isUrgent === true);
@@ -241,7 +241,7 @@ export class Proposals implements PolledComponent, PendingCalls {
   }
 
   cancel(call: CallId): void {
-    const sequence = this.#calls.get(call);
+    const sequence = this.#sequenceByCall.get(call);
     if (sequence !== undefined) this.#remove(sequence);
   }
 
@@ -286,9 +286,9 @@ export class Proposals implements PolledComponent, PendingCalls {
 
   /** Records that the leader has received the lane's batches through this ordinal. */
   #acknowledge({ sent }: Lane, ordinal: number): void {
-    let acked = 0;
-    while (acked < sent.length && sent[acked]!.ordinal <= ordinal) acked++;
-    if (acked > 0) sent.splice(0, acked);
+    let ackedCount = 0;
+    while (ackedCount < sent.length && sent[ackedCount]!.ordinal <= ordinal) ackedCount++;
+    if (ackedCount > 0) sent.splice(0, ackedCount);
     if (!this.#hasUnacked()) this.#resendAt = Number.POSITIVE_INFINITY;
   }
 
@@ -376,11 +376,11 @@ export class Proposals implements PolledComponent, PendingCalls {
   /** Returns whether local writes are being held for the next round. */
   #isBatching(raft: Raft, now: number): boolean {
     if (this.#waiting.length === 0) return false;
-    if (raft.lastIndex > raft.commitIndex && now < this.#proposedAt + PROPOSAL_BATCH_DELAY_MS_MAX) {
-      this.#heldUntil = this.#proposedAt + PROPOSAL_BATCH_DELAY_MS_MAX;
+    if (raft.lastIndex > raft.commitIndex && now < this.#lastProposedAt + PROPOSAL_BATCH_DELAY_MS_MAX) {
+      this.#heldUntil = this.#lastProposedAt + PROPOSAL_BATCH_DELAY_MS_MAX;
       return true;
     }
-    this.#proposedAt = now;
+    this.#lastProposedAt = now;
     return false;
   }
 
@@ -493,7 +493,7 @@ export class Proposals implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     for (const [sequence, batch] of this.#batches) {
       if (batch.deadline <= now) {
         const wasProposed = batch.term !== 0 || batch.mayHaveApplied;
@@ -509,11 +509,11 @@ export class Proposals implements PolledComponent, PendingCalls {
             { mayHaveApplied: wasProposed },
           ),
         );
-      } else if (batch.deadline < next) next = batch.deadline;
+      } else if (batch.deadline < nextDeadline) nextDeadline = batch.deadline;
     }
     // Without a leader this queue is never drained, so abandoned batches would accumulate.
     if (this.#waiting.length > 2 * this.#batches.size + 1_000) this.#waiting.filter((sequence) => this.#batches.has(sequence));
-    return next;
+    return nextDeadline;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
@@ -533,7 +533,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (batch === undefined) return;
     this.#markQueued(batch);
     this.#batches.delete(sequence);
-    this.#calls.delete(batch.call);
+    this.#sequenceByCall.delete(batch.call);
     this.#wideWrites.remove(batch.call, sequence);
     this.#pendingBytes -= batch.record.byteLength;
     assert(this.#pendingBytes >= 0, "a batch releases no more bytes than it reserved");

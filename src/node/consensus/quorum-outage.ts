@@ -11,19 +11,20 @@ import type { NodeStatus, ToNode } from "../../protocol/messages.ts";
 import { NOT_CAUGHT_UP } from "./reads.ts";
 
 export class QuorumOutage {
-  #since: number | undefined;
+  #outageStartedAt: number | undefined;
   #hasCaughtUp = false;
 
   /** Must be called at the end of each iteration. */
   observe({ state, hasCaughtUp }: NodeStatus, now: number): void {
     this.#hasCaughtUp = hasCaughtUp === true;
-    this.#since = state.kind === "noQuorum" ? (this.#since ?? now) : undefined;
+    this.#outageStartedAt = state.kind === "noQuorum" ? (this.#outageStartedAt ?? now) : undefined;
   }
 
   /** Returns the error to fail the call with immediately, or undefined if it may wait. */
   rejection(call: ToNode, now: number): EngineError | undefined {
-    if (this.#since === undefined || now - this.#since <= toleratedOutageMs(call, this.#hasCaughtUp)) return undefined;
-    const message = `no quorum for ${Math.ceil(now - this.#since)} ms, which exceeds the call's timeout`;
+    if (this.#outageStartedAt === undefined || now - this.#outageStartedAt <= toleratedOutageMs(call, this.#hasCaughtUp))
+      return undefined;
+    const message = `no quorum for ${Math.ceil(now - this.#outageStartedAt)} ms, which exceeds the call's timeout`;
     const isCatchingUp = !this.#hasCaughtUp && "consistency" in call && call.consistency === "eventual";
     return new EngineError("UNAVAILABLE", isCatchingUp ? `${message}. ${NOT_CAUGHT_UP}` : message, { reason: "noQuorum" });
   }

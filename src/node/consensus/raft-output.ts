@@ -36,8 +36,8 @@ export class RaftOutput implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reads: Reads;
   readonly #snapshots: Snapshots;
-  #persisted: PersistedWrite[] = [];
-  #persisting = 0;
+  #persistedWrites: PersistedWrite[] = [];
+  #writesInFlight = 0;
   /** Submission times of the in-flight log writes, oldest first. Storage limits their number. */
   #writeStartTimes: number[] = [];
   #heldMessages: Message[] = [];
@@ -64,8 +64,8 @@ export class RaftOutput implements PolledComponent {
 
   /** Reports to Raft the log writes that became durable since the last iteration. */
   reportPersisted(raft: Raft): void {
-    if (this.#persisted.length === 0) return;
-    for (const { vote, last } of this.#persisted.splice(0)) {
+    if (this.#persistedWrites.length === 0) return;
+    for (const { vote, last } of this.#persistedWrites.splice(0)) {
       if (vote !== undefined) raft.onVotePersisted(vote);
       if (last !== undefined) raft.onPersisted(last);
     }
@@ -119,7 +119,7 @@ export class RaftOutput implements PolledComponent {
     const { state, storage } = this.#context;
     // Nothing already durable may wait behind this sync. Callers would also be unable to read
     // shared memory.
-    if (this.#persisting > 0 || this.#persisted.length > 0 || state.appliedIndex < raft.commitIndex) return false;
+    if (this.#writesInFlight > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
     if ((state.nextExpiry() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
     if (storage.appendInline?.(entries) !== true) return false;
@@ -132,7 +132,7 @@ export class RaftOutput implements PolledComponent {
   #persist(ready: Ready, now: number): void {
     const { vote, entries, messagesAfterPersist } = ready;
     if (vote === undefined && entries.length === 0) {
-      if (this.#persisting === 0) for (const message of messagesAfterPersist) this.#send(message);
+      if (this.#writesInFlight === 0) for (const message of messagesAfterPersist) this.#send(message);
       else this.#heldMessages.push(...messagesAfterPersist);
       return;
     }
@@ -142,9 +142,9 @@ export class RaftOutput implements PolledComponent {
     this.#heldMessages = [];
     const entry = entries.at(-1);
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
-    this.#persisting++;
+    this.#writesInFlight++;
     this.#writeStartTimes.push(now);
-    assert(this.#writeStartTimes.length === this.#persisting, "each write in flight has a start time");
+    assert(this.#writeStartTimes.length === this.#writesInFlight, "each write in flight has a start time");
     this.#context.storage.append({ vote, entries }).then(
       () => this.#onPersisted({ vote, last }, messages),
       // Raft assumes that these entries are being persisted. They are not, so this node can make no
@@ -159,12 +159,12 @@ export class RaftOutput implements PolledComponent {
    * two.
    */
   #onPersisted(persisted: PersistedWrite, messages: readonly Message[]): void {
-    this.#persisting--;
+    this.#writesInFlight--;
     this.#writeStartTimes.shift();
-    this.#persisted.push(persisted);
+    this.#persistedWrites.push(persisted);
     try {
       for (const message of messages) this.#send(message);
-      if (this.#persisting === 0) for (const message of this.#heldMessages.splice(0)) this.#send(message);
+      if (this.#writesInFlight === 0) for (const message of this.#heldMessages.splice(0)) this.#send(message);
     } catch (error) {
       return this.#context.fail(asEngineError(error));
     }

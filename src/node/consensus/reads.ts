@@ -71,8 +71,8 @@ export class Reads implements PolledComponent, PendingCalls {
    */
   #freshness: Freshness = { at: Number.NEGATIVE_INFINITY, wallAt: Number.NEGATIVE_INFINITY, index: 0 };
   /** The first read index since startup. No earlier process has applied more. */
-  #startIndex: number | undefined;
-  #isStartRequested = false;
+  #startupIndex: number | undefined;
+  #isStartupIndexRequested = false;
   #retryAt = 0;
   /**
    * Whether the state is holding back the reads in #arrived. Releasing them schedules an iteration
@@ -89,20 +89,22 @@ export class Reads implements PolledComponent, PendingCalls {
 
   /** Whether the state is at least as new as any that this member served before it started. */
   get hasCaughtUp(): boolean {
-    return this.#startIndex !== undefined && this.#options.applied().index >= this.#startIndex;
+    return this.#startupIndex !== undefined && this.#options.applied().index >= this.#startupIndex;
   }
 
   isIdle(raft: Raft): boolean {
-    return this.#arrived.length === 0 && !this.#needsStartIndex(raft);
+    return this.#arrived.length === 0 && !this.#needsStartupIndex(raft);
   }
 
   /** The next time to retry reads that found no leader. */
   deadline(raft: Raft): number {
-    return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartIndex(raft) ? this.#retryAt : Number.POSITIVE_INFINITY;
+    return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartupIndex(raft)
+      ? this.#retryAt
+      : Number.POSITIVE_INFINITY;
   }
 
-  #needsStartIndex(raft: Raft): boolean {
-    return this.#startIndex === undefined && !this.#isStartRequested && raft.leader !== undefined;
+  #needsStartupIndex(raft: Raft): boolean {
+    return this.#startupIndex === undefined && !this.#isStartupIndexRequested && raft.leader !== undefined;
   }
 
   add(read: PendingRead): void {
@@ -119,8 +121,8 @@ export class Reads implements PolledComponent, PendingCalls {
    * arrived.
    */
   poll(raft: Raft, now: number): void {
-    if (this.#needsStartIndex(raft) && now >= this.#retryAt) {
-      this.#isStartRequested = true;
+    if (this.#needsStartupIndex(raft) && now >= this.#retryAt) {
+      this.#isStartupIndexRequested = true;
       raft.requestRead(STARTUP_REQUEST_ID);
     }
     const isHeld = this.#options.isHeld();
@@ -146,9 +148,9 @@ export class Reads implements PolledComponent, PendingCalls {
   }
 
   onReadState(state: { readonly requestId: number; readonly index: number | undefined }, now: number): void {
-    this.#startIndex ??= state.index;
+    this.#startupIndex ??= state.index;
     if (state.requestId === STARTUP_REQUEST_ID) {
-      this.#isStartRequested = false;
+      this.#isStartupIndexRequested = false;
       if (state.index === undefined) this.#retryAt = now + this.#retryMs;
     }
     const batch = this.#awaitingIndex.get(state.requestId);
@@ -171,7 +173,7 @@ export class Reads implements PolledComponent, PendingCalls {
    * that finds none requests one, like a linearizable read.
    */
   #isFresh({ stalenessMsMax }: PendingRead, raft: Raft, now: number): boolean {
-    if (stalenessMsMax === undefined) return this.#startIndex !== undefined;
+    if (stalenessMsMax === undefined) return this.#startupIndex !== undefined;
     if (stalenessMsMax === ANY_STALENESS) return true;
     if (raft.leaseUntil() > now) {
       this.#freshness = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
@@ -182,8 +184,8 @@ export class Reads implements PolledComponent, PendingCalls {
 
   #freshIndex({ stalenessMsMax }: PendingRead): number {
     if (stalenessMsMax !== undefined) return stalenessMsMax === ANY_STALENESS ? 0 : this.#freshness.index;
-    assert(this.#startIndex !== undefined, "an eventual read waits for the startup read index");
-    return this.#startIndex;
+    assert(this.#startupIndex !== undefined, "an eventual read waits for the startup read index");
+    return this.#startupIndex;
   }
 
   #serveWhenApplied(read: PendingRead, index: number): void {
@@ -211,32 +213,32 @@ export class Reads implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     if (this.#pendingCount === 0) {
       this.#cancelled.clear();
-      return next;
+      return nextDeadline;
     }
-    const keep = (read: PendingRead, waitedFor: "leader" | "quorum" | "queue"): boolean => {
+    const keepOrExpire = (read: PendingRead, waitedFor: "leader" | "quorum" | "queue"): boolean => {
       if (read.deadline > now && !this.#cancelled.has(read.call)) {
-        next = Math.min(next, read.deadline);
+        nextDeadline = Math.min(nextDeadline, read.deadline);
         return true;
       }
       this.#pendingCount--;
       if (!this.#cancelled.delete(read.call)) this.#options.fail(read.call, this.#timeoutError(read, waitedFor));
       return false;
     };
-    this.#arrived = this.#arrived.filter((read) => keep(read, "leader"));
+    this.#arrived = this.#arrived.filter((read) => keepOrExpire(read, "leader"));
     for (const [id, batch] of this.#awaitingIndex) {
-      const reads = batch.reads.filter((read) => keep(read, "quorum"));
+      const reads = batch.reads.filter((read) => keepOrExpire(read, "quorum"));
       if (reads.length === 0) this.#awaitingIndex.delete(id);
       else if (reads.length < batch.reads.length) this.#awaitingIndex.set(id, { ...batch, reads });
     }
-    this.#awaitingApply = this.#awaitingApply.filter(({ read }) => keep(read, "queue"));
+    this.#awaitingApply = this.#awaitingApply.filter(({ read }) => keepOrExpire(read, "queue"));
     // All canceled reads that were still pending are now gone. The remaining IDs belong to reads
     // that were served before being canceled.
     this.#cancelled.clear();
-    if (this.#arrived.length > 0) next = Math.min(next, Math.max(now + 1, this.#retryAt));
-    return next;
+    if (this.#arrived.length > 0) nextDeadline = Math.min(nextDeadline, Math.max(now + 1, this.#retryAt));
+    return nextDeadline;
   }
 
   /** `waitedFor` is "queue" if this node has not applied what the response must reflect. */

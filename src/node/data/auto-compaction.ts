@@ -79,13 +79,13 @@ export class AutoCompactor {
     if (this.#limitsDiffer(machine)) return 0;
     const { readableFrom, revision } = machine;
     if (ageMs === Number.POSITIVE_INFINITY || revision - revisionsMin <= readableFrom) return Number.POSITIVE_INFINITY;
-    const last = this.#samples.at(-1)!;
+    const lastSample = this.#samples.at(-1)!;
     // Revisions since the last sample must be sampled soon, even if no more writes arrive.
-    const sampledAt = last.revision < revision ? last.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
+    const nextSampleAt = lastSample.revision < revision ? lastSample.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
     for (const sample of this.#samples) {
-      if (sample.revision > readableFrom) return Math.min(sample.clockMs + ageMs, sampledAt);
+      if (sample.revision > readableFrom) return Math.min(sample.clockMs + ageMs, nextSampleAt);
     }
-    return sampledAt;
+    return nextSampleAt;
   }
 
   /** Returns what a leader should propose at this lease clock reading, if anything. */

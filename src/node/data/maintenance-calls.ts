@@ -75,7 +75,7 @@ export class MaintenanceCalls {
    * Backups aborted for retaining too much history, with the limit that they exceeded. Each remains
    * until its caller cancels it.
    */
-  readonly #aborted = new Map<CallId, number>();
+  readonly #abortedBackups = new Map<CallId, number>();
   /** Bounded by the limit on callers' pending calls. */
   #chunkRequests: ChunkRequest[] = [];
   /** Under write load, no chunk is read before this time. */
@@ -110,7 +110,7 @@ export class MaintenanceCalls {
       if (isFinished) continue;
       const requests = this.#chunkRequests.filter(({ call }) => call.backup === id);
       this.cancel(id);
-      this.#aborted.set(id, max);
+      this.#abortedBackups.set(id, max);
       for (const { call } of requests) this.#fail(call.call, backupTooSlowError(max));
       return true;
     }
@@ -123,7 +123,7 @@ export class MaintenanceCalls {
     if (position >= 0) this.#hashes.splice(position, 1)[0]!.reader?.cancel();
     if (this.#chunkRequests.length > 0)
       this.#chunkRequests = this.#chunkRequests.filter(({ call }) => call.call !== id && call.backup !== id);
-    this.#aborted.delete(id);
+    this.#abortedBackups.delete(id);
     const backup = this.#backups.get(id);
     if (backup === undefined) return;
     this.#backups.delete(id);
@@ -144,13 +144,13 @@ export class MaintenanceCalls {
     if (pending === undefined) return false;
     const { call } = pending;
     if (pending.reader === undefined) {
-      const started = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
-      if ("rejected" in started) {
+      const hasherOrRejection = this.#machine.hash(call.revision === 0 ? undefined : call.revision);
+      if ("rejected" in hasherOrRejection) {
         this.#hashes.shift();
-        this.#fail(call.call, readRejectionError(started, call.revision));
+        this.#fail(call.call, readRejectionError(hasherOrRejection, call.revision));
         return this.#hashes.length > 0;
       }
-      pending.reader = started;
+      pending.reader = hasherOrRejection;
     }
     const { reader } = pending;
     if (!reader.step(HASH_SLICE_RECORDS)) return true;
@@ -195,7 +195,7 @@ export class MaintenanceCalls {
 
   #readChunk(call: BackupCall, now: number): void {
     const backup = this.#backups.get(call.backup);
-    const retainedBytesMax = this.#aborted.get(call.backup);
+    const retainedBytesMax = this.#abortedBackups.get(call.backup);
     if (retainedBytesMax !== undefined) return this.#fail(call.call, backupTooSlowError(retainedBytesMax));
     if (backup === undefined) {
       const timeoutMs = BACKUP_IDLE_MS;

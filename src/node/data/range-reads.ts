@@ -100,13 +100,13 @@ export class RangeReads {
   /** Reads for about one iteration's budget. Returns whether more can be done immediately. */
   step(now: () => number): boolean {
     if (this.#queue.length === 0) return false;
-    const until = now() + RANGE_ITERATION_MS_MAX;
-    let records = this.#iterationRecords;
+    const iterationDeadline = now() + RANGE_ITERATION_MS_MAX;
+    let remainingRecords = this.#iterationRecords;
     const unfinished: QueuedRead[] = [];
     /** Reads whose threads have not yet consumed earlier responses. */
     const blocked: QueuedRead[] = [];
     let position = 0;
-    while (position < this.#queue.length && records > 0) {
+    while (position < this.#queue.length && remainingRecords > 0) {
       const queued = this.#queue[position++]!;
       if (this.unread.freeBytes(queued.call.call) <= 0) {
         blocked.push(queued);
@@ -118,11 +118,12 @@ export class RangeReads {
       }
       queued.reader ??= this.#createReader(queued.call);
       if (queued.reader !== undefined) {
-        if (queued.reader.step(this.#sliceRecords)) this.#finish(queued.call, queued.reader, until - RANGE_ITERATION_MS_MAX);
+        if (queued.reader.step(this.#sliceRecords))
+          this.#finish(queued.call, queued.reader, iterationDeadline - RANGE_ITERATION_MS_MAX);
         else unfinished.push(queued);
       }
-      records -= this.#sliceRecords;
-      if (now() >= until) break;
+      remainingRecords -= this.#sliceRecords;
+      if (now() >= iterationDeadline) break;
     }
     // Reads that were not reached go first next time.
     this.#queue = blocked.concat(this.#queue.slice(position), unfinished);
@@ -228,13 +229,13 @@ export class RangeReads {
   /** Fails calls that have timed out and releases idle pins. Returns the next deadline. */
   expire(now: number): number {
     if (now < this.#expireAt) return this.#expireAt;
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     this.#queue = this.#queue.filter((queued) => {
       // A range does not time out while waiting for its caller's thread to consume earlier
       // responses.
       const isBlocked = this.unread.freeBytes(queued.call.call) <= 0;
       if (queued.deadline > now || isBlocked) {
-        next = Math.min(next, isBlocked ? now + READ_BACKPRESSURE_RECHECK_MS : queued.deadline);
+        nextDeadline = Math.min(nextDeadline, isBlocked ? now + READ_BACKPRESSURE_RECHECK_MS : queued.deadline);
         return true;
       }
       queued.reader?.cancel();
@@ -245,7 +246,7 @@ export class RangeReads {
       );
       return false;
     });
-    this.#expireAt = Math.min(next, this.#scanPins.expire(now), this.#valuePins.expire(now));
+    this.#expireAt = Math.min(nextDeadline, this.#scanPins.expire(now), this.#valuePins.expire(now));
     return this.#expireAt;
   }
 

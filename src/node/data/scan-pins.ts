@@ -22,7 +22,7 @@ interface ScanPin {
 export class ScanPins {
   /** Oldest first. */
   readonly #pins = new Map<CallId, ScanPin>();
-  readonly #counts = new Map<string, number>();
+  readonly #countByOwner = new Map<string, number>();
 
   get count(): number {
     return this.#pins.size;
@@ -44,7 +44,7 @@ export class ScanPins {
    * pinned.
    */
   acquire(scan: CallId, createPin: () => Pin | undefined, now: number, quota?: UserQuota): number {
-    const count = quota === undefined ? 0 : (this.#counts.get(quota.owner) ?? 0);
+    const count = quota === undefined ? 0 : (this.#countByOwner.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX) {
       throw new EngineError("OVERLOADED", `too many scans on this node (limit ${SCANS_MAX})`, {
@@ -55,7 +55,7 @@ export class ScanPins {
     }
     const acquired = createPin();
     if (acquired !== undefined) this.#pins.set(scan, { pin: acquired, owner: quota?.owner, usedAt: now });
-    if (acquired !== undefined && quota !== undefined) this.#counts.set(quota.owner, count + 1);
+    if (acquired !== undefined && quota !== undefined) this.#countByOwner.set(quota.owner, count + 1);
     return now + SCAN_PIN_IDLE_MS;
   }
 
@@ -64,10 +64,10 @@ export class ScanPins {
     entry?.pin.release();
     this.#pins.delete(scan);
     if (entry?.owner === undefined) return;
-    const remaining = this.#counts.get(entry.owner)! - 1;
+    const remaining = this.#countByOwner.get(entry.owner)! - 1;
     assert(remaining >= 0, "each of a user's scans is counted");
-    if (remaining === 0) this.#counts.delete(entry.owner);
-    else this.#counts.set(entry.owner, remaining);
+    if (remaining === 0) this.#countByOwner.delete(entry.owner);
+    else this.#countByOwner.set(entry.owner, remaining);
   }
 
   releaseAll(): void {
@@ -85,12 +85,12 @@ export class ScanPins {
 
   /** Releases the pins of idle scans. Returns the next deadline. */
   expire(now: number): number {
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     for (const [scan, { usedAt }] of this.#pins) {
       const idleAt = usedAt + SCAN_PIN_IDLE_MS;
       if (idleAt <= now) this.release(scan);
-      else next = Math.min(next, idleAt);
+      else nextDeadline = Math.min(nextDeadline, idleAt);
     }
-    return next;
+    return nextDeadline;
   }
 }

@@ -18,7 +18,7 @@ interface ProgressTimer {
 
 export class NodeWatches {
   readonly #post: (message: FromNode) => void;
-  readonly #progress = new Map<number, ProgressTimer>();
+  readonly #progressTimers = new Map<number, ProgressTimer>();
   readonly #deadlines = new DeadlineHeap<ProgressTimer>();
   readonly #hub: WatchHub;
   #progressCheckedAt = Number.NEGATIVE_INFINITY;
@@ -47,7 +47,7 @@ export class NodeWatches {
     this.#post({ kind: "watchCreated", call: id, revision });
     if (progressMs === 0 || progressMs === Number.POSITIVE_INFINITY) return;
     const progress = { id, intervalMs: progressMs, deadline: now + progressMs, heapIndex: -1 };
-    this.#progress.set(id, progress);
+    this.#progressTimers.set(id, progress);
     this.#deadlines.add(progress);
   }
 
@@ -95,23 +95,23 @@ export class NodeWatches {
   #requestDueProgress(now: number): void {
     const hub = this.#hub;
     this.#progressCheckedAt = now;
-    for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
-      this.#deadlines.remove(due);
-      const silentSince = Math.max(hub.lastSentAt(due.id), due.deadline - due.intervalMs);
-      const isSilent = silentSince + due.intervalMs <= now;
+    for (let timer = this.#deadlines.first; timer !== undefined && timer.deadline <= now; timer = this.#deadlines.first) {
+      this.#deadlines.remove(timer);
+      const silentSince = Math.max(hub.lastSentAt(timer.id), timer.deadline - timer.intervalMs);
+      const isSilent = silentSince + timer.intervalMs <= now;
       // A watch without credit is not being read, so progress notifications would pile up.
-      if (isSilent && hub.hasCredit(due.id)) hub.requestProgress(due.id);
-      due.deadline = (isSilent ? now : silentSince) + due.intervalMs;
+      if (isSilent && hub.hasCredit(timer.id)) hub.requestProgress(timer.id);
+      timer.deadline = (isSilent ? now : silentSince) + timer.intervalMs;
       // Guarantees that the loop terminates even with a very short interval.
-      due.deadline = Math.max(due.deadline, now + 1);
-      this.#deadlines.add(due);
+      timer.deadline = Math.max(timer.deadline, now + 1);
+      this.#deadlines.add(timer);
     }
   }
 
   #cancelProgress(id: number): void {
-    const progress = this.#progress.get(id);
+    const progress = this.#progressTimers.get(id);
     if (progress === undefined) return;
-    this.#progress.delete(id);
+    this.#progressTimers.delete(id);
     this.#deadlines.remove(progress);
   }
 

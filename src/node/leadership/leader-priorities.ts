@@ -32,9 +32,9 @@ export class LeaderPriorities implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, PriorityReport>();
   #term = 0;
-  #reportAt = 0;
+  #nextReportAt = 0;
   #nextAttemptAt = 0;
-  #backoff = PRIORITY_BACKOFF_TIMEOUTS_MIN;
+  #backoffTimeouts = PRIORITY_BACKOFF_TIMEOUTS_MIN;
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -46,16 +46,16 @@ export class LeaderPriorities implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     if (raft.role === "leader") this.#maybeTransfer(raft, now);
-    else if (now >= this.#reportAt) this.#report(raft, now);
+    else if (now >= this.#nextReportAt) this.#report(raft, now);
   }
 
   deadline(raft: Raft): number {
-    return raft.role === "leader" ? Number.POSITIVE_INFINITY : this.#reportAt;
+    return raft.role === "leader" ? Number.POSITIVE_INFINITY : this.#nextReportAt;
   }
 
   #report(raft: Raft, now: number): void {
     const { options, phase, storage, identity, send } = this.#context;
-    this.#reportAt = now + PRIORITY_REPORT_TIMEOUTS * options.electionTimeoutMs;
+    this.#nextReportAt = now + PRIORITY_REPORT_TIMEOUTS * options.electionTimeoutMs;
     const canLead = phase === "open" && !storage.full && identity.isDiverged !== true;
     if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", encodePriority(options.priority));
   }
@@ -90,9 +90,9 @@ export class LeaderPriorities implements PolledComponent {
     if (best === undefined || raft.transferLeadership(best[0]) !== undefined) return;
     // Reset the backoff after a long enough stable period.
     if (now >= this.#nextAttemptAt + PRIORITY_BACKOFF_TIMEOUTS_MAX * electionTimeoutMs)
-      this.#backoff = PRIORITY_BACKOFF_TIMEOUTS_MIN;
-    this.#nextAttemptAt = now + this.#backoff * electionTimeoutMs;
-    this.#backoff = nextBackoff(this.#backoff, PRIORITY_BACKOFF_TIMEOUTS_MIN, PRIORITY_BACKOFF_TIMEOUTS_MAX);
+      this.#backoffTimeouts = PRIORITY_BACKOFF_TIMEOUTS_MIN;
+    this.#nextAttemptAt = now + this.#backoffTimeouts * electionTimeoutMs;
+    this.#backoffTimeouts = nextBackoff(this.#backoffTimeouts, PRIORITY_BACKOFF_TIMEOUTS_MIN, PRIORITY_BACKOFF_TIMEOUTS_MAX);
     const fields = { name: identity.name, to: best[0], priority: best[1].priority };
     post({ kind: "log", level: "info", message: "transferring leadership to a member with a higher priority", fields });
   }

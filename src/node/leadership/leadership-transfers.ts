@@ -119,12 +119,12 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     for (const [call, transfer] of this.#transfers) {
       if (now >= transfer.deadline) this.#fail(call, transferTimeoutError(transfer));
-      else next = Math.min(next, transfer.deadline);
+      else nextDeadline = Math.min(nextDeadline, transfer.deadline);
     }
-    return next;
+    return nextDeadline;
   }
 
   #advance(call: CallId, transfer: Transfer, raft: Raft, leader: MemberId, now: number): void {
@@ -133,7 +133,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     if (isFulfilled(transfer, leader)) {
       // The new leader cannot be relied on until it has committed an entry.
       if (raft.termAt(raft.commitIndex) !== raft.term) return;
-      if (transfer.leaderConfirmed !== "yes" && raft.leaseUntil() <= now) return this.#confirm(call, transfer, now);
+      if (transfer.leaderConfirmed !== "yes" && raft.leaseUntil() <= now) return this.#confirmLeader(call, transfer, now);
       this.#transfers.delete(call);
       this.#context.post({ kind: "leaderMoved", call });
       return;
@@ -152,7 +152,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     }
   }
 
-  #confirm(call: CallId, transfer: Transfer, now: number): void {
+  #confirmLeader(call: CallId, transfer: Transfer, now: number): void {
     if (transfer.leaderConfirmed === "pending") return;
     transfer.leaderConfirmed = "pending";
     // The read times out after the transfer request, whose error reports whether a transfer may

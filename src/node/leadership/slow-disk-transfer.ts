@@ -22,7 +22,7 @@ export class SlowDiskTransfer implements PolledComponent {
   readonly #output: RaftOutput;
   readonly #fullMembers: FullMembers;
   #nextAttemptAt = 0;
-  #backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+  #backoffTimeouts = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
 
   constructor(context: NodeContext, output: RaftOutput, fullMembers: FullMembers) {
     this.#context = context;
@@ -36,7 +36,7 @@ export class SlowDiskTransfer implements PolledComponent {
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.role !== "leader" && this.#backoff === SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+    return raft.role !== "leader" && this.#backoffTimeouts === SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
   }
 
   poll(raft: Raft, now: number): void {
@@ -48,10 +48,10 @@ export class SlowDiskTransfer implements PolledComponent {
     if (!isSlow && !this.#isFull) {
       // Reset the backoff once the disk has been healthy for long enough.
       if (
-        this.#backoff > SLOW_DISK_BACKOFF_TIMEOUTS_MIN &&
+        this.#backoffTimeouts > SLOW_DISK_BACKOFF_TIMEOUTS_MIN &&
         now >= this.#nextAttemptAt + SLOW_DISK_BACKOFF_TIMEOUTS_MAX * electionTimeoutMs
       )
-        this.#backoff = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
+        this.#backoffTimeouts = SLOW_DISK_BACKOFF_TIMEOUTS_MIN;
       return;
     }
     if (raft.role !== "leader" || phase !== "open" || now < this.#nextAttemptAt) return;
@@ -59,8 +59,8 @@ export class SlowDiskTransfer implements PolledComponent {
       this.#nextAttemptAt = now + electionTimeoutMs; // No other member can take over.
       return;
     }
-    this.#nextAttemptAt = now + this.#backoff * electionTimeoutMs;
-    this.#backoff = nextBackoff(this.#backoff, SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX);
+    this.#nextAttemptAt = now + this.#backoffTimeouts * electionTimeoutMs;
+    this.#backoffTimeouts = nextBackoff(this.#backoffTimeouts, SLOW_DISK_BACKOFF_TIMEOUTS_MIN, SLOW_DISK_BACKOFF_TIMEOUTS_MAX);
   }
 
   deadline(raft: Raft): number {

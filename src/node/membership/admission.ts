@@ -23,7 +23,7 @@ const PROTOCOL_VERSION = 1;
 export class Admission implements PolledComponent {
   readonly #context: NodeContext;
   readonly #bootstrapLogger: BootstrapLogger;
-  readonly #levels: FeatureLevels;
+  readonly #featureLevels: FeatureLevels;
   /** Each member's latest handshake. */
   readonly #hellos = new Map<MemberId, Hello>();
   /** Members that deny this one's membership, and when each last did so. */
@@ -46,7 +46,7 @@ export class Admission implements PolledComponent {
     this.#context = context;
     this.#onDialed = dependencies.onDialed;
     this.#bootstrapLogger = dependencies.bootstrapLogger;
-    this.#levels = dependencies.levels;
+    this.#featureLevels = dependencies.levels;
   }
 
   hello(): Hello {
@@ -77,7 +77,7 @@ export class Admission implements PolledComponent {
       return "joining: this node has not yet learned that it is a member";
     }
     if (hello.clusterId !== identity.clusterId) {
-      this.#bootstrapLogger.onOtherCluster(hello.name, `it is a member of cluster ${hello.clusterId}`);
+      this.#bootstrapLogger.onClusterMismatch(hello.name, `it is a member of cluster ${hello.clusterId}`);
       return this.#describeClusterMismatch(hello.clusterId);
     }
     if (hello.memberId === identity.memberId) return `member: this is ${hello.name} itself, or a copy of its data directory`;
@@ -86,7 +86,7 @@ export class Admission implements PolledComponent {
     if (recorded.incarnation !== hello.incarnation) {
       return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
     }
-    return this.#levels.checkHello(hello) ?? this.#recordHello(hello);
+    return this.#featureLevels.checkHello(hello) ?? this.#recordHello(hello);
   }
 
   /** Builds the rejection message for a member of another cluster. */
@@ -107,7 +107,7 @@ export class Admission implements PolledComponent {
   #admitUnknownPeer(hello: Hello, raft: Raft): string | undefined {
     const { memberId, name, peerAddress } = hello;
     if (raft.leader !== undefined && raft.leader !== memberId) return `unknown: ${name} is not a member`;
-    const levelRejection = this.#levels.checkHello(hello);
+    const levelRejection = this.#featureLevels.checkHello(hello);
     if (levelRejection !== undefined) return levelRejection;
     if (!this.#unknownPeers.has(memberId)) {
       const [oldest] = this.#unknownPeers.keys();
@@ -128,7 +128,7 @@ export class Admission implements PolledComponent {
 
   #recordHello(hello: Hello): undefined {
     this.#deniedAt.delete(hello.memberId);
-    this.#levels.onHello(hello);
+    this.#featureLevels.onHello(hello);
     this.#hellos.set(hello.memberId, hello);
     this.limitLeaderLease();
   }
@@ -144,22 +144,22 @@ export class Admission implements PolledComponent {
    */
   limitLeaderLease(): void {
     const { raft } = this.#context;
-    let shortest = Number.POSITIVE_INFINITY;
+    let shortestTimeoutMs = Number.POSITIVE_INFINITY;
     for (const { id } of raft?.configuration.members ?? [])
-      shortest = Math.min(shortest, this.#hellos.get(id)?.electionTimeoutMs ?? Number.POSITIVE_INFINITY);
-    raft?.limitLease(shortest);
+      shortestTimeoutMs = Math.min(shortestTimeoutMs, this.#hellos.get(id)?.electionTimeoutMs ?? Number.POSITIVE_INFINITY);
+    raft?.limitLease(shortestTimeoutMs);
   }
 
   /** Called when a peer has rejected this member's handshake. */
   onRejected(peer: MemberId, reason: string): void {
     const { phase, raft } = this.#context;
     if (phase !== "open") return;
-    this.#levels.onRejected(peer, reason);
+    this.#featureLevels.onRejected(peer, reason);
     const [kind, ...rest] = reason.split(": ");
     const name = raft?.configuration.members.find(({ id }) => id === peer)?.name ?? peer;
     // Startup scripts for etcd wait for this error.
-    if (kind === "cluster") this.#bootstrapLogger.onOtherCluster(name, rest.join(": "), "cluster ID mismatch");
-    if (kind === "incarnation") this.#bootstrapLogger.onLost(name, rest.join(": "));
+    if (kind === "cluster") this.#bootstrapLogger.onClusterMismatch(name, rest.join(": "), "cluster ID mismatch");
+    if (kind === "incarnation") this.#bootstrapLogger.onDataDirectoryMismatch(name, rest.join(": "));
     if (kind === "unknown") this.#onDenied(peer);
   }
 
@@ -182,8 +182,8 @@ export class Admission implements PolledComponent {
     // A node that has just joined may hear from peers that do not know it yet, and at first its own
     // log does not list it either.
     if (this.#deniedAt.size === 0 || raft.lastIndex < (identity.joinedIndex ?? 0)) return false;
-    const since = environment.clock.now() - PEER_REJECTION_VALID_MS;
-    const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
+    const cutoff = environment.clock.now() - PEER_REJECTION_VALID_MS;
+    const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= cutoff;
     const { incoming, learners, learnersNext } = raft.configuration;
     const isLeaving = ![...incoming, ...learners, ...learnersNext].includes(identity.memberId);
     return (
@@ -213,7 +213,7 @@ export class Admission implements PolledComponent {
     // The feature level may have risen since a peer was admitted. Drop its connections so that it
     // goes through admission again.
     const compatible = peers.filter(
-      ({ id }) => !this.#hellos.has(id) || this.#levels.checkHello(this.#hellos.get(id)!) === undefined,
+      ({ id }) => !this.#hellos.has(id) || this.#featureLevels.checkHello(this.#hellos.get(id)!) === undefined,
     );
     if (compatible.length < peers.length) this.#context.transport?.setPeers(compatible);
     this.#context.transport?.setPeers(peers);

@@ -52,8 +52,8 @@ export class Autopilot implements PolledComponent {
     // two checks.
     const intervalMs = this.#context.options.electionTimeoutMs;
     const elapsedMs = Math.min(now - this.#checkedAt, 2 * intervalMs);
-    const missing = raft.progress().filter(({ active }) => !active);
-    this.#unreachableMs = new Map(missing.map(({ id }) => [id, (this.#unreachableMs.get(id) ?? 0) + elapsedMs]));
+    const inactiveMembers = raft.progress().filter(({ active }) => !active);
+    this.#unreachableMs = new Map(inactiveMembers.map(({ id }) => [id, (this.#unreachableMs.get(id) ?? 0) + elapsedMs]));
     this.#checkedAt = now;
     this.#nextCheckAt = now + intervalMs;
     // Only one change at a time. The next check comes soon.

@@ -58,14 +58,14 @@ export class BootstrapLogger {
   }
 
   /** Reports a peer that belongs to, or is waiting for, a different cluster. */
-  onOtherCluster(name: string, reason: string, error?: string): void {
+  onClusterMismatch(name: string, reason: string, error?: string): void {
     const isBootstrapped = this.#context.raft !== undefined;
     const message = isBootstrapped ? "peer belongs to a different cluster" : "peer has a different bootstrap list or backup";
     this.#warnOnce(message, name, reason, error);
   }
 
   /** Reports a peer whose cluster knows this member with a different data directory. */
-  onLost(name: string, reason: string): void {
+  onDataDirectoryMismatch(name: string, reason: string): void {
     this.#warnOnce("peer rejected this member: it has recorded a different data directory", name, reason);
   }
 

@@ -221,7 +221,7 @@ export class ClusterBootstrap {
       return { kind: "other", reason: `it is waiting for a cluster with ${OTHER_TOKEN}` };
     const hasChanged = peer.lastRequest?.member.incarnation !== member.incarnation || peer.lastRequest.holds !== request.holds;
     peer.lastRequest = request;
-    if (this.#isBootstrapLeader) this.#decide();
+    if (this.#isBootstrapLeader) this.#proposeOrActivate();
     else if (hasChanged && peer.name === this.#bootstrapLeader) this.#pollNow(peer);
     const { phase, clusterId, initialBase } = this.#identity;
     const isListed = initialBase?.configuration.members.some(({ incarnation }) => incarnation === member.incarnation) === true;
@@ -309,7 +309,7 @@ export class ClusterBootstrap {
   }
 
   /** Coordinator only. Proposes or activates the cluster as soon as all others are ready. */
-  #decide(): void {
+  #proposeOrActivate(): void {
     assert(this.#isBootstrapLeader, "only the coordinator proposes a cluster");
     const requests = this.#peers.flatMap((peer) => peer.lastRequest ?? []);
     if (this.#isClosed || this.#isSaving || requests.length < this.#peers.length) return;
@@ -323,7 +323,7 @@ export class ClusterBootstrap {
     }
     this.#save({ ...this.#identity, phase: "pending", clusterId: randomId(this.#options.random), initialBase: nextBase }, () => {
       for (const peer of this.#peers) this.#pollNow(peer);
-      this.#decide();
+      this.#proposeOrActivate();
     });
   }
 

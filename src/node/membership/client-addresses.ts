@@ -30,9 +30,9 @@ export class MemberAddresses implements PolledComponent {
   /** Leader only. Each member's announced addresses that are not yet in the log. */
   readonly #announced = new Map<MemberId, readonly string[]>();
   /** The last configuration that needed no change. There is nothing to do while it is in effect. */
-  #reconciled: Configuration | undefined;
+  #reconciledConfiguration: Configuration | undefined;
   #announcedTerm = -1;
-  #announceAt = 0;
+  #nextAnnounceAt = 0;
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -42,8 +42,8 @@ export class MemberAddresses implements PolledComponent {
   announce(addresses: readonly string[]): void {
     if (!areClientAddresses(addresses)) return;
     this.#localAddresses = [...addresses];
-    this.#reconciled = undefined;
-    this.#announceAt = 0;
+    this.#reconciledConfiguration = undefined;
+    this.#nextAnnounceAt = 0;
   }
 
   /** Handles a peer's announcement. The connection identifies the sender. */
@@ -52,17 +52,17 @@ export class MemberAddresses implements PolledComponent {
     if (addresses === undefined || raft.role !== "leader") return;
     if (!raft.configuration.members.some(({ id }) => id === from)) return;
     this.#announced.set(from, addresses);
-    this.#reconciled = undefined;
+    this.#reconciledConfiguration = undefined;
   }
 
   /** Returns whether the configuration matches all announcements. */
   isIdle(raft: Raft): boolean {
-    return raft.configuration === this.#reconciled && this.#announced.size === 0;
+    return raft.configuration === this.#reconciledConfiguration && this.#announced.size === 0;
   }
 
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader") this.#announced.clear();
-    if (raft.configuration === this.#reconciled || this.#context.phase !== "open") return;
+    if (raft.configuration === this.#reconciledConfiguration || this.#context.phase !== "open") return;
     if (raft.role === "leader") this.#propose(raft);
     else this.#sendAnnouncement(raft, now);
   }
@@ -78,7 +78,7 @@ export class MemberAddresses implements PolledComponent {
       }
       this.#announced.delete(id);
     }
-    this.#reconciled = raft.configuration;
+    this.#reconciledConfiguration = raft.configuration;
   }
 
   #sendAnnouncement(raft: Raft, now: number): void {
@@ -86,21 +86,25 @@ export class MemberAddresses implements PolledComponent {
     const recorded =
       this.#localAddresses === undefined ? undefined : raft.configuration.members.find(({ id }) => id === identity.memberId);
     if (recorded === undefined || areEqual(recorded.clientAddresses, this.#localAddresses!)) {
-      this.#reconciled = raft.configuration;
+      this.#reconciledConfiguration = raft.configuration;
       return;
     }
-    if (raft.leader === undefined || (this.#announcedTerm === raft.term && now < this.#announceAt)) return;
+    if (raft.leader === undefined || (this.#announcedTerm === raft.term && now < this.#nextAnnounceAt)) return;
     this.#announcedTerm = raft.term;
-    this.#announceAt = now + options.electionTimeoutMs;
+    this.#nextAnnounceAt = now + options.electionTimeoutMs;
     send(raft.leader, "urgent", encodeAnnounce(this.#localAddresses!));
   }
 
   /** Whatever the leader is waiting for triggers an iteration automatically. */
   deadline(raft: Raft): number {
-    if (this.#localAddresses === undefined || raft.configuration === this.#reconciled || this.#context.phase !== "open")
+    if (
+      this.#localAddresses === undefined ||
+      raft.configuration === this.#reconciledConfiguration ||
+      this.#context.phase !== "open"
+    )
       return Number.POSITIVE_INFINITY;
     if (raft.role === "leader" || raft.leader === undefined) return Number.POSITIVE_INFINITY;
-    return this.#announcedTerm === raft.term ? this.#announceAt : 0;
+    return this.#announcedTerm === raft.term ? this.#nextAnnounceAt : 0;
   }
 }
 

@@ -118,8 +118,8 @@ export class ClusterFormation implements NodeComponent {
         this.#options.onActive(identity, initialLog);
         this.#options.logger.onBootstrapped();
       },
-      onOtherCluster: (name, reason) => this.#options.logger.onOtherCluster(name, reason),
-      onRejected: (name, reason) => this.#options.logger.onLost(name, reason),
+      onOtherCluster: (name, reason) => this.#options.logger.onClusterMismatch(name, reason),
+      onRejected: (name, reason) => this.#options.logger.onDataDirectoryMismatch(name, reason),
       onLost: (reason) => this.#onLostDisk(reason),
       onFailed: (error) => this.#context.fail(error),
     });

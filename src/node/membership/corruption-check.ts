@@ -45,12 +45,12 @@ export class CorruptionCheck implements PolledComponent {
   /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
   divergedMembers: readonly MemberId[] = [];
   /** Whether this member has yet to compute its hash for this round. */
-  #isDue = false;
-  #reader: KvHasher | undefined;
+  #isHashPending = false;
+  #hasher: KvHasher | undefined;
   #nextSliceAt = 0;
   /** The term in which this member is leader, and when it starts its next round. */
   #leaderTerm = 0;
-  #checkAt = 0;
+  #nextCheckAt = 0;
   /** When a diverged member next requests the leader's state or transfers leadership. */
   #repairRetryAt = 0;
   /** When it stops requesting, unless a caller asks for the repair again. */
@@ -64,22 +64,22 @@ export class CorruptionCheck implements PolledComponent {
   /** A custom state machine has no hash. */
   isIdle(raft: Raft): boolean {
     if (this.#context.state.kv === undefined) return true;
-    return this.#reader === undefined && isSingleMember(raft);
+    return this.#hasher === undefined && isSingleMember(raft);
   }
 
   poll(raft: Raft, now: number): void {
     // All other members have been removed. The hash would otherwise pin history forever.
-    if (isSingleMember(raft)) return this.#stop();
+    if (isSingleMember(raft)) return this.#abandonRound();
     if (raft.role === "leader") this.#maybeStartRound(raft, now);
-    if (this.#isDue && now >= this.#nextSliceAt) this.#hashSlice(raft);
+    if (this.#isHashPending && now >= this.#nextSliceAt) this.#hashSlice(raft);
     if (this.#context.identity.isDiverged === true && now >= this.#repairRetryAt) this.#pollRepair(raft, now);
   }
 
   deadline(raft: Raft): number {
     const needsRepair = this.#context.identity.isDiverged === true && (raft.role === "leader" || raft.needsSnapshot);
     return Math.min(
-      raft.role === "leader" ? this.#checkAt : Number.POSITIVE_INFINITY,
-      this.#isDue && this.#canHash() ? this.#nextSliceAt : Number.POSITIVE_INFINITY,
+      raft.role === "leader" ? this.#nextCheckAt : Number.POSITIVE_INFINITY,
+      this.#isHashPending && this.#canHash() ? this.#nextSliceAt : Number.POSITIVE_INFINITY,
       needsRepair ? this.#repairRetryAt : Number.POSITIVE_INFINITY,
     );
   }
@@ -88,20 +88,20 @@ export class CorruptionCheck implements PolledComponent {
     const intervalMs = this.#context.options.corruptionCheckMs ?? CORRUPTION_CHECK_INTERVAL_MS;
     if (raft.term !== this.#leaderTerm) {
       this.#leaderTerm = raft.term;
-      this.#checkAt = now + intervalMs * CORRUPTION_CHECK_FIRST_FRACTION;
+      this.#nextCheckAt = now + intervalMs * CORRUPTION_CHECK_FIRST_FRACTION;
     }
-    if (now < this.#checkAt) return;
-    this.#checkAt = now + intervalMs;
+    if (now < this.#nextCheckAt) return;
+    this.#nextCheckAt = now + intervalMs;
     this.#startRound({ term: raft.term, round: this.#round.round + 1, revision: this.#context.state.revision });
     this.#broadcast(raft, undefined);
   }
 
   #startRound({ term, round, revision }: Omit<DataHashFrame, "hash">): void {
-    this.#reader?.cancel();
-    this.#reader = undefined;
+    this.#hasher?.cancel();
+    this.#hasher = undefined;
     this.#round = { term, round, revision };
     this.#hashes.clear();
-    this.#isDue = true;
+    this.#isHashPending = true;
   }
 
   #broadcast(raft: Raft, hash: number | undefined): void {
@@ -129,36 +129,36 @@ export class CorruptionCheck implements PolledComponent {
   #hashSlice(raft: Raft): void {
     const { kv } = this.#context.state;
     if (kv === undefined || !this.#canHash()) return;
-    if (this.#reader === undefined) {
-      const started = kv.hash(this.#round.revision);
-      if ("rejected" in started) return this.#stop();
-      this.#reader = started;
+    if (this.#hasher === undefined) {
+      const hasherOrRejection = kv.hash(this.#round.revision);
+      if ("rejected" in hasherOrRejection) return this.#abandonRound();
+      this.#hasher = hasherOrRejection;
     }
-    const reader = this.#reader;
+    const reader = this.#hasher;
     const { clock } = this.#context.environment;
     const startedAt = clock.now();
     const isDone = reader.step(CORRUPTION_CHECK_SLICE_RECORDS);
     const endedAt = clock.now();
     this.#nextSliceAt = endedAt + Math.min(CORRUPTION_CHECK_PAUSE_MS_MAX, (endedAt - startedAt) * CORRUPTION_CHECK_PAUSE_FACTOR);
     if (isDone) {
-      this.#reader = undefined;
-      this.#isDue = false;
+      this.#hasher = undefined;
+      this.#isHashPending = false;
       this.#hashes.set(raft.id, reader.hash);
       this.#broadcast(raft, reader.hash);
       this.#compareHashes(raft);
-    } else if (kv.retainedBytes > Math.max(CORRUPTION_CHECK_PINNED_BYTES_MAX, kv.usedBytes)) this.#stop();
+    } else if (kv.retainedBytes > Math.max(CORRUPTION_CHECK_PINNED_BYTES_MAX, kv.usedBytes)) this.#abandonRound();
   }
 
   /** Withdraws this member from the current round. */
-  #stop(): void {
-    this.#reader?.cancel();
-    this.#reader = undefined;
-    this.#isDue = false;
+  #abandonRound(): void {
+    this.#hasher?.cancel();
+    this.#hasher = undefined;
+    this.#isHashPending = false;
   }
 
   /** Called when a snapshot has replaced the state, which invalidates the hash that this member reported. */
   onStateReplaced(raft: Raft): void {
-    this.#stop();
+    this.#abandonRound();
     this.#hashes.delete(raft.id);
     if (!this.isIdle(raft)) this.#broadcast(raft, undefined);
   }

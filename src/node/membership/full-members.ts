@@ -28,7 +28,7 @@ interface SpaceReport extends FullDiskFrame {
 export class FullMembers implements PolledComponent {
   readonly #context: NodeContext;
   readonly #reports = new Map<MemberId, SpaceReport>();
-  #reportAt = 0;
+  #nextReportAt = 0;
   #hasReported = false;
   /** Whether this member's quota is rejecting writes. Set by the owner. */
   isOverQuota = false;
@@ -70,7 +70,7 @@ export class FullMembers implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
-    if (this.#isFull ? now >= this.#reportAt : this.#hasReported) this.#broadcast(raft, now);
+    if (this.#isFull ? now >= this.#nextReportAt : this.#hasReported) this.#broadcast(raft, now);
     if (this.#reports.size > 0) this.#checkQuorumSpace(raft, now);
     else this.usedBytes = undefined;
   }
@@ -78,28 +78,28 @@ export class FullMembers implements PolledComponent {
   #broadcast(raft: Raft, now: number): void {
     const { storage, send } = this.#context;
     this.#hasReported = this.#isFull;
-    this.#reportAt = this.#isFull ? now + FULL_DISK_REPORT_INTERVAL_MS : 0;
-    const shortage = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
-    const frame = encodeFullDisk({ shortage, usedBytes: storage.diskBytes });
+    this.#nextReportAt = this.#isFull ? now + FULL_DISK_REPORT_INTERVAL_MS : 0;
+    const exhaustedResource = storage.full ? "disk" : this.isOverQuota ? "quota" : "nothing";
+    const frame = encodeFullDisk({ shortage: exhaustedResource, usedBytes: storage.diskBytes });
     for (const { id } of raft.configuration.members) if (id !== raft.id) send(id, "urgent", frame);
   }
 
   #checkQuorumSpace(raft: Raft, now: number): void {
     for (const [id, { expiresAt }] of this.#reports) if (expiresAt <= now) this.#reports.delete(id);
     this.#updatePeers();
-    const full = new Map([...this.#reports].filter(([, { shortage }]) => shortage === "disk"));
+    const fullDiskReports = new Map([...this.#reports].filter(([, { shortage }]) => shortage === "disk"));
     // A leader cannot count on members that are unresponsive or waiting for a snapshot, which their
     // disks may have no space for. Only the leader knows which these are.
     const unavailable = new Set(
       raft.progress().flatMap(({ id, active, nextIndex }) => (active && nextIndex >= raft.firstIndex ? [] : [id])),
     );
     const hasSpace = (id: MemberId): boolean =>
-      id === raft.id ? !this.#context.storage.full : !full.has(id) && !unavailable.has(id);
-    const [first] = full.values();
+      id === raft.id ? !this.#context.storage.full : !fullDiskReports.has(id) && !unavailable.has(id);
+    const [first] = fullDiskReports.values();
     this.usedBytes = tallyVotes(raft.configuration, hasSpace) === "won" ? undefined : first?.usedBytes;
   }
 
   deadline(): number {
-    return this.#isFull ? this.#reportAt : Number.POSITIVE_INFINITY;
+    return this.#isFull ? this.#nextReportAt : Number.POSITIVE_INFINITY;
   }
 }

@@ -60,7 +60,7 @@ export class JoinRequests implements PolledComponent {
   /** Nodes that the leader is to add to the configuration, each with a deadline. */
   readonly #requests = new Map<MemberId, PendingJoin>();
   /** Members that this leader added recently, and their deadlines for connecting. */
-  readonly #expected = new Map<MemberId, number>();
+  readonly #connectDeadlines = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
 
   constructor(context: NodeContext, lostDisks: LostDisks) {
@@ -123,8 +123,8 @@ export class JoinRequests implements PolledComponent {
   /** A member that has just joined is not responding yet, but its address is taken. */
   #validate(raft: Raft, applicant: Applicant): string | undefined {
     const now = this.#context.environment.clock.now();
-    for (const [id, deadline] of this.#expected) if (now > deadline) this.#expected.delete(id);
-    return validateApplicant(raft, applicant, (id) => this.#expected.has(id) || isMemberActive(raft, id));
+    for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);
+    return validateApplicant(raft, applicant, (id) => this.#connectDeadlines.has(id) || isMemberActive(raft, id));
   }
 
   isIdle(): boolean {
@@ -150,14 +150,19 @@ export class JoinRequests implements PolledComponent {
       else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
         // A lost learner of the same name is replaced now. A voter stays until the new member can
         // take over.
-        const lost = members.find((member) => member.name === record.name && learners.includes(member.id));
-        const added = findUnstartedMember(raft.configuration, record);
+        const lostLearner = members.find((member) => member.name === record.name && learners.includes(member.id));
+        const unstarted = findUnstartedMember(raft.configuration, record);
         const joined =
-          added === undefined
-            ? { ...record, promotable: lost?.promotable ?? record.promotable }
-            : { ...added, name: record.name, incarnation: record.incarnation, promotable: added.promotable && record.promotable };
-        const isRetained = (other: MemberId): boolean => other !== lost?.id && other !== joined.id;
-        this.#expected.set(joined.id, now + JOIN_REQUEST_TTL_MS);
+          unstarted === undefined
+            ? { ...record, promotable: lostLearner?.promotable ?? record.promotable }
+            : {
+                ...unstarted,
+                name: record.name,
+                incarnation: record.incarnation,
+                promotable: unstarted.promotable && record.promotable,
+              };
+        const isRetained = (other: MemberId): boolean => other !== lostLearner?.id && other !== joined.id;
+        this.#connectDeadlines.set(joined.id, now + JOIN_REQUEST_TTL_MS);
         raft.proposeConfiguration({
           voters: incoming,
           learners: [...learners.filter(isRetained), joined.id],
@@ -180,17 +185,17 @@ function validateApplicant(
   const { configuration } = raft;
   const { members, featureLevel: requiredLevel } = configuration;
   if (featureLevel < requiredLevel) return describeLevelMismatch(requiredLevel, featureLevel);
-  const added = findUnstartedMember(configuration, record);
+  const unstarted = findUnstartedMember(configuration, record);
   const usesSameAddress = (member: MemberRecord): boolean =>
     endpointsOverlap(member.peerAddress, record.peerAddress) && isAlive(member.id);
   const conflicting = members.find(
-    (member) => member !== added && (member.name === record.name ? !replaces : usesSameAddress(member)),
+    (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
   );
   if (conflicting !== undefined) {
     const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
     return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
   }
-  return added === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
+  return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
 }
 
 /** Returns the incarnations of the members that share a node's name. */
@@ -269,10 +274,10 @@ export class Joiner {
     const peerAddress = options.peer?.advertise ?? "";
     const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
     this.#request = { record, state, replaces: options.replacesLostDisk, lost: [], featureLevel: FEATURE_LEVEL };
-    const others = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([other, address]) =>
-      other === name ? [] : [address],
+    const otherAddresses = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([otherName, address]) =>
+      otherName === name ? [] : [address],
     );
-    this.#addresses = [...(options.join.length > 0 ? options.join : others), ...(identity.removedFrom ?? [])];
+    this.#addresses = [...(options.join.length > 0 ? options.join : otherAddresses), ...(identity.removedFrom ?? [])];
     this.#startedAt = context.environment.clock.now();
     this.#sendRequest();
   }

@@ -226,17 +226,17 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     for (const [call, { deadline, timeoutMs, wasSent }] of this.#pending) {
       if (now < deadline) {
-        next = Math.min(next, deadline);
+        nextDeadline = Math.min(nextDeadline, deadline);
         continue;
       }
       const message = `the membership change was not committed within ${timeoutMs} ms${wasSent ? "; it may still commit" : ""}`;
       const details = { timeoutMs, waitedFor: wasSent ? "quorum" : "leader" } as const;
       this.#fail(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasSent }));
     }
-    return next;
+    return nextDeadline;
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
@@ -276,13 +276,13 @@ export function isConfigurationSettled(raft: Raft): boolean {
 function isFulfilled({ incoming, learners, members, featureLevel }: Configuration, change: ClusterChange): boolean {
   if (change.what === "finishUpgrade") return featureLevel >= change.featureLevel;
   const { what, id } = change;
-  const has = (memberId: MemberId): boolean => members.some((member) => member.id === memberId);
+  const hasMember = (memberId: MemberId): boolean => members.some((member) => member.id === memberId);
   // Only the member itself can confirm a repair.
   if (what === "repair") return false;
-  if (what === "remove") return !has(id);
-  if (what === "replace") return !has(id) && has(change.by);
+  if (what === "remove") return !hasMember(id);
+  if (what === "replace") return !hasMember(id) && hasMember(change.by);
   if (what === "update") return members.some((member) => member.id === id && member.peerAddress === change.peerAddress);
-  if (what === "add") return has(id) || members.some((member) => isAddedAs(member, change));
+  if (what === "add") return hasMember(id) || members.some((member) => isAddedAs(member, change));
   return (what === "promote" ? incoming : learners).includes(id);
 }
 
@@ -302,19 +302,20 @@ function proposeChange(
   if (what === "add") return proposeAddition(raft, change);
   if (configuration.members.every((member) => member.id !== id)) return `member ${id} not found`;
   if (what === "replace" && !configuration.learners.includes(change.by)) return `learner ${change.by} not found`;
-  const next = applyChange(configuration, change);
-  if (next.voters.length === 0) return `${id} is the only voter`;
+  const nextConfiguration = applyChange(configuration, change);
+  if (nextConfiguration.voters.length === 0) return `${id} is the only voter`;
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `learner ${promoted} has not caught up`;
-  const reachable = next.voters.filter((voter) => isMemberActive(raft, voter)).length;
-  if (2 * reachable <= next.voters.length) return `only ${reachable} of the ${next.voters.length} resulting voters are reachable`;
-  if (!livenessCheck.isQuorumAlive(raft, next.voters)) return undefined;
+  const reachable = nextConfiguration.voters.filter((voter) => isMemberActive(raft, voter)).length;
+  if (2 * reachable <= nextConfiguration.voters.length)
+    return `only ${reachable} of the ${nextConfiguration.voters.length} resulting voters are reachable`;
+  if (!livenessCheck.isQuorumAlive(raft, nextConfiguration.voters)) return undefined;
   // A departing leader transfers leadership first, so that the others need not wait for an
   // election. The request is then resent, and the new leader proposes the change.
   const tryTransfer = (): boolean =>
     raft.proposalRejection() === "transferring" || raft.transferLeadership(undefined) === undefined;
-  if (!next.voters.includes(raft.id) && tryTransfer()) return undefined;
-  raft.proposeConfiguration(next);
+  if (!nextConfiguration.voters.includes(raft.id) && tryTransfer()) return undefined;
+  raft.proposeConfiguration(nextConfiguration);
   return undefined;
 }
 
@@ -393,24 +394,24 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
 function promoteLearners(raft: Raft, livenessCheck: LivenessCheck): void {
   const { learners, incoming, members } = raft.configuration;
   if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
-  const ready: MemberId[] = [];
+  const candidates: MemberId[] = [];
   for (const { id: by, name, promotable, isAdded } of members) {
     if (!hasCaughtUp(raft, by) || !learners.includes(by)) continue;
-    const lost = members.find((member) => member.name === name && member.id !== by);
-    if (lost === undefined) {
+    const replaced = members.find((member) => member.name === name && member.id !== by);
+    if (replaced === undefined) {
       if (promotable && isAdded === true) {
         proposeChange(raft, { what: "promote", id: by }, livenessCheck);
         return;
       }
-      if (promotable) ready.push(by);
-    } else if (!isMemberActive(raft, lost.id)) {
-      raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: lost.id, by }));
+      if (promotable) candidates.push(by);
+    } else if (!isMemberActive(raft, replaced.id)) {
+      raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
       return;
     }
   }
-  let voters = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + ready.length);
-  if (voters % 2 === 0) voters--;
-  const promoted = ready.slice(0, Math.max(0, voters - incoming.length));
+  let voterCount = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + candidates.length);
+  if (voterCount % 2 === 0) voterCount--;
+  const promoted = candidates.slice(0, Math.max(0, voterCount - incoming.length));
   if (promoted.length === 0) return;
   raft.proposeConfiguration({
     voters: [...incoming, ...promoted],

@@ -33,8 +33,8 @@ export async function recoverMember(
       ? await initializeIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
   // The others learn the current address when they admit this member.
-  const isKnown = stored.phase === "active" || options.peer === undefined;
-  const identity = isKnown ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
+  const keepsStoredAddress = stored.phase === "active" || options.peer === undefined;
+  const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const state = stateKind(options);
   const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });

@@ -60,7 +60,7 @@ export class Membership {
   readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
-  readonly #lagging: LaggingLearners;
+  readonly #laggingLearners: LaggingLearners;
 
   constructor(context: NodeContext, options: MembershipOptions) {
     this.#context = context;
@@ -99,7 +99,7 @@ export class Membership {
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
     this.#joinRequests = new JoinRequests(context, lostDisks);
-    this.#lagging = new LaggingLearners(context);
+    this.#laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
     this.parts = [
       this.#formation,
@@ -107,7 +107,7 @@ export class Membership {
       this.#changes,
       this.#joinRequests,
       new Autopilot(context),
-      this.#lagging,
+      this.#laggingLearners,
       this.#levels,
       this.#corruptionCheck,
       this.#admission,
@@ -136,7 +136,7 @@ export class Membership {
   }
 
   laggingLearners(): readonly string[] {
-    return this.#lagging.names();
+    return this.#laggingLearners.names();
   }
 
   featureLevels(): FeatureLevelState {

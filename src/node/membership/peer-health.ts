@@ -18,8 +18,8 @@ export class PeerProblems {
   readonly #problems = new Map<MemberId, string>();
   /** What has been logged for each member since it was last connected. */
   readonly #logged = new Map<MemberId, Set<string>>();
-  readonly #rejectionLog = new LogRateLimiter();
-  readonly #connectionLog = new LogRateLimiter();
+  readonly #rejectionLogLimiter = new LogRateLimiter();
+  readonly #connectionLogLimiter = new LogRateLimiter();
   #timer: Timer | undefined;
   /** One message per disconnected peer. Replaced with a new array on every change. */
   messages: readonly string[] = [];
@@ -52,7 +52,7 @@ export class PeerProblems {
   /** A peer connection is up. Startup scripts for etcd wait for this line. A flapping peer is logged rarely. */
   onConnected(peer: MemberId): void {
     const { environment, post } = this.#context;
-    const times = this.#connectionLog.record(peer, environment.clock.now());
+    const times = this.#connectionLogLimiter.record(peer, environment.clock.now());
     const fields = { "remote-peer-id": peer, peer: this.#describePeer(peer) ?? peer, times };
     if (times > 0) post({ kind: "log", level: "info", message: "established TCP streaming connection with remote peer", fields });
     this.onUp(peer);
@@ -61,7 +61,7 @@ export class PeerProblems {
   /** Logs a rejected inbound connection, because the dialing member may not see the reason. */
   onRejectedConnection({ ip, certificate, problem }: RejectedConnection): void {
     const { environment, post, wake } = this.#context;
-    const times = this.#rejectionLog.record(`${ip} ${certificate} ${problem}`, environment.clock.now());
+    const times = this.#rejectionLogLimiter.record(`${ip} ${certificate} ${problem}`, environment.clock.now());
     if (times === 0) return;
     const fields = { ip, ...(certificate === undefined ? {} : { certificate }), problem, times };
     post({ kind: "log", level: "warn", message: "rejected connection on peer endpoint", fields });

@@ -46,7 +46,7 @@ export class FullDisk implements PolledComponent {
   #retryAt = Number.POSITIVE_INFINITY;
   #isRetrying = false;
   /** Size of the reserve when the disk was found to be full. */
-  #reserveBytes = 0;
+  #initialReserveBytes = 0;
   #isCompacting = false;
   #reclaimAt = 0;
   #reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
@@ -57,10 +57,10 @@ export class FullDisk implements PolledComponent {
     this.#options = options;
     this.#context = context;
     context.storage.onFullChange(() => {
-      this.#onChange();
+      this.#onFullChange();
       context.wake();
     });
-    this.#onChange();
+    this.#onFullChange();
   }
 
   isIdle(): boolean {
@@ -124,7 +124,7 @@ export class FullDisk implements PolledComponent {
   accepts(message: Message): boolean {
     const { storage } = this.#context;
     if (!storage.full || message.kind !== "AppendEntries") return true;
-    return storage.reserveBytes > this.#reserveBytes / 2 || !message.entries.some((entry) => this.#growsState(entry));
+    return storage.reserveBytes > this.#initialReserveBytes / 2 || !message.entries.some((entry) => this.#growsState(entry));
   }
 
   #growsState(entry: Entry): boolean {
@@ -138,10 +138,10 @@ export class FullDisk implements PolledComponent {
     );
   }
 
-  #onChange(): void {
+  #onFullChange(): void {
     const { storage, environment } = this.#context;
     if (storage.full) {
-      this.#reserveBytes = storage.reserveBytes;
+      this.#initialReserveBytes = storage.reserveBytes;
       this.#retryAt = environment.clock.now() + FULL_DISK_PROBE_INTERVAL_MS;
     } else {
       this.#retryAt = Number.POSITIVE_INFINITY;

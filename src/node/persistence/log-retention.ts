@@ -32,9 +32,9 @@ export class LogRetention {
    * Returns how far the log may be discarded, at most through `index`. `thresholdBytes` is the larger of the
    * log size limit and the state's size.
    */
-  discardable(index: number, followers: readonly Pick<MemberProgress, "id" | "matchIndex">[], bytes: number): number {
+  discardable(index: number, followers: readonly Pick<MemberProgress, "id" | "matchIndex">[], thresholdBytes: number): number {
     const { firstIndex, lastIndex, oldLogBytes } = this.#storage;
-    const isTooLong = oldLogBytes > 2 * bytes;
+    const isTooLong = oldLogBytes > 2 * thresholdBytes;
     const middle = (firstIndex + index) / 2;
     const retained = followers.filter(
       ({ id, matchIndex }) => !isTooLong || matchIndex >= middle || lastIndex - matchIndex <= (this.#allowedLags.get(id) ?? 0),

@@ -100,12 +100,12 @@ export class Quota implements PolledComponent {
     const { bytes: cost, keys: added } = this.#lastChecked.cost;
     const keys = state.keys + this.#proposedKeys + added;
     if (keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) {
-      if (this.#bytes + cost <= options.dataBytesMax) return "none";
+      if (this.#projectedBytes + cost <= options.dataBytesMax) return "none";
       // A leader frees history for the write. Other members leave that to the leader.
       if (raft?.role === "leader") this.#compact(raft, cost);
       else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.dataBytesMax) return "none";
     }
-    const exceedsBytes = this.#bytes + cost > options.dataBytesMax;
+    const exceedsBytes = this.#projectedBytes + cost > options.dataBytesMax;
     if (!exceedsBytes && keys <= options.keysMax && this.#exceeded === undefined && !isDiskFull) return "none";
     const growth = state.growth(record, commands);
     if (growth !== "none" && (exceedsBytes || keys > options.keysMax))
@@ -128,7 +128,7 @@ export class Quota implements PolledComponent {
     const checked = this.#lastChecked;
     this.#lastChecked = undefined;
     const { bytes, keys } = checked?.record === record ? checked.cost : this.#context.state.growthCost(record, commands);
-    this.#add({ index, bytes, keys });
+    this.#addProposed({ index, bytes, keys });
   }
 
   isIdle(raft: Raft): boolean {
@@ -149,14 +149,14 @@ export class Quota implements PolledComponent {
     if (exceeded !== undefined) {
       // The leader frees history when a write needs the space, so other members need not wait for
       // that.
-      const bytes = raft.role === "leader" || this.#keepsHistory ? this.#bytes : state.usedBytes - state.historyBytes;
+      const bytes = raft.role === "leader" || this.#keepsHistory ? this.#projectedBytes : state.usedBytes - state.historyBytes;
       const [used, max] =
         exceeded.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
       if (used + exceeded.neededFree < max) this.#exceeded = undefined;
     }
     this.#disks.isOverQuota = this.#exceeded !== undefined;
     const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
-    if (raft.role === "leader" && this.#bytes + neededBytes > options.dataBytesMax * QUOTA_COMPACT_ABOVE_FRACTION)
+    if (raft.role === "leader" && this.#projectedBytes + neededBytes > options.dataBytesMax * QUOTA_COMPACT_ABOVE_FRACTION)
       this.#compact(raft, neededBytes);
   }
 
@@ -168,7 +168,7 @@ export class Quota implements PolledComponent {
   }
 
   /** Logical bytes, including in-flight entries. */
-  get #bytes(): number {
+  get #projectedBytes(): number {
     return this.#context.state.usedBytes + this.#proposedBytes;
   }
 
@@ -179,7 +179,7 @@ export class Quota implements PolledComponent {
     const { dataBytesMax } = options;
     if (!raft.ready) return;
     if (state.appliedIndex < this.#compactionIndex || state.historyBytes < dataBytesMax * QUOTA_COMPACT_FRACTION_MIN) return;
-    const neededBytes = this.#bytes + extraBytes - dataBytesMax * QUOTA_COMPACT_TARGET_FRACTION;
+    const neededBytes = this.#projectedBytes + extraBytes - dataBytesMax * QUOTA_COMPACT_TARGET_FRACTION;
     const batch = state.compaction(neededBytes);
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
@@ -187,7 +187,7 @@ export class Quota implements PolledComponent {
     const entry = raft.propose(batch.record, "command");
     if (entry === undefined) return;
     this.#compactionIndex = entry.index;
-    this.#add({ index: entry.index, bytes: -batch.bytes, keys: 0 });
+    this.#addProposed({ index: entry.index, bytes: -batch.bytes, keys: 0 });
   }
 
   #describeExcess(of: "quota" | "keys"): SpaceRejection {
@@ -201,23 +201,23 @@ export class Quota implements PolledComponent {
   #startTerm(raft: Raft): void {
     this.#clearProposed();
     this.#term = raft.term;
-    this.#add({ index: raft.lastIndex, bytes: raft.unsettledBytes, keys: 0 });
+    this.#addProposed({ index: raft.lastIndex, bytes: raft.unsettledBytes, keys: 0 });
   }
 
-  #add(proposed: ProposedGrowth): void {
+  #addProposed(proposed: ProposedGrowth): void {
     this.#proposed.push(proposed);
     this.#proposedBytes += proposed.bytes;
     this.#proposedKeys += proposed.keys;
   }
 
   #removeApplied(appliedIndex: number): void {
-    let applied = 0;
-    while (applied < this.#proposed.length && this.#proposed[applied]!.index <= appliedIndex) {
-      const { bytes, keys } = this.#proposed[applied++]!;
+    let appliedCount = 0;
+    while (appliedCount < this.#proposed.length && this.#proposed[appliedCount]!.index <= appliedIndex) {
+      const { bytes, keys } = this.#proposed[appliedCount++]!;
       this.#proposedBytes -= bytes;
       this.#proposedKeys -= keys;
     }
-    if (applied > 0) this.#proposed.splice(0, applied);
+    if (appliedCount > 0) this.#proposed.splice(0, appliedCount);
     assert(this.#proposed.length > 0 || this.#proposedKeys === 0, "only entries in flight count as proposed");
   }
 

@@ -39,19 +39,19 @@ export interface SnapshotSenderOptions {
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
   readonly #throttle = new SnapshotThrottle();
-  #sent = 0;
-  #acked = 0;
+  #sentBytes = 0;
+  #ackedBytes = 0;
   #started = false;
   /** Whether the empty end-of-stream chunk has been sent. */
   #endSent = false;
   #reading = false;
   #done = false;
-  #progressAt: number;
+  #lastProgressAt: number;
   #retryAt: number;
 
   constructor(options: SnapshotSenderOptions, now: number) {
     this.#options = options;
-    this.#progressAt = now;
+    this.#lastProgressAt = now;
     this.#retryAt = now;
   }
 
@@ -71,35 +71,35 @@ export class SnapshotSender {
   poll(now: number, lastIndex = 0): number {
     if (this.#done) return Number.POSITIVE_INFINITY;
     const { stallMs, abortAfterMs, stream } = this.#options;
-    if (now - this.#progressAt > abortAfterMs) {
+    if (now - this.#lastProgressAt > abortAfterMs) {
       this.stop(false);
       return Number.POSITIVE_INFINITY;
     }
     if (now >= this.#retryAt) {
       this.#retryAt = now + stallMs;
-      this.#sent = this.#acked;
+      this.#sentBytes = this.#ackedBytes;
       this.#endSent = false;
       const { term, transfer } = this.#options;
       this.#started = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
     }
-    const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sent);
-    assert(this.#sent >= this.#acked, "acknowledged bytes are never sent again");
+    const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sentBytes);
+    assert(this.#sentBytes >= this.#ackedBytes, "acknowledged bytes are never sent again");
     if (this.#started) this.#pump();
     return Math.min(this.#retryAt, throttledUntil);
   }
 
   #pump(): void {
     const { stream, transfer } = this.#options;
-    if (this.#reading || this.#endSent || this.#sent - this.#acked >= SNAPSHOT_WINDOW_BYTES) return;
-    if (this.#sent >= this.#throttle.allowedBytes) return;
+    if (this.#reading || this.#endSent || this.#sentBytes - this.#ackedBytes >= SNAPSHOT_WINDOW_BYTES) return;
+    if (this.#sentBytes >= this.#throttle.allowedBytes) return;
     this.#reading = true;
-    const offset = this.#sent;
+    const offset = this.#sentBytes;
     stream.read(offset).then(
       (bytes) => {
         this.#reading = false;
-        if (this.#done || offset !== this.#sent) return;
+        if (this.#done || offset !== this.#sentBytes) return;
         if (!this.#options.send("snapshot", encodeSnapshotChunk({ transfer, offset, bytes }))) return;
-        this.#sent += bytes.byteLength;
+        this.#sentBytes += bytes.byteLength;
         this.#endSent = bytes.byteLength === 0;
         this.#pump();
       },
@@ -115,16 +115,16 @@ export class SnapshotSender {
     if (ack === undefined || ack.transfer !== this.#options.transfer || this.#done) return;
     if (ack.outcome === "installed" || ack.outcome === "rejected") return this.stop(ack.outcome === "installed");
     if (ack.outcome === "installing") {
-      this.#progressAt = now;
+      this.#lastProgressAt = now;
       this.#retryAt = now + this.#options.stallMs;
     }
     // The receiver restarted and lost its progress. Raft will request another snapshot.
-    if (ack.received === 0 && this.#acked > 0) return this.stop(false);
-    if (ack.received > this.#acked) {
-      this.#acked = ack.received;
-      this.#sent = Math.max(this.#sent, this.#acked);
-      this.#options.stream.onAcked(this.#acked);
-      this.#progressAt = now;
+    if (ack.received === 0 && this.#ackedBytes > 0) return this.stop(false);
+    if (ack.received > this.#ackedBytes) {
+      this.#ackedBytes = ack.received;
+      this.#sentBytes = Math.max(this.#sentBytes, this.#ackedBytes);
+      this.#options.stream.onAcked(this.#ackedBytes);
+      this.#lastProgressAt = now;
       this.#retryAt = now + this.#options.stallMs;
     }
     this.#pump();
@@ -180,11 +180,11 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
   /** Offset of the next expected chunk. The bytes between #receivedBytes and here are queued. */
-  #expected = 0;
-  #received = 0;
+  #expectedOffset = 0;
+  #receivedBytes = 0;
   /** Whether the empty end-of-stream chunk has arrived. */
   #hasEnd = false;
-  #busy = false;
+  #isDraining = false;
   #done = false;
   /** True while the log is being switched to the new state, during which nothing may be appended. */
   installing = false;
@@ -214,20 +214,20 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   onChunk(frame: Uint8Array): void {
     const chunk = decodeSnapshotChunk(frame);
     if (chunk === undefined || chunk.transfer !== this.transfer || this.#done) return;
-    if (chunk.offset !== this.#expected || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES) return;
+    if (chunk.offset !== this.#expectedOffset || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES) return;
     if (chunk.bytes.byteLength === 0) this.#hasEnd = true;
     else {
-      this.#expected += chunk.bytes.byteLength;
+      this.#expectedOffset += chunk.bytes.byteLength;
       this.#queue.push(chunk.bytes);
       this.#queuedBytes += chunk.bytes.byteLength;
-      assert(this.#received + this.#queuedBytes === this.#expected, "each accepted byte is either queued or written");
+      assert(this.#receivedBytes + this.#queuedBytes === this.#expectedOffset, "each accepted byte is either queued or written");
     }
-    if (!this.#busy) this.#drain().catch((error: unknown) => this.abort(String(error)));
+    if (!this.#isDraining) this.#drain().catch((error: unknown) => this.abort(String(error)));
   }
 
   async #drain(): Promise<void> {
     const { begin, restorer, sink } = this.#options;
-    this.#busy = true;
+    this.#isDraining = true;
     for (;;) {
       const bytes = this.#queue.shift();
       if (bytes === undefined) break;
@@ -236,11 +236,11 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
       await sink.write(bytes);
       if (this.#done) return;
       this.#queuedBytes -= bytes.byteLength;
-      this.#received += bytes.byteLength;
+      this.#receivedBytes += bytes.byteLength;
       this.#acknowledge("receiving");
     }
     if (!this.#hasEnd) {
-      this.#busy = false;
+      this.#isDraining = false;
       return;
     }
     const problem = restorer.finish(begin.meta);
@@ -268,6 +268,6 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   }
 
   #acknowledge(outcome: SnapshotAckFrame["outcome"]): void {
-    this.#options.ack(encodeSnapshotAck({ transfer: this.transfer, received: this.#received, outcome }));
+    this.#options.ack(encodeSnapshotAck({ transfer: this.transfer, received: this.#receivedBytes, outcome }));
   }
 }

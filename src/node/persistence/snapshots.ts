@@ -59,7 +59,7 @@ export class Snapshots implements PolledComponent {
   readonly #hasFullDisk: (id: MemberId) => boolean;
   readonly #isTooNew: SnapshotsOptions["isTooNew"];
   /** Members that need a snapshot but are not being offered one yet. */
-  readonly #waiting = new Set<MemberId>();
+  readonly #waitingMembers = new Set<MemberId>();
   /** Members that rejected the last snapshot, and when to offer the next. */
   readonly #backoffs = new Map<MemberId, { readonly backoffMs: number; readonly until: number }>();
   /** Once started, a node has either a snapshotter or a store writer. */
@@ -68,9 +68,9 @@ export class Snapshots implements PolledComponent {
   readonly #senders = new Map<MemberId, SnapshotSender>();
   #receiver: SnapshotReceiver<StateRestorer> | undefined;
   readonly #retention: LogRetention;
-  #nextTransfer = 1;
+  #nextTransferId = 1;
   /** The latest time for polling the senders again. */
-  #sendAt = Number.POSITIVE_INFINITY;
+  #nextSendAt = Number.POSITIVE_INFINITY;
 
   constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew }: SnapshotsOptions) {
     this.#isTooNew = isTooNew;
@@ -168,13 +168,13 @@ export class Snapshots implements PolledComponent {
   #discardable(index: number): number {
     const { raft, state, options } = this.#context;
     if (raft === undefined) return 0;
-    const bytes =
+    const thresholdBytes =
       this.#snapshotter?.logBytesMax ??
       Math.max(Math.min(options.snapshotLogBytesMin, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
     const followers =
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
-    return Math.min(this.#retention.discardable(index, followers, bytes), ...inFlightIndexes);
+    return Math.min(this.#retention.discardable(index, followers, thresholdBytes), ...inFlightIndexes);
   }
 
   #onDiscarded(): void {
@@ -203,19 +203,23 @@ export class Snapshots implements PolledComponent {
   }
 
   deadline(): number {
-    return this.#sendAt;
+    return this.#nextSendAt;
   }
 
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader") this.#stopSending();
-    this.#sendAt = Number.POSITIVE_INFINITY;
-    for (const sender of this.#senders.values()) this.#sendAt = Math.min(this.#sendAt, sender.poll(now, raft.lastIndex));
-    for (const id of this.#waiting) {
+    this.#nextSendAt = Number.POSITIVE_INFINITY;
+    for (const sender of this.#senders.values()) this.#nextSendAt = Math.min(this.#nextSendAt, sender.poll(now, raft.lastIndex));
+    for (const id of this.#waitingMembers) {
       if (!this.#mustWait(id, now)) {
-        this.#waiting.delete(id);
+        this.#waitingMembers.delete(id);
         // Makes Raft request a snapshot again.
         raft.onSnapshotSent(id, undefined);
-      } else this.#sendAt = Math.min(this.#sendAt, Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY));
+      } else
+        this.#nextSendAt = Math.min(
+          this.#nextSendAt,
+          Math.max(now + 1, this.#backoffs.get(id)?.until ?? Number.POSITIVE_INFINITY),
+        );
     }
     if (this.#isBetweenEntries()) this.#maintain();
   }
@@ -250,7 +254,7 @@ export class Snapshots implements PolledComponent {
 
   #stopSending(): void {
     // This runs in every follower iteration, and clear() allocates even when empty.
-    if (this.#waiting.size > 0) this.#waiting.clear();
+    if (this.#waitingMembers.size > 0) this.#waitingMembers.clear();
     if (this.#backoffs.size > 0) this.#backoffs.clear();
     for (const sender of this.#senders.values()) sender.stop(false);
   }
@@ -258,7 +262,7 @@ export class Snapshots implements PolledComponent {
   send(to: MemberId, raft: Raft, now: number): void {
     if (this.#senders.has(to)) return;
     if (this.#mustWait(to, now)) {
-      this.#waiting.add(to);
+      this.#waitingMembers.add(to);
       return;
     }
     const { options, send, defer } = this.#context;
@@ -274,7 +278,7 @@ export class Snapshots implements PolledComponent {
       {
         to,
         term: raft.term,
-        transfer: this.#nextTransfer++,
+        transfer: this.#nextTransferId++,
         stream: new StateStream({ meta, source, pause: this.#pause }),
         stallMs: electionTimeoutMs,
         abortAfterMs: electionTimeoutMs * 10,

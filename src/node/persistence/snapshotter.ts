@@ -35,9 +35,9 @@ export class Snapshotter {
   readonly #options: SnapshotterOptions;
   #running = false;
   #stopped = false;
-  #lastBytes = 0;
+  #lastSnapshotBytes = 0;
   /** Earliest start of the next snapshot after a failure. */
-  #notBefore = Number.NEGATIVE_INFINITY;
+  #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotterOptions) {
     this.#options = options;
@@ -49,7 +49,7 @@ export class Snapshotter {
 
   /** The log size that triggers the next snapshot, which grows with the state. */
   get logBytesMax(): number {
-    return Math.max(this.#options.logBytesMin, this.#lastBytes);
+    return Math.max(this.#options.logBytesMin, this.#lastSnapshotBytes);
   }
 
   stop(): void {
@@ -58,7 +58,7 @@ export class Snapshotter {
 
   /** Called once per iteration. */
   poll(): void {
-    if (this.#running || this.#stopped || this.#options.now() < this.#notBefore) return;
+    if (this.#running || this.#stopped || this.#options.now() < this.#retryAt) return;
     if (this.#options.storage.logBytes <= this.logBytesMax) return;
     const snapshot = this.#options.begin();
     if (snapshot === undefined) return;
@@ -69,7 +69,7 @@ export class Snapshotter {
       () => {
         // Storage reports its own failures. On a full disk, the snapshot is abandoned and the log
         // keeps growing.
-        this.#notBefore = this.#options.now() + SNAPSHOT_WRITE_RETRY_MS;
+        this.#retryAt = this.#options.now() + SNAPSHOT_WRITE_RETRY_MS;
         this.#finish();
       },
     );
@@ -93,7 +93,7 @@ export class Snapshotter {
       // contain the snapshot's last entry.
       if (!this.#options.isPersisted(meta.lastIncludedIndex)) return;
       await writer.commit({ resetLog: false });
-      this.#lastBytes = writer.bytes;
+      this.#lastSnapshotBytes = writer.bytes;
     } finally {
       source.cancel();
       await writer.abandon();

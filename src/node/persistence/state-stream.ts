@@ -15,7 +15,7 @@ export class StateStream {
   /** Unacknowledged slices, in order. A final empty slice marks the end. */
   readonly #unacked: { readonly offset: number; readonly bytes: Uint8Array }[] = [];
   /** Offset of the source's next slice. */
-  #end = 0;
+  #endOffset = 0;
   #released = false;
 
   constructor(options: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; pause(): Promise<void> }) {
@@ -31,7 +31,7 @@ export class StateStream {
   async read(offset: number): Promise<Uint8Array> {
     const buffered = this.#unacked.find((slice) => slice.offset === offset);
     if (buffered !== undefined) return buffered.bytes;
-    if (offset !== this.#end) {
+    if (offset !== this.#endOffset) {
       throw new EngineError("INTERNAL", "snapshot stream read at an invalid offset", {
         invariant: "a snapshot stream must be read sequentially",
       });
@@ -43,7 +43,7 @@ export class StateStream {
       if (bytes?.byteLength === 0) continue;
       const slice = bytes ?? new Uint8Array(0);
       this.#unacked.push({ offset, bytes: slice });
-      this.#end = offset + slice.byteLength;
+      this.#endOffset = offset + slice.byteLength;
       return slice;
     }
   }

@@ -83,15 +83,15 @@ export class StoreWriter {
   readonly #parts = new PartWriter();
   #stored: StoreProgress | undefined;
   #target: StoreTarget | undefined;
-  #running: Promise<void> | undefined;
+  #runningBatch: Promise<void> | undefined;
   #stopped = false;
   /**
    * Storage's logBytes when the last batch started. Reset to 0 when the log references the store,
    * because logBytes counts from there.
    */
-  #batchedAt = 0;
+  #logBytesAtLastBatch = 0;
   /** After a batch runs out of space, the next waits until logBytes reaches this value. */
-  #retryAt = 0;
+  #retryAtLogBytes = 0;
   /**
    * Set while reclaiming space on a full disk. Once this index is applied, the state is stored and
    * referenced, so that the earlier log can be discarded.
@@ -109,19 +109,19 @@ export class StoreWriter {
   }
 
   get running(): boolean {
-    return this.#running !== undefined;
+    return this.#runningBatch !== undefined;
   }
 
   /** Resolves when no batch is in progress. Never rejects. */
   settled(): Promise<void> {
-    return this.#running ?? Promise.resolve();
+    return this.#runningBatch ?? Promise.resolve();
   }
 
   /** Starts no further batches. A running batch stops after its current slice. */
   stop(): void {
     this.#stopped = true;
     this.#releaseTarget();
-    if (this.#running === undefined) this.#stored?.pin.release();
+    if (this.#runningBatch === undefined) this.#stored?.pin.release();
   }
 
   get isReclaiming(): boolean {
@@ -137,7 +137,13 @@ export class StoreWriter {
   reclaim(): boolean {
     const { kv, storage, onDone } = this.#options;
     const stored = this.#stored;
-    if (this.#stopped || this.isReclaiming || this.#running !== undefined || this.#target !== undefined || stored === undefined)
+    if (
+      this.#stopped ||
+      this.isReclaiming ||
+      this.#runningBatch !== undefined ||
+      this.#target !== undefined ||
+      stored === undefined
+    )
       return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
     if (kv.compactRevision <= stored.compactRevision || 2 * kv.usedBytes > fileBytes) return false;
@@ -154,7 +160,7 @@ export class StoreWriter {
 
   /** Called once per iteration, between entries. */
   poll(): void {
-    if (this.#stopped || this.#running !== undefined) return;
+    if (this.#stopped || this.#runningBatch !== undefined) return;
     this.#target ??= this.#isDue() ? this.#createTarget() : undefined;
     const target = this.#target;
     if (target === undefined || !this.#options.isPersisted(target.meta.lastIncludedIndex)) return;
@@ -182,14 +188,14 @@ export class StoreWriter {
   #isDue(): boolean {
     const { storage, logBytesMin, kv } = this.#options;
     if (this.#reclaimIndex !== undefined) return kv.appliedIndex >= this.#reclaimIndex;
-    if (this.#stored === undefined) return storage.logBytes >= this.#retryAt;
+    if (this.#stored === undefined) return storage.logBytes >= this.#retryAtLogBytes;
     const { logBytes } = storage;
-    if (logBytes < this.#retryAt) return false;
+    if (logBytes < this.#retryAtLogBytes) return false;
     const thresholdBytes = Math.max(
       Math.min(STORE_BATCH_LOG_BYTES, logBytesMin / STORE_BATCHES_PER_CHECKPOINT),
       STORE_PREAMBLE_COST_FACTOR * this.#stored.preamble.length,
     );
-    return logBytes - this.#batchedAt > thresholdBytes;
+    return logBytes - this.#logBytesAtLastBatch > thresholdBytes;
   }
 
   #createTarget(): StoreTarget | undefined {
@@ -209,13 +215,13 @@ export class StoreWriter {
   }
 
   #run(target: StoreTarget): void {
-    assert(this.#running === undefined, "one batch is written at a time");
+    assert(this.#runningBatch === undefined, "one batch is written at a time");
     const wasNew = this.#stored === undefined;
-    this.#running = this.#write(target)
+    this.#runningBatch = this.#write(target)
       .then((store) => this.#checkpoint(store, target.meta, wasNew))
       .catch((error: unknown) => this.#onError(asEngineError(error)))
       .finally(() => {
-        this.#running = undefined;
+        this.#runningBatch = undefined;
         this.#reclaimIndex = undefined;
         this.#releaseTarget();
         if (this.#stopped) this.#stored?.pin.release();
@@ -227,7 +233,7 @@ export class StoreWriter {
     if (this.#stopped) return;
     // Storage reports its own failures.
     if (EngineError.is(error, "NO_SPACE"))
-      this.#retryAt = this.#options.storage.logBytes + Math.min(STORE_BATCH_LOG_BYTES, this.#options.logBytesMin);
+      this.#retryAtLogBytes = this.#options.storage.logBytes + Math.min(STORE_BATCH_LOG_BYTES, this.#options.logBytesMin);
     else this.#options.onFailed(error);
   }
 
@@ -254,7 +260,7 @@ export class StoreWriter {
       throw error;
     }
     // logBytes now counts from the referenced state.
-    this.#batchedAt = 0;
+    this.#logBytesAtLastBatch = 0;
     if (!this.#stopped) await this.#options.onCheckpoint(meta);
   }
 
@@ -270,13 +276,13 @@ export class StoreWriter {
     try {
       this.#parts.clear();
       const batch = new Batch(kv.table, previous?.subRevisions, this.#parts);
-      const preamble = await this.#preamble(target);
-      this.#batchedAt = target.logBytes;
+      const preamble = await this.#readPreamble(target);
+      this.#logBytesAtLastBatch = target.logBytes;
       if (previous === undefined) {
         batch.beginBase(compactRevision);
         // Only the last of these batches has a header, so the store holds no state until it is
         // complete.
-        while (this.#continueIf(batch.base())) await this.#flush(store, batch, true);
+        while (this.#continueIf(batch.writeBase())) await this.#flush(store, batch, true);
         batch.beginEvents(kv.table.seekEvent(compactRevision + 1), endEvent);
       } else {
         batch.beginDeletes(
@@ -284,16 +290,16 @@ export class StoreWriter {
           kv.table.seekEvent(compactRevision + 1),
           previous.revision,
         );
-        while (this.#continueIf(batch.deletes())) await this.#flush(store, batch, false);
+        while (this.#continueIf(batch.writeDeletes())) await this.#flush(store, batch, false);
         batch.beginEvents(previous.endEvent, endEvent);
       }
-      while (this.#continueIf(batch.events(compactRevision))) await this.#flush(store, batch, previous === undefined);
+      while (this.#continueIf(batch.writeEvents(compactRevision))) await this.#flush(store, batch, previous === undefined);
       for (
         let pageNumber = 0;
         pageNumber * STORE_PAGE_BYTES < Math.max(preamble.length, previous?.preamble.length ?? 0);
         pageNumber++
       ) {
-        batch.page(pageNumber, preamble, previous?.preamble);
+        batch.writePage(pageNumber, preamble, previous?.preamble);
         if (batch.parts.isFull || pageNumber % STORE_ITERATION_PAGES_MAX === STORE_ITERATION_PAGES_MAX - 1)
           await this.#flush(store, batch, previous === undefined);
       }
@@ -318,7 +324,7 @@ export class StoreWriter {
     }
   }
 
-  async #preamble(target: StoreTarget): Promise<Uint8Array> {
+  async #readPreamble(target: StoreTarget): Promise<Uint8Array> {
     const writer = new ByteWriter();
     for (
       let slice = target.preamble.read(STORE_PREAMBLE_SLICE_BYTES);
@@ -391,7 +397,7 @@ class Batch {
     this.#cursor = this.#table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
   }
 
-  base(): boolean {
+  writeBase(): boolean {
     const table = this.#table;
     for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
       const newest = this.#cursor!.next();
@@ -415,7 +421,7 @@ class Batch {
     this.#storedRevision = storedRevision;
   }
 
-  deletes(): boolean {
+  writeDeletes(): boolean {
     const table = this.#table;
     for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
       if (this.#nextEvent >= this.#endEvent) return false;
@@ -433,7 +439,7 @@ class Batch {
     this.#revision = -1;
   }
 
-  events(compactRevision: number): boolean {
+  writeEvents(compactRevision: number): boolean {
     const table = this.#table;
     for (let remaining = STORE_ITERATION_RECORDS_MAX; remaining > 0 && !this.parts.isFull; remaining--) {
       if (this.#nextEvent >= this.#endEvent) return false;
@@ -448,7 +454,7 @@ class Batch {
   }
 
   /** Writes a page of the preamble if it has changed. */
-  page(pageNumber: number, preamble: Uint8Array, previousPreamble: Uint8Array | undefined): void {
+  writePage(pageNumber: number, preamble: Uint8Array, previousPreamble: Uint8Array | undefined): void {
     const from = pageNumber * STORE_PAGE_BYTES;
     const page = preamble.subarray(from, from + STORE_PAGE_BYTES);
     const old = previousPreamble?.subarray(from, from + STORE_PAGE_BYTES) ?? new Uint8Array(0);

@@ -125,8 +125,8 @@ class StoreLoader {
   }
 
   async loadRecords(): Promise<void> {
-    const next = this.#store.read({ start: numberKey(RECORD_TAG, 0, 0), end: numberKey(RECORD_TAG + 1, 0, 0) });
-    for (let page = await next(); page !== undefined; page = await next(page)) {
+    const readPage = this.#store.read({ start: numberKey(RECORD_TAG, 0, 0), end: numberKey(RECORD_TAG + 1, 0, 0) });
+    for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
       const buffer = page;
       /**
        * The bytes from runFrom to runEnd have been read but not yet fed. They are packed together
@@ -135,7 +135,7 @@ class StoreLoader {
       let runFrom = 0;
       let runEnd = 0;
       let revision = 0;
-      this.#read(buffer, (key, offset, end) => {
+      this.#forEachRecord(buffer, (key, offset, end) => {
         const { high, low } = readNumberKey(key)!;
         revision = high;
         if (high <= this.#compactRevision) buffer[offset] = TAG_BASE;
@@ -175,7 +175,7 @@ class StoreLoader {
     throw corruptStoreError(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
   }
 
-  #read(page: Uint8Array, onRecord: (key: Uint8Array, valueOffset: number, end: number) => void): void {
+  #forEachRecord(page: Uint8Array, onRecord: (key: Uint8Array, valueOffset: number, end: number) => void): void {
     const problem = readRecords(page, {
       put: (keyOffset, keyBytes, _at, end) => onRecord(page.subarray(keyOffset, keyOffset + keyBytes), keyOffset + keyBytes, end),
       delete: () => {},

@@ -76,24 +76,24 @@ export class Attachments {
   /** Routes the node's messages to their threads. */
   deliver(messages: readonly FromNode[]): void {
     if (this.#attached.size === 0) return this.#ownerPort.post(messages, 0, NO_TRANSFERS);
-    const lists = new Map<number, FromNode[]>();
+    const messagesByThread = new Map<number, FromNode[]>();
     const transferTo = new Map<ArrayBufferLike, number>();
-    for (const message of messages) this.#route(message, lists, transferTo);
+    for (const message of messages) this.#route(message, messagesByThread, transferTo);
     // Deliver in thread order, so that a buffer is transferred only to its last recipient.
-    for (const thread of [...lists.keys()].sort((a, b) => a - b)) {
-      const list = lists.get(thread)!;
+    for (const thread of [...messagesByThread.keys()].sort((a, b) => a - b)) {
+      const list = messagesByThread.get(thread)!;
       if (thread === 0) this.#ownerPort.post(list, 0, transferTo);
       else this.#attached.get(thread)?.deliver(list, transferTo);
     }
     if (messages.some(({ kind }) => kind === "closed")) for (const attachment of this.#attached.values()) attachment.close();
   }
 
-  #route(message: FromNode, lists: Map<number, FromNode[]>, transferTo: Map<ArrayBufferLike, number>): void {
+  #route(message: FromNode, messagesByThread: Map<number, FromNode[]>, transferTo: Map<ArrayBufferLike, number>): void {
     if (message.kind === "opened") {
       const thread = message.firstCall === undefined ? 0 : threadOfCall(message.firstCall);
       const attachment = this.#attached.get(thread);
       if (attachment !== undefined) attachment.isOpen = true;
-      return append(lists, thread, message);
+      return append(messagesByThread, thread, message);
     }
     if ("call" in message) {
       const thread = threadOfCall(message.call);
@@ -104,11 +104,11 @@ export class Attachments {
         message.kind === "lost" || message.kind === "failed" || (message.kind === "watchUpdate" && message.type === "ended");
       if (isFinal) this.#onCallEnded(message.call);
       else this.#attached.get(thread)?.onResponse(message.call);
-      return append(lists, thread, message);
+      return append(messagesByThread, thread, message);
     }
-    append(lists, 0, message);
+    append(messagesByThread, 0, message);
     if (message.kind === "log" || message.kind === "openFailed") return;
-    for (const [thread, { isOpen }] of this.#attached) if (isOpen) append(lists, thread, message);
+    for (const [thread, { isOpen }] of this.#attached) if (isOpen) append(messagesByThread, thread, message);
   }
 
   #onCallEnded(id: CallId): void {
@@ -209,8 +209,8 @@ export class Attachment {
   }
 }
 
-function append(lists: Map<number, FromNode[]>, thread: number, message: FromNode): void {
-  const list = lists.get(thread);
-  if (list === undefined) lists.set(thread, [message]);
+function append(messagesByThread: Map<number, FromNode[]>, thread: number, message: FromNode): void {
+  const list = messagesByThread.get(thread);
+  if (list === undefined) messagesByThread.set(thread, [message]);
   else list.push(message);
 }

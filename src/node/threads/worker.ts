@@ -64,11 +64,11 @@ if (port !== null) {
   );
 }
 
-function attach(attachments: Attachments, attached: MessagePort): void {
-  const attachment = attachments.attach(createAttachmentPort(attached));
-  attached.on("message", (messages: readonly ToNode[]) => attachment?.receive(messages));
+function attach(attachments: Attachments, attachedPort: MessagePort): void {
+  const attachment = attachments.attach(createAttachmentPort(attachedPort));
+  attachedPort.on("message", (messages: readonly ToNode[]) => attachment?.receive(messages));
   // The other thread has exited, for whatever reason.
-  attached.once("close", () => attachment?.detach());
+  attachedPort.once("close", () => attachment?.detach());
 }
 
 /** `putInMailbox` returns true if a mailbox to that thread accepted the messages. */

@@ -24,9 +24,9 @@ interface ChunkIterator {
 export class UserSnapshotSource implements SnapshotSource {
   readonly #chunks: ChunkIterator;
   readonly #now: () => number;
-  #first: IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>> | undefined;
+  #firstResult: IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>> | undefined;
   /** The remainder of a chunk that did not fit in the last slice. */
-  #rest: Uint8Array | undefined;
+  #chunkRemainder: Uint8Array | undefined;
   #crc = 0;
   #hasWrittenHeader = false;
   #exhausted = false;
@@ -36,9 +36,9 @@ export class UserSnapshotSource implements SnapshotSource {
   constructor(snapshot: Iterable<Uint8Array> | AsyncIterable<Uint8Array>, now: () => number) {
     this.#now = now;
     this.#chunks = getIterator(snapshot);
-    this.#first = this.#chunks.next();
+    this.#firstResult = this.#chunks.next();
     // The first read() reports a rejection. Keep it from counting as unhandled until then.
-    if (this.#first instanceof Promise) this.#first.catch(() => {});
+    if (this.#firstResult instanceof Promise) this.#firstResult.catch(() => {});
   }
 
   async read(bytesMax: number): Promise<Uint8Array | undefined> {
@@ -50,20 +50,20 @@ export class UserSnapshotSource implements SnapshotSource {
       writeHeader(slice);
       offset = USER_SNAPSHOT_HEADER_BYTES;
     }
-    const until = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
+    const deadline = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
     while (!this.#exhausted && offset < bytesMax) {
-      let chunk = this.#rest;
+      let chunk = this.#chunkRemainder;
       if (chunk === undefined) {
         // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
-        chunk = await this.#next();
+        chunk = await this.#nextChunk();
         if (chunk === undefined) continue;
       }
       const copied = chunk.subarray(0, bytesMax - offset);
       slice.set(copied, offset);
       offset += copied.byteLength;
-      this.#rest = copied.byteLength < chunk.byteLength ? chunk.subarray(copied.byteLength) : undefined;
+      this.#chunkRemainder = copied.byteLength < chunk.byteLength ? chunk.subarray(copied.byteLength) : undefined;
       this.#crc = crc32(copied, this.#crc);
-      if (this.#now() >= until) break;
+      if (this.#now() >= deadline) break;
     }
     if (this.#exhausted && bytesMax - offset >= USER_SNAPSHOT_FOOTER_BYTES) {
       new DataView(slice.buffer).setUint32(offset, this.#crc, true);
@@ -74,9 +74,9 @@ export class UserSnapshotSource implements SnapshotSource {
   }
 
   /** Returns the next chunk, or undefined at the end. */
-  async #next(): Promise<Uint8Array | undefined> {
-    const first = this.#first;
-    this.#first = undefined;
+  async #nextChunk(): Promise<Uint8Array | undefined> {
+    const first = this.#firstResult;
+    this.#firstResult = undefined;
     const { done, value } = await (first ?? this.#chunks.next());
     if (done === true) {
       this.#exhausted = true;

@@ -70,7 +70,7 @@ export class UserState implements ReplicatedState {
   /** The entry being applied. */
   #entry: StateEntry | undefined;
   #commands: OpaqueReader = new OpaqueReader(EMPTY);
-  #remaining = 0;
+  #remainingCommands = 0;
   #wantResults = false;
   readonly #results = new ByteWriter();
 
@@ -117,27 +117,27 @@ export class UserState implements ReplicatedState {
     this.#clockMs = Math.max(this.#clockMs, entry.clockMs);
     // Copy, because the machine may mutate bytes that the log and the peer connections still need.
     this.#commands = new OpaqueReader(entry.commands === undefined ? EMPTY : new Uint8Array(entry.commands));
-    this.#remaining = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
+    this.#remainingCommands = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
     if (wantResults) this.#results.f64(entry.index);
   }
 
   step(recordsMax: number): boolean {
     assert(this.#entry !== undefined, "an entry was begun");
     const { index, term, clockMs: proposedAtMs } = this.#entry;
-    const slice = Math.max(1, Math.min(recordsMax, APPLY_COMMANDS_MAX));
+    const commandsMax = Math.max(1, Math.min(recordsMax, APPLY_COMMANDS_MAX));
     const commands: Command[] = [];
-    while (this.#remaining > 0 && commands.length < slice) {
-      this.#remaining--;
+    while (this.#remainingCommands > 0 && commands.length < commandsMax) {
+      this.#remainingCommands--;
       const bytes = this.#commands.next();
       // Skip the rest of a malformed batch, as every member does.
-      if (bytes === undefined) this.#remaining = 0;
+      if (bytes === undefined) this.#remainingCommands = 0;
       else commands.push({ index, term, proposedAtMs, bytes });
     }
     if (commands.length > 0) {
       const results = this.#machine.apply(commands, index);
       if (this.#wantResults) for (const result of results) writeOpaqueResult(this.#results, "ok", result);
     }
-    if (this.#remaining > 0) return false;
+    if (this.#remainingCommands > 0) return false;
     this.#entry = undefined;
     this.#commands = new OpaqueReader(EMPTY);
     this.#appliedIndex = index;
@@ -236,7 +236,7 @@ export class UserState implements ReplicatedState {
   replace(_restored: StateRestorer, meta: SnapshotMeta): void {
     this.#entry = undefined;
     this.#commands = new OpaqueReader(EMPTY);
-    this.#remaining = 0;
+    this.#remainingCommands = 0;
     this.#results.take();
     this.#appliedIndex = meta.lastIncludedIndex;
     this.#clockMs = meta.clockMs;
@@ -301,10 +301,10 @@ export class UserState implements ReplicatedState {
 
   pump(): boolean {
     if (this.#queries.length === 0 || !this.isReady) return false;
-    const until = this.#clock.now() + QUERY_ITERATION_MS_MAX;
+    const yieldAt = this.#clock.now() + QUERY_ITERATION_MS_MAX;
     let completed = 0;
     for (const query of this.#queries) {
-      while (query.remaining > 0 && this.#clock.now() < until) {
+      while (query.remaining > 0 && this.#clock.now() < yieldAt) {
         query.remaining--;
         this.#evaluate(query);
       }
@@ -326,10 +326,10 @@ export class UserState implements ReplicatedState {
 
   expire(now: number): number {
     if (now < this.#queriesExpireAt) return this.#queriesExpireAt;
-    let next = Number.POSITIVE_INFINITY;
+    let nextDeadline = Number.POSITIVE_INFINITY;
     this.#queries = this.#queries.filter(({ call, deadline, timeoutMs }) => {
       if (deadline > now) {
-        next = Math.min(next, deadline);
+        nextDeadline = Math.min(nextDeadline, deadline);
         return true;
       }
       const error = new EngineError("TIMEOUT", `state machine query timed out after ${timeoutMs} ms`, {
@@ -339,8 +339,8 @@ export class UserState implements ReplicatedState {
       this.#host.post({ kind: "failed", call, error: toWire(error) });
       return false;
     });
-    this.#queriesExpireAt = next;
-    return next;
+    this.#queriesExpireAt = nextDeadline;
+    return nextDeadline;
   }
 
   deadline(): number {

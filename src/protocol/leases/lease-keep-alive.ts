@@ -40,7 +40,7 @@ class KeepAlive {
   readonly ttlMs: number;
   readonly appLagMsMax: number;
   readonly slot: LeaseDeadline;
-  readonly pulse: AppHeartbeat;
+  readonly appHeartbeat: AppHeartbeat;
   readonly caller: Caller | undefined;
   dueAt = 0;
   isInFlight = false;
@@ -59,7 +59,7 @@ class KeepAlive {
     this.ttlMs = ttlMs;
     this.appLagMsMax = appLagMsMax;
     this.slot = new LeaseDeadline(slot);
-    this.pulse = new AppHeartbeat(pulse);
+    this.appHeartbeat = new AppHeartbeat(pulse);
     this.check = { keepAlive: this, deadline: 0, heapIndex: -1 };
     this.piggyback = { keepAlive: this, deadline: 0, heapIndex: -1 };
   }
@@ -81,7 +81,7 @@ export class KeepAliveManager {
   #shortestTtlMs = Number.POSITIVE_INFINITY;
   /** Offset of the wall clock from the monotonic clock when they last agreed. */
   #wallOffset = 0;
-  #nextAt = Number.POSITIVE_INFINITY;
+  #nextPumpAt = Number.POSITIVE_INFINITY;
   #isStopped = false;
 
   constructor(options: KeepAliveManagerOptions) {
@@ -94,7 +94,7 @@ export class KeepAliveManager {
 
   /** The next time that pump() has work. */
   get nextAt(): number {
-    return this.#nextAt;
+    return this.#nextPumpAt;
   }
 
   add(call: KeepAliveCall): void {
@@ -129,13 +129,13 @@ export class KeepAliveManager {
   stop(): void {
     this.#isStopped = true;
     for (const keepAlive of this.#keepAlives.values()) this.#remove(keepAlive);
-    this.#nextAt = Number.POSITIVE_INFINITY;
+    this.#nextPumpAt = Number.POSITIVE_INFINITY;
   }
 
   /** Renews the leases that are due. Returns whether there is anything to send. */
   pump(iterationNow: number): boolean {
     const hasClockJumped = this.#keepAlives.size > 0 && this.#hasWallClockMoved();
-    if (iterationNow < this.#nextAt && !hasClockJumped) return false;
+    if (iterationNow < this.#nextPumpAt && !hasClockJumped) return false;
     const clocks = readClocks(this.#options.clock);
     const { now } = clocks;
     if (hasClockJumped) this.#recheckAll(now);
@@ -160,8 +160,8 @@ export class KeepAliveManager {
     }
     if (hasDue) this.#renew(clocks);
     const { first } = this.#checks;
-    if (first === undefined) this.#nextAt = Number.POSITIVE_INFINITY;
-    else this.#nextAt = Math.max(first.deadline, now + Math.min(KEEP_ALIVE_CHECK_MS_MIN, this.#shortestTtlMs / 32));
+    if (first === undefined) this.#nextPumpAt = Number.POSITIVE_INFINITY;
+    else this.#nextPumpAt = Math.max(first.deadline, now + Math.min(KEEP_ALIVE_CHECK_MS_MIN, this.#shortestTtlMs / 32));
     return hasDue;
   }
 
@@ -201,7 +201,7 @@ export class KeepAliveManager {
     keepAlive.dueAt = dueAt;
     this.#scheduleCheck(keepAlive, dueAt);
     this.#schedulePiggyback(keepAlive, dueAt - keepAlive.ttlMs * (LEASE_RENEW_TTL_FRACTION - LEASE_PIGGYBACK_TTL_FRACTION));
-    this.#nextAt = Math.min(this.#nextAt, dueAt);
+    this.#nextPumpAt = Math.min(this.#nextPumpAt, dueAt);
   }
 
   #schedulePiggyback({ piggyback }: KeepAlive, at: number): void {
@@ -291,5 +291,5 @@ export class KeepAliveManager {
 }
 
 function isAppResponsive(keepAlive: KeepAlive, now: number): boolean {
-  return keepAlive.pulse.lagMs(now) <= keepAlive.appLagMsMax;
+  return keepAlive.appHeartbeat.lagMs(now) <= keepAlive.appLagMsMax;
 }

@@ -134,7 +134,7 @@ export class Namespace implements Client {
   }
 
   scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">): Scan {
-    return this.#stream(this.#parent.scan(this.#prefix.range(range), options), options?.signal, (kv) => this.#prefix.kv(kv));
+    return this.#wrapStream(this.#parent.scan(this.#prefix.range(range), options), options?.signal, (kv) => this.#prefix.kv(kv));
   }
 
   async put(key: Key, value: Value | undefined, options?: PutOptions): Promise<PutResult> {
@@ -163,7 +163,7 @@ export class Namespace implements Client {
 
   watch(target: Target, options?: WatchOptions): Watch {
     const watch = this.#parent.watch(this.#prefix.target(target), options);
-    const stream = this.#stream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
+    const stream = this.#wrapStream(watch, options?.signal, (batch) => this.#prefix.batch(batch));
     return { ...stream, requestProgress: () => watch.requestProgress() };
   }
 
@@ -207,7 +207,7 @@ export class Namespace implements Client {
   }
 
   /** Wraps a stream to strip the prefix from its keys. It throws CLOSED if the namespace closes first. */
-  #stream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
+  #wrapStream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
     const cancellation = this.#createStreamCancellation(signal);
     let isNamespaceClosed = false;
     cancellation.onCancel(() => {

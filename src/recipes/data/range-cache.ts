@@ -51,7 +51,7 @@ export class RangeCache {
       // Start the watch after the first response, so that its reset is recent enough. Otherwise
       // opening would depend on progress notifications, which older etcd versions cannot provide.
       const watchTarget = isKey(target) ? cache.#firstKey : { ...target };
-      await cache.#confirm(options, () => {
+      await cache.#confirmFreshness(options, () => {
         cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
       });
       return cache;
@@ -76,15 +76,15 @@ export class RangeCache {
     checkNumber(revision, "revision", { min: 0 });
     checkCall(options);
     if (this.revision >= revision) return;
-    this.#admit();
+    this.#checkReaderLimit();
     const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
     const message = `view did not reach revision ${revision} within ${timeoutMs} ms`;
-    const timedOut = (): EngineError => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" });
+    const createTimeoutError = (): EngineError => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "quorum" });
     const wait = new Cancellation();
     const undos = [
       wait.cancelWith(this.#cancellation),
       wait.cancelOnAbort(signal),
-      wait.cancelAfter(this.#scope.host.clock, timeoutMs, timedOut),
+      wait.cancelAfter(this.#scope.host.clock, timeoutMs, createTimeoutError),
     ];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);
@@ -100,7 +100,7 @@ export class RangeCache {
 
   changes(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
     const signal = checkSubscribeOptions(options);
-    this.#admit();
+    this.#checkReaderLimit();
     const reader = new ChangeReader(() => ({
       kind: "reset",
       revision: this.revision,
@@ -127,7 +127,7 @@ export class RangeCache {
     this.#scope.unregister(this);
   }
 
-  #admit(): void {
+  #checkReaderLimit(): void {
     if (this.#readers.size + this.#waiters.size < VIEW_READERS_MAX) return;
     const details = { limit: "viewReaders", max: VIEW_READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${VIEW_READERS_MAX})`, details);
@@ -179,7 +179,10 @@ export class RangeCache {
     this.#progressTimer = this.#scope.host.clock.setTimer(VIEW_PROGRESS_INTERVAL_MS, () => this.#requestProgress());
   }
 
-  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions, onResponse?: () => void): Promise<void> {
+  async #confirmFreshness(
+    { signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions,
+    onResponse?: () => void,
+  ): Promise<void> {
     const requestedAt = this.#elapsedNow();
     try {
       // A transaction is linearizable regardless of the client's default, and this one fetches no
@@ -197,7 +200,10 @@ export class RangeCache {
   #scheduleConfirm(): void {
     if (this.#cancellation.isCancelled()) return;
     // A failed read shows up in stalenessMs().
-    this.#confirmTimer = this.#scope.host.clock.setTimer(VIEW_STALENESS_CHECK_MS, () => void this.#confirm({}).catch(() => {}));
+    this.#confirmTimer = this.#scope.host.clock.setTimer(
+      VIEW_STALENESS_CHECK_MS,
+      () => void this.#confirmFreshness({}).catch(() => {}),
+    );
     this.#confirmTimer.unref?.();
   }
 

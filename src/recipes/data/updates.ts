@@ -38,7 +38,7 @@ interface KeyQueue {
 export class Updates {
   readonly #scope: Scope;
   readonly #queues = new Map<string, KeyQueue>();
-  #count = 0;
+  #pendingCount = 0;
 
   constructor(scope: Scope) {
     this.#scope = scope;
@@ -47,7 +47,7 @@ export class Updates {
   async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
     if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
     const checked = checkUpdate(options);
-    if (this.#count >= PENDING_UPDATES_MAX) {
+    if (this.#pendingCount >= PENDING_UPDATES_MAX) {
       const details = { limit: "updates", max: PENDING_UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `too many pending updates (limit ${PENDING_UPDATES_MAX})`, details);
     }
@@ -56,11 +56,11 @@ export class Updates {
     const name = mapKey(keyBytes);
     const queue = this.#queues.get(name) ?? { waiters: new Set(), enqueuedCount: 0, advancedAt: 0, lastWrite: undefined };
     this.#queues.set(name, queue);
-    this.#count++;
+    this.#pendingCount++;
     try {
       return await new QueuedUpdate(this.#scope, queue, checked).run(keyBytes, change);
     } finally {
-      this.#count--;
+      this.#pendingCount--;
       if (this.#queues.get(name)?.waiters.size === 0) this.#queues.delete(name);
     }
   }
@@ -178,8 +178,8 @@ class QueuedUpdate {
    * timeout.
    */
   #remainingMs(): number {
-    const from = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.advancedAt) : this.#calledAt;
-    return this.#timeoutMs - (this.#scope.host.clock.now() - from);
+    const startedAt = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.advancedAt) : this.#calledAt;
+    return this.#timeoutMs - (this.#scope.host.clock.now() - startedAt);
   }
 
   #armTimeout(): void {

@@ -55,7 +55,7 @@ class PresenceKey implements Presence {
   readonly #closing = new Cancellation();
   #value: Uint8Array;
   #lease: Lease;
-  #isOurs = true;
+  #ownsKey = true;
 
   constructor(scope: Scope, initial: InitialPut) {
     this.#scope = scope;
@@ -75,7 +75,7 @@ class PresenceKey implements Presence {
 
   get state(): Presence["state"] {
     if (this.#closing.isCancelled()) return "closed";
-    return this.#isOurs && this.#lease.remainingMs() > 0 ? "present" : "absent";
+    return this.#ownsKey && this.#lease.remainingMs() > 0 ? "present" : "absent";
   }
 
   async update(value: Value, options: CallOptions = {}): Promise<void> {
@@ -128,13 +128,13 @@ class PresenceKey implements Presence {
   /** Restores the key if allowed. Resolves with the revision at which it checked. */
   async #restore(): Promise<Revision> {
     if (this.#lease.remainingMs() === 0) {
-      this.#isOurs = false;
+      this.#ownsKey = false;
       await this.#lease.close();
       this.#lease = await this.#scope.client.lease(this.#leaseOptions);
       this.#closing.throwIfCancelled();
     }
     const { isOurs, revision } = await this.#put({});
-    this.#isOurs = isOurs;
+    this.#ownsKey = isOurs;
     return revision;
   }
 
@@ -156,7 +156,7 @@ class PresenceKey implements Presence {
     const needsRestore = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
       const event = batch.events.at(-1)!;
-      this.#isOurs = event.kind === "put" && event.kv.lease === this.#lease.id;
+      this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
       return event.kind === "delete";
     };
     const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });

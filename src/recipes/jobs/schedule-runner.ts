@@ -29,7 +29,7 @@ export class ScheduleRunner {
   readonly #plan: SchedulePlan;
   readonly #record: ScheduleRecord;
   /** Wall-clock time at which the latest run started. */
-  #startedAt = 0;
+  #lastRunStartedAt = 0;
 
   constructor(tenure: JobTenure, host: RecipeHost, plan: SchedulePlan) {
     this.#tenure = tenure;
@@ -65,13 +65,13 @@ export class ScheduleRunner {
   async #replaceTimetable(old: Timetable): Promise<void> {
     const { nextOccurrence, since } = this.#plan;
     const { claimed, confirmed } = this.#record.marks;
-    const nextOld = parseTimetableOrEmpty(old);
+    const nextOldOccurrence = parseTimetableOrEmpty(old);
     const now = Math.max(claimed, Math.floor(this.#clock.wallNow()));
     const latest = nextOccurrence(claimed) <= now ? lastOccurrenceIn(nextOccurrence, claimed, now) : undefined;
-    const start = latest !== undefined && nextOld(latest - 1) === latest ? latest - 1 : now;
-    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed", nextOld);
+    const start = latest !== undefined && nextOldOccurrence(latest - 1) === latest ? latest - 1 : now;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed", nextOldOccurrence);
     this.#skipAll({ after: claimed, until: start }, "missed", (after) =>
-      Math.min(nextOld(after), nextOccurrence(Math.max(after, since))),
+      Math.min(nextOldOccurrence(after), nextOccurrence(Math.max(after, since))),
     );
     await this.#record.write({ claimed: start, confirmed: start });
   }
@@ -88,7 +88,7 @@ export class ScheduleRunner {
     const now = await this.#sleepUntil(first);
     // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
     // overlap.
-    if (runsAllMissed && first <= this.#startedAt && this.#isFull())
+    if (runsAllMissed && first <= this.#lastRunStartedAt && this.#isAtRunLimit())
       await this.#tenure.cancellation.race(Promise.race(this.#tenure.runs));
     if (this.#tenure.hasEnded()) return;
     // A single claim skips all occurrences that can no longer run.
@@ -97,7 +97,7 @@ export class ScheduleRunner {
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
     this.#skipAll({ after: claimed, until: last - 1 }, "missed");
     if (this.#clock.wallNow() - last > misfireGraceMs || this.#tenure.holder.isLost()) this.#skip(last, "missed");
-    else if (this.#isFull()) this.#skip(last, "overlap");
+    else if (this.#isAtRunLimit()) this.#skip(last, "overlap");
     else if (this.#tenure.hasEnded()) return await this.#releaseClaim(last - 1);
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
@@ -108,14 +108,14 @@ export class ScheduleRunner {
     await this.#record.write({ claimed: before, confirmed: before });
   }
 
-  #isFull(): boolean {
+  #isAtRunLimit(): boolean {
     return this.#tenure.runs.size >= this.#plan.runsMax;
   }
 
   /** Resolves once the function has been invoked. */
   #start(occurrence: number): Promise<void> {
     const { work } = this.#plan;
-    this.#startedAt = this.#clock.wallNow();
+    this.#lastRunStartedAt = this.#clock.wallNow();
     return new Promise((resolve, reject) => {
       const run = this.#tenure.run((context) => {
         resolve();

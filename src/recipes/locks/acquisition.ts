@@ -95,9 +95,9 @@ export class Acquisition {
     this.#candidate = undefined;
     this.#leaseId = randomLeaseId(host.random);
     this.#enqueuing = enqueue(this.#scope, this.#request, this.#leaseId, Number.isFinite(timeoutMs) ? timeoutMs : host.timeoutMs);
-    const { candidate, predecessors: first } = await this.cancellation.race(this.#enqueuing);
+    const { candidate, predecessors: initialPredecessors } = await this.cancellation.race(this.#enqueuing);
     this.#candidate = candidate;
-    let ahead = first;
+    let ahead = initialPredecessors;
     for (;;) {
       ahead ??= await this.cancellation.race(readPredecessors(client, candidate));
       if (ahead.older.length === 0) break;

@@ -93,7 +93,7 @@ export class Candidate {
 
   async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
     this.throwIfLost();
-    const outer = await this.#client.txn({ compare: [this.#ownership()], success: [{ txn: txn as Txn }] }, options);
+    const outer = await this.#client.txn({ compare: [this.#ownershipComparison()], success: [{ txn: txn as Txn }] }, options);
     if (outer.succeeded) return { ...outer.results[0], revision: outer.revision } as TxnResult<S, F>;
     this.markLost(KEY_LOST_REASON);
     throw this.cancellation.reason!;
@@ -119,7 +119,7 @@ export class Candidate {
     if (this.#isReleased) return;
     this.throwIfLost();
     this.#markReleased();
-    const txn = { compare: [this.#ownership()], success: [{ delete: this.key }] };
+    const txn = { compare: [this.#ownershipComparison()], success: [{ delete: this.key }] };
     const result = await this.#client.txn(txn, { timeoutMs: LEASE_CLOSE_TIMEOUT_MS }).catch(() => undefined);
     if (result?.succeeded === false) throw this.#lostError(KEY_LOST_REASON);
   }
@@ -129,7 +129,7 @@ export class Candidate {
     this.markLost(this.#isReleased ? RELEASED_REASON : LEASE_LOST_REASON);
   }
 
-  #ownership(): Comparison {
+  #ownershipComparison(): Comparison {
     return { key: this.key, createRevision: this.token, lease: this.#lease.id };
   }
 

@@ -58,7 +58,7 @@ class EtcdMemberConnection implements MemberConnection {
   status: NodeStatus;
   readonly #connection: EtcdConnection;
   readonly #members: EtcdMembers;
-  readonly #output = new ConnectionEmitter(() => this.#release());
+  readonly #emitter = new ConnectionEmitter(() => this.#release());
   readonly #calls = new Map<CallId, EtcdCalls>();
   readonly #watches = new Map<CallId, EtcdWatch>();
   /**
@@ -68,7 +68,7 @@ class EtcdMemberConnection implements MemberConnection {
   #writeBarrier: Promise<unknown> = Promise.resolve();
   readonly #barrierReleases = new Map<CallId, () => void>();
   /** In-flight calls that cannot be resent on the next connection. */
-  readonly #changes = new Set<CallId>();
+  readonly #inFlightChanges = new Set<CallId>();
   #drainTimer: Timer | undefined;
   #isPinging = false;
 
@@ -77,7 +77,7 @@ class EtcdMemberConnection implements MemberConnection {
     this.#members = members;
     this.status = status;
     this.progressError = checkProgressSupport(version);
-    connection.channel.onLost = () => this.#output.end(noEndpointError("connection lost"));
+    connection.channel.onLost = () => this.#emitter.end(noEndpointError("connection lost"));
     connection.channel.onDraining = () => this.#drain();
   }
 
@@ -87,11 +87,11 @@ class EtcdMemberConnection implements MemberConnection {
 
   /** Proxies retire connections routinely: nginx does after 1,000 requests, and on each reload. */
   #drain(): void {
-    if (!this.#output.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(ETCD_DRAIN_MS_MAX, this.#retire);
-    if (this.#changes.size === 0) this.#retire();
+    if (!this.#emitter.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(ETCD_DRAIN_MS_MAX, this.#retire);
+    if (this.#inFlightChanges.size === 0) this.#retire();
   }
 
-  readonly #retire = (): void => this.#output.end(noEndpointError("the server or a proxy closed the connection (GOAWAY)"));
+  readonly #retire = (): void => this.#emitter.end(noEndpointError("the server or a proxy closed the connection (GOAWAY)"));
 
   get revision(): number {
     return this.#connection.revision;
@@ -102,11 +102,11 @@ class EtcdMemberConnection implements MemberConnection {
   }
 
   listen(listener: MemberConnectionListener): void {
-    this.#output.listen(listener);
+    this.#emitter.listen(listener);
   }
 
   send(call: ToNode): void {
-    if (this.#output.isEnded || (this.isDraining && call.kind === "watch")) return;
+    if (this.#emitter.isEnded || (this.isDraining && call.kind === "watch")) return;
     if (call.kind === "watch") this.#watch(call).catch(this.#onConnectionError);
     else if (call.kind === "watchCredit") this.#watches.get(call.watches[0]!)?.credit(call.bytes[0]!);
     else if (call.kind === "watchProgress") this.#watches.get(call.watch)?.requestProgress();
@@ -126,11 +126,11 @@ class EtcdMemberConnection implements MemberConnection {
   }
 
   close(): void {
-    this.#output.end();
+    this.#emitter.end();
   }
 
   readonly #onConnectionError = (error: unknown): void =>
-    this.#output.end(noEndpointError(`connection lost: ${messageOf(error)}`, error));
+    this.#emitter.end(noEndpointError(`connection lost: ${messageOf(error)}`, error));
 
   #release(): void {
     this.#drainTimer?.cancel();
@@ -141,7 +141,7 @@ class EtcdMemberConnection implements MemberConnection {
   #remove(id: CallId): void {
     this.#calls.get(id)?.cancel();
     this.#calls.delete(id);
-    this.#changes.delete(id);
+    this.#inFlightChanges.delete(id);
     this.#watches.get(id)?.close();
     this.#watches.delete(id);
     this.#releaseWritesFor(id);
@@ -159,14 +159,14 @@ class EtcdMemberConnection implements MemberConnection {
 
   async #readStatus(etcd: EtcdCalls): Promise<void> {
     this.status = (await readEtcdStatus(etcd, this.#members)).status;
-    this.#output.emit({ kind: "status", status: this.status });
+    this.#emitter.emit({ kind: "status", status: this.status });
   }
 
   async #watch(request: Call<"watch">): Promise<void> {
     const { call } = request;
     const respond = (message: FromNode): void => {
       this.#releaseWritesFor(call);
-      this.#output.emit(message);
+      this.#emitter.emit(message);
     };
     const watch = new EtcdWatch(request, {
       connection: this.#connection,
@@ -191,13 +191,13 @@ class EtcdMemberConnection implements MemberConnection {
     const etcd = new EtcdCalls(this.#connection, call.timeoutMs);
     this.#calls.set(call.call, etcd);
     const isChange = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
-    if (isChange) this.#changes.add(call.call);
+    if (isChange) this.#inFlightChanges.add(call.call);
     let response: FromNode | undefined;
     while (response === undefined) {
       try {
         response = await this.#translate(etcd, call);
       } catch (error) {
-        if (isEtcdUnreachable(error) || this.#output.isEnded) throw error;
+        if (isEtcdUnreachable(error) || this.#emitter.isEnded) throw error;
         const details = describeCall(call);
         const isSafeToRetry = details.access === "read" || (call.kind === "write" && call.isUrgent === true);
         if (isEtcdBusy(error)) this.ping();
@@ -211,7 +211,7 @@ class EtcdMemberConnection implements MemberConnection {
     this.#remove(call.call);
     // A read that GOAWAY rejected was retried on a new connection, perhaps to a lagging member. The
     // next member connection resends it.
-    if (isChange || !this.isDraining) this.#output.emit(response);
+    if (isChange || !this.isDraining) this.#emitter.emit(response);
     if (this.isDraining) this.#drain();
   }
 

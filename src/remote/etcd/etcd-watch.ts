@@ -133,12 +133,17 @@ export class EtcdWatch {
   /** Delivers events. On a gap in history, resolves to the revision at which history starts. */
   async #streamEvents(): Promise<number> {
     const { interval, only, prevKv } = this.#request;
-    const from = this.#deliveredRevision === undefined ? this.#request.fromRevision : this.#deliveredRevision + 1;
+    const startRevision = this.#deliveredRevision === undefined ? this.#request.fromRevision : this.#deliveredRevision + 1;
     // Renews an expired token, which older versions would report as permission denied.
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
     this.#openedAt = this.etcd.connection.clock.now();
     const stream = this.etcd.open("Watch", "Watch");
-    const createRequest = { ...toEtcdKeys(interval), start_revision: from, prev_kv: prevKv, filters: only && FILTERS[only] };
+    const createRequest = {
+      ...toEtcdKeys(interval),
+      start_revision: startRevision,
+      prev_kv: prevKv,
+      filters: only && FILTERS[only],
+    };
     stream.send({ create_request: { ...createRequest, fragment: true, progress_notify: true } });
     for await (const response of stream) {
       if (this.#isClosed) break;
@@ -147,7 +152,7 @@ export class EtcdWatch {
       if (response.canceled) throw cancellationError(response.cancel_reason);
       const { connection } = this.etcd;
       connection.revision = Math.max(connection.revision, revisionOfResponse(response));
-      if (response.created) this.#register(from === undefined ? revisionOfResponse(response) : from - 1);
+      if (response.created) this.#register(startRevision === undefined ? revisionOfResponse(response) : startRevision - 1);
       else if (response.events.length > 0) this.#onEvents(response);
       else this.#onProgress(revisionOfResponse(response));
       await this.#waitForCredit();

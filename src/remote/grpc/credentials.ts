@@ -71,7 +71,7 @@ export class Credentials {
 
   async #fetchToken(getToken: () => string | Promise<string>): Promise<void> {
     const { connectTimeoutMs, log } = this.#settings;
-    let nextMs = TOKEN_REFRESH_INTERVAL_MS_MIN;
+    let refreshDelayMs = TOKEN_REFRESH_INTERVAL_MS_MIN;
     try {
       const token = await new Promise((resolve, reject) => {
         this.#setTimer(connectTimeoutMs, () => reject(new Error(`timed out after ${connectTimeoutMs} ms`)));
@@ -81,7 +81,7 @@ export class Credentials {
       this.token = token;
       this.onToken?.(token);
       const expiresAtMs = parseJwtExpiry(token);
-      nextMs =
+      refreshDelayMs =
         expiresAtMs === undefined
           ? TOKEN_REFRESH_INTERVAL_MS
           : Math.max(TOKEN_REFRESH_INTERVAL_MS_MIN, (expiresAtMs - this.#clock.wallNow()) / 2);
@@ -91,7 +91,7 @@ export class Credentials {
       throw new EngineError("UNAUTHENTICATED", reason, { reason }, { cause });
     } finally {
       // A failure is logged, and the old token stays in use.
-      this.#setTimer(nextMs, () => void this.#fetchTokenOnce(getToken).catch(() => {}));
+      this.#setTimer(refreshDelayMs, () => void this.#fetchTokenOnce(getToken).catch(() => {}));
     }
   }
 

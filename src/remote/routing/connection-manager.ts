@@ -66,7 +66,7 @@ export class ConnectionManager {
   #unavailableSince: number | undefined;
   #connectedAt = 0;
   /** The goal of the current search, as a string for easy comparison. */
-  #goal = "";
+  #searchGoal = "";
   /** The current race, the backoff after it, or the wait for a switch. */
   #search: Pick<Timer, "cancel"> | undefined;
   #pendingSwitch: ConnectionCandidate | undefined;
@@ -119,8 +119,8 @@ export class ConnectionManager {
     if (status !== undefined) addresses.setDiscovered(status.members.members.flatMap((member) => member.clientAddresses));
     this.#unavailableSince = status?.ready === true ? undefined : (this.#unavailableSince ?? clock.now());
     const goal = `${status?.memberId} ${status?.ready} ${this.#candidateAddresses().join(" ")}`;
-    if (goal === this.#goal) return;
-    this.#goal = goal;
+    if (goal === this.#searchGoal) return;
+    this.#searchGoal = goal;
     this.#cancelSearch();
     // Keep backing off from a member that disconnects right after the handshake.
     if (clock.now() - this.#connectedAt > RECONNECT_BACKOFF_MS_MAX) this.#backoffMs = 0;
@@ -163,7 +163,11 @@ export class ConnectionManager {
       timeoutMs: connectTimeoutMs,
       validate: (connection, address) => this.#checkCandidate(connection, address),
       onWon: (connection, address) =>
-        this.#onFound({ connection, address, isRestored: this.#isForeign(connection) || connection.revision < seenRevision }),
+        this.#onCandidateFound({
+          connection,
+          address,
+          isRestored: this.#isOtherCluster(connection) || connection.revision < seenRevision,
+        }),
       onFailed: (error) => {
         this.lastError = error;
         this.#postpone();
@@ -171,20 +175,20 @@ export class ConnectionManager {
     });
   }
 
-  #isForeign({ status }: MemberConnection): boolean {
+  #isOtherCluster({ status }: MemberConnection): boolean {
     return this.#clusterId !== undefined && status.clusterId !== this.#clusterId;
   }
 
   #checkCandidate(candidate: MemberConnection, address: string): string | undefined {
     const isAvailable = this.connection?.status.ready === true;
     // A departed member's address may have been reassigned.
-    if (this.#isForeign(candidate) && (isAvailable || !this.#options.addresses.isConfigured(address)))
+    if (this.#isOtherCluster(candidate) && (isAvailable || !this.#options.addresses.isConfigured(address)))
       return "member belongs to a different cluster";
     if (this.connection !== undefined && !candidate.status.ready) return "member has no leader";
     return isAvailable && candidate.status.role !== "leader" ? "member is not the leader" : undefined;
   }
 
-  #onFound(candidate: ConnectionCandidate): void {
+  #onCandidateFound(candidate: ConnectionCandidate): void {
     if (this.connection?.status.ready !== true || this.#consumer.canSwitch) return this.#switchTo(candidate);
     this.#pendingSwitch = candidate;
     this.#search = this.#options.clock.setTimer(LEADER_SWITCH_DRAIN_MS_MAX, () => this.#postpone());
@@ -217,7 +221,7 @@ export class ConnectionManager {
       this.#unavailableSince ?? this.#connectedAt,
       this.#connectedAt - (connection.leaderlessMs ?? 0),
     );
-    this.#goal = "";
+    this.#searchGoal = "";
     const onUnresponsive = (): void => this.#onLost(noEndpointError(`${address} stopped responding`));
     this.#stopLivenessCheck = monitorLiveness(connection, this.#options, () => this.#consumer.isWaiting, onUnresponsive);
     this.#log("info", "connected", { address, member, protocol: connection.protocol });

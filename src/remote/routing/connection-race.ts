@@ -26,7 +26,7 @@ export class ConnectionRace {
   readonly #reasons: string[] = [];
   #authError: EngineError | undefined;
   #staggerTimer: Timer | undefined;
-  #next = 0;
+  #nextAddressIndex = 0;
 
   constructor(options: RaceOptions) {
     this.#options = options;
@@ -42,9 +42,9 @@ export class ConnectionRace {
   #dialNext(): void {
     const { clock, dial, addresses, seenRevision, timeoutMs } = this.#options;
     this.#staggerTimer?.cancel();
-    const address = addresses[this.#next];
+    const address = addresses[this.#nextAddressIndex];
     if (address === undefined) return;
-    this.#next++;
+    this.#nextAddressIndex++;
     this.#staggerTimer = clock.setTimer(Math.min(DIAL_STAGGER_MS, timeoutMs / 8 / addresses.length), () => this.#dialNext());
     const attempt = new AbortController();
     const fail = (error: unknown): void => {

@@ -71,7 +71,7 @@ export class ConnectionEmitter {
   }
 
   emit(response: FromNode): void {
-    if (!this.isEnded) this.#listener?.onResponse(emit);
+    if (!this.isEnded) this.#listener?.onResponse(response);
   }
 
   /** No error means a deliberate close, of which the listener is not notified. */

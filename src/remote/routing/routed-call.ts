@@ -36,7 +36,7 @@ export class RoutedCall implements DeadlineItem {
   heapIndex = -1;
   /** Whether applying it twice would be harmful. Lease renewals, the urgent writes, are idempotent. */
   readonly isChange: boolean;
-  numbers: WriteSequence | undefined;
+  sequence: WriteSequence | undefined;
   /** Whether it may be retried once it has been sent. */
   isRetryable: boolean;
   /** Whether an earlier attempt was sent and its outcome is unknown. */

@@ -45,7 +45,7 @@ export interface RouterListener {
 export class Router implements ConnectionConsumer {
   readonly #options: ConnectionManagerOptions;
   readonly #listener: RouterListener;
-  readonly #selector: ConnectionManager;
+  readonly #connectionManager: ConnectionManager;
   readonly #session: ClientSession;
   /** All calls, in submission order. Each is in one of the three sets below. */
   readonly #calls = new Map<CallId, RoutedCall>();
@@ -56,9 +56,9 @@ export class Router implements ConnectionConsumer {
   readonly #watches = new Map<CallId, ResumableWatch>();
   /** Backups in progress, which cannot resume on another member. */
   readonly #backups = new Set<CallId>();
-  readonly #resets = new StreamResetRecovery();
+  readonly #resetRecovery = new StreamResetRecovery();
   #internalCalls = 0;
-  #writeBytes = 0;
+  #pendingWriteBytes = 0;
   #inFlightBytes = 0;
   #inFlightChanges = 0;
   #timer: Timer | undefined;
@@ -76,16 +76,16 @@ export class Router implements ConnectionConsumer {
     this.#options = options;
     this.#listener = listener;
     this.#session = new ClientSession(options.clock);
-    this.#selector = new ConnectionManager(options, this);
+    this.#connectionManager = new ConnectionManager(options, this);
   }
 
   get clusterId(): string {
-    return this.#selector.clusterId;
+    return this.#connectionManager.clusterId;
   }
 
   /** The highest revision that this client has seen. */
   get revision(): number {
-    return this.#selector.revision;
+    return this.#connectionManager.revision;
   }
 
   get isWaiting(): boolean {
@@ -105,7 +105,7 @@ export class Router implements ConnectionConsumer {
     if (message.kind === "watch") {
       const watch = new ResumableWatch(message);
       this.#watches.set(message.call, watch);
-      if (this.#selector.connection !== undefined) watch.open(this.#selector.connection, this.revision);
+      if (this.#connectionManager.connection !== undefined) watch.open(this.#connectionManager.connection, this.revision);
     } else if (message.kind === "watchCredit") {
       for (let i = 0; i < message.watches.length; i++) this.#watches.get(message.watches[i]!)?.credit(message.bytes[i]!);
     } else if (message.kind === "watchProgress") this.#watches.get(message.watch)?.requestProgress();
@@ -129,7 +129,7 @@ export class Router implements ConnectionConsumer {
       this.close();
       done();
     };
-    const timer = this.#options.clock.setTimer(this.#selector.unavailableMs < 0 ? timeoutMs : 0, finish);
+    const timer = this.#options.clock.setTimer(this.#connectionManager.unavailableMs < 0 ? timeoutMs : 0, finish);
     this.#onIdle = () => {
       const closeWrite = this.#session.createCloseWrite();
       if (closeWrite === undefined) finish();
@@ -140,7 +140,7 @@ export class Router implements ConnectionConsumer {
 
   /** Closes the connection. Pending calls fail with CLOSED. */
   close(): void {
-    this.#selector.close();
+    this.#connectionManager.close();
     this.#isTokenRejected = false;
     this.#timer?.cancel();
     this.#reopenTimer?.cancel();
@@ -154,7 +154,7 @@ export class Router implements ConnectionConsumer {
     if (rejection !== undefined) return reply(routed.toFailure(rejection));
     this.#calls.set(call.call, routed);
     if (call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls++;
-    this.#writeBytes += writeBytesOf(routed);
+    this.#pendingWriteBytes += writeBytesOf(routed);
     if (call.kind === "backup" && call.backup === 0) this.#backups.add(call.call);
     this.#deadlines.add(routed);
     this.#armTimer();
@@ -163,13 +163,13 @@ export class Router implements ConnectionConsumer {
   }
 
   #checkAdmission(routed: RoutedCall): EngineError | undefined {
-    const { connection, lastError, unavailableMs } = this.#selector;
+    const { connection, lastError, unavailableMs } = this.#connectionManager;
     if (unavailableMs > routed.call.timeoutMs) {
       if (connection === undefined) return lastError;
       const message = `no reachable member has had a leader for ${Math.round(unavailableMs)} ms`;
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
     }
-    if (!routed.isChange || this.#writeBytes + writeBytesOf(routed) <= ROUTER_PENDING_WRITE_BYTES_MAX) return undefined;
+    if (!routed.isChange || this.#pendingWriteBytes + writeBytesOf(routed) <= ROUTER_PENDING_WRITE_BYTES_MAX) return undefined;
     const details = { limit: "pendingBytes", max: ROUTER_PENDING_WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     return new EngineError("OVERLOADED", `pending writes exceed ${ROUTER_PENDING_WRITE_BYTES_MAX} bytes`, details);
   }
@@ -180,13 +180,13 @@ export class Router implements ConnectionConsumer {
 
   /** Sends whatever can be sent now. Changes are sent in submission order. */
   #pump(): void {
-    if (this.#isTokenRejected && this.#inFlightChanges === 0) this.#selector.drop("the member rejected the auth token");
-    const { connection, isSwitching } = this.#selector;
+    if (this.#isTokenRejected && this.#inFlightChanges === 0) this.#connectionManager.drop("the member rejected the auth token");
+    const { connection, isSwitching } = this.#connectionManager;
     if (this.#calls.size === 0) return this.#onIdle?.();
     if (connection === undefined || connection.isDraining === true || this.#isTokenRejected) return;
     for (const routed of this.#queuedOthers) {
       if (this.#inFlight.size - this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX) break;
-      if (this.#resets.admits(routed)) this.#send(routed, connection);
+      if (this.#resetRecovery.admits(routed)) this.#send(routed, connection);
     }
     // A change that waits here for a leader can still fail with the guarantee that it was not
     // applied.
@@ -195,7 +195,7 @@ export class Router implements ConnectionConsumer {
       if (
         this.#inFlightChanges >= ROUTER_IN_FLIGHT_CALLS_MAX ||
         this.#inFlightBytes >= ROUTER_IN_FLIGHT_BYTES_MAX ||
-        !this.#resets.admits(routed)
+        !this.#resetRecovery.admits(routed)
       )
         break;
       if (!this.#assignSequenceNumbers(routed, connection)) break;
@@ -212,11 +212,11 @@ export class Router implements ConnectionConsumer {
     // A leadership transfer can also end its own connection. It is a no-op if the target already
     // leads.
     if (routed.call.kind === "moveLeader") routed.isRetryable = routed.call.to !== undefined;
-    if (routed.call.kind !== "write" || routed.numbers !== undefined) return true;
+    if (routed.call.kind !== "write" || routed.sequence !== undefined) return true;
     const numbers = this.#session.assignSequence(routed.call);
     if (numbers === "closed") this.#openSession();
     if (typeof numbers === "string") return numbers === "rejected";
-    routed.numbers = numbers;
+    routed.sequence = numbers;
     routed.isRetryable = true;
     return true;
   }
@@ -244,7 +244,7 @@ export class Router implements ConnectionConsumer {
   #send(routed: RoutedCall, connection: MemberConnection): void {
     this.#dequeue(routed);
     this.#inFlight.add(routed);
-    this.#resets.onSent(routed);
+    this.#resetRecovery.onSent(routed);
     this.#inFlightBytes += writeBytesOf(routed);
     if (routed.isChange) this.#inFlightChanges++;
     const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.timeoutAt - this.#options.clock.now())) };
@@ -262,12 +262,12 @@ export class Router implements ConnectionConsumer {
   }
 
   #remove(routed: RoutedCall, results?: Uint8Array): void {
-    if (routed.numbers !== undefined) this.#session.settle(routed.numbers, results);
+    if (routed.sequence !== undefined) this.#session.settle(routed.sequence, results);
     this.#dequeue(routed);
     if (this.#calls.delete(routed.call.call) && routed.call.call >= INTERNAL_CALL_ID_FIRST) this.#internalCalls--;
-    this.#resets.forget(routed);
+    this.#resetRecovery.forget(routed);
     this.#deadlines.remove(routed);
-    this.#writeBytes -= writeBytesOf(routed);
+    this.#pendingWriteBytes -= writeBytesOf(routed);
   }
 
   #fail(routed: RoutedCall, error: EngineError): void {
@@ -280,13 +280,13 @@ export class Router implements ConnectionConsumer {
     if (routed !== undefined) this.#remove(routed);
     this.#watches.delete(id);
     this.#backups.delete(id);
-    this.#selector.connection?.send({ kind: "cancel", call: id });
+    this.#connectionManager.connection?.send({ kind: "cancel", call: id });
     this.#pump();
   }
 
   onResponse(response: FromNode): void {
     if (response.kind === "status") this.#listener.onResponse(response);
-    else if ("call" in response && this.#selector.connection?.protocol === "d-engine" && isTokenRejection(response))
+    else if ("call" in response && this.#connectionManager.connection?.protocol === "d-engine" && isTokenRejection(response))
       this.#onTokenRejected(response, this.#calls.get(response.call));
     else if ("call" in response) {
       const routed = this.#calls.get(response.call);
@@ -309,7 +309,7 @@ export class Router implements ConnectionConsumer {
     watch.detach();
     this.#reopenTimer ??= this.#options.clock.setTimer(ROUTER_WATCH_RETRY_MS, () => {
       this.#reopenTimer = undefined;
-      const { connection } = this.#selector;
+      const { connection } = this.#connectionManager;
       for (const detached of this.#watches.values())
         if (detached.isDetached && connection !== undefined) detached.open(connection, this.revision);
     });
@@ -322,12 +322,12 @@ export class Router implements ConnectionConsumer {
     // An earlier attempt may still arrive, so the write must keep its sequence numbers. But the
     // session caches a rejection that came through the log, so a retry would only repeat it.
     if (routed.isInDoubt && response.kind === "written") return this.#onCallResponse(routed, response);
-    if (!routed.isInDoubt && routed.call.kind === "write" && routed.numbers !== undefined) {
-      this.#session.clearSequence(routed.call, routed.numbers);
-      routed.numbers = undefined;
+    if (!routed.isInDoubt && routed.call.kind === "write" && routed.sequence !== undefined) {
+      this.#session.clearSequence(routed.call, routed.sequence);
+      routed.sequence = undefined;
       routed.isRetryable = false;
     }
-    this.#resets.forget(routed);
+    this.#resetRecovery.forget(routed);
     this.#dequeue(routed);
     this.#enqueue(routed);
   }
@@ -344,7 +344,7 @@ export class Router implements ConnectionConsumer {
     if (!isTimeout || !hasTime || !routed.isRetryable) return this.#fail(routed, fromWire(response.error));
     // The member timed out before the caller's deadline, so retry.
     routed.isInDoubt ||= mayHaveApplied;
-    this.#resets.forget(routed);
+    this.#resetRecovery.forget(routed);
     this.#dequeue(routed);
     this.#requeue();
   }
@@ -358,7 +358,7 @@ export class Router implements ConnectionConsumer {
 
   onConnectionLost(error: EngineError): void {
     this.#isTokenRejected = false;
-    const rejected = this.#resets.onConnectionLost(error, this.#inFlight);
+    const rejected = this.#resetRecovery.onConnectionLost(error, this.#inFlight);
     for (const routed of this.#inFlight) {
       routed.isInDoubt = true;
       if (routed.isRetryable && !rejected.has(routed)) this.#dequeue(routed);
@@ -376,7 +376,7 @@ export class Router implements ConnectionConsumer {
       this.#session.reset();
       this.#watches.clear();
       const error = noEndpointError("the cluster was restored while the call was in flight");
-      for (const routed of this.#queuedChanges) if (routed.isInDoubt || routed.numbers !== undefined) this.#fail(routed, error);
+      for (const routed of this.#queuedChanges) if (routed.isInDoubt || routed.sequence !== undefined) this.#fail(routed, error);
     }
     for (const watch of this.#watches.values()) watch.open(connection, this.revision);
     this.#listener.onConnection(connection, isRestored);
@@ -384,7 +384,7 @@ export class Router implements ConnectionConsumer {
   }
 
   onNoChange(): void {
-    const { connection, lastError } = this.#selector;
+    const { connection, lastError } = this.#connectionManager;
     if (connection !== undefined) return this.#pump();
     if (lastError.code === "UNAUTHENTICATED") this.#failAll(lastError);
     this.#listener.onUnreachable(lastError);
@@ -420,7 +420,7 @@ export class Router implements ConnectionConsumer {
         this.#deadlines.add(due);
         continue;
       }
-      if (isSent) this.#selector.connection?.send({ kind: "cancel", call: due.call.call });
+      if (isSent) this.#connectionManager.connection?.send({ kind: "cancel", call: due.call.call });
       due.isInDoubt ||= isSent;
       this.#fail(due, this.#createTimeoutError(due, isSent));
     }
@@ -430,7 +430,7 @@ export class Router implements ConnectionConsumer {
   }
 
   #createTimeoutError({ call: { timeoutMs } }: RoutedCall, isSent: boolean): EngineError {
-    const { connection, lastError } = this.#selector;
+    const { connection, lastError } = this.#connectionManager;
     if (connection === undefined && lastError.code === "UNAUTHENTICATED") return lastError;
     const waitedFor = connection?.status.ready === false ? "leader" : connection === undefined || isSent ? "connection" : "queue";
     const reason = connection === undefined ? `: ${lastError.message}` : waitedFor === "leader" ? ": no leader" : "";

@@ -56,7 +56,7 @@ export interface RpcClientOptions {
    */
   readonly sendMemoryBytesMax?: number;
   /** Called when a connection is lost, or accepts no further calls but completes those in flight (`isDraining`). */
-  readonly onLost?: (isDraining: boolean) => void;
+  readonly onDataDirectoryMismatch?: (isDraining: boolean) => void;
   /** IP addresses to dial instead of resolving the host of the only endpoint. They are tried in order, with a stagger. */
   readonly ipAddresses?: readonly string[] | undefined;
   /** With false, neither sockets nor timers keep the process alive. Default: true. */
@@ -75,7 +75,7 @@ export class RpcClient implements CallOwner {
   readonly #deadlines: Deadlines;
   readonly #connections = new Set<ClientConnection>();
   /** Number of calls in progress or queued. */
-  #calls = 0;
+  #callCount = 0;
   #waiting: AnyClientCall[] = [];
   #waitingHead = 0;
   #waitingCount = 0;
@@ -127,7 +127,7 @@ export class RpcClient implements CallOwner {
           onReady: (endpoint) => this.#onReady(endpoint),
           onFailed: (_endpoint, error) => this.#onFailed(error),
           onLost: (_endpoint, isDraining) => {
-            options.onLost?.(isDraining);
+            options.onDataDirectoryMismatch?.(isDraining);
             this.#onLost();
           },
           onCapacity: () => {
@@ -181,7 +181,7 @@ export class RpcClient implements CallOwner {
 
   /** Number of unsettled calls. */
   get calls(): number {
-    return this.#calls;
+    return this.#callCount;
   }
 
   /**
@@ -217,7 +217,7 @@ export class RpcClient implements CallOwner {
 
   /** Removes a settled call. */
   onSettled(call: AnyClientCall): void {
-    this.#calls--;
+    this.#callCount--;
     this.#deadlines.remove(call);
     if (call.isWaiting) {
       // Lazy deletion: the call stays in the queue and is skipped later.
@@ -233,7 +233,7 @@ export class RpcClient implements CallOwner {
   }
 
   #startCall<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
-    this.#calls++;
+    this.#callCount++;
     // The call was aborted before it started, and onSettled() has already accounted for it.
     if (call.isSettled) return;
     if (this.#isClosed) {
@@ -308,12 +308,12 @@ export class RpcClient implements CallOwner {
     if (this.#isClosed || this.#waitingCount === 0) return;
     if (this.#endpoints.some((endpoint) => endpoint.connection !== undefined || endpoint.isConnecting)) return;
     const nowMs = performance.now();
-    const next = this.#endpoints.find((endpoint) => endpoint.retryAtMs <= nowMs);
-    if (next === undefined) {
+    const nextEndpoint = this.#endpoints.find((endpoint) => endpoint.retryAtMs <= nowMs);
+    if (nextEndpoint === undefined) {
       this.#onUnreachable();
       return;
     }
-    next.connect();
+    nextEndpoint.connect();
     this.#scheduleStaggeredDial();
   }
 
@@ -324,9 +324,9 @@ export class RpcClient implements CallOwner {
       this.#staggerTimer = undefined;
       if (this.#waitingCount === 0 || this.#endpoints.some((endpoint) => endpoint.connection !== undefined)) return;
       const nowMs = performance.now();
-      const next = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
-      if (next === undefined) return;
-      next.connect();
+      const nextEndpoint = this.#endpoints.find((endpoint) => !endpoint.isConnecting && endpoint.retryAtMs <= nowMs);
+      if (nextEndpoint === undefined) return;
+      nextEndpoint.connect();
       this.#scheduleStaggeredDial();
     }, GRPC_DIAL_STAGGER_MS).unref();
   }

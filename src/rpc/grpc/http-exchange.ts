@@ -29,9 +29,9 @@ export type HttpRequestListener = (exchange: HttpExchange) => void;
  * send each in a separate field (RFC 9113, section 8.2.3).
  */
 export function getHttpHeader(block: HeaderBlock, name: string): string | undefined {
-  const lower = name.toLowerCase();
-  if (lower !== "cookie") return block.get(lower);
-  const cookies = block.fields.filter((field) => field.name === lower);
+  const lowerName = name.toLowerCase();
+  if (lowerName !== "cookie") return block.get(lowerName);
+  const cookies = block.fields.filter((field) => field.name === lowerName);
   return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
 }
 
@@ -119,11 +119,11 @@ export class HttpExchange implements StreamListener {
     if (!Number.isInteger(status) || status < 200 || status > 599) throw new RangeError(`invalid response status: ${status}`);
     const fields = [":status", String(status)];
     for (const [name, value] of Object.entries(headers)) {
-      const lower = name.toLowerCase();
-      const isForbidden = lower.startsWith(":") || classifyHeaderName(lower) === HeaderName.connectionSpecific;
-      if (isForbidden || !isHeaderNameValid(lower) || !isHeaderValueValid(value))
-        throw new TypeError(`invalid response header: ${lower}`);
-      fields.push(lower, value);
+      const lowerName = name.toLowerCase();
+      const isForbidden = lowerName.startsWith(":") || classifyHeaderName(lowerName) === HeaderName.connectionSpecific;
+      if (isForbidden || !isHeaderNameValid(lowerName) || !isHeaderValueValid(value))
+        throw new TypeError(`invalid response header: ${lowerName}`);
+      fields.push(lowerName, value);
     }
     this.#headersSent = true;
     this.ticket?.charge(body?.length ?? 0);
@@ -210,18 +210,18 @@ export class HttpExchange implements StreamListener {
    * many small frames would cost more than a few large ones.
    */
   #appendBody(source: Buffer, start: number, end: number): boolean {
-    const needed = this.#bodyBytes + end - start;
-    if (needed > this.#bodyBytesMax) return false;
+    const requiredBytes = this.#bodyBytes + end - start;
+    if (requiredBytes > this.#bodyBytesMax) return false;
     const buffer = this.#body;
-    if (needed > buffer.length) {
-      const size = Math.min(this.#bodyBytesMax, Math.max(needed, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
+    if (requiredBytes > buffer.length) {
+      const size = Math.min(this.#bodyBytesMax, Math.max(requiredBytes, buffer.length * 2, HTTP2_BODY_BUFFER_BYTES_MIN));
       if (!this.#memory.reserve(size - buffer.length)) return false;
       this.#reservedBytes += size - buffer.length;
       this.#body = Buffer.allocUnsafeSlow(size);
       buffer.copy(this.#body, 0, 0, this.#bodyBytes);
     }
     source.copy(this.#body, this.#bodyBytes, start, end);
-    this.#bodyBytes = needed;
+    this.#bodyBytes = requiredBytes;
     return true;
   }
 

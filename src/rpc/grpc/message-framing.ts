@@ -69,7 +69,7 @@ export class MessageReader {
   /** Reads source[start, end). Returns an error if the call must fail, else undefined. */
   push(source: Buffer, start: number, end: number): RpcError | undefined {
     while (start < end) {
-      const from = start;
+      const messageStart = start;
       while (this.#prefixBytes < PREFIX_BYTES && start < end) {
         const byte = source[start++]!;
         if (this.#prefixBytes === 0) {
@@ -89,7 +89,7 @@ export class MessageReader {
           this.#prefixBytes = 0;
           const view = new Uint8Array(source.buffer, source.byteOffset + start, length);
           start += length;
-          const failure = this.#emit(view, start - from);
+          const failure = this.#emit(view, start - messageStart);
           if (failure !== undefined) return failure === STOPPED ? undefined : failure;
           continue;
         }
@@ -104,7 +104,7 @@ export class MessageReader {
         this.#partial = undefined;
         this.#partialBytes = 0;
         this.#prefixBytes = 0;
-        const outcome = this.#emit(message, start - from);
+        const outcome = this.#emit(message, start - messageStart);
         if (outcome !== undefined) return outcome === STOPPED ? undefined : outcome;
       }
     }
@@ -127,11 +127,11 @@ export class MessageReader {
   }
 
   #appendPartial(source: Buffer, start: number, count: number): RpcError | undefined {
-    const needed = this.#partialBytes + count;
+    const requiredBytes = this.#partialBytes + count;
     const buffer = this.#partial;
-    if (buffer === undefined || buffer.length < needed) {
+    if (buffer === undefined || buffer.length < requiredBytes) {
       const capacity = buffer === undefined ? 0 : buffer.length;
-      const size = Math.min(this.#prefixLength, Math.max(needed, capacity * 2, REASSEMBLY_BUFFER_BYTES_MIN));
+      const size = Math.min(this.#prefixLength, Math.max(requiredBytes, capacity * 2, REASSEMBLY_BUFFER_BYTES_MIN));
       if (!this.#budget.reserve(size - capacity)) {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for incomplete messages exceeded");
       }
@@ -140,7 +140,7 @@ export class MessageReader {
       this.#partial = grown;
     }
     this.#partial!.set(source.subarray(start, start + count), this.#partialBytes);
-    this.#partialBytes = needed;
+    this.#partialBytes = requiredBytes;
     return undefined;
   }
 

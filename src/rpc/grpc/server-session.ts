@@ -56,7 +56,7 @@ export class ServerSession implements CallSession {
   readonly #owner: SessionOwner;
   readonly #connection: Http2Connection;
   readonly #handlersMax: number;
-  #running = 0;
+  #runningHandlers = 0;
   /** Number of tickets that are queued and have not started yet. */
   #queuedTickets = 0;
 
@@ -73,13 +73,13 @@ export class ServerSession implements CallSession {
   }
 
   onHandlerStart(): void {
-    this.#running++;
+    this.#runningHandlers++;
     this.#owner.running++;
   }
 
   onHandlerEnd(): void {
-    assert(this.#running > 0, "only a running handler ends");
-    this.#running--;
+    assert(this.#runningHandlers > 0, "only a running handler ends");
+    this.#runningHandlers--;
     this.#owner.running--;
   }
 
@@ -144,7 +144,7 @@ export class ServerSession implements CallSession {
       const { code, message } = limited.ticket.deny();
       return this.#reject(stream, code, message);
     }
-    if (this.#running >= this.#handlersMax) {
+    if (this.#runningHandlers >= this.#handlersMax) {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
     }

@@ -91,14 +91,14 @@ export class RpcServer {
   readonly #batcher: WriteBatcher;
   readonly #connections = new Map<Http2Connection, { readonly timeouts: ConnectionTimeouts; readonly session: ServerSession }>();
   /** Sockets whose protocol is not known yet, with their accept times. */
-  readonly #sniffing = new Map<Socket, number>();
+  readonly #sniffingSockets = new Map<Socket, number>();
   readonly #http1Sockets = new Set<Socket>();
   /** Sockets of gracefully closed connections whose clients have not read everything yet. */
-  readonly #lingering = new Set<Socket>();
+  readonly #lingeringSockets = new Set<Socket>();
   readonly #connectionsBySocket = new WeakMap<Socket, Http2Connection>();
   #sweepTimer: NodeJS.Timeout | undefined;
   #isClosing = false;
-  readonly #onEmpty: (() => void)[] = [];
+  readonly #emptyCallbacks: (() => void)[] = [];
 
   /** Throws RangeError if a limit is out of range. */
   constructor(options: RpcServerOptions = {}) {
@@ -189,13 +189,13 @@ export class RpcServer {
       this.#serveHttp1(socket, undefined);
       return;
     }
-    this.#sniffing.set(socket, performance.now());
+    this.#sniffingSockets.set(socket, performance.now());
     const onClose = (): void => {
-      this.#sniffing.delete(socket);
+      this.#sniffingSockets.delete(socket);
     };
     socket.once("close", onClose);
     const stopSniffing = (): void => {
-      this.#sniffing.delete(socket);
+      this.#sniffingSockets.delete(socket);
       socket.removeListener("close", onClose);
     };
     sniffProtocol(
@@ -226,7 +226,7 @@ export class RpcServer {
    */
   async close(options: { readonly graceMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
-    for (const socket of this.#sniffing.keys()) socket.destroy();
+    for (const socket of this.#sniffingSockets.keys()) socket.destroy();
     const graceMs = Math.min(options.graceMs ?? 0, TIMER_MS_MAX);
     if (graceMs > 0 && !this.#isEmpty) {
       const idle = [...this.#connections.keys()]
@@ -241,7 +241,7 @@ export class RpcServer {
       await this.#waitUntilEmpty(graceMs);
       clearTimeout(timer);
     }
-    for (const socket of this.#lingering) socket.destroy();
+    for (const socket of this.#lingeringSockets) socket.destroy();
     for (const connection of [...this.#connections.keys()]) connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
     for (const socket of this.#http1Sockets) socket.destroy();
     this.#owner.deadlines.clear();
@@ -249,13 +249,13 @@ export class RpcServer {
   }
 
   get #isEmpty(): boolean {
-    return this.#connections.size === 0 && this.#lingering.size === 0;
+    return this.#connections.size === 0 && this.#lingeringSockets.size === 0;
   }
 
   #waitUntilEmpty(graceMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, graceMs);
-      this.#onEmpty.push(() => {
+      this.#emptyCallbacks.push(() => {
         clearTimeout(timer);
         resolve();
       });
@@ -264,7 +264,7 @@ export class RpcServer {
   }
 
   #notifyIfEmpty(): void {
-    if (this.#isEmpty) for (const onEmpty of this.#onEmpty.splice(0)) onEmpty();
+    if (this.#isEmpty) for (const onEmpty of this.#emptyCallbacks.splice(0)) onEmpty();
   }
 
   /** `received` holds the bytes already read from the socket. */
@@ -297,9 +297,9 @@ export class RpcServer {
       onEnd: (error) => {
         this.#connections.delete(connection);
         if (error === undefined && !socket.destroyed) {
-          this.#lingering.add(socket);
+          this.#lingeringSockets.add(socket);
           socket.once("close", () => {
-            this.#lingering.delete(socket);
+            this.#lingeringSockets.delete(socket);
             this.#notifyIfEmpty();
           });
         }
@@ -323,7 +323,7 @@ export class RpcServer {
 
   #checkTimeouts(): void {
     const nowMs = performance.now();
-    for (const [socket, sinceMs] of this.#sniffing) {
+    for (const [socket, sinceMs] of this.#sniffingSockets) {
       if (nowMs - sinceMs >= this.#limits.handshakeTimeoutMs) socket.destroy();
     }
     let unsentBytes = 0;

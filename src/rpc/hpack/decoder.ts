@@ -45,13 +45,13 @@ export class HpackDecoder {
   #tableBytes = 0;
   /** The dynamic table, as a ring buffer with a power-of-two length. Allocated with the first entry. */
   #ring: (HeaderField | undefined)[] = [];
-  #newest = 0;
-  #count = 0;
+  #newestSlot = 0;
+  #entryCount = 0;
   /** Incremented on every table change, which invalidates the cached blocks. */
   #tableVersion = 0;
   #cache: CachedBlock[] | undefined;
   #cacheVersion = -1;
-  #cacheNext = 0;
+  #nextCacheSlot = 0;
   /** The last long credential, with its encoded value including the length prefix. */
   #lastCredential: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
   #position = 0;
@@ -73,7 +73,7 @@ export class HpackDecoder {
 
   /** The number of entries in the dynamic table. */
   get tableLength(): number {
-    return this.#count;
+    return this.#entryCount;
   }
 
   /**
@@ -91,18 +91,18 @@ export class HpackDecoder {
     this.#position = start;
     let fieldSeen = false;
     while (this.#position < end) {
-      const first = source[this.#position]!;
+      const firstByte = source[this.#position]!;
       let field: HeaderField | undefined;
-      if (first >= 0x80) {
+      if (firstByte >= 0x80) {
         const index = this.#readInteger(source, end, 7);
         if (index < 0) return undefined;
         field = this.#getEntry(index);
         if (field === undefined) return undefined;
-      } else if (first >= 0x40) {
+      } else if (firstByte >= 0x40) {
         field = this.#readLiteral(source, end, 6);
         if (field === undefined) return undefined;
         this.#insert(field);
-      } else if (first >= 0x20) {
+      } else if (firstByte >= 0x20) {
         const capacity = this.#readInteger(source, end, 5);
         if (capacity < 0) return undefined;
         // Size updates are allowed only at the start of a block, and only up to our limit (RFC
@@ -146,11 +146,11 @@ export class HpackDecoder {
     const cache = (this.#cache ??= []);
     if (this.#cacheVersion !== this.#tableVersion) {
       cache.length = 0;
-      this.#cacheNext = 0;
+      this.#nextCacheSlot = 0;
       this.#cacheVersion = this.#tableVersion;
     }
-    cache[this.#cacheNext] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
-    this.#cacheNext = (this.#cacheNext + 1) % HPACK_CACHED_BLOCKS_MAX;
+    cache[this.#nextCacheSlot] = { bytes: Uint8Array.prototype.slice.call(source, start, end), block };
+    this.#nextCacheSlot = (this.#nextCacheSlot + 1) % HPACK_CACHED_BLOCKS_MAX;
   }
 
   /**
@@ -241,8 +241,8 @@ export class HpackDecoder {
       return STATIC_TABLE[index];
     }
     const age = index - STATIC_TABLE_LENGTH - 1;
-    if (age >= this.#count) return this.#fail("table index out of range");
-    return this.#ring[(this.#newest - age) & (this.#ring.length - 1)];
+    if (age >= this.#entryCount) return this.#fail("table index out of range");
+    return this.#ring[(this.#newestSlot - age) & (this.#ring.length - 1)];
   }
 
   #insert(field: HeaderField): void {
@@ -251,10 +251,10 @@ export class HpackDecoder {
     this.#evict(this.#tableCapacity - bytes);
     // An entry larger than the table empties it, which is not an error (RFC 7541, section 4.4).
     if (bytes > this.#tableCapacity) return;
-    if (this.#count === this.#ring.length) this.#grow();
-    this.#newest = (this.#newest + 1) & (this.#ring.length - 1);
-    this.#ring[this.#newest] = field;
-    this.#count++;
+    if (this.#entryCount === this.#ring.length) this.#grow();
+    this.#newestSlot = (this.#newestSlot + 1) & (this.#ring.length - 1);
+    this.#ring[this.#newestSlot] = field;
+    this.#entryCount++;
     this.#tableBytes += bytes;
   }
 
@@ -263,19 +263,19 @@ export class HpackDecoder {
     const old = this.#ring;
     const length = old.length === 0 ? 16 : old.length * 2;
     const ring: (HeaderField | undefined)[] = new Array<HeaderField | undefined>(length).fill(undefined);
-    for (let age = 0; age < this.#count; age++) {
-      ring[this.#count - 1 - age] = old[(this.#newest - age) & (old.length - 1)];
+    for (let age = 0; age < this.#entryCount; age++) {
+      ring[this.#entryCount - 1 - age] = old[(this.#newestSlot - age) & (old.length - 1)];
     }
     this.#ring = ring;
-    this.#newest = this.#count === 0 ? length - 1 : this.#count - 1;
+    this.#newestSlot = this.#entryCount === 0 ? length - 1 : this.#entryCount - 1;
   }
 
   #evict(bytesMax: number): void {
-    while (this.#tableBytes > bytesMax && this.#count > 0) {
-      const slot = (this.#newest - this.#count + 1) & (this.#ring.length - 1);
+    while (this.#tableBytes > bytesMax && this.#entryCount > 0) {
+      const slot = (this.#newestSlot - this.#entryCount + 1) & (this.#ring.length - 1);
       const oldest = this.#ring[slot]!;
       this.#ring[slot] = undefined;
-      this.#count--;
+      this.#entryCount--;
       this.#tableBytes -= headerFieldBytes(oldest.name, oldest.value);
     }
   }

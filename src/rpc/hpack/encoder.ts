@@ -58,9 +58,9 @@ export class HpackEncoder {
    * Entry numbers by key, and the newest entry's number by name. Numbers count from the start of
    * the connection.
    */
-  readonly #numbers = new Map<string, number>();
-  readonly #nameNumbers = new Map<string, number>();
-  readonly #recent = new Map<string, string>();
+  readonly #entryNumbersByKey = new Map<string, number>();
+  readonly #entryNumbersByName = new Map<string, number>();
+  readonly #recentValues = new Map<string, string>();
   /** The last credential and its encoding, since a client sends the same token with every call. */
   #lastCredential: { readonly name: string; readonly value: string; readonly bytes: Uint8Array } | undefined;
   /**
@@ -115,8 +115,8 @@ export class HpackEncoder {
     if (CREDENTIAL_NAMES.has(name)) return this.#writeCredential(name, value, target, offset);
     if (NEVER_REPEATS.has(name) || name.endsWith("-bin")) return this.#writeLiteral(0, 4, name, value, target, offset);
     const key = `${name}\n${value}`;
-    const number = this.#numbers.get(key);
-    if (number !== undefined) return writeInteger(target, offset, 0x80, 7, this.#indexOf(number));
+    const entryNumber = this.#entryNumbersByKey.get(key);
+    if (entryNumber !== undefined) return writeInteger(target, offset, 0x80, 7, this.#indexOf(entryNumber));
     const bytes = headerFieldBytes(name, value);
     if (bytes > HPACK_INDEXED_FIELD_BYTES_MAX || bytes > this.#capacity || !(repeats || this.#seenBefore(name, value))) {
       return this.#writeLiteral(0, 4, name, value, target, offset);
@@ -157,21 +157,21 @@ export class HpackEncoder {
   }
 
   #seenBefore(name: string, value: string): boolean {
-    if (this.#recent.get(name) === value) return true;
-    if (this.#recent.size >= HPACK_RECENT_NAMES_MAX) this.#recent.clear();
-    this.#recent.set(name, value);
+    if (this.#recentValues.get(name) === value) return true;
+    if (this.#recentValues.size >= HPACK_RECENT_NAMES_MAX) this.#recentValues.clear();
+    this.#recentValues.set(name, value);
     return false;
   }
 
-  #indexOf(number: number): number {
-    return STATIC_TABLE_LENGTH + this.#evicted + this.#entries.length - number;
+  #indexOf(entryNumber: number): number {
+    return STATIC_TABLE_LENGTH + this.#evicted + this.#entries.length - entryNumber;
   }
 
   #writeLiteral(pattern: number, prefixBits: number, name: string, value: string, target: Uint8Array, offset: number): number {
     let index = staticNameIndexOf(name);
     if (index === 0) {
-      const number = this.#nameNumbers.get(name);
-      if (number !== undefined) index = this.#indexOf(number);
+      const entryNumber = this.#entryNumbersByName.get(name);
+      if (entryNumber !== undefined) index = this.#indexOf(entryNumber);
     }
     offset = writeInteger(target, offset, pattern, prefixBits, index);
     if (index === 0) offset = writeString(target, offset, name);
@@ -180,10 +180,10 @@ export class HpackEncoder {
 
   #insert(name: string, key: string, bytes: number): void {
     this.#evict(this.#capacity - bytes);
-    const number = this.#evicted + this.#entries.length;
+    const entryNumber = this.#evicted + this.#entries.length;
     this.#entries.push(key);
-    this.#numbers.set(key, number);
-    this.#nameNumbers.set(name, number);
+    this.#entryNumbersByKey.set(key, entryNumber);
+    this.#entryNumbersByName.set(name, entryNumber);
     this.#bytes += bytes;
     this.version++;
   }
@@ -192,10 +192,10 @@ export class HpackEncoder {
     while (this.#bytes > bytesMax) {
       // There are at most 128 entries, so shift() is cheap.
       const key = this.#entries.shift()!;
-      const number = this.#evicted++;
+      const entryNumber = this.#evicted++;
       const name = key.slice(0, key.indexOf("\n"));
-      this.#numbers.delete(key);
-      if (this.#nameNumbers.get(name) === number) this.#nameNumbers.delete(name);
+      this.#entryNumbersByKey.delete(key);
+      if (this.#entryNumbersByName.get(name) === entryNumber) this.#entryNumbersByName.delete(name);
       this.#bytes -= key.length - 1 + 32;
     }
   }

@@ -79,7 +79,7 @@ export class Http2Connection implements StreamConnection {
   #finalStreamId = STREAM_ID_MAX;
   /** Describes the error in the peer's GOAWAY, or is empty. */
   #goawayReason = "";
-  readonly #pings: (() => void)[] = [];
+  readonly #pingCallbacks: (() => void)[] = [];
   #pingsSent = 0;
 
   constructor(options: {
@@ -176,8 +176,8 @@ export class Http2Connection implements StreamConnection {
 
   /** Sends a PING and calls back when it is acknowledged. Does nothing if too many are outstanding. */
   ping(onAck: () => void): void {
-    if (this.isClosed || this.#pings.length >= HTTP2_PINGS_IN_FLIGHT_MAX) return;
-    this.#pings.push(onAck);
+    if (this.isClosed || this.#pingCallbacks.length >= HTTP2_PINGS_IN_FLIGHT_MAX) return;
+    this.#pingCallbacks.push(onAck);
     const payload = Buffer.alloc(8);
     payload.writeUInt32BE(++this.#pingsSent % 0xffff_ffff, 4);
     this.sender.ping(false, payload, 0);
@@ -369,7 +369,7 @@ export class Http2Connection implements StreamConnection {
   }
 
   onPingAck(): void {
-    this.#pings.shift()?.();
+    this.#pingCallbacks.shift()?.();
   }
 
   onGoaway(lastStreamId: number, code: number, reason: string): void {
@@ -402,7 +402,7 @@ export class Http2Connection implements StreamConnection {
     if (
       this.isDraining &&
       this.streams.size === 0 &&
-      (!this.isServer || this.#finalStreamId !== STREAM_ID_MAX || this.#pings.length === 0)
+      (!this.isServer || this.#finalStreamId !== STREAM_ID_MAX || this.#pingCallbacks.length === 0)
     ) {
       // The last responses may still be in our buffers or the kernel's, so give a slow reader time
       // to receive them.
@@ -540,7 +540,7 @@ export class Http2Connection implements StreamConnection {
       }
     }
     this.sender.output.drop();
-    this.#pings.length = 0;
+    this.#pingCallbacks.length = 0;
     this.#events.onEnd(error);
   }
 }

@@ -24,7 +24,7 @@ export class Http2FrameReader {
   #partialBytes = 0;
   #stopped = false;
   /** Chunks received while paused. Undefined if the reader is not paused. */
-  #unread: Buffer[] | undefined;
+  #unreadChunks: Buffer[] | undefined;
 
   constructor(sink: FrameSink) {
     this.#sink = sink;
@@ -46,7 +46,7 @@ export class Http2FrameReader {
     }
     const end = chunk.length;
     while (end - offset >= HTTP2_FRAME_HEADER_BYTES) {
-      if (this.#unread !== undefined) return this.#bufferUnread(chunk.subarray(offset));
+      if (this.#unreadChunks !== undefined) return this.#bufferUnread(chunk.subarray(offset));
       const length = (chunk[offset]! << 16) | (chunk[offset + 1]! << 8) | chunk[offset + 2]!;
       const frameEnd = offset + HTTP2_FRAME_HEADER_BYTES + length;
       if (length > FRAME_BYTES_DEFAULT) return this.#onTooLarge(length);
@@ -58,28 +58,28 @@ export class Http2FrameReader {
   }
 
   get isPaused(): boolean {
-    return this.#unread !== undefined;
+    return this.#unreadChunks !== undefined;
   }
 
   /** Emits no frame after the current one until resume(). The caller must stop reading its socket. */
   pause(): void {
-    this.#unread ??= [];
+    this.#unreadChunks ??= [];
   }
 
   resume(): void {
-    const unread = this.#unread ?? [];
-    this.#unread = undefined;
+    const unread = this.#unreadChunks ?? [];
+    this.#unreadChunks = undefined;
     for (const chunk of unread) this.push(chunk);
   }
 
   #bufferUnread(chunk: Buffer): void {
-    this.#unread!.push(chunk);
+    this.#unreadChunks!.push(chunk);
   }
 
   /** Drops any partial frame and stops reading. */
   stop(): void {
     this.#stopped = true;
-    this.#unread = undefined;
+    this.#unreadChunks = undefined;
     this.#partial = undefined;
     this.#partialBytes = 0;
   }

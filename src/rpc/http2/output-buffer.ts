@@ -41,7 +41,7 @@ export class OutputBuffer {
   readonly #pool: ChunkPool;
   #chunk: Chunk | undefined;
   /** The bytes from #start to `position` have not been passed to the socket yet. */
-  #start = 0;
+  #regionStart = 0;
   #segments: Buffer[] | undefined;
   #segmentChunks: (Chunk | undefined)[] | undefined;
   #segmentBytes = 0;
@@ -63,7 +63,7 @@ export class OutputBuffer {
 
   /** Bytes not yet passed to the socket. */
   get pendingBytes(): number {
-    return this.#segmentBytes + this.position - this.#start;
+    return this.#segmentBytes + this.position - this.#regionStart;
   }
 
   /** Bytes not yet accepted by the OS, including `pendingBytes`. */
@@ -163,9 +163,9 @@ export class OutputBuffer {
     const segments = this.#segments;
     const chunk = this.#chunk;
     if (segments === undefined) {
-      if (chunk === undefined || this.position === this.#start) return;
-      const region = this.buffer.subarray(this.#start, this.position);
-      this.#start = this.position;
+      if (chunk === undefined || this.position === this.#regionStart) return;
+      const region = this.buffer.subarray(this.#regionStart, this.position);
+      this.#regionStart = this.position;
       chunk.inFlight++;
       this.#inFlight.push(chunk);
       this.#socket.write(region, this.#onWritten);
@@ -189,7 +189,7 @@ export class OutputBuffer {
     this.#chunk = undefined;
     this.buffer = NO_BUFFER;
     this.position = 0;
-    this.#start = 0;
+    this.#regionStart = 0;
     this.#dataOffset = -1;
     this.#segments = undefined;
     this.#segmentChunks = undefined;
@@ -198,21 +198,21 @@ export class OutputBuffer {
 
   #nextChunk(bytes: number): void {
     this.#closeRegion();
-    const old = this.#chunk;
+    const previousChunk = this.#chunk;
     const chunk = this.#pool.acquire(bytes);
     this.#chunk = chunk;
     this.buffer = chunk.buffer;
     this.position = 0;
-    this.#start = 0;
-    if (old !== undefined && old.inFlight === 0) this.#pool.release(old);
+    this.#regionStart = 0;
+    if (previousChunk !== undefined && previousChunk.inFlight === 0) this.#pool.release(previousChunk);
   }
 
   #closeRegion(): void {
     const chunk = this.#chunk;
-    if (chunk === undefined || this.position === this.#start) return;
+    if (chunk === undefined || this.position === this.#regionStart) return;
     chunk.inFlight++;
-    this.#addSegment(this.buffer.subarray(this.#start, this.position), chunk);
-    this.#start = this.position;
+    this.#addSegment(this.buffer.subarray(this.#regionStart, this.position), chunk);
+    this.#regionStart = this.position;
   }
 
   #addSegment(bytes: Buffer, chunk: Chunk | undefined): void {
@@ -229,11 +229,11 @@ export class OutputBuffer {
     if (chunk === undefined || --chunk.inFlight > 0) return;
     if (chunk !== this.#chunk) {
       this.#pool.release(chunk);
-    } else if (this.position === this.#start) {
+    } else if (this.position === this.#regionStart) {
       this.#chunk = undefined;
       this.buffer = NO_BUFFER;
       this.position = 0;
-      this.#start = 0;
+      this.#regionStart = 0;
       this.#dataOffset = -1;
       this.#pool.release(chunk);
     }

@@ -10,26 +10,26 @@ import type { Http2Limits } from "../limits.ts";
 export class ReceiveWindow {
   readonly #windowBytes: number;
   readonly #unreadBytesMax: number;
-  #remaining: number;
-  #unread = 0;
+  #remainingBytes: number;
+  #unreadBytes = 0;
 
   constructor(limits: Http2Limits) {
     this.#windowBytes = limits.connectionWindowBytes;
     this.#unreadBytesMax = limits.unreadBytesMax;
-    this.#remaining = limits.connectionWindowBytes;
+    this.#remainingBytes = limits.connectionWindowBytes;
   }
 
   /** Records received bytes, including padding. Returns false if they exceed the window. */
   onReceived(bytes: number): boolean {
-    this.#remaining -= bytes;
-    this.#unread += bytes;
-    return this.#remaining >= 0;
+    this.#remainingBytes -= bytes;
+    this.#unreadBytes += bytes;
+    return this.#remainingBytes >= 0;
   }
 
   /** Records bytes that were read or discarded. */
   onRead(bytes: number): void {
-    assert(bytes <= this.#unread, "a connection consumes only bytes that it has received");
-    this.#unread -= bytes;
+    assert(bytes <= this.#unreadBytes, "a connection consumes only bytes that it has received");
+    this.#unreadBytes -= bytes;
   }
 
   /**
@@ -37,10 +37,10 @@ export class ReceiveWindow {
    * is used.
    */
   grant(): number {
-    const excess = this.#unread - this.#unreadBytesMax;
-    const increment = this.#windowBytes - this.#remaining - (excess > 0 ? excess : 0);
+    const excess = this.#unreadBytes - this.#unreadBytesMax;
+    const increment = this.#windowBytes - this.#remainingBytes - (excess > 0 ? excess : 0);
     if (increment * 2 < this.#windowBytes) return 0;
-    this.#remaining += increment;
+    this.#remainingBytes += increment;
     return increment;
   }
 }

@@ -53,8 +53,8 @@ export class Sender {
   readonly #events: SenderEvents;
   readonly #controlBudget: TokenBucket;
   readonly #memory: ByteBudget;
-  #first: Stream | undefined = undefined;
-  #last: Stream | undefined = undefined;
+  #firstScheduled: Stream | undefined = undefined;
+  #lastScheduled: Stream | undefined = undefined;
 
   constructor(socket: Socket, batcher: WriteBatcher, limits: Http2Limits, controlBudget: TokenBucket, events: SenderEvents) {
     this.output = new OutputBuffer(socket, batcher.pool);
@@ -148,14 +148,14 @@ export class Sender {
     output.reserve(HTTP2_FRAME_HEADER_BYTES + bytesMax);
     output.writeFrameHeader(0, FrameType.headers, FLAG_END_HEADERS | (end ? FLAG_END_STREAM : 0), streamId);
     const { buffer, position } = output;
-    const stop =
+    const blockEnd =
       fields === undefined && template !== undefined && template.version === encoder.version
         ? encoder.template(template, buffer, position)
         : this.#encode(template, fields, buffer, position);
     // The block is at most 16,384 bytes, so the high byte of the three-byte length stays 0.
-    buffer[position - 8] = (stop - position) >>> 8;
-    buffer[position - 7] = stop - position;
-    output.position = stop;
+    buffer[position - 8] = (blockEnd - position) >>> 8;
+    buffer[position - 7] = blockEnd - position;
+    output.position = blockEnd;
   }
 
   /** Reserves output space for stream data. See Stream.reserveData for the caller's obligations. */
@@ -163,7 +163,7 @@ export class Sender {
     const { output } = this;
     if (
       stream.queue !== undefined ||
-      this.#first !== undefined ||
+      this.#firstScheduled !== undefined ||
       length > stream.sendWindow ||
       length > this.window ||
       length > FRAME_BYTES_DEFAULT ||
@@ -222,7 +222,7 @@ export class Sender {
   grantConnection(increment: number): boolean {
     this.window += increment;
     if (this.window > WINDOW_BYTES_MAX) return false;
-    if (this.#first !== undefined) this.#events.onDirty();
+    if (this.#firstScheduled !== undefined) this.#events.onDirty();
     return true;
   }
 
@@ -240,10 +240,10 @@ export class Sender {
    * end of each event-loop iteration in which something changed.
    */
   pump(): void {
-    while (this.#first !== undefined && this.window > 0 && !this.isCongested) {
-      const stream = this.#first;
-      this.#first = stream.nextScheduled;
-      if (this.#first === undefined) this.#last = undefined;
+    while (this.#firstScheduled !== undefined && this.window > 0 && !this.isCongested) {
+      const stream = this.#firstScheduled;
+      this.#firstScheduled = stream.nextScheduled;
+      if (this.#firstScheduled === undefined) this.#lastScheduled = undefined;
       stream.nextScheduled = undefined;
       stream.isScheduled = false;
       if (stream.queue !== undefined && stream.sendWindow > 0) this.#sendFrom(stream, stream.queue);
@@ -303,9 +303,9 @@ export class Sender {
     this.#events.onDirty();
     if (stream.isScheduled) return;
     stream.isScheduled = true;
-    if (this.#last === undefined) this.#first = stream;
-    else this.#last.nextScheduled = stream;
-    this.#last = stream;
+    if (this.#lastScheduled === undefined) this.#firstScheduled = stream;
+    else this.#lastScheduled.nextScheduled = stream;
+    this.#lastScheduled = stream;
   }
 
   /** Credits the peer for a full DATA frame: one WINDOW_UPDATE for the stream and one for the connection. */
@@ -338,12 +338,12 @@ export class Sender {
   }
 
   /** Sends a block that may exceed one frame, as HEADERS followed directly by CONTINUATION frames. */
-  #sendFragmentedHeaders(streamId: number, block: Buffer, stop: number, end: boolean): void {
+  #sendFragmentedHeaders(streamId: number, block: Buffer, blockEnd: number, end: boolean): void {
     const { output } = this;
     let type: number = FrameType.headers;
-    for (let offset = 0; offset === 0 || offset < stop;) {
-      const length = Math.min(stop - offset, FRAME_BYTES_DEFAULT);
-      const flags = (offset + length === stop ? FLAG_END_HEADERS : 0) | (offset === 0 && end ? FLAG_END_STREAM : 0);
+    for (let offset = 0; offset === 0 || offset < blockEnd;) {
+      const length = Math.min(blockEnd - offset, FRAME_BYTES_DEFAULT);
+      const flags = (offset + length === blockEnd ? FLAG_END_HEADERS : 0) | (offset === 0 && end ? FLAG_END_STREAM : 0);
       output.reserve(HTTP2_FRAME_HEADER_BYTES + length);
       output.writeFrameHeader(length, type, flags, streamId);
       block.copy(output.buffer, output.position, offset, offset + length);

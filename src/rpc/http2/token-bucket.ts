@@ -5,13 +5,13 @@
  */
 export class TokenBucket {
   readonly #burst: number;
-  readonly #perMs: number;
+  readonly #tokensPerMs: number;
   #tokens: number;
   #refilledAtMs: number;
 
   constructor(burst: number, perSecond: number) {
     this.#burst = burst;
-    this.#perMs = perSecond / 1000;
+    this.#tokensPerMs = perSecond / 1000;
     this.#tokens = burst;
     this.#refilledAtMs = performance.now();
   }
@@ -23,7 +23,7 @@ export class TokenBucket {
       return true;
     }
     const nowMs = performance.now();
-    this.#tokens = Math.min(this.#burst, this.#tokens + (nowMs - this.#refilledAtMs) * this.#perMs);
+    this.#tokens = Math.min(this.#burst, this.#tokens + (nowMs - this.#refilledAtMs) * this.#tokensPerMs);
     this.#refilledAtMs = nowMs;
     if (this.#tokens < 1) return false;
     this.#tokens--;

@@ -65,18 +65,18 @@ export class Authenticator {
   readonly #authCache: AuthCache;
   readonly #options: ResolvedAuthOptions;
   readonly #clock: Clock;
-  readonly #threads: PasswordPool;
-  readonly #passwords: PasswordVerifier;
+  readonly #passwordPool: PasswordPool;
+  readonly #passwordVerifier: PasswordVerifier;
   readonly #tokenProvider: TokenProvider;
   readonly #oidc: OidcVerifier | undefined;
   /** Verified tokens, keyed by the full header value. */
   readonly #tokenCache = new BoundedMap<{ readonly token: VerifiedToken; readonly login: Login }>(TOKEN_CACHE_BYTES_MAX);
-  readonly #verifying = new SingleFlight<VerifiedToken>();
+  readonly #pendingVerifications = new SingleFlight<VerifiedToken>();
   /** Tokens that need no further check while auth is disabled, each with the time until which that holds. */
   readonly #ignoredTokens = new BoundedMap<number>(IGNORED_TOKEN_CACHE_BYTES_MAX);
   readonly #loginsByCertificate = new WeakMap<PeerCertificate, Login>();
   /** The failed and pending logins of each connection. */
-  readonly #attempts = new WeakMap<CallContext["peer"], number>();
+  readonly #attemptsByConnection = new WeakMap<CallContext["peer"], number>();
   readonly #pendingByAddress = new Map<string, number>();
   #pendingCount = 0;
 
@@ -96,8 +96,8 @@ export class Authenticator {
     this.#authCache = authCache;
     this.#options = options;
     this.#clock = clock;
-    this.#threads = new PasswordPool({ pools: serverThreads });
-    this.#passwords = new PasswordVerifier(this.#threads, clock, options.bcryptCost);
+    this.#passwordPool = new PasswordPool({ pools: serverThreads });
+    this.#passwordVerifier = new PasswordVerifier(this.#passwordPool, clock, options.bcryptCost);
     this.#tokenProvider =
       source === undefined
         ? new SimpleTokens(authCache, clock, ttlMs)
@@ -151,10 +151,13 @@ export class Authenticator {
       if (!isAuthName(name)) throw etcdError("authFailed");
       const { address } = call.peer;
       const hash = this.#authCache.authStore.user(name)?.passwordHash;
-      const attempts = this.#attempts.get(call.peer) ?? 0;
-      this.#attempts.set(call.peer, attempts + 1);
-      const isValid = await this.#passwords.verify({ user: name, password, hash, address, isRepeated: attempts > 0 }, signal);
-      if (isValid) this.#attempts.set(call.peer, this.#attempts.get(call.peer)! - 1);
+      const attempts = this.#attemptsByConnection.get(call.peer) ?? 0;
+      this.#attemptsByConnection.set(call.peer, attempts + 1);
+      const isValid = await this.#passwordVerifier.verify(
+        { user: name, password, hash, address, isRepeated: attempts > 0 },
+        signal,
+      );
+      if (isValid) this.#attemptsByConnection.set(call.peer, this.#attemptsByConnection.get(call.peer)! - 1);
       if (!isValid || this.#authCache.authStore.user(name)?.passwordHash !== hash) throw etcdError("authFailed");
       // The token carries the revision at which the hash was read, so a password change invalidates
       // it even if this member has not applied that change yet.
@@ -176,10 +179,12 @@ export class Authenticator {
     } catch (error) {
       if (!EngineError.is(error, "UNAUTHENTICATED")) throw error;
     }
-    const own = this.#tokenProvider;
+    const provider = this.#tokenProvider;
     const text = withoutScheme(call.header("token") ?? call.header("authorization") ?? "");
-    if (caller !== undefined || !(own instanceof SimpleTokens) || !isSimpleToken(text)) return false;
-    await this.#withAdmission(call, (signal) => own.revokeUnknown(text, { source: networkSource(call.peer.address), signal }));
+    if (caller !== undefined || !(provider instanceof SimpleTokens) || !isSimpleToken(text)) return false;
+    await this.#withAdmission(call, (signal) =>
+      provider.revokeUnknown(text, { source: networkSource(call.peer.address), signal }),
+    );
     return true;
   }
 
@@ -188,11 +193,11 @@ export class Authenticator {
    * does.
    */
   hash(password: string): Promise<string> {
-    return this.#threads.hash(password, this.#options.bcryptCost);
+    return this.#passwordPool.hash(password, this.#options.bcryptCost);
   }
 
   close(): void {
-    this.#threads.close();
+    this.#passwordPool.close();
     this.#tokenProvider.close();
     this.#oidc?.close();
   }
@@ -243,7 +248,7 @@ export class Authenticator {
     };
     let token: VerifiedToken;
     try {
-      token = await this.#withAdmission(call, (signal) => this.#verifying.join(text, signal, verify));
+      token = await this.#withAdmission(call, (signal) => this.#pendingVerifications.join(text, signal, verify));
     } catch (error) {
       // The member may have learned in the meantime that auth is disabled.
       if (this.#authCache.authStore.isEnabled) throw error;

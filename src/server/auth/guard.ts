@@ -146,8 +146,8 @@ export class Guard {
   async #loginOrBadToken(identity: Login | Promise<Login>): Promise<Login> {
     try {
       const login = await identity;
-      const isBad = this.#rule.mode === "inBand" && this.#authCache.check(login.caller, REQUIRES_NOTHING) !== undefined;
-      return isBad ? { ...login, caller: BAD_TOKEN } : login;
+      const isBadToken = this.#rule.mode === "inBand" && this.#authCache.check(login.caller, REQUIRES_NOTHING) !== undefined;
+      return isBadToken ? { ...login, caller: BAD_TOKEN } : login;
     } catch (error) {
       if (this.#rule.mode !== "inBand" || !EngineError.is(error, "UNAUTHENTICATED")) throw error;
       return { caller: BAD_TOKEN, expiresAtMs: Infinity };
@@ -282,9 +282,9 @@ export class Guard {
   }
 
   #toWireError(error: unknown): unknown {
-    const wire = toWireError(error);
-    const isUnknown = this.#rule.isRecipe === true && RpcError.is(wire) && RECIPE_DENIALS.has(wire.message);
-    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wire.message) : wire;
+    const wireError = toWireError(error);
+    const isUnknown = this.#rule.isRecipe === true && RpcError.is(wireError) && RECIPE_DENIALS.has(wireError.message);
+    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wireError.message) : wireError;
   }
 }
 

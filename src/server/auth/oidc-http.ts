@@ -39,9 +39,9 @@ export async function fetchDocument(initialUrl: URL, options: FetchOptions): Pro
             headers["content-encoding"] === "gzip" ? pipeline(response, createUnzip(), () => {}) : response,
           );
         if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) throw new Error(`HTTP status ${statusCode}`);
-        const next = resolveSecureUrl(headers.location, url, options);
-        if (next.origin !== url.origin) bearerToken = undefined;
-        url = next;
+        const redirectUrl = resolveSecureUrl(headers.location, url, options);
+        if (redirectUrl.origin !== url.origin) bearerToken = undefined;
+        url = redirectUrl;
       } finally {
         response.destroy();
       }

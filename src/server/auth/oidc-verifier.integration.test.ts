@@ -60,7 +60,14 @@ async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }
   t.after(() => server.close());
   const issuer: string = `https://127.0.0.1:${(server.address() as AddressInfo).port}/realm`;
   const sign = (claims: JWTPayload, kid: keyof typeof PAIRS = "one", header: object = { kid }): Promise<string> =>
-    new SignJWT({ iss: issuer, aud: "store", sub: "ann", iat: Math.floor(Date.now() / 1_000), exp: Date.now() / 1_000 + 1e6, ...claims })
+    new SignJWT({
+      iss: issuer,
+      aud: "store",
+      sub: "ann",
+      iat: Math.floor(Date.now() / 1_000),
+      exp: Date.now() / 1_000 + 1e6,
+      ...claims,
+    })
       .setProtectedHeader({ alg: "ES256", ...header })
       .sign(PAIRS[kid].privateKey);
   return { state, sign, oidc: { issuer, audience: "store", ca: CERTIFICATE } };

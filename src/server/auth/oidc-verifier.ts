@@ -167,11 +167,11 @@ export class OidcVerifier {
     if (rolesClaim === undefined) return { caller: createCaller({ user: name, withoutRoot }) };
     const user = EXTERNAL_USER_PREFIX + name;
     if (!isAuthName(user)) return `user name exceeds ${AUTH_NAME_LENGTH_MAX - EXTERNAL_USER_PREFIX.length} characters`;
-    const claimed = getClaim(claims, rolesClaim);
+    const claimedRoles = getClaim(claims, rolesClaim);
     // Entra sends a link instead of more than 200 groups.
-    if (claimed === undefined && getClaim(claims["_claim_names"], rolesClaim) !== undefined)
+    if (claimedRoles === undefined && getClaim(claims["_claim_names"], rolesClaim) !== undefined)
       return `issuer omitted claim ${formatClaim(rolesClaim)} because it is too large: limit the groups in the token, or use application roles`;
-    const roles = parseRoles(claimed);
+    const roles = parseRoles(claimedRoles);
     if (roles.length <= USER_ROLES_MAX) return { caller: createCaller({ user, roles, withoutRoot }) };
     const authStore = this.#deps.authStore();
     const existing = roles.filter((role) => role === ROOT || authStore.role(role) !== undefined);
@@ -181,8 +181,8 @@ export class OidcVerifier {
 }
 
 function issuerTokenOf(token: string, { iat = 0, exp = 0 }: JWTPayload): IssuerToken {
-  const toCount = (seconds: number): number => Math.max(0, Math.min(Math.ceil(seconds), Number.MAX_SAFE_INTEGER));
-  return [digestOfJwt(token).slice(0, TOKEN_ID_LENGTH), toCount(iat), toCount(exp)];
+  const clampSeconds = (seconds: number): number => Math.max(0, Math.min(Math.ceil(seconds), Number.MAX_SAFE_INTEGER));
+  return [digestOfJwt(token).slice(0, TOKEN_ID_LENGTH), clampSeconds(iat), clampSeconds(exp)];
 }
 
 async function decodeIssuer(token: string): Promise<unknown> {

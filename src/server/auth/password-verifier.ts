@@ -47,11 +47,11 @@ interface CheckQueue {
 }
 
 export class PasswordVerifier {
-  readonly #threads: PasswordPool;
+  readonly #passwordPool: PasswordPool;
   readonly #clock: Clock;
   /** Checked in place of a missing hash, so that the response takes equally long. */
   readonly #dummyHash: string;
-  readonly #key = randomBytes(32);
+  readonly #hmacKey = randomBytes(32);
   /** HMAC of each user's correct password. It covers the bcrypt hash, so a password change invalidates it. */
   readonly #verifiedTags = new BoundedMap<string>(PASSWORD_CACHE_BYTES_MAX);
   /** For each user-address pair, the time by which its attempts are paid off, at one per interval. */
@@ -62,8 +62,8 @@ export class PasswordVerifier {
   /** Only sources with pending checks. */
   readonly #queues = new Map<string, CheckQueue>();
 
-  constructor(threads: PasswordPool, clock: Clock, cost: number) {
-    this.#threads = threads;
+  constructor(passwordPool: PasswordPool, clock: Clock, cost: number) {
+    this.#passwordPool = passwordPool;
     this.#clock = clock;
     this.#dummyHash = `$2a$${String(cost).padStart(2, "0")}$${".".repeat(53)}`;
   }
@@ -72,18 +72,18 @@ export class PasswordVerifier {
   async verify({ user, password, hash, address, isRepeated = false }: PasswordAttempt, signal: AbortSignal): Promise<boolean> {
     if (validatePassword(password) !== undefined) return false;
     const effectiveHash = hash ?? this.#dummyHash;
-    const tag = createHmac("sha256", this.#key)
+    const tag = createHmac("sha256", this.#hmacKey)
       .update(JSON.stringify([user, password, effectiveHash]))
       .digest("base64");
-    const pair = `${address} ${user}`;
+    const rateLimitKey = `${address} ${user}`;
     return this.#pendingAttempts.join(`${address} ${tag}`, signal, async (addressSignal) => {
-      const waitMs = this.#charge(pair);
+      const waitMs = this.#charge(rateLimitKey);
       if (waitMs > 0) await sleep(waitMs, undefined, { signal: addressSignal });
       // An attacker cannot compute a tag, so this comparison need not be constant-time.
       if (this.#verifiedTags.get(user) !== tag) {
         const source = `${networkSource(address)} ${isRepeated}`;
         const check = (sharedSignal: AbortSignal) =>
-          this.#threads.verify(password, effectiveHash, { source, signal: sharedSignal });
+          this.#passwordPool.verify(password, effectiveHash, { source, signal: sharedSignal });
         if (
           !(await this.#enqueue(
             source,
@@ -95,7 +95,7 @@ export class PasswordVerifier {
           return false;
       }
       this.#verifiedTags.set(user, tag);
-      this.#refund(pair);
+      this.#refund(rateLimitKey);
       return true;
     });
   }
@@ -117,22 +117,22 @@ export class PasswordVerifier {
   }
 
   /** Charges an attempt and returns how long it must wait. */
-  #charge(pair: string): number {
+  #charge(rateLimitKey: string): number {
     const now = this.#clock.now();
-    const paidOffAt = Math.max(now, this.#paidOffAt.get(pair) ?? now) + PASSWORD_ATTEMPT_INTERVAL_MS;
+    const paidOffAt = Math.max(now, this.#paidOffAt.get(rateLimitKey) ?? now) + PASSWORD_ATTEMPT_INTERVAL_MS;
     const waitMs = paidOffAt - now - PASSWORD_ATTEMPT_BURST * PASSWORD_ATTEMPT_INTERVAL_MS;
     if (waitMs > PASSWORD_ATTEMPT_WAIT_MS_MAX)
       throw limitReachedError(
         "wrongPasswords",
         PASSWORD_ATTEMPT_BURST + PASSWORD_ATTEMPT_WAIT_MS_MAX / PASSWORD_ATTEMPT_INTERVAL_MS,
       );
-    this.#paidOffAt.set(pair, paidOffAt);
+    this.#paidOffAt.set(rateLimitKey, paidOffAt);
     return waitMs;
   }
 
-  #refund(pair: string): void {
-    const paidOffAt = (this.#paidOffAt.get(pair) ?? 0) - PASSWORD_ATTEMPT_INTERVAL_MS;
-    if (paidOffAt > this.#clock.now()) this.#paidOffAt.set(pair, paidOffAt);
-    else this.#paidOffAt.delete(pair);
+  #refund(rateLimitKey: string): void {
+    const paidOffAt = (this.#paidOffAt.get(rateLimitKey) ?? 0) - PASSWORD_ATTEMPT_INTERVAL_MS;
+    if (paidOffAt > this.#clock.now()) this.#paidOffAt.set(rateLimitKey, paidOffAt);
+    else this.#paidOffAt.delete(rateLimitKey);
   }
 }

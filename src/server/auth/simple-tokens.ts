@@ -44,7 +44,7 @@ export class SimpleTokens implements TokenProvider {
   readonly #tokens = new Map<string, SimpleToken>();
   readonly #digestsByUser = new Map<string, Set<string>>();
   readonly #unknownLogouts = new FairQueue({ limit: "unknownLogouts", runningMax: 1, waitingMax: UNKNOWN_LOGOUTS_WAITING_MAX });
-  #unknownLogoutAt = -Infinity;
+  #lastUnknownLogoutAt = -Infinity;
   readonly close: () => void;
 
   constructor(authCache: AuthCache, clock: Clock, ttlMs: number) {
@@ -88,11 +88,11 @@ export class SimpleTokens implements TokenProvider {
    * Revokes a token that this thread does not know. Others may, for example if this member has restarted.
    * Only they know its user, so they write the revocation. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
    */
-  revokeUnknown(text: string, asker: Requester): Promise<void> {
-    return this.#unknownLogouts.run(asker, async () => {
-      const waitMs = this.#unknownLogoutAt + UNKNOWN_LOGOUT_INTERVAL_MS - this.#clock.now();
+  revokeUnknown(text: string, requester: Requester): Promise<void> {
+    return this.#unknownLogouts.run(requester, async () => {
+      const waitMs = this.#lastUnknownLogoutAt + UNKNOWN_LOGOUT_INTERVAL_MS - this.#clock.now();
       if (waitMs > 0) await new Promise<void>((resolve) => this.#clock.setTimer(waitMs, resolve));
-      this.#unknownLogoutAt = this.#clock.now();
+      this.#lastUnknownLogoutAt = this.#clock.now();
       await this.#authCache.requestLogOut(hashToken(text.slice(0, LETTER_COUNT)));
     });
   }

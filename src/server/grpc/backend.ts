@@ -276,30 +276,30 @@ export class Backend {
 /** A watch whose sink consumes the node's messages one at a time. */
 export class BackendWatch implements WatchReader {
   readonly isBatching = false;
-  readonly #member: FeedSubscription;
+  readonly #subscription: FeedSubscription;
   readonly #sink: WatchSink;
   #isAcknowledged = true;
   #isDelivering = false;
 
   constructor(watches: LocalWatches, selection: WatchSelection, sink: WatchSink, permissions: WatchPermissions | undefined) {
     this.#sink = sink;
-    this.#member = new FeedSubscription(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
+    this.#subscription = new FeedSubscription(watches, { ...selection, initial: false, onGap: "throw" }, this, permissions);
   }
 
   /** Must be called only once. */
   open(): void {
-    this.#member.open();
+    this.#subscription.open();
   }
 
   /** Signals that the sink has consumed the events. No more are delivered until then. */
   acknowledge(): void {
     this.#isAcknowledged = true;
-    if (!this.#isDelivering) this.#member.wake();
+    if (!this.#isDelivering) this.#subscription.wake();
   }
 
   /** Cancels the watch. Nothing is delivered afterwards. */
   close(): void {
-    this.#member.close();
+    this.#subscription.close();
   }
 
   isReady(): boolean {
@@ -311,7 +311,7 @@ export class BackendWatch implements WatchReader {
   }
 
   take(feed: WatchFeed, position: number): number {
-    const entry = this.#member.skipDuplicates(feed.entry(position));
+    const entry = this.#subscription.skipDuplicates(feed.entry(position));
     if (entry === undefined) return position + 1;
     this.#isAcknowledged = false;
     // The sink may call acknowledge() synchronously.
@@ -330,7 +330,7 @@ export class BackendWatch implements WatchReader {
   }
 
   onEnd(error: EngineError): void {
-    this.#member.close();
+    this.#subscription.close();
     this.#sink.onEnd(error);
   }
 }

@@ -89,25 +89,25 @@ export interface LargeRevisionWaiter {
 /** Limits the number of large revisions in flight on one server. */
 export class LargeRevisionLimiter {
   readonly #waiters = new Set<LargeRevisionWaiter>();
-  #count = 0;
+  #inFlightCount = 0;
 
   /** Acquires a slot. If none is free, returns false and wakes the waiter once one is. */
   tryAcquire(waiter: LargeRevisionWaiter): boolean {
-    if (this.#count >= LARGE_REVISIONS_IN_FLIGHT_MAX) {
+    if (this.#inFlightCount >= LARGE_REVISIONS_IN_FLIGHT_MAX) {
       this.#waiters.add(waiter);
       return false;
     }
     this.#waiters.delete(waiter);
-    this.#count++;
+    this.#inFlightCount++;
     return true;
   }
 
   /** Releases a slot. Must be called after every successful tryAcquire(). */
   release(): void {
-    this.#count--;
-    for (const next of this.#waiters) {
-      this.#waiters.delete(next);
-      next.wake();
+    this.#inFlightCount--;
+    for (const waiter of this.#waiters) {
+      this.#waiters.delete(waiter);
+      waiter.wake();
       return;
     }
   }

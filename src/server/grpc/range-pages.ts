@@ -35,14 +35,14 @@ export class RangePages {
   /** The first page, with the `count` of the whole range. It includes kvs only if it is the only page. */
   readonly first: PackedRange;
   /** The first page, cached if the budget allows. Otherwise it is read again. */
-  readonly #cachedFirst: PackedRange | undefined;
+  readonly #cachedFirstPage: PackedRange | undefined;
   readonly #request: RangeRequest;
   readonly #source: PageSource;
 
   private constructor(request: RangeRequest, first: PackedRange, source: PageSource) {
     this.#request = request;
     this.#source = source;
-    this.#cachedFirst = !isPageTruncated(request, first) || source.tryRetain(first.kvs.length) ? first : undefined;
+    this.#cachedFirstPage = !isPageTruncated(request, first) || source.tryRetain(first.kvs.length) ? first : undefined;
     this.first = isPageTruncated(request, first) ? { ...first, kvs: NO_KVS } : first;
   }
 
@@ -76,10 +76,10 @@ export class RangePages {
    * its client.
    */
   read<T>(mapPage: (page: PackedRange, isLast: boolean) => T): AsyncIterable<T> {
-    return { [Symbol.asyncIterator]: () => ({ next: this.#reader(mapPage) }) };
+    return { [Symbol.asyncIterator]: () => ({ next: this.#createPageReader(mapPage) }) };
   }
 
-  #reader<T>(mapPage: (page: PackedRange, isLast: boolean) => T): () => Promise<IteratorResult<T, undefined>> {
+  #createPageReader<T>(mapPage: (page: PackedRange, isLast: boolean) => T): () => Promise<IteratorResult<T, undefined>> {
     const { limit, sortBy } = this.#request;
     const isByKey = sortBy === "key";
     let request = { ...this.#request, revision: this.first.revision };
@@ -92,7 +92,7 @@ export class RangePages {
       const paging = isByKey ? { bytesMax: pageBytes, skip: 0 } : { bytesMax: SORTED_RANGE_PAGE_BYTES, skip: returned };
       pageBytes = Math.min(SERVER_RANGE_PAGE_BYTES, 2 * pageBytes);
       const page =
-        (isFirst ? this.#cachedFirst : undefined) ?? (await this.#source.page({ request, isCounted: false, ...paging }));
+        (isFirst ? this.#cachedFirstPage : undefined) ?? (await this.#source.page({ request, isCounted: false, ...paging }));
       isFirst = false;
       isDone = !isPageTruncated(request, page, paging.skip);
       returned += page.returned;
@@ -111,8 +111,8 @@ export function prefixRange(prefix: Uint8Array, { limit, revision }: Pick<RangeR
 
 /** Returns the part of the interval that follows a page. */
 function remainingInterval({ interval, order }: RangeRequest, page: PackedRange): RangeRequest["interval"] {
-  const last = lastKeyOf(page);
-  return order === "ascending" ? { start: keyAfter(last), end: interval.end } : { start: interval.start, end: last };
+  const lastKey = lastKeyOf(page);
+  return order === "ascending" ? { start: keyAfter(lastKey), end: interval.end } : { start: interval.start, end: lastKey };
 }
 
 /** Returns the last key of a page, which must not be empty. */

@@ -94,17 +94,17 @@ export function watchIdField(id: string): Uint8Array {
 export function splitIntoFragments(encoded: Uint8Array): Uint8Array[] {
   if (encoded.length <= WATCH_FRAGMENT_BYTES_MAX) return [encoded];
   const parts: Uint8Array[] = [];
-  let from = 0;
+  let fragmentStart = 0;
   let position = 0;
   while (position < encoded.length) {
-    const next = encodedEventEnd(encoded, position);
-    if (next - from > WATCH_FRAGMENT_BYTES_MAX && position > from) {
-      parts.push(encoded.subarray(from, position));
-      from = position;
+    const eventEnd = encodedEventEnd(encoded, position);
+    if (eventEnd - fragmentStart > WATCH_FRAGMENT_BYTES_MAX && position > fragmentStart) {
+      parts.push(encoded.subarray(fragmentStart, position));
+      fragmentStart = position;
     }
-    position = next;
+    position = eventEnd;
   }
-  parts.push(encoded.subarray(from));
+  parts.push(encoded.subarray(fragmentStart));
   return parts;
 }
 
@@ -112,11 +112,11 @@ export function splitIntoFragments(encoded: Uint8Array): Uint8Array[] {
 export function encodedEventEnd(encoded: Uint8Array, position: number): number {
   let length = 0;
   let shift = 1;
-  let next = position + 1;
+  let offset = position + 1;
   for (;;) {
-    const byte = encoded[next++]!;
+    const byte = encoded[offset++]!;
     length += (byte & 0x7f) * shift;
-    if (byte < 0x80) return next + length;
+    if (byte < 0x80) return offset + length;
     shift *= 128;
   }
 }
@@ -136,8 +136,8 @@ export function encodedBytes({ bytes, count }: PackedEvents): number {
   const view = viewOf(bytes);
   let size = 0;
   for (let i = 0, offset = 0; i < count; i++) {
-    const event = eventBytes(view, offset);
-    size += 1 + varintBytes(event) + event;
+    const eventSize = eventBytes(view, offset);
+    size += 1 + varintBytes(eventSize) + eventSize;
     offset = nextEvent(view, offset);
   }
   return size;
@@ -169,8 +169,8 @@ function viewOf(bytes: Uint8Array): DataView {
 
 function eventBytes(view: DataView, offset: number): number {
   const flags = view.getUint8(offset);
-  const kv = protoKvBytes(view, offset + 1);
-  let size = ((flags & FLAG_EVENT_DELETE) !== 0 ? 2 : 0) + 1 + varintBytes(kv) + kv;
+  const kvSize = protoKvBytes(view, offset + 1);
+  let size = ((flags & FLAG_EVENT_DELETE) !== 0 ? 2 : 0) + 1 + varintBytes(kvSize) + kvSize;
   if ((flags & FLAG_EVENT_PREV_KV) !== 0) {
     const prevKvBytes = protoKvBytes(view, packedEnd(view, offset + 1));
     size += 1 + varintBytes(prevKvBytes) + prevKvBytes;

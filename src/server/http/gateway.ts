@@ -86,7 +86,7 @@ export class Gateway {
     }
     this.#handleStream(method, call, (stream) => {
       let queuedBytes = 0;
-      let received = 0;
+      let requestCount = 0;
       const addQueuedBytes = (bytes: number): void =>
         call.setReading((queuedBytes += bytes) <= WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH);
       stream.onConsumed = (bytes): void => addQueuedBytes(-bytes);
@@ -94,7 +94,7 @@ export class Gateway {
         try {
           for (const object of splitJsonObjects(text)) {
             const bytes = WEB_SOCKET_REQUEST_OVERHEAD_BYTES + object.length;
-            if (ticket !== undefined && (++received > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.bytesMax))
+            if (ticket !== undefined && (++requestCount > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.bytesMax))
               throw ticket.deny();
             ticket?.charge(bytes);
             if (!stream.inbox.add(this.#parseRequest(method, object), 0, bytes)) addQueuedBytes(bytes);
@@ -199,20 +199,20 @@ function splitJsonObjects(text: string): string[] {
   const objects: string[] = [];
   let depth = 0;
   let isInString = false;
-  let from = 0;
+  let objectStart = 0;
   for (let i = 0; i < text.length; i++) {
     const c = text[i];
     if (isInString) {
       if (c === "\\") i++;
       else if (c === '"') isInString = false;
     } else if (c === "{") {
-      if (depth++ === 0) from = i;
+      if (depth++ === 0) objectStart = i;
       if (objects.length === GATEWAY_REQUESTS_PER_BODY_MAX)
         throw new MalformedMessage(`body must not contain more than ${GATEWAY_REQUESTS_PER_BODY_MAX} requests`);
     } else if (depth === 0) {
       if (c !== " " && c !== "\n" && c !== "\r" && c !== "\t") throw new MalformedMessage("body is not valid JSON");
     } else if (c === '"') isInString = true;
-    else if (c === "}" && --depth === 0) objects.push(text.slice(from, i + 1));
+    else if (c === "}" && --depth === 0) objects.push(text.slice(objectStart, i + 1));
   }
   if (depth !== 0 || isInString) throw new MalformedMessage("body is not valid JSON");
   return objects;

@@ -165,7 +165,7 @@ export class Http1Head {
 class Http1Call extends Http1Head implements HttpCall {
   readonly body: Uint8Array;
   readonly #response: ServerResponse;
-  readonly #unsent: ResponseBacklog;
+  readonly #backlog: ResponseBacklog;
 
   constructor(
     request: IncomingMessage,
@@ -175,7 +175,7 @@ class Http1Call extends Http1Head implements HttpCall {
     super(request);
     this.body = body;
     this.#response = response;
-    this.#unsent = unsent;
+    this.#backlog = unsent;
   }
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
@@ -183,7 +183,7 @@ class Http1Call extends Http1Head implements HttpCall {
     if (this.#response.destroyed) return;
     assert(!this.#response.headersSent, "a request gets one response");
     const bytes = toOwnedBytes(body);
-    this.#unsent.add(bytes.length);
+    this.#backlog.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });
     this.#response.end(this.method === "HEAD" ? undefined : bytes);
   }
@@ -199,8 +199,8 @@ class Http1Call extends Http1Head implements HttpCall {
     if (this.#response.destroyed) return true;
     // Write bytes, because a string can take two bytes of memory per character.
     const bytes = typeof chunk === "string" ? Buffer.from(chunk) : chunk;
-    this.#unsent.add(bytes.length);
-    return this.#response.write(bytes, () => this.#unsent.release(bytes.length)) && !this.#isQueued;
+    this.#backlog.add(bytes.length);
+    return this.#response.write(bytes, () => this.#backlog.release(bytes.length)) && !this.#isQueued;
   }
 
   /**
@@ -262,7 +262,7 @@ export class Http2Call implements HttpCall {
   readonly #exchange: HttpExchange;
   readonly #disconnectCallbacks: (() => void)[] = [];
   #drainWaiters: (() => void)[] = [];
-  #isFull = false;
+  #isCongested = false;
   #isDisconnected = false;
 
   constructor(exchange: HttpExchange) {
@@ -282,7 +282,7 @@ export class Http2Call implements HttpCall {
   }
 
   #notifyDrained(): void {
-    this.#isFull = false;
+    this.#isCongested = false;
     const waiters = this.#drainWaiters;
     this.#drainWaiters = [];
     for (const resolve of waiters) resolve();
@@ -308,12 +308,12 @@ export class Http2Call implements HttpCall {
   write(chunk: string | Uint8Array): boolean {
     if (this.#isDisconnected) return true;
     const hasCapacity = this.#exchange.write(typeof chunk === "string" ? Buffer.from(chunk) : chunk);
-    this.#isFull = !hasCapacity;
+    this.#isCongested = !hasCapacity;
     return hasCapacity;
   }
 
   drained(): Promise<void> {
-    if (!this.#isFull || this.#isDisconnected) return Promise.resolve();
+    if (!this.#isCongested || this.#isDisconnected) return Promise.resolve();
     return new Promise((resolve) => {
       this.#drainWaiters.push(resolve);
     });

@@ -42,16 +42,16 @@ const TEXT_HEADERS = { "content-type": "text/plain; charset=utf-8", "x-content-t
 /** The plain HTTP handling of one server thread. */
 export class HttpDispatcher {
   readonly #routes: Routes;
-  readonly #unauthenticated: UnauthenticatedConnections;
+  readonly #unauthenticatedConnections: UnauthenticatedConnections;
   readonly #onInternalError: InternalErrorListener;
   readonly #gateway: Gateway | undefined;
-  readonly #guard: OriginGuardOptions;
-  readonly #bodies: BodyBudget;
-  readonly #responses: ResponseBacklogBudget;
+  readonly #originGuardOptions: OriginGuardOptions;
+  readonly #bodyBudget: BodyBudget;
+  readonly #responseBudget: ResponseBacklogBudget;
   readonly #admission: AdmissionControl;
   /** Pipelined requests are counted before their credentials are checked, so they have their own budget. */
-  readonly #pipelined: BodyBudget;
-  readonly #unauthenticatedResponses: ResponseBacklogBudget;
+  readonly #pipelineBudget: BodyBudget;
+  readonly #unauthenticatedResponseBudget: ResponseBacklogBudget;
   readonly #webSockets: WebSocketAcceptor = new WebSocketAcceptor();
   readonly #inFlight = new Set<ServerResponse | WebSocket>();
   readonly #queuedTickets = new WeakMap<Socket, number>();
@@ -75,18 +75,18 @@ export class HttpDispatcher {
   }) {
     const { methods, options, clientUrls, bodiesBytesMax, responsesBytesMax, onInternalError } = parts;
     this.#routes = parts.routes;
-    this.#unauthenticated = parts.unauthenticated;
+    this.#unauthenticatedConnections = parts.unauthenticated;
     this.#onInternalError = onInternalError;
     this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onInternalError);
-    this.#guard = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
-    this.#bodies = new BodyBudget(JSON_EXPANSION_FACTOR * options.requestBytesMax, bodiesBytesMax);
-    this.#responses = new ResponseBacklogBudget(
+    this.#originGuardOptions = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
+    this.#bodyBudget = new BodyBudget(JSON_EXPANSION_FACTOR * options.requestBytesMax, bodiesBytesMax);
+    this.#responseBudget = new ResponseBacklogBudget(
       Math.ceil(responsesBytesMax * JSON_RESPONSE_BUDGET_FRACTION),
       parts.collectGarbage,
     );
     this.#admission = parts.admission;
-    this.#pipelined = new BodyBudget(0, bodiesBytesMax);
-    this.#unauthenticatedResponses = new ResponseBacklogBudget(parts.unauthenticatedBytesMax);
+    this.#pipelineBudget = new BodyBudget(0, bodiesBytesMax);
+    this.#unauthenticatedResponseBudget = new ResponseBacklogBudget(parts.unauthenticatedBytesMax);
   }
 
   /** Returns whether the request target leads to a method or route that checks credentials. */
@@ -98,14 +98,14 @@ export class HttpDispatcher {
   onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
     if (socket.destroyed) return stopParsing(socket);
-    if (this.#unauthenticated.shouldClose(getCallPeer(socket))) response.setHeader("connection", "close");
+    if (this.#unauthenticatedConnections.shouldClose(getCallPeer(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
     if (pipeline === undefined)
-      this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined, this.#onInternalError)));
+      this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelineBudget, this.#onInternalError)));
     const run = (): void => {
       this.#admit(request, response, (ticket, isRejected) => {
         const memory = {
-          bodies: this.#bodies,
+          bodies: this.#bodyBudget,
           responses: this.#getResponseBudget(ticket),
           ticket,
           isRejected,
@@ -164,7 +164,7 @@ export class HttpDispatcher {
   }
 
   #getResponseBudget(ticket: Ticket | undefined): ResponseBacklogBudget {
-    return ticket === undefined ? this.#responses : this.#unauthenticatedResponses;
+    return ticket === undefined ? this.#responseBudget : this.#unauthenticatedResponseBudget;
   }
 
   /** Handles an Upgrade request. The node:http `server` has already released the connection. */
@@ -176,7 +176,8 @@ export class HttpDispatcher {
     const gateway = this.#gateway;
     const isSecure = socket instanceof TLSSocket;
     const status =
-      checkRequestOrigin({ host, isSecure, header }, this.#guard)?.status ?? (gateway?.has(path) === true ? undefined : 404);
+      checkRequestOrigin({ host, isSecure, header }, this.#originGuardOptions)?.status ??
+      (gateway?.has(path) === true ? undefined : 404);
     if (status !== undefined) return rejectWithStatus(status, socket);
     this.#admit(request, socket, (ticket, isRejected) => {
       this.#webSockets.open(request, socket, { head, responses: this.#getResponseBudget(ticket), ticket }, (webSocket, call) => {
@@ -209,7 +210,7 @@ export class HttpDispatcher {
   }
 
   #handle(call: HttpCall, ticket: Ticket | undefined, isDenied: boolean): void {
-    const rejection = checkRequestOrigin(call, this.#guard);
+    const rejection = checkRequestOrigin(call, this.#originGuardOptions);
     if (rejection !== undefined) return call.respond(rejection.status, TEXT_HEADERS, `${rejection.reason}\n`);
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
     if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());

@@ -174,8 +174,12 @@ export async function putKey(client: Client, call: HttpCall): Promise<void> {
 export async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRequest): Promise<void> {
   // A reconnecting browser sends the last revision that it saw.
   const lastEventId = call.header("last-event-id") ?? "";
-  const from = call.query.get("revision");
-  const fromRevision = /^\d+$/.test(lastEventId) ? Number(lastEventId) + 1 : from === null ? undefined : Number(from);
+  const revisionParam = call.query.get("revision");
+  const fromRevision = /^\d+$/.test(lastEventId)
+    ? Number(lastEventId) + 1
+    : revisionParam === null
+      ? undefined
+      : Number(revisionParam);
   let cancellation: Error | undefined;
   let stop = (): void => {};
   context.onCancel((reason) => {

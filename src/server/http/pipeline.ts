@@ -13,17 +13,17 @@ import { HTTP_PIPELINE_RUNNING_MAX, HTTP_PIPELINE_QUEUED_REQUEST_BYTES, HTTP_PIP
 /** The request pipeline of one connection. */
 export class Pipeline {
   readonly #socket: Socket;
-  readonly #bodies: BodyBudget;
+  readonly #bodyBudget: BodyBudget;
   readonly #onResponseEnd: () => void;
   /** Responses that have not been fully sent. */
   readonly #running = new Set<ServerResponse>();
   #queued: { readonly response: ServerResponse; readonly run: () => void }[] = [];
   #timer: NodeJS.Timeout | undefined;
 
-  /** Queued requests are charged to `bodies`. */
+  /** Queued requests are charged to `bodyBudget`. */
   constructor(socket: Socket, bodies: BodyBudget, onFault: (error: unknown, path: string) => void) {
     this.#socket = socket;
-    this.#bodies = bodies;
+    this.#bodyBudget = bodies;
     this.#onResponseEnd = withFaultBarrier(socket, onFault, () => this.#runNext());
     // Each running call may listen for the connection to close.
     socket.setMaxListeners(socket.getMaxListeners() + HTTP_PIPELINE_RUNNING_MAX);
@@ -47,7 +47,7 @@ export class Pipeline {
     if (this.#socket.destroyed) return;
     if (this.#running.size < HTTP_PIPELINE_RUNNING_MAX) {
       this.#run(response, run);
-    } else if (this.#bodies.grow(0, HTTP_PIPELINE_QUEUED_REQUEST_BYTES)) {
+    } else if (this.#bodyBudget.grow(0, HTTP_PIPELINE_QUEUED_REQUEST_BYTES)) {
       this.#queued.push({ response, run });
       if (this.#queued.length > 1) return;
       this.#socket.pause();
@@ -71,7 +71,7 @@ export class Pipeline {
     if (this.#queued.length === 0 || this.#socket.destroyed) return;
     this.#timer?.refresh();
     const { response, run } = this.#queued.shift()!;
-    this.#bodies.release(HTTP_PIPELINE_QUEUED_REQUEST_BYTES);
+    this.#bodyBudget.release(HTTP_PIPELINE_QUEUED_REQUEST_BYTES);
     this.#run(response, run);
     if (this.#queued.length > 0) return;
     clearTimeout(this.#timer);

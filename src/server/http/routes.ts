@@ -60,7 +60,7 @@ function createRouteTable({ backend, authenticator, methods, metrics, metricsAcc
   // Limits the pages in memory, because a page can be six times larger as JSON.
   const pageLimiter = new ConcurrencyLimiter(HTTP_LIST_CONCURRENT_PAGES_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
-  const held: Rule<HttpCall> = { mode: "continuous", requiredPermissions: requiredKeyPermissions("read") };
+  const continuousRead: Rule<HttpCall> = { mode: "continuous", requiredPermissions: requiredKeyPermissions("read") };
   // The caller's own client authorizes these calls again where they take effect.
   const read: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("read") };
   const write: Rule<HttpCall> = { mode: "write", requiredPermissions: requiredKeyPermissions("write") };
@@ -71,7 +71,7 @@ function createRouteTable({ backend, authenticator, methods, metrics, metricsAcc
       path: KV_PATH,
       method: "GET",
       when: isWatch,
-      rule: held,
+      rule: continuousRead,
       handle: (request) => watchKeys(backend, request),
     },
     {
@@ -79,7 +79,7 @@ function createRouteTable({ backend, authenticator, methods, metrics, metricsAcc
       path: KV_PATH,
       method: "GET",
       when: isList,
-      rule: held,
+      rule: continuousRead,
       handle: (request) => listKeys(backend, request, pageLimiter),
     },
     {

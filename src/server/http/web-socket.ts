@@ -113,7 +113,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   /** Called with each message from the client. */
   onMessage: ((text: string) => void) | undefined;
   readonly #webSocket: WebSocket;
-  readonly #unsent: ResponseBacklog;
+  readonly #backlog: ResponseBacklog;
   /** Whether a message is unfinished, so that the next write continues it. */
   #isMidMessage = false;
   #drainWaiters: (() => void)[] = [];
@@ -122,10 +122,10 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     super(request);
     this.#webSocket = webSocket;
     // A client that keeps sending requests without reading the responses is disconnected.
-    this.#unsent = new ResponseBacklog(responses, () => webSocket.terminate());
+    this.#backlog = new ResponseBacklog(responses, () => webSocket.terminate());
     webSocket.on("message", (data) => this.onMessage?.(String(data)));
     webSocket.on("close", () => {
-      this.#unsent.release();
+      this.#backlog.release();
       this.#notifyDrained();
     });
   }
@@ -156,10 +156,10 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     const { OPEN, readyState } = this.#webSocket;
     if (readyState !== OPEN) return;
     const { length } = bytes;
-    this.#unsent.add(length);
+    this.#backlog.add(length);
     this.#isMidMessage = !fin;
     this.#webSocket.send(bytes, { fin, binary: false }, () => {
-      this.#unsent.release(length);
+      this.#backlog.release(length);
       if (this.#webSocket.bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH) this.#notifyDrained();
     });
   }

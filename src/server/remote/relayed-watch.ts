@@ -22,20 +22,20 @@ export interface WatchTransport {
 
 export class RelayedWatch implements WatchReader {
   readonly isBatching = false;
-  readonly member: FeedSubscription;
+  readonly subscription: FeedSubscription;
   readonly #id: CallId;
   readonly #transport: WatchTransport;
   #creditBytes = 0;
 
   constructor(watches: LocalWatches, spec: WatchSpec, id: CallId, transport: WatchTransport, permissions: WatchPermissions) {
-    this.member = new FeedSubscription(watches, spec, this, permissions);
+    this.subscription = new FeedSubscription(watches, spec, this, permissions);
     this.#id = id;
     this.#transport = transport;
   }
 
   credit(bytes: number): void {
     this.#creditBytes += bytes;
-    this.member.wake();
+    this.subscription.wake();
   }
 
   isReady(): boolean {
@@ -47,7 +47,7 @@ export class RelayedWatch implements WatchReader {
   }
 
   take(feed: WatchFeed, position: number): number {
-    const entry = this.member.skipDuplicates(feed.entry(position));
+    const entry = this.subscription.skipDuplicates(feed.entry(position));
     if (entry !== undefined) this.#send({ ...entry.message, call: this.#id });
     return position + 1;
   }

@@ -67,7 +67,7 @@ export class RemoteStream implements WatchTransport {
   readonly #options: RemoteStreamOptions;
   readonly #engine: EngineInternals;
   readonly #userCalls: UserCalls;
-  readonly #releaseHold: () => void;
+  readonly #stopAuthTracking: () => void;
   readonly #limits: MemberLimits;
   /** Both maps are keyed by the client's IDs. */
   readonly #calls = new Map<CallId, RelayedCall>();
@@ -78,14 +78,14 @@ export class RemoteStream implements WatchTransport {
   /** The writes that have not been passed to the node yet, in order. */
   readonly #queuedWrites = new Map<RelayedCall, QueuedWrite>();
   /** Size of the queued writes, also charged to the budget that all streams share. */
-  readonly #queued: ByteBudget;
+  readonly #writeQueueBudget: ByteBudget;
   /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
   readonly #wideWrites = new Set<RelayedCall>();
   readonly #wideWindow = new WideWindow(1);
   /** Node call IDs of writes whose omitted values are pinned, keyed by client call ID. */
   readonly #pinnedWrites = new Map<CallId, CallId>();
   #onReadable: (() => void) | undefined;
-  readonly #closed = new AbortController();
+  readonly #closeController = new AbortController();
   #isCongested = false;
   #isHandshakeStarted = false;
   /** The status last sent to the client. Undefined before the handshake. */
@@ -94,11 +94,11 @@ export class RemoteStream implements WatchTransport {
   constructor(options: RemoteStreamOptions) {
     this.#options = options;
     this.#engine = options.engine;
-    this.#queued = new ByteBudget(REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES, options.writes.queued);
+    this.#writeQueueBudget = new ByteBudget(REMOTE_WRITE_QUEUE_HIGH_WATER_BYTES, options.writes.queued);
     this.#userCalls = new UserCalls(options.engine.context, options.engine.authCache, options.caller);
     // Notify an idle client of an invalid token immediately, so that it reauthenticates before its
     // next call.
-    this.#releaseHold = this.#userCalls.track(REQUIRES_USER, (error) => {
+    this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
     const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = options.engine.context.settings;
@@ -107,7 +107,7 @@ export class RemoteStream implements WatchTransport {
 
   /** Never throws. An invalid request gets an error response. */
   receive(request: RemoteRequest): void {
-    if (this.#closed.signal.aborted) return;
+    if (this.#closeController.signal.aborted) return;
     try {
       this.#serve(request);
     } catch (error) {
@@ -117,7 +117,7 @@ export class RemoteStream implements WatchTransport {
 
   /** Backpressure: returns a promise while too many writes are queued to read more requests. */
   whenReadable(): Promise<void> | undefined {
-    return this.#queued.freeBytes >= 0 ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
+    return this.#writeQueueBudget.freeBytes >= 0 ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
   }
 
   #serve(request: RemoteRequest): void {
@@ -126,7 +126,7 @@ export class RemoteStream implements WatchTransport {
     else if (request.ping !== undefined) this.send({ kind: "pong" });
     else if (request.cancel !== undefined) this.#cancel(id);
     else if (credit !== undefined) this.#watches.get(id)?.credit(credit);
-    else if (request.progress !== undefined) this.#watches.get(id)?.member.requestProgress();
+    else if (request.progress !== undefined) this.#watches.get(id)?.subscription.requestProgress();
     else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "request ID is already in use");
     else if (watch === undefined) this.#relay(request);
     else {
@@ -139,7 +139,7 @@ export class RemoteStream implements WatchTransport {
       );
       this.#watches.set(id, relayed);
       relayed.credit(watch.credit_bytes);
-      relayed.member.open();
+      relayed.subscription.open();
     }
   }
 
@@ -152,7 +152,10 @@ export class RemoteStream implements WatchTransport {
     if (this.#isHandshakeStarted) throw invalidArgument("request", "duplicate handshake on this stream");
     this.#isHandshakeStarted = true;
     if (reads.revision() < seenRevision || status.node.clusterId === "")
-      await status.readMembers({ timeoutMs: Math.min(timeoutMs, REMOTE_REQUEST_WAIT_MS_MAX), signal: this.#closed.signal });
+      await status.readMembers({
+        timeoutMs: Math.min(timeoutMs, REMOTE_REQUEST_WAIT_MS_MAX),
+        signal: this.#closeController.signal,
+      });
     if (context.isClosed || TERMINAL_STATES.has(status.state.value.kind)) throw notServing();
     this.#sentStatus = status.node;
     const { user } = this.#options.caller;
@@ -164,7 +167,7 @@ export class RemoteStream implements WatchTransport {
       user,
     });
     await Promise.all(
-      [status.state, status.leader, status.members].map((value) => this.#follow(value.subscribe(this.#closed.signal))),
+      [status.state, status.leader, status.members].map((value) => this.#follow(value.subscribe(this.#closeController.signal))),
     );
   }
 
@@ -206,7 +209,7 @@ export class RemoteStream implements WatchTransport {
       resultBytes: estimateResultBytes(record),
       arrivedAt: this.#engine.context.clock.now(),
     });
-    this.#queued.forceReserve(record.length);
+    this.#writeQueueBudget.forceReserve(record.length);
     this.#flushWrites();
     if (!this.#queuedWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
     this.#cancel(relayed.call.call);
@@ -239,8 +242,8 @@ export class RemoteStream implements WatchTransport {
   #dequeueWrite(relayed: RelayedCall): void {
     const queued = this.#queuedWrites.get(relayed);
     if (!this.#queuedWrites.delete(relayed)) return;
-    this.#queued.release(queued!.bytes);
-    if (this.#queued.freeBytes >= 0) this.#onReadable?.();
+    this.#writeQueueBudget.release(queued!.bytes);
+    if (this.#writeQueueBudget.freeBytes >= 0) this.#onReadable?.();
   }
 
   async #submit(relayed: RelayedCall, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
@@ -319,7 +322,7 @@ export class RemoteStream implements WatchTransport {
     if (watch !== undefined) {
       this.#watches.delete(id);
       this.#blockedWatches.delete(watch);
-      watch.member.close();
+      watch.subscription.close();
     }
     const pinned = this.#pinnedWrites.get(id);
     if (this.#pinnedWrites.delete(id)) this.#userCalls.send({ kind: "cancel", call: pinned! });
@@ -348,7 +351,7 @@ export class RemoteStream implements WatchTransport {
 
   /** Sends any status change first, because the response may depend on it. */
   send(response: RemoteResponse): void {
-    if (this.#closed.signal.aborted) return;
+    if (this.#closeController.signal.aborted) return;
     this.#sendStatusIfChanged();
     if (!this.#options.send(packRemoteResponse(response, this.#engine.reads.revision()))) this.#isCongested = true;
   }
@@ -370,12 +373,12 @@ export class RemoteStream implements WatchTransport {
     for (const watch of this.#blockedWatches) {
       if (this.#isCongested) break;
       this.#blockedWatches.delete(watch);
-      watch.member.wake();
+      watch.subscription.wake();
     }
   }
 
   readonly #terminate = (error: unknown): void => {
-    if (this.#closed.signal.aborted) return;
+    if (this.#closeController.signal.aborted) return;
     try {
       this.close();
     } catch (failure) {
@@ -387,8 +390,8 @@ export class RemoteStream implements WatchTransport {
 
   /** Must be called when the stream has ended. */
   close(): void {
-    this.#closed.abort();
-    this.#releaseHold();
+    this.#closeController.abort();
+    this.#stopAuthTracking();
     this.#deferredReads.clear();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
     this.#options.writes.removeWaiter(this.#flushWrites);

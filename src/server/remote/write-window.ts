@@ -12,12 +12,12 @@ import { ByteBudget } from "../../host/byte-budget.ts";
 export class WriteWindow {
   /** Memory budget for queued writes, charged by the streams. */
   readonly queued: ByteBudget;
-  readonly #results: ByteBudget;
+  readonly #resultBudget: ByteBudget;
   /** The retry callback of each waiting stream. */
   readonly #waiters = new Set<() => void>();
 
   constructor(resultBytesMax: number, queuedBytesMax: number) {
-    this.#results = new ByteBudget(resultBytesMax);
+    this.#resultBudget = new ByteBudget(resultBytesMax);
     this.queued = new ByteBudget(queuedBytesMax);
   }
 
@@ -25,18 +25,18 @@ export class WriteWindow {
   reserve(bytes: number, retry: () => void): boolean {
     if (bytes === 0) return true;
     const [first = retry] = this.#waiters;
-    if (first !== retry || (this.#results.bytes > 0 && bytes > this.#results.freeBytes)) {
+    if (first !== retry || (this.#resultBudget.bytes > 0 && bytes > this.#resultBudget.freeBytes)) {
       this.#waiters.add(retry);
       return false;
     }
     this.#waiters.delete(retry);
-    this.#results.forceReserve(bytes);
+    this.#resultBudget.forceReserve(bytes);
     return true;
   }
 
   /** Waiting streams are woken in a microtask, so that none is reentered. */
   release(bytes: number): void {
-    this.#results.release(bytes);
+    this.#resultBudget.release(bytes);
     if (this.#waiters.size > 0) queueMicrotask(() => this.#wake());
   }
 
@@ -47,9 +47,9 @@ export class WriteWindow {
 
   #wake(): void {
     for (const retry of this.#waiters) {
-      const before = this.#results.bytes;
+      const before = this.#resultBudget.bytes;
       retry();
-      if (this.#results.bytes === before && this.#waiters.has(retry)) return;
+      if (this.#resultBudget.bytes === before && this.#waiters.has(retry)) return;
     }
   }
 }

@@ -125,7 +125,7 @@ export function parsePeerUrls(peerURLs: readonly string[]): string {
 
 function memberMessage(context: ServiceContext, member: EngineMember): MessageInit<"etcdserverpb.Member"> {
   const { id, name, peerAddress, clientAddresses, role } = member;
-  const recorded = clientAddresses.map((address) => addressToUrl(address, false));
+  const publishedUrls = clientAddresses.map((address) => addressToUrl(address, false));
   // This server knows its own URLs before they reach the log. Other servers on the same engine may
   // have additional URLs.
   const ownUrls = id === context.backend.memberId ? context.clientUrls() : [];
@@ -136,7 +136,7 @@ function memberMessage(context: ServiceContext, member: EngineMember): MessageIn
       peerAddress === ""
         ? [PEER_URL_DEFAULT]
         : peerAddress.split(",").map((address) => addressToUrl(address, context.backend.hasPeerTls)),
-    clientURLs: ownUrls.every((url) => recorded.includes(url)) ? recorded : ownUrls,
+    clientURLs: ownUrls.every((url) => publishedUrls.includes(url)) ? publishedUrls : ownUrls,
     isLearner: role === "learner",
   };
 }

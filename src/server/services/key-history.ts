@@ -34,8 +34,8 @@ export async function readKeyHistory(
   const { client, internals } = backend;
   const signal = AbortSignal.timeout(SERVER_REQUEST_TIMEOUT_MS);
   await internals.authCache.catchUp();
-  const latest = internals.reads.revision();
-  const to = requestedTo === 0 ? latest : Math.min(requestedTo, latest);
+  const latestRevision = internals.reads.revision();
+  const to = requestedTo === 0 ? latestRevision : Math.min(requestedTo, latestRevision);
   const { versions, next } = await (from === 0
     ? readFirstPage(backend, key, to, signal)
     : readPage(client, key, { from, to }, signal));

@@ -166,10 +166,10 @@ export function headerRevision(context: ServiceContext, request: RangeMessage, {
  */
 async function sortedPages(request: RangeMessage, range: RangePages): Promise<RangePages> {
   const keyOrderRequest = toRangeRequest(request);
-  let last = keyOrderRequest.interval.start;
+  let lastKey = keyOrderRequest.interval.start;
   const keys = await range.openAtSameRevision({ ...keyOrderRequest, keysOnly: true });
-  for await (const key of keys.read((page) => (page.returned > 0 ? lastKeyOf(page) : last))) last = key;
-  const interval = { start: keyOrderRequest.interval.start, end: keyAfter(last) };
+  for await (const key of keys.read((page) => (page.returned > 0 ? lastKeyOf(page) : lastKey))) lastKey = key;
+  const interval = { start: keyOrderRequest.interval.start, end: keyAfter(lastKey) };
   return range.openAtSameRevision({ ...toRangeRequest({ ...request, limit: 0 }), interval, limit: request.limit });
 }
 

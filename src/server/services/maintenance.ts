@@ -74,7 +74,7 @@ async function alarm(
 async function status(context: ServiceContext, call: CallContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   const { backend } = context;
   if (call.header(LOCAL_STATUS_HEADER) !== "true") await waitUntilCaughtUp(context);
-  const data = await sizesAndWarnings(context);
+  const sizes = await sizesAndWarnings(context);
   const node = backend.node;
   const errors = activeAlarms(context).map(({ memberID, alarm: kind }) => {
     const id = BigInt(`0x${memberID ?? NO_ID}`);
@@ -95,7 +95,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     isLearner: node.role === "learner",
     storageVersion: ETCD_VERSION,
     unreachableMembers: node.unreachableMembers,
-    ...data,
+    ...sizes,
   };
 }
 

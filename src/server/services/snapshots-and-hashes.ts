@@ -65,15 +65,15 @@ export async function snapshot(
     const send = async (blob: Uint8Array, remaining_bytes: number): Promise<void> => {
       if (!call.send({ blob, remaining_bytes, version: ETCD_VERSION })) await call.writable();
     };
-    let last: Uint8Array | undefined;
+    let previousPart: Uint8Array | undefined;
     for await (const part of maintenance.backup()) {
-      if (last !== undefined) remainingBytes = await sendPart(last, remainingBytes, send);
-      last = part;
+      if (previousPart !== undefined) remainingBytes = await sendPart(previousPart, remainingBytes, send);
+      previousPart = part;
     }
-    if (last === undefined) return;
-    const end = last.byteLength - BACKUP_DIGEST_BYTES;
-    await sendPart(last.subarray(0, end), 0, send);
-    await send(last.subarray(end), 0);
+    if (previousPart === undefined) return;
+    const digestOffset = previousPart.byteLength - BACKUP_DIGEST_BYTES;
+    await sendPart(previousPart.subarray(0, digestOffset), 0, send);
+    await send(previousPart.subarray(digestOffset), 0);
   } catch (error) {
     throw toWireError(error);
   }

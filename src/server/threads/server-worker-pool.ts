@@ -63,7 +63,7 @@ export interface ServerWorkerPoolOptions {
 export class ServerWorkerPool {
   readonly #options: ServerWorkerPoolOptions;
   readonly #workers = new Map<number, Worker>();
-  readonly #restarts = new Set<NodeJS.Timeout>();
+  readonly #restartTimers = new Set<NodeJS.Timeout>();
   #tls: ListenerTls | undefined;
   #isClosing = false;
 
@@ -133,7 +133,7 @@ export class ServerWorkerPool {
   #restart(threadIndex: number, reason: string): void {
     this.#options.log("error", "server thread exited; restarting", { reason });
     const timer = setTimeout(() => {
-      this.#restarts.delete(timer);
+      this.#restartTimers.delete(timer);
       try {
         this.#start(threadIndex).catch((error: unknown) => {
           if (!this.#isClosing) this.#restart(threadIndex, String(error));
@@ -143,7 +143,7 @@ export class ServerWorkerPool {
       }
     }, SERVER_THREAD_RESTART_MS);
     timer.unref();
-    this.#restarts.add(timer);
+    this.#restartTimers.add(timer);
   }
 
   /** Uses these certificates for new connections. The caller has validated them. */
@@ -155,7 +155,7 @@ export class ServerWorkerPool {
   /** Gracefully closes all threads. Never rejects. */
   async close(graceMs: number): Promise<void> {
     this.#isClosing = true;
-    for (const timer of this.#restarts) clearTimeout(timer);
+    for (const timer of this.#restartTimers) clearTimeout(timer);
     const exits = [...this.#workers.values()].map((worker) =>
       waitForExit(worker, Math.min(graceMs + SERVER_THREAD_TERMINATE_MS, TIMER_MS_MAX)),
     );

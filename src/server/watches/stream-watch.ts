@@ -58,7 +58,7 @@ export class StreamWatch implements WatchReader {
   /** The encoded watch ID field followed by the fragment flag. */
   readonly #idAndFragment: Uint8Array | undefined;
   readonly #filtersAllEvents: boolean;
-  readonly #watch: FeedSubscription;
+  readonly #subscription: FeedSubscription;
   /** The large revision that is being measured or sent. */
   #largeRevision: LargeRevision | undefined;
   /** Whether the watch is on the stream's wakeup list. */
@@ -98,21 +98,21 @@ export class StreamWatch implements WatchReader {
       initial: false,
       onGap: "throw" as const,
     };
-    this.#watch = new FeedSubscription(stream.context.backend.watches, spec, this, stream.permissions);
+    this.#subscription = new FeedSubscription(stream.context.backend.watches, spec, this, stream.permissions);
   }
 
   /** Must be called exactly once. */
   open(): void {
-    this.#watch.open();
+    this.#subscription.open();
   }
 
   requestProgress(): void {
-    this.#watch.requestProgress();
+    this.#subscription.requestProgress();
   }
 
   close(): void {
     this.#isOpen = false;
-    this.#watch.close();
+    this.#subscription.close();
     // A partially sent response must be completed, or the whole stream and all its watches would
     // have to fail.
     if (this.#largeRevision?.isBeingSent !== true) this.#closeLargeRevision();
@@ -127,7 +127,7 @@ export class StreamWatch implements WatchReader {
   /** Must be called when the stream becomes writable again. */
   wake(): void {
     this.isWaiting = false;
-    if (this.#isOpen) this.#watch.wake();
+    if (this.#isOpen) this.#subscription.wake();
   }
 
   isReady(): boolean {
@@ -154,11 +154,11 @@ export class StreamWatch implements WatchReader {
     if (batch === undefined) return this.#sendIncompleteRevision(feed, position);
     if (batch.revision > barrier) return this.#sendThrough(barrier, feed, position);
     const { next } = batch;
-    const following = feed.isLive || next === feed.head ? undefined : feed.entry(next);
+    const nextEntry = feed.isLive || next === feed.head ? undefined : feed.entry(next);
     // The response includes all events up to the progress revision, so its header may carry that
     // revision.
-    if (following?.message.type === "progress" && following.revision > batch.revision && following.revision <= barrier)
-      this.#send({ ...batch, revision: following.revision, header: undefined });
+    if (nextEntry?.message.type === "progress" && nextEntry.revision > batch.revision && nextEntry.revision <= barrier)
+      this.#send({ ...batch, revision: nextEntry.revision, header: undefined });
     else this.#send(batch);
     return next;
   }

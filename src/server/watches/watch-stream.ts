@@ -52,7 +52,7 @@ export class WatchStream implements StreamWatchOwner {
   #sentCount = 0;
   #nextId = 0;
   /** The progress request in flight: the watches that have not reported yet, and the lowest revision of the others. */
-  #progress: { readonly waiting: Set<StreamWatch>; revision: number } | undefined;
+  #progressRequest: { readonly waiting: Set<StreamWatch>; revision: number } | undefined;
   /** Events above this revision are held back until the progress response has been sent. */
   barrier: number = Number.POSITIVE_INFINITY;
   /** Watches with something to send. Set only under backpressure. */
@@ -60,7 +60,7 @@ export class WatchStream implements StreamWatchOwner {
   /** Responses held back until a large response has been sent. */
   #deferredResponses: ServiceResponse<"etcdserverpb.WatchResponse">[] | undefined;
   #isEnded = false;
-  #leaderCheck: Timer | undefined;
+  #leaderCheckTimer: Timer | undefined;
   #unregisterStop: (() => void) | undefined;
 
   constructor(context: ServiceContext, call: WatchCall, caller: Caller) {
@@ -91,8 +91,8 @@ export class WatchStream implements StreamWatchOwner {
     const check = (): void => {
       leaderlessMs = backend.node.leader === undefined ? leaderlessMs + WATCH_LEADER_CHECK_MS : 0;
       if (leaderlessMs >= WATCH_NO_LEADER_TIMEOUT_MS) return this.fail(etcdError("noLeader"));
-      this.#leaderCheck = backend.clock.setTimer(WATCH_LEADER_CHECK_MS, check);
-      this.#leaderCheck.unref?.();
+      this.#leaderCheckTimer = backend.clock.setTimer(WATCH_LEADER_CHECK_MS, check);
+      this.#leaderCheckTimer.unref?.();
     };
     check();
   }
@@ -124,9 +124,9 @@ export class WatchStream implements StreamWatchOwner {
     this.#watches.set(id, watch);
     this.#responseQueue.push(watch.creation);
     watch.open();
-    if (this.#progress === undefined) return;
+    if (this.#progressRequest === undefined) return;
     // The pending progress response must also hold for this watch, which may start in the past.
-    this.#progress.waiting.add(watch);
+    this.#progressRequest.waiting.add(watch);
     watch.requestProgress();
   }
 
@@ -217,7 +217,7 @@ export class WatchStream implements StreamWatchOwner {
   }
 
   #requestProgress(): void {
-    if (this.#progress === undefined) this.#collectProgress(Number.POSITIVE_INFINITY);
+    if (this.#progressRequest === undefined) this.#collectProgress(Number.POSITIVE_INFINITY);
   }
 
   #collectProgress(barrier: number): void {
@@ -225,15 +225,15 @@ export class WatchStream implements StreamWatchOwner {
     const watches = [...this.#watches.values()];
     // As in etcd, there is no response without watches, or while one starts in the future.
     if (watches.length === 0 || watches.some((watch) => watch.startRevision > revision)) return this.#endProgress();
-    this.#progress = { waiting: new Set(watches), revision: barrier };
-    const isRaised = barrier > this.barrier;
+    this.#progressRequest = { waiting: new Set(watches), revision: barrier };
+    const isBarrierRaised = barrier > this.barrier;
     this.barrier = barrier;
     for (const watch of watches) watch.requestProgress();
-    if (isRaised) for (const watch of watches) watch.wake();
+    if (isBarrierRaised) for (const watch of watches) watch.wake();
   }
 
   #endProgress(): void {
-    this.#progress = undefined;
+    this.#progressRequest = undefined;
     if (this.barrier === Number.POSITIVE_INFINITY) return;
     this.barrier = Number.POSITIVE_INFINITY;
     for (const watch of [...this.#watches.values()]) watch.wake();
@@ -253,7 +253,7 @@ export class WatchStream implements StreamWatchOwner {
    * writes arrive.
    */
   #recordProgress(watch: StreamWatch, revision: number): boolean {
-    const progress = this.#progress;
+    const progress = this.#progressRequest;
     if (progress === undefined || !progress.waiting.delete(watch)) return false;
     progress.revision = Math.min(progress.revision, revision);
     if (progress.waiting.size > 0) return true;
@@ -381,7 +381,7 @@ export class WatchStream implements StreamWatchOwner {
   #close(): void {
     if (this.#isEnded) return;
     this.#isEnded = true;
-    this.#leaderCheck?.cancel();
+    this.#leaderCheckTimer?.cancel();
     this.#unregisterStop?.();
     for (const watch of this.#watches.values()) watch.close();
     this.#watches.clear();

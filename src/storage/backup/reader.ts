@@ -74,8 +74,8 @@ export async function readBackup(
     if (padding.some((byte) => byte !== 0))
       throw corruptBackupError(source.offset - padding.byteLength, "zeros", "nonzero padding");
     const digest = source.digest();
-    const stored = await source.readExactly(BACKUP_DIGEST_BYTES, "the digest");
-    if (!digest.equals(stored))
+    const storedDigest = await source.readExactly(BACKUP_DIGEST_BYTES, "the digest");
+    if (!digest.equals(storedDigest))
       throw corruptBackupError(source.offset - BACKUP_DIGEST_BYTES, "a matching SHA-256 digest", "another");
     if ((await source.read(1)).byteLength > 0) throw corruptBackupError(source.offset - 1, "end of file", "trailing bytes");
     return { description, bytes: source.offset, digest: digest.toString("hex") };
@@ -88,9 +88,9 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
   const header = await source.readExactly(BACKUP_HEADER_BYTES, "a header");
   const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
   if (view.getUint32(0, true) !== BACKUP_MAGIC) {
-    const next = await source.read(4);
+    const etcdMagic = await source.read(4);
     // An etcd database file has this magic number at byte 16.
-    if (next.byteLength === 4 && new DataView(next.buffer, next.byteOffset).getUint32(0, true) === 0xed0cdaed) {
+    if (etcdMagic.byteLength === 4 && new DataView(etcdMagic.buffer, etcdMagic.byteOffset).getUint32(0, true) === 0xed0cdaed) {
       throw new EngineError("INCOMPATIBLE", "file is an etcd snapshot, not a d-engine backup", {
         what: "backup",
         found: "an etcd snapshot",
@@ -170,14 +170,14 @@ class ByteSource {
    * call.
    */
   async read(bytes: number): Promise<Uint8Array> {
-    while (this.#chunk.byteLength === 0 && bytes > 0 && (await this.#next()));
+    while (this.#chunk.byteLength === 0 && bytes > 0 && (await this.#fetchChunk()));
     let result = this.#chunk.subarray(0, bytes);
     this.#chunk = this.#chunk.subarray(result.byteLength);
     if (result.byteLength < bytes) {
       const buffer = new Uint8Array(bytes);
       buffer.set(result);
       let filled = result.byteLength;
-      while (filled < bytes && (this.#chunk.byteLength > 0 || (await this.#next()))) {
+      while (filled < bytes && (this.#chunk.byteLength > 0 || (await this.#fetchChunk()))) {
         const part = this.#chunk.subarray(0, bytes - filled);
         buffer.set(part, filled);
         filled += part.byteLength;
@@ -216,7 +216,7 @@ class ByteSource {
   }
 
   /** Fetches the next chunk. Returns false at the end. */
-  async #next(): Promise<boolean> {
+  async #fetchChunk(): Promise<boolean> {
     if (this.#isDone) return false;
     const { done, value } = await (this.#stop === undefined
       ? this.#chunks.next()

@@ -28,7 +28,7 @@ export class BackupWriter {
   readonly #digest: Hash = createHash("sha256");
   #bytes = 0;
   #streamBytes = 0;
-  #slices = 0;
+  #sliceCount = 0;
 
   /** Bytes written so far. */
   get bytes(): number {
@@ -44,7 +44,7 @@ export class BackupWriter {
     view.setUint32(8, json.byteLength, true);
     view.setUint32(12, backupHeaderChecksum(header, json), true);
     header.set(json, BACKUP_HEADER_BYTES);
-    return this.#record(header);
+    return this.#addToDigest(header);
   }
 
   /** Returns the slice with its header. A slice holds 1 byte to 256 KiB. */
@@ -56,26 +56,26 @@ export class BackupWriter {
     const slice = new Uint8Array(BACKUP_SLICE_HEADER_BYTES + bytes.byteLength);
     const view = new DataView(slice.buffer);
     view.setUint32(0, bytes.byteLength, true);
-    view.setUint32(4, backupSliceChecksum(this.#slices++, bytes), true);
+    view.setUint32(4, backupSliceChecksum(this.#sliceCount++, bytes), true);
     slice.set(bytes, BACKUP_SLICE_HEADER_BYTES);
     this.#streamBytes += bytes.byteLength;
-    return this.#record(slice);
+    return this.#addToDigest(slice);
   }
 
   /** Returns the end marker, the padding and the digest. */
   end(): Uint8Array<ArrayBuffer> {
-    const padded = BACKUP_END_BYTES + backupPaddingBytes(this.#bytes + BACKUP_END_BYTES);
-    const end = new Uint8Array(padded + BACKUP_DIGEST_BYTES);
+    const paddedBytes = BACKUP_END_BYTES + backupPaddingBytes(this.#bytes + BACKUP_END_BYTES);
+    const end = new Uint8Array(paddedBytes + BACKUP_DIGEST_BYTES);
     const view = new DataView(end.buffer);
     view.setFloat64(8, this.#streamBytes, true);
-    view.setUint32(4, backupSliceChecksum(this.#slices, end.subarray(8, BACKUP_END_BYTES)), true);
-    this.#record(end.subarray(0, padded));
-    end.set(this.#digest.digest(), padded);
+    view.setUint32(4, backupSliceChecksum(this.#sliceCount, end.subarray(8, BACKUP_END_BYTES)), true);
+    this.#addToDigest(end.subarray(0, paddedBytes));
+    end.set(this.#digest.digest(), paddedBytes);
     this.#bytes += BACKUP_DIGEST_BYTES;
     return end;
   }
 
-  #record(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
+  #addToDigest(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
     this.#digest.update(bytes);
     this.#bytes += bytes.byteLength;
     return bytes;

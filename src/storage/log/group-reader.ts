@@ -19,10 +19,10 @@ import { corruptFileError } from "../storage-errors.ts";
 export class GroupReader {
   readonly #fileSystem: FileSystem;
   readonly #header = new Uint8Array(GROUP_HEADER_BYTES);
-  readonly #stored = new GroupBuffer();
-  readonly #decoded = new GroupBuffer();
+  readonly #storedBuffer = new GroupBuffer();
+  readonly #decodedBuffer = new GroupBuffer();
   /** The most recently read group. */
-  #group: Uint8Array | undefined;
+  #cachedGroup: Uint8Array | undefined;
   #nonce = 0;
   #segment = 0;
   #offset = 0;
@@ -38,8 +38,8 @@ export class GroupReader {
   read(segment: Segment, offset: number): Uint8Array {
     // The cached group is still valid, because no offset in a segment is written twice.
     const isCached = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
-    if (isCached && this.#group !== undefined) return this.#group;
-    this.#group = undefined;
+    if (isCached && this.#cachedGroup !== undefined) return this.#cachedGroup;
+    this.#cachedGroup = undefined;
     const file = segment.file ?? this.#fileSystem.open(segment.path, "read");
     try {
       file.read(this.#header, offset);
@@ -48,11 +48,11 @@ export class GroupReader {
         corruptFileError({ path: segment.path, offset, expected: "a valid group", found: describeBytes(this.#header) });
       const length = storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
       if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw corruptError();
-      const stored = this.#stored.acquire(length);
+      const stored = this.#storedBuffer.acquire(length);
       file.read(stored, offset);
-      const group = decodeGroup(header, stored, this.#decoded);
+      const group = decodeGroup(header, stored, this.#decodedBuffer);
       if (!verifyGroup({ segment: segment.number, nonce: segment.nonce, offset }, group)) throw corruptError();
-      this.#group = group;
+      this.#cachedGroup = group;
       this.#segment = segment.number;
       this.#nonce = segment.nonce;
       this.#offset = offset;

@@ -88,12 +88,12 @@ export class InlineAppender {
   readonly #send: SendReport;
   readonly #buffer = new Uint8Array(INLINE_APPEND_GROUP_BYTES_MAX);
   readonly #view = new DataView(this.#buffer.buffer);
-  readonly #encoded = new GroupBuffer();
-  #active: ActiveGrant | undefined;
+  readonly #encodeBuffer = new GroupBuffer();
+  #activeGrant: ActiveGrant | undefined;
   #unreportedBytes = 0;
   /** Counts ended grants, so that the response to a report from an earlier grant is ignored. */
   #generation = 0;
-  #meanMs = 2 * FAST_DISK_SYNC_MS;
+  #meanSyncMs = 2 * FAST_DISK_SYNC_MS;
   #backoffUntil = Number.NEGATIVE_INFINITY;
 
   constructor(host: InlineAppendHost, send: SendReport) {
@@ -103,13 +103,13 @@ export class InlineAppender {
 
   /** Records the latency of a log sync in either thread. */
   onSync(ms: number): void {
-    this.#meanMs += (Math.min(ms, SYNC_LATENCY_SAMPLE_MS_MAX) - this.#meanMs) * SYNC_LATENCY_EWMA_WEIGHT;
+    this.#meanSyncMs += (Math.min(ms, SYNC_LATENCY_SAMPLE_MS_MAX) - this.#meanSyncMs) * SYNC_LATENCY_EWMA_WEIGHT;
     if (ms > INLINE_APPEND_STALL_MS) this.#backOff();
   }
 
   /** Returns whether records of this size should be appended inline rather than by the disk thread. */
   isEligible(recordBytes: number): boolean {
-    if (GROUP_HEADER_BYTES + recordBytes > INLINE_APPEND_GROUP_BYTES_MAX || this.#meanMs >= FAST_DISK_SYNC_MS) return false;
+    if (GROUP_HEADER_BYTES + recordBytes > INLINE_APPEND_GROUP_BYTES_MAX || this.#meanSyncMs >= FAST_DISK_SYNC_MS) return false;
     return this.#host.now() >= this.#backoffUntil && this.#host.forcesDiskThread?.() !== true;
   }
 
@@ -123,7 +123,7 @@ export class InlineAppender {
    * which case they must be sent to the disk thread, which also handles any failure.
    */
   write(entries: readonly Entry[], recordBytes: number): boolean {
-    const active = this.#active;
+    const active = this.#activeGrant;
     if (active === undefined) return false;
     const bytes = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + recordBytes));
     if (active.offset + bytes > active.end) return false;
@@ -157,8 +157,8 @@ export class InlineAppender {
   release(failure?: InlineReport["failure"]): void {
     if (this.#unreportedBytes > 0 || failure !== undefined) this.#report(failure);
     this.#generation++;
-    const file = this.#active?.file;
-    this.#active = undefined;
+    const file = this.#activeGrant?.file;
+    this.#activeGrant = undefined;
     try {
       file?.close();
     } catch (error) {
@@ -180,7 +180,7 @@ export class InlineAppender {
     }
     const position = { segment: grant.segment, nonce: grant.nonce, offset };
     const group = { position, kind: "data", number: groupNumber + 1, version: LOG_FORMAT_VERSION } as const;
-    return encodeGroup(group, [this.#buffer.subarray(0, cursor)], this.#encoded);
+    return encodeGroup(group, [this.#buffer.subarray(0, cursor)], this.#encodeBuffer);
   }
 
   #report(failure: InlineReport["failure"]): void {
@@ -191,8 +191,8 @@ export class InlineAppender {
       this.unacknowledgedBytes -= bytes;
       if (generation !== this.#generation) return;
       if (grant === undefined) this.release();
-      else if (this.#active !== undefined) this.#active.end = grant.end;
-      else this.#active = { grant, file: undefined, offset: grant.offset, end: grant.end, groupNumber: grant.groupNumber };
+      else if (this.#activeGrant !== undefined) this.#activeGrant.end = grant.end;
+      else this.#activeGrant = { grant, file: undefined, offset: grant.offset, end: grant.end, groupNumber: grant.groupNumber };
     });
   }
 }

@@ -147,14 +147,14 @@ export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Arra
   stored.fill(0, bytes);
   const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
   const { nonce, offset } = group.position;
-  const last = stored.byteLength / SECTOR_BYTES - 1;
+  const lastSector = stored.byteLength / SECTOR_BYTES - 1;
   // Iterate backward, so that no piece is overwritten before it has moved.
-  for (let sector = last; sector >= 0; sector--) {
+  for (let sector = lastSector; sector >= 0; sector--) {
     const start = sector * SECTOR_BYTES;
     if (sector > 0) stored.copyWithin(start, sector * STAMP_OFFSET, (sector + 1) * STAMP_OFFSET);
-    const check = nonce ^ positionHash(offset + start);
+    const stamp = nonce ^ positionHash(offset + start);
     view.setUint32(start + STAMP_OFFSET, nonce, true);
-    view.setInt32(start + STAMP_OFFSET + 4, sector === last ? ~check : check, true);
+    view.setInt32(start + STAMP_OFFSET + 4, sector === lastSector ? ~stamp : stamp, true);
   }
   return stored;
 }
@@ -222,8 +222,8 @@ export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
 
 /** Returns whether `group`, including its header, is what was written at `position`. */
 export function verifyGroup(position: GroupPosition, group: Uint8Array): boolean {
-  const stored = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
-  return crc32(group.subarray(GROUP_HEADER_BYTES), headerChecksum(position, group)) === stored;
+  const storedCrc = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
+  return crc32(group.subarray(GROUP_HEADER_BYTES), headerChecksum(position, group)) === storedCrc;
 }
 
 export function roundUpToSector(bytes: number): number {

@@ -52,7 +52,7 @@ export class LogState {
   lastIndex: number;
   terms: TermRuns;
   /** The feature level of the last entry. */
-  #entryLevel = 1;
+  #entryFeatureLevel = 1;
 
   constructor(head: SegmentHead) {
     this.base = head.base;
@@ -69,37 +69,37 @@ export class LogState {
    */
   fold(bytes: Uint8Array, start: number, observer?: RecordObserver): number | string {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    let lowest = Infinity;
+    let lowestIndex = Infinity;
     for (let offset = start; offset < bytes.byteLength;) {
       if (bytes.byteLength - offset < LOG_RECORD_HEADER_BYTES) return "a truncated record";
-      const from = offset + LOG_RECORD_HEADER_BYTES;
-      const end = from + view.getUint32(offset, true);
+      const payloadOffset = offset + LOG_RECORD_HEADER_BYTES;
+      const end = payloadOffset + view.getUint32(offset, true);
       const kind = view.getUint32(offset + 4, true);
       if (end > bytes.byteLength) return "a truncated record";
       if (kind === RECORD_ENTRY) {
-        if (end - from < 32) return "a truncated entry";
-        const index = view.getFloat64(from + 8, true);
-        const term = view.getFloat64(from + 16, true);
+        if (end - payloadOffset < 32) return "a truncated entry";
+        const index = view.getFloat64(payloadOffset + 8, true);
+        const term = view.getFloat64(payloadOffset + 16, true);
         if (!(index > this.base.meta.lastIncludedIndex && index <= this.lastIndex + 1))
           return `entry ${index} after entry ${this.lastIndex}`;
         if (index < this.firstIndex) {
           this.#restartAfter(index, term);
-          lowest = Infinity;
+          lowestIndex = Infinity;
         } else {
           const previousTerm = index > this.lastIndex ? this.terms.lastTerm : this.terms.at(index - 1);
           if (!(term >= previousTerm)) return `entry ${index} of term ${term} after term ${previousTerm}`;
-          if (index < lowest) lowest = index;
+          if (index < lowestIndex) lowestIndex = index;
           if (index <= this.lastIndex || term !== previousTerm) this.terms.append(index, term);
         }
         this.lastIndex = index;
-        this.#entryLevel = entryFeatureLevel(bytes, from);
-        observer?.onEntry({ index, bytes, offset: from, end });
+        this.#entryFeatureLevel = entryFeatureLevel(bytes, payloadOffset);
+        observer?.onEntry({ index, bytes, offset: payloadOffset, end });
       } else if (kind === RECORD_VOTE) {
-        const vote = readVote(bytes.subarray(from, end));
+        const vote = readVote(bytes.subarray(payloadOffset, end));
         if (vote === undefined) return "an invalid vote record";
         this.vote = vote;
       } else if (kind === RECORD_BASE) {
-        const base = readBase(decodeJson(bytes.subarray(from, end)));
+        const base = readBase(decodeJson(bytes.subarray(payloadOffset, end)));
         if (base === undefined || base.meta.lastIncludedIndex > this.lastIndex) return "an invalid base record";
         this.base = base;
       } else {
@@ -107,12 +107,12 @@ export class LogState {
       }
       offset = end;
     }
-    return lowest;
+    return lowestIndex;
   }
 
   /** The level never decreases along the log, so this is the highest one in it. */
   get featureLevel(): number {
-    return Math.max(this.#entryLevel, this.base.meta.configuration.featureLevel);
+    return Math.max(this.#entryFeatureLevel, this.base.meta.configuration.featureLevel);
   }
 
   get lastTerm(): number {

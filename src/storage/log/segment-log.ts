@@ -69,9 +69,9 @@ export class SegmentLog {
   #state: LogState;
   readonly #index: GroupIndex;
   readonly #segments: Segment[];
-  readonly #groups: GroupReader;
+  readonly #groupReader: GroupReader;
   /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
-  #slice = new Uint8Array(0);
+  #scratch = new Uint8Array(0);
   readonly #buffer = new GroupBuffer();
   #groupNumber: number;
   /** The last segment's file is written up to this offset, with groups or zeros. */
@@ -104,14 +104,14 @@ export class SegmentLog {
     },
   ) {
     this.#options = options;
-    this.#groups = new GroupReader(options.fileSystem);
+    this.#groupReader = new GroupReader(options.fileSystem);
     this.#state = initial.state;
     this.#index = initial.index;
     this.#segments = initial.segments;
     this.#groupNumber = initial.groupNumber;
     this.#spareBytes = initial.spareBytes;
     this.#full = initial.full ?? false;
-    this.#zeroedTo = this.#current.fileBytes;
+    this.#zeroedTo = this.#activeSegment.fileBytes;
   }
 
   /** Creates a log that has only a base. */
@@ -138,7 +138,7 @@ export class SegmentLog {
     return this.#state;
   }
 
-  get #current(): Segment {
+  get #activeSegment(): Segment {
     return this.#segments[this.#segments.length - 1]!;
   }
 
@@ -160,7 +160,7 @@ export class SegmentLog {
 
   /** Bytes that the log can still write on a full disk: the rest of the active segment plus the spares. */
   get reserveBytes(): number {
-    const { fileBytes, usedBytes } = this.#current;
+    const { fileBytes, usedBytes } = this.#activeSegment;
     return Math.max(0, fileBytes - usedBytes) + this.#spareBytes + this.#nextSpareBytes;
   }
 
@@ -214,13 +214,13 @@ export class SegmentLog {
     if (bytes > 0) this.#adopt(bytes);
     if (failure !== undefined) this.#switchToSpare(new FileError(failure));
     if (this.#full) return undefined;
-    const { path, number: segment, nonce, usedBytes: offset } = this.#current;
+    const { path, number: segment, nonce, usedBytes: offset } = this.#activeSegment;
     const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
     return { path, segment, nonce, offset, end, groupNumber: this.#groupNumber };
   }
 
   #adopt(bytes: number): void {
-    const current = this.#current;
+    const current = this.#activeSegment;
     const groups = this.#getScratch(bytes);
     current.file!.read(groups, current.usedBytes);
     for (let cursor = 0; cursor < bytes;) {
@@ -240,8 +240,8 @@ export class SegmentLog {
 
   /** Returns memory that is valid until the next call. */
   #getScratch(bytes: number): Uint8Array {
-    if (this.#slice.byteLength < bytes) this.#slice = new Uint8Array(Math.max(bytes, WAL_SLICE_BYTES));
-    return this.#slice.subarray(0, bytes);
+    if (this.#scratch.byteLength < bytes) this.#scratch = new Uint8Array(Math.max(bytes, WAL_SLICE_BYTES));
+    return this.#scratch.subarray(0, bytes);
   }
 
   /**
@@ -269,7 +269,7 @@ export class SegmentLog {
   reset(base: LogBase): void {
     const { vote } = this.#state;
     const head: SegmentHead = {
-      segment: this.#current.number + 1,
+      segment: this.#activeSegment.number + 1,
       previous: 0,
       lastIndex: base.meta.lastIncludedIndex,
       lastTerm: base.meta.lastIncludedTerm,
@@ -291,24 +291,24 @@ export class SegmentLog {
     const limit = Math.min(range.bytesMax, WAL_SLICE_BYTES);
     const slice = this.#getScratch(WAL_SLICE_BYTES);
     let bytes = 0;
-    let next = range.from;
+    let nextIndex = range.from;
     for (let item = this.#index.find(range.from); item >= 0 && item < this.#index.count; item++) {
       // Skip entries that a later group has replaced.
       const through =
         item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
       const location = this.#index.locationOf(item);
       const segment = this.#getSegment(location.segment);
-      const group = this.#groups.read(segment, location.offset);
-      for (const record of findEntryRecords(group, { from: next, through })) {
+      const group = this.#groupReader.read(segment, location.offset);
+      for (const record of findEntryRecords(group, { from: nextIndex, through })) {
         if (bytes + record.byteLength > limit) return bytes === 0 ? record.slice() : slice.slice(0, bytes);
         slice.set(record, bytes);
         bytes += record.byteLength;
-        next++;
+        nextIndex++;
       }
-      if (next > range.through) break;
-      if (next <= through) {
+      if (nextIndex > range.through) break;
+      if (nextIndex <= through) {
         const { offset } = location;
-        throw corruptFileError({ path: segment.path, offset, expected: `entry ${next}`, found: "a group without it" });
+        throw corruptFileError({ path: segment.path, offset, expected: `entry ${nextIndex}`, found: "a group without it" });
       }
     }
     return slice.slice(0, bytes);
@@ -334,7 +334,7 @@ export class SegmentLog {
    * `onlyUrgent`, writes only the zeros that the log needs soon.
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    if (!onlyUrgent) checkFileExists(this.#options.fileSystem, this.#current.path);
+    if (!onlyUrgent) checkFileExists(this.#options.fileSystem, this.#activeSegment.path);
     return !this.#full && this.#zeroFill(onlyUrgent);
   }
 
@@ -360,7 +360,7 @@ export class SegmentLog {
    */
   releaseReserveAndRoll(): void {
     if (!this.#full) return;
-    const { usedBytes, headBytes } = this.#current;
+    const { usedBytes, headBytes } = this.#activeSegment;
     if (!this.#hasReleasedSpace) this.releaseReserve();
     this.#hasReleasedSpace = true;
     // With no spare or only a small one, the log needs the rest of the active segment. Earlier
@@ -374,7 +374,7 @@ export class SegmentLog {
    * Returns whether anything was freed.
    */
   releaseReserve(): boolean {
-    const before = this.reserveBytes;
+    const previousReserveBytes = this.reserveBytes;
     this.#full = true;
     try {
       this.#shrinkReserve();
@@ -382,12 +382,12 @@ export class SegmentLog {
       // On some file systems, even this needs free space.
       if (!isNoSpace(error)) throw error;
     }
-    return this.reserveBytes < before;
+    return this.reserveBytes < previousReserveBytes;
   }
 
   #shrinkReserve(): void {
     const { directory, fileSystem } = this.#options;
-    const current = this.#current;
+    const current = this.#activeSegment;
     const bytes = roundDownToSector(this.#spareBytes * WAL_RESERVE_RETAINED_FRACTION);
     if (bytes >= SEGMENT_BYTES_MIN) {
       this.#spareFile ??= fileSystem.open(`${directory}/${SPARE_NAME}`, "write");
@@ -416,7 +416,7 @@ export class SegmentLog {
 
   #zeroAhead(onlyUrgent: boolean): boolean {
     const { segmentBytes } = this.#options;
-    const current = this.#current;
+    const current = this.#activeSegment;
     const target = Math.min(segmentBytes, current.usedBytes + (onlyUrgent ? WAL_ZERO_AHEAD_URGENT_BYTES : WAL_ZERO_AHEAD_BYTES));
     if (this.#zeroedTo >= target) return false;
     // Write a whole slice at a time, or many small groups would each cause a sync of zeros.
@@ -427,7 +427,7 @@ export class SegmentLog {
 
   #zeroSpare(onlyUrgent: boolean): boolean {
     const { fileSystem, directory, segmentBytes } = this.#options;
-    const { usedBytes } = this.#current;
+    const { usedBytes } = this.#activeSegment;
     const targetBytes = Math.min(segmentBytes, onlyUrgent ? usedBytes : Math.max(usedBytes * 2, SPARE_BYTES_MIN));
     if (this.#spareBytes >= targetBytes) return false;
     const path = `${directory}/${SPARE_NAME}`;
@@ -456,16 +456,16 @@ export class SegmentLog {
   #writeGroup(parts: readonly Uint8Array[]): void {
     let bytes = 0;
     for (const part of parts) bytes += part.byteLength;
-    const current = this.#current;
-    const fresh = current.usedBytes === current.headBytes;
+    const current = this.#activeSegment;
+    const isEmptySegment = current.usedBytes === current.headBytes;
     // A group larger than a segment gets its own segment.
     const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
-    if (end > this.#options.segmentBytes && !fresh) this.#roll(this.#nextHead());
+    if (end > this.#options.segmentBytes && !isEmptySegment) this.#roll(this.#nextHead());
     try {
-      this.#writeInto(this.#current, parts);
+      this.#writeInto(this.#activeSegment, parts);
     } catch (error) {
       this.#switchToSpare(error);
-      this.#writeInto(this.#current, parts);
+      this.#writeInto(this.#activeSegment, parts);
     }
   }
 
@@ -500,26 +500,26 @@ export class SegmentLog {
   }
 
   #nextHead(): SegmentHead {
-    return this.#state.nextHead(this.#current.number);
+    return this.#state.nextHead(this.#activeSegment.number);
   }
 
   #fold(part: Uint8Array, start: number, segment: Segment, offset: number): void {
-    const first = this.#state.fold(part, start);
-    assert(typeof first === "number", `appended records continue the log: ${first}`);
-    if (first === Infinity) return;
-    markReplacedSegments(this.#segments, first);
+    const firstIndex = this.#state.fold(part, start);
+    assert(typeof firstIndex === "number", `appended records continue the log: ${firstIndex}`);
+    if (firstIndex === Infinity) return;
+    markReplacedSegments(this.#segments, firstIndex);
     // These may be two parts of one group. One item covers both, unless the second part starts at
     // or below the first index of the first.
     const last = this.#index.count - 1;
-    if (last >= 0 && first > this.#index.firstIndexOf(last)) {
+    if (last >= 0 && firstIndex > this.#index.firstIndexOf(last)) {
       const location = this.#index.locationOf(last);
       if (location.segment === segment.number && location.offset === offset) return;
     }
-    this.#index.push(first, { segment: segment.number, offset });
+    this.#index.push(firstIndex, { segment: segment.number, offset });
   }
 
   #roll(head: SegmentHead): void {
-    const previous = this.#current;
+    const previous = this.#activeSegment;
     const groupNumber = this.#groupNumber + 1;
     const segment = this.#createSegment({ head, groupNumber });
     this.#groupNumber = groupNumber;

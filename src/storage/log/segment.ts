@@ -97,14 +97,14 @@ export class SegmentReader {
   version: number = LOG_FORMAT_VERSION;
   readonly #file: FileHandle;
   /** Reused for each part of the file, to reduce GC pressure. */
-  readonly #memory: ReadWindow;
+  readonly #sharedWindow: ReadWindow;
   #window: Uint8Array = new Uint8Array(0);
-  #windowFrom = 0;
+  #windowOffset = 0;
 
   constructor(fileSystem: FileSystem, path: string, number: number, window: ReadWindow = new ReadWindow()) {
     this.path = path;
     this.number = number;
-    this.#memory = window;
+    this.#sharedWindow = window;
     this.#file = fileSystem.open(path, "read");
     this.fileBytes = this.#file.size();
   }
@@ -119,18 +119,18 @@ export class SegmentReader {
    */
   view(offset: number, bytes: number): Uint8Array {
     const length = Math.max(0, Math.min(bytes, this.fileBytes - offset));
-    const memory = this.#memory;
-    const isOutside = offset < this.#windowFrom || offset + length > this.#windowFrom + this.#window.byteLength;
-    if (isOutside || memory.owner !== this) {
+    const sharedWindow = this.#sharedWindow;
+    const isOutside = offset < this.#windowOffset || offset + length > this.#windowOffset + this.#window.byteLength;
+    if (isOutside || sharedWindow.owner !== this) {
       const size = Math.min(Math.max(length, SEGMENT_READ_BUFFER_BYTES), this.fileBytes - offset);
-      if (size > memory.buffer.byteLength) memory.buffer = new Uint8Array(size);
-      memory.owner = this;
-      const window = memory.buffer.subarray(0, Math.max(0, size));
+      if (size > sharedWindow.buffer.byteLength) sharedWindow.buffer = new Uint8Array(size);
+      sharedWindow.owner = this;
+      const window = sharedWindow.buffer.subarray(0, Math.max(0, size));
       const bytesRead = window.byteLength === 0 ? 0 : this.#file.read(window, offset);
       this.#window = window.subarray(0, bytesRead);
-      this.#windowFrom = offset;
+      this.#windowOffset = offset;
     }
-    const from = offset - this.#windowFrom;
+    const from = offset - this.#windowOffset;
     return this.#window.subarray(from, from + length);
   }
 
@@ -145,7 +145,7 @@ export class SegmentReader {
     if (offset + length > this.fileBytes) return undefined;
     const stored = this.view(offset, length);
     if (stored.byteLength < length) return undefined;
-    const bytes = decodeGroup(header, stored, this.#memory.decoded);
+    const bytes = decodeGroup(header, stored, this.#sharedWindow.decoded);
     if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
     if (header.version !== this.version) throw newerFormatError(this.path, { found: header.version, supported: this.version });
     return { header, bytes, end: offset + roundUpToSector(length) };
@@ -204,9 +204,9 @@ export class SegmentReader {
    */
   #hasGroupAfter(offset: number, number: number): boolean {
     for (let position = offset; position + GROUP_HEADER_BYTES <= this.fileBytes; position += SECTOR_BYTES) {
-      const inWindow = this.#memory.owner === this ? this.#window[position - this.#windowFrom] : undefined;
+      const firstByte = this.#sharedWindow.owner === this ? this.#window[position - this.#windowOffset] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.
-      if (inWindow === 0) continue;
+      if (firstByte === 0) continue;
       const header = readGroupHeader(this.view(position, GROUP_HEADER_BYTES));
       if (header === undefined || header.nonce !== this.nonce || header.number <= number) continue;
       if (this.readGroup(position) !== undefined) return true;
@@ -227,10 +227,10 @@ export function describeBytes(bytes: Uint8Array): string {
  * Marks the segments at which the log can no longer start, because an entry after their head
  * replaced one before it.
  */
-export function markReplacedSegments(segments: readonly Segment[], first: number): void {
+export function markReplacedSegments(segments: readonly Segment[], firstIndex: number): void {
   for (let i = segments.length - 1; i >= 0; i--) {
     const segment = segments[i]!;
-    if (segment.head.lastIndex >= first) segment.mayBeFirst = false;
+    if (segment.head.lastIndex >= firstIndex) segment.mayBeFirst = false;
   }
 }
 

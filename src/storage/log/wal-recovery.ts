@@ -119,14 +119,14 @@ export function recoverLog(
     if (level > FEATURE_LEVEL)
       throw newerFeatureLevelError(`the log in ${directory}`, { found: level, writtenBy: last.head.writtenBy });
   };
-  const total = chain.reduce((sum, link) => sum + link.fileBytes, 0);
-  let done = 0;
+  const totalBytes = chain.reduce((sum, link) => sum + link.fileBytes, 0);
+  let scannedBytes = 0;
   let groupNumber = chain[0]!.groupNumber - 1;
   let lastGroup: CopiedGroups | undefined;
   let tornBytes = 0;
   for (const [position, link] of chain.entries()) {
     const isLast = link === last;
-    const endsBefore = chain[position + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
+    const nextHeadGroupNumber = chain[position + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
     checkHead(options, { link, state, groupNumber, previous: segments[segments.length - 1] });
     state.base = link.head.base;
     const segment: Segment = {
@@ -147,36 +147,37 @@ export function recoverLog(
       reader.readLogHead();
       // A group that hit ENOSPC was rewritten after the next head. That head reuses the group's
       // number, so its remains in this segment are ignored.
-      while (groupNumber + 1 < endsBefore) {
+      while (groupNumber + 1 < nextHeadGroupNumber) {
         const offset = segment.usedBytes;
         const group = reader.readGroup(offset);
         if (group === undefined || group.header.kind !== "data" || group.header.number !== groupNumber + 1) break;
         const { bytes } = group;
         const { firstIndex } = state;
         const head = isLast ? state.nextHead(link.number) : undefined;
-        const first = state.fold(bytes, GROUP_HEADER_BYTES, entries);
+        const firstAppendedIndex = state.fold(bytes, GROUP_HEADER_BYTES, entries);
         if (state.firstIndex !== firstIndex) index.clear();
-        const problem = typeof first === "string" ? first : entries.malformed ? "a malformed entry" : undefined;
+        const problem =
+          typeof firstAppendedIndex === "string" ? firstAppendedIndex : entries.malformed ? "a malformed entry" : undefined;
         if (problem !== undefined) {
           checkLevel();
           throw corruptFileError({ path: segment.path, offset, expected: describeGroup(groupNumber + 1), found: problem });
         }
-        if (typeof first === "number" && first !== Infinity) {
-          markReplacedSegments(segments, first);
-          index.push(first, { segment: link.number, offset });
+        if (typeof firstAppendedIndex === "number" && firstAppendedIndex !== Infinity) {
+          markReplacedSegments(segments, firstAppendedIndex);
+          index.push(firstAppendedIndex, { segment: link.number, offset });
         }
         if (head !== undefined)
-          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(first) };
+          lastGroup = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(firstAppendedIndex) };
         groupNumber++;
         segment.usedBytes = group.end;
-        request.onProgress?.(done + segment.usedBytes, total);
+        request.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
       }
       if (isLast) tornBytes = checkTail(options, { reader, offset: segment.usedBytes, groupNumber });
     } finally {
       reader.close();
     }
-    done += link.fileBytes;
-    request.onProgress?.(done, total);
+    scannedBytes += link.fileBytes;
+    request.onProgress?.(scannedBytes, totalBytes);
   }
   if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
     const path = segmentPath(directory, chain[0]!.head.previous);
@@ -319,8 +320,8 @@ function checkHead(
   },
 ): void {
   const { link, state, previous } = context;
-  const follows = link.head.lastIndex === state.lastIndex && link.head.lastTerm === state.lastTerm;
-  if (link.groupNumber === context.groupNumber + 1 && follows) return;
+  const continuesLog = link.head.lastIndex === state.lastIndex && link.head.lastTerm === state.lastTerm;
+  if (link.groupNumber === context.groupNumber + 1 && continuesLog) return;
   if (previous === undefined || link.groupNumber <= context.groupNumber) {
     const path = segmentPath(options.directory, link.number);
     throw corruptFileError({
@@ -370,8 +371,8 @@ function rewriteTail(
   const { old, groupNumber, lastGroup, spareBytes, window } = scan;
   const spare = `${directory}/${SPARE_NAME}`;
   const { headBytes: offset, mayBeFirst } = old;
-  const all: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
-  const minimal = lastGroup === undefined || lastGroup.offset === offset ? all : lastGroup;
+  const allGroups: CopiedGroups = { offset, head: { ...old.head, segment: old.number + 1 }, groupNumber, mayBeFirst };
+  const minimal = lastGroup === undefined || lastGroup.offset === offset ? allGroups : lastGroup;
   const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
     const fill = (file: FileHandle, destination: GroupPosition): number =>
       copyGroups(options, { old, copied, file, destination, window });
@@ -379,9 +380,9 @@ function rewriteTail(
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
-  const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : all;
+  const preferred = old.usedBytes > WAL_RECOVERY_COPY_BYTES_MAX ? minimal : allGroups;
   try {
-    if (preferred !== all) syncSegment(options, old);
+    if (preferred !== allGroups) syncSegment(options, old);
     return { ...create(preferred), spareBytes, full: false };
   } catch (error) {
     if (!isNoSpace(error)) throw error;

@@ -13,7 +13,7 @@ export class PendingBatch {
   #keysUsed = 0;
   /** Record positions, as in the index. -1 marks a deletion. */
   #positions = new Float64Array(PENDING_BATCH_RECORDS_MIN);
-  #bytes = new Uint32Array(PENDING_BATCH_RECORDS_MIN);
+  #recordBytes = new Uint32Array(PENDING_BATCH_RECORDS_MIN);
   #count = 0;
   /** The number of puts whose keys are not number keys. */
   otherKeys = 0;
@@ -32,7 +32,7 @@ export class PendingBatch {
     if (this.#keys.length > RETAINED_KEY_BYTES) this.#keys = new Uint8Array(RETAINED_KEY_BYTES);
     if (this.#positions.length > PENDING_BATCH_RETAINED_RECORDS) {
       this.#positions = new Float64Array(PENDING_BATCH_RETAINED_RECORDS);
-      this.#bytes = new Uint32Array(PENDING_BATCH_RETAINED_RECORDS);
+      this.#recordBytes = new Uint32Array(PENDING_BATCH_RETAINED_RECORDS);
     }
     this.#keysUsed = 0;
     this.#count = 0;
@@ -56,14 +56,14 @@ export class PendingBatch {
   apply(index: RecordIndex, listener: { onLive(bytes: number): void; onDead(entry: IndexEntry): void }): void {
     for (let i = 0, keyOffset = 0; i < this.#count; i++) {
       const keyBytes = this.#keys[keyOffset]!;
-      const from = keyOffset + 1;
+      const keyStart = keyOffset + 1;
       const position = this.#positions[i]!;
-      const bytes = this.#bytes[i]!;
+      const bytes = this.#recordBytes[i]!;
       const previous =
-        position < 0 ? index.delete(this.#keys, from, keyBytes) : index.put(this.#keys, from, keyBytes, position, bytes);
+        position < 0 ? index.delete(this.#keys, keyStart, keyBytes) : index.put(this.#keys, keyStart, keyBytes, position, bytes);
       if (previous !== undefined) listener.onDead(previous);
       if (position >= 0) listener.onLive(bytes);
-      keyOffset = from + keyBytes;
+      keyOffset = keyStart + keyBytes;
     }
     this.clear();
   }
@@ -79,15 +79,15 @@ export class PendingBatch {
       positions.set(this.#positions);
       this.#positions = positions;
       const lengths = new Uint32Array(this.#count * 2);
-      lengths.set(this.#bytes);
-      this.#bytes = lengths;
+      lengths.set(this.#recordBytes);
+      this.#recordBytes = lengths;
     }
     const keys = this.#keys;
-    let to = this.#keysUsed;
-    keys[to++] = keyBytes;
-    for (let i = keyOffset; i < keyOffset + keyBytes; i++) keys[to++] = part[i]!;
-    this.#keysUsed = to;
+    let writeOffset = this.#keysUsed;
+    keys[writeOffset++] = keyBytes;
+    for (let i = keyOffset; i < keyOffset + keyBytes; i++) keys[writeOffset++] = part[i]!;
+    this.#keysUsed = writeOffset;
     this.#positions[this.#count] = position;
-    this.#bytes[this.#count++] = bytes;
+    this.#recordBytes[this.#count++] = bytes;
   }
 }

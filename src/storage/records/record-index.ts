@@ -77,7 +77,7 @@ class NumberKeys {
   count = 0;
   chunks: Chunk[] = [];
   /** The chunk to try first, because consecutive lookups are often for neighboring keys. */
-  #lastFound = 0;
+  #lastChunkIndex = 0;
 
   /**
    * Returns whether the key sorts after all others, which is common because most keys are written
@@ -93,8 +93,9 @@ class NumberKeys {
   /** Returns the position of the chunk that holds or would hold the key. */
   chunkOf(high: number, low: number): number {
     const { chunks } = this;
-    const hint = chunks[this.#lastFound];
-    if (hint !== undefined && hint.count > 0 && hint.high[0]! < high && high < hint.high[hint.count - 1]!) return this.#lastFound;
+    const hint = chunks[this.#lastChunkIndex];
+    if (hint !== undefined && hint.count > 0 && hint.high[0]! < high && high < hint.high[hint.count - 1]!)
+      return this.#lastChunkIndex;
     let from = 0;
     let to = chunks.length;
     while (from < to) {
@@ -104,8 +105,8 @@ class NumberKeys {
       if (first < high || (first === high && chunk.low[0]! <= low)) from = middle + 1;
       else to = middle;
     }
-    this.#lastFound = Math.max(0, from - 1);
-    return this.#lastFound;
+    this.#lastChunkIndex = Math.max(0, from - 1);
+    return this.#lastChunkIndex;
   }
 }
 
@@ -116,7 +117,7 @@ interface OtherEntry {
 }
 
 /**
- * The result of the last parse(), reused to avoid an allocation per key. `tag` is -1 if the key was
+ * The result of the last parse(), reused to avoid an allocation per key. `tagIndex` is -1 if the key was
  * not a number key.
  */
 const parsed = { tag: -1, high: 0, low: 0 };
@@ -134,7 +135,7 @@ function parse(bytes: Uint8Array, offset: number, length: number): void {
     ((bytes[offset + 9]! << 24) | (bytes[offset + 10]! << 16) | (bytes[offset + 11]! << 8) | bytes[offset + 12]!) >>> 0;
 }
 
-/** Creates a number key. Number keys sort by `tag`, then `high`, then `low`. */
+/** Creates a number key. Number keys sort by `tagIndex`, then `high`, then `low`. */
 export function numberKey(tag: number, high: number, low: number): Uint8Array<ArrayBuffer> {
   const key = new Uint8Array(NUMBER_KEY_BYTES);
   const upper = Math.floor(high / 4294967296);
@@ -187,7 +188,7 @@ export class RecordIndex {
   #othersSorted: readonly OtherEntry[] | undefined;
   #count = 0;
   #epoch = 0;
-  #frozen = 0;
+  #frozenCount = 0;
 
   get count(): number {
     return this.#count;
@@ -245,17 +246,17 @@ export class RecordIndex {
     if (chunk.count === RECORD_INDEX_CHUNK_ENTRIES) {
       const next = new Chunk(this.#epoch);
       // Most keys arrive in order, so when appending, leave the chunk full and start a new one.
-      const keep =
+      const splitAt =
         slot === RECORD_INDEX_CHUNK_ENTRIES && chunkIndex === keys.chunks.length - 1
           ? RECORD_INDEX_CHUNK_ENTRIES
           : RECORD_INDEX_CHUNK_ENTRIES / 2;
-      next.appendFrom(chunk, keep, RECORD_INDEX_CHUNK_ENTRIES);
-      chunk.count = keep;
+      next.appendFrom(chunk, splitAt, RECORD_INDEX_CHUNK_ENTRIES);
+      chunk.count = splitAt;
       keys.chunks.splice(chunkIndex + 1, 0, next);
-      if (slot >= keep) {
+      if (slot >= splitAt) {
         chunkIndex++;
         chunk = next;
-        slot -= keep;
+        slot -= splitAt;
       }
     }
     if (slot < chunk.count) chunk.shift(slot, 1);
@@ -298,20 +299,20 @@ export class RecordIndex {
     readonly reverse?: boolean | undefined;
   }): FrozenIndex {
     this.#epoch++;
-    this.#frozen++;
+    this.#frozenCount++;
     this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareKeys(a.key, b.key));
     const numbers: { tag: number; chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[] = [];
     for (const [tag, keys] of this.#numbers.entries()) {
       if (keys === undefined || keys.count === 0) continue;
       numbers.push({ tag, chunks: keys.chunks.map((chunk) => ({ chunk, count: chunk.count })) });
     }
-    return new FrozenIndex(numbers, this.#othersSorted, range, () => this.#frozen--);
+    return new FrozenIndex(numbers, this.#othersSorted, range, () => this.#frozenCount--);
   }
 
   /** Returns a mutable chunk, copying it first if a frozen index may share it. */
   #getMutableChunk(keys: NumberKeys, chunkIndex: number): Chunk {
     const chunk = keys.chunks[chunkIndex]!;
-    if (this.#frozen === 0 || chunk.epoch === this.#epoch) return chunk;
+    if (this.#frozenCount === 0 || chunk.epoch === this.#epoch) return chunk;
     const copy = new Chunk(this.#epoch);
     copy.appendFrom(chunk, 0, chunk.count);
     keys.chunks[chunkIndex] = copy;
@@ -357,10 +358,10 @@ export class FrozenIndex {
   readonly #onRelease: () => void;
   #released = false;
   /** The position of the next number key, and of the next other key. */
-  #tag: number;
-  #chunk: number;
+  #tagIndex: number;
+  #chunkIndex: number;
   #slot: number;
-  #other: number;
+  #otherIndex: number;
 
   constructor(
     numbers: readonly { readonly tag: number; readonly chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[],
@@ -373,11 +374,11 @@ export class FrozenIndex {
     this.#range = range;
     this.#onRelease = onRelease;
     const isReverse = range.reverse === true;
-    this.#other = isReverse ? others.length - 1 : 0;
-    this.#tag = isReverse ? numbers.length - 1 : 0;
-    const chunks = numbers[this.#tag]?.chunks ?? [];
-    this.#chunk = isReverse ? chunks.length - 1 : 0;
-    this.#slot = isReverse ? (chunks[this.#chunk]?.count ?? 0) - 1 : 0;
+    this.#otherIndex = isReverse ? others.length - 1 : 0;
+    this.#tagIndex = isReverse ? numbers.length - 1 : 0;
+    const chunks = numbers[this.#tagIndex]?.chunks ?? [];
+    this.#chunkIndex = isReverse ? chunks.length - 1 : 0;
+    this.#slot = isReverse ? (chunks[this.#chunkIndex]?.count ?? 0) - 1 : 0;
     this.#seek();
   }
 
@@ -386,13 +387,13 @@ export class FrozenIndex {
     const isReverse = this.#range.reverse === true;
     for (;;) {
       const number = this.#currentNumberEntry();
-      const other = this.#others[this.#other];
+      const other = this.#others[this.#otherIndex];
       if (number === undefined && other === undefined) return undefined;
       const order =
         number === undefined ? 1 : other === undefined ? -1 : compareKeys(number.key, other.key) * (isReverse ? -1 : 1);
       const entry = order < 0 ? number! : other!;
       if (order < 0) this.#step();
-      else this.#other += isReverse ? -1 : 1;
+      else this.#otherIndex += isReverse ? -1 : 1;
       const { start, end } = this.#range;
       const isBelow = compareKeys(entry.key, start) < 0;
       const isBeyond = end !== undefined && compareKeys(entry.key, end) >= 0;
@@ -408,8 +409,8 @@ export class FrozenIndex {
   }
 
   #currentNumberEntry(): { readonly key: Uint8Array; readonly position: number; readonly bytes: number } | undefined {
-    const keys = this.#numbers[this.#tag];
-    const current = keys?.chunks[this.#chunk];
+    const keys = this.#numbers[this.#tagIndex];
+    const current = keys?.chunks[this.#chunkIndex];
     if (keys === undefined || current === undefined) return undefined;
     const { chunk } = current;
     const slot = this.#slot;
@@ -423,14 +424,14 @@ export class FrozenIndex {
   #step(): void {
     const isReverse = this.#range.reverse === true;
     this.#slot += isReverse ? -1 : 1;
-    if (this.#slot >= 0 && this.#slot < this.#numbers[this.#tag]!.chunks[this.#chunk]!.count) return;
-    this.#chunk += isReverse ? -1 : 1;
-    if (this.#numbers[this.#tag]!.chunks[this.#chunk] === undefined) {
-      this.#tag += isReverse ? -1 : 1;
-      const chunks = this.#numbers[this.#tag]?.chunks ?? [];
-      this.#chunk = isReverse ? chunks.length - 1 : 0;
+    if (this.#slot >= 0 && this.#slot < this.#numbers[this.#tagIndex]!.chunks[this.#chunkIndex]!.count) return;
+    this.#chunkIndex += isReverse ? -1 : 1;
+    if (this.#numbers[this.#tagIndex]!.chunks[this.#chunkIndex] === undefined) {
+      this.#tagIndex += isReverse ? -1 : 1;
+      const chunks = this.#numbers[this.#tagIndex]?.chunks ?? [];
+      this.#chunkIndex = isReverse ? chunks.length - 1 : 0;
     }
-    this.#slot = isReverse ? (this.#numbers[this.#tag]?.chunks[this.#chunk]?.count ?? 0) - 1 : 0;
+    this.#slot = isReverse ? (this.#numbers[this.#tagIndex]?.chunks[this.#chunkIndex]?.count ?? 0) - 1 : 0;
   }
 
   /** Skips the chunks that are entirely before the range. */
@@ -438,8 +439,8 @@ export class FrozenIndex {
     const isReverse = this.#range.reverse === true;
     const { start, end } = this.#range;
     for (;;) {
-      const keys = this.#numbers[this.#tag];
-      const current = keys?.chunks[this.#chunk];
+      const keys = this.#numbers[this.#tagIndex];
+      const current = keys?.chunks[this.#chunkIndex];
       if (keys === undefined || current === undefined) return;
       assert(current.count > 0, "no chunk is empty");
       const edge = isReverse ? 0 : current.count - 1;

@@ -73,24 +73,24 @@ export function openSegmentStore(
       }
       opened.push(openStoreSegment(options, number, window));
     }
-    const file = createContinuationSegment(options, opened, window);
-    const total = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
+    const activePath = createContinuationSegment(options, opened, window);
+    const totalBytes = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
     const scan = new SegmentScan();
-    let done = 0;
+    let scannedBytes = 0;
     for (const [i, segment] of opened.entries()) {
       // The file may end with its last group, while a group's size is rounded up to a sector, so
       // this can exceed the total.
       scan.read(segment, {
         validBytes: opened[i + 1]?.head.previousBytes,
-        onProgress: (bytes) => onProgress?.(Math.min(done + bytes, total), total),
+        onProgress: (bytes) => onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
       });
-      done += segment.reader.fileBytes;
+      scannedBytes += segment.reader.fileBytes;
     }
     if (scan.index.count !== scan.records) {
       const { path } = opened[0]!.reader;
       throw corruptFileError({ path, offset: 0, expected: `${scan.records} records in total`, found: `${scan.index.count}` });
     }
-    scan.segments[scan.segments.length - 1]!.file = fileSystem.open(file, "write");
+    scan.segments[scan.segments.length - 1]!.file = fileSystem.open(activePath, "write");
     return new SegmentStore(options, scan);
   } finally {
     for (const { reader } of opened) reader.close();
@@ -114,7 +114,7 @@ function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedS
     head: { store: 1, segment: number, previousBytes: tail.durableBytes },
     fill: (file, position) => {
       let writeOffset = position.offset;
-      for (let offset = tail.durableBytes, copied = 0; offset < tail.usedBytes;) {
+      for (let offset = tail.durableBytes, copiedGroups = 0; offset < tail.usedBytes;) {
         const group = reader.readGroup(offset);
         const part = group === undefined ? undefined : readPart(group.bytes);
         // These bytes were valid a moment ago, when readTail() read them.
@@ -122,8 +122,11 @@ function createContinuationSegment(options: SegmentStoreOptions, opened: OpenedS
           throw corruptFileError({ path: reader.path, offset, expected: "the previously read group", found: "another" });
         const bytes = group!.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
-        copied++;
-        sealGroup({ position: { ...position, offset: writeOffset }, kind: "data", number: tail.groupNumber + 1 + copied }, bytes);
+        copiedGroups++;
+        sealGroup(
+          { position: { ...position, offset: writeOffset }, kind: "data", number: tail.groupNumber + 1 + copiedGroups },
+          bytes,
+        );
         file.write(bytes, writeOffset);
         writeOffset += roundUpToSector(bytes.byteLength);
         offset += roundUpToSector(bytes.byteLength);

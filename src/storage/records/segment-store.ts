@@ -55,7 +55,7 @@ export class SegmentStore {
   /** The last segment is synced up to here. */
   #durableBytes: number;
   /** The end of the unfinished batch in the last segment, or 0 if there is none. */
-  #batchBytes = 0;
+  #batchEndOffset = 0;
   /**
    * Parts of an aborted batch may follow the end of the last segment, so the next batch must start
    * a new one.
@@ -64,7 +64,7 @@ export class SegmentStore {
   #rewriting: { readonly segment: StoreSegment; readonly reader: SegmentReader; offset: number } | undefined;
   /** Buffers for rewriting segments. They are reused because V8 is slow to collect garbage of this size. */
   readonly #rewriteWindow = new ReadWindow();
-  #moved: Uint8Array = EMPTY;
+  #moveBuffer: Uint8Array = EMPTY;
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
   #openCursors = 0;
@@ -84,7 +84,7 @@ export class SegmentStore {
     this.#index = initial.index;
     this.#segments = initial.segments;
     this.#groupNumber = initial.groupNumber;
-    this.#durableBytes = this.#current.usedBytes;
+    this.#durableBytes = this.#activeSegment.usedBytes;
     for (const segment of initial.segments) this.#slots[segment.slot] = segment;
   }
 
@@ -95,7 +95,7 @@ export class SegmentStore {
     return new SegmentStore(options, { index: new RecordIndex(), segments: [segment], groupNumber: 1 });
   }
 
-  get #current(): StoreSegment {
+  get #activeSegment(): StoreSegment {
     return this.#segments[this.#segments.length - 1]!;
   }
 
@@ -105,7 +105,7 @@ export class SegmentStore {
 
   /** The end of the last complete batch. */
   get end(): { readonly path: string; readonly offset: number } {
-    return { path: this.#current.path, offset: this.#current.usedBytes };
+    return { path: this.#activeSegment.path, offset: this.#activeSegment.usedBytes };
   }
 
   /** Total file size, and how much of it rewriting would free. */
@@ -135,11 +135,11 @@ export class SegmentStore {
    */
   write(part: Uint8Array, last: boolean): void {
     const pending = this.#pending;
-    if (this.#batchBytes === 0) {
-      if (this.#mustRoll || this.#current.usedBytes >= this.#options.segmentBytes) this.#roll();
-      this.#batchBytes = this.#current.usedBytes;
+    if (this.#batchEndOffset === 0) {
+      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#options.segmentBytes) this.#roll();
+      this.#batchEndOffset = this.#activeSegment.usedBytes;
     }
-    const position = this.#current.slot * OFFSET_SPAN + this.#batchBytes;
+    const position = this.#activeSegment.slot * OFFSET_SPAN + this.#batchEndOffset;
     const view = new DataView(part.buffer, part.byteOffset, part.byteLength);
     const problem = readRecords(part, {
       put: (keyOffset, keyBytes, start, end) => {
@@ -158,20 +158,20 @@ export class SegmentStore {
     }
     const records = last ? this.#index.count + pending.growth(this.#index) : 0;
     try {
-      this.#append(part, { flags: last ? PART_LAST : 0, records, offset: this.#batchBytes });
+      this.#append(part, { flags: last ? PART_LAST : 0, records, offset: this.#batchEndOffset });
     } catch (error) {
       this.abort();
       throw error;
     }
-    this.#batchBytes += roundUpToSector(part.byteLength);
+    this.#batchEndOffset += roundUpToSector(part.byteLength);
     this.#rewriteCredit += part.byteLength * STORE_REWRITE_PACE;
     if (!last) {
-      this.#syncIfDue(this.#batchBytes);
+      this.#syncIfDue(this.#batchEndOffset);
       return;
     }
-    const current = this.#current;
-    current.usedBytes = this.#batchBytes;
-    this.#batchBytes = 0;
+    const current = this.#activeSegment;
+    current.usedBytes = this.#batchEndOffset;
+    this.#batchEndOffset = 0;
     pending.apply(this.#index, {
       onLive: (bytes) => {
         current.liveBytes += bytes;
@@ -184,20 +184,20 @@ export class SegmentStore {
   }
 
   get isInBatch(): boolean {
-    return this.#batchBytes > 0;
+    return this.#batchEndOffset > 0;
   }
 
   /** Aborts the unfinished batch. */
   abort(): void {
     this.#pending.clear();
-    this.#batchBytes = 0;
+    this.#batchEndOffset = 0;
     // Parts of this batch may follow the end, and must never be read as parts of another.
     this.#mustRoll = true;
   }
 
   /** Syncs all complete batches. */
   sync(): void {
-    this.#syncTo(this.#current.usedBytes);
+    this.#syncTo(this.#activeSegment.usedBytes);
   }
 
   /** Opens a cursor over a range, unaffected by later writes. The cursor must be closed. */
@@ -216,7 +216,7 @@ export class SegmentStore {
    * much as is needed to keep up with writes. Returns whether more may remain.
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    if (this.#batchBytes > 0 || this.#openCursors > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
+    if (this.#batchEndOffset > 0 || this.#openCursors > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
     if (this.#rewriting === undefined && !(this.#mayNeedRewrite && this.#needsRewrite())) {
       this.#mayNeedRewrite = false;
       this.#isDiskFull = false;
@@ -233,8 +233,8 @@ export class SegmentStore {
    */
   reclaim(): boolean {
     const { used, free } = this.bytes;
-    if (this.#batchBytes > 0 || free * 2 <= used) return false;
-    const { liveBytes, usedBytes } = this.#current;
+    if (this.#batchEndOffset > 0 || free * 2 <= used) return false;
+    const { liveBytes, usedBytes } = this.#activeSegment;
     if (liveBytes * 2 < usedBytes) this.#roll();
     this.#isDiskFull = true;
     this.#mayNeedRewrite = true;
@@ -243,9 +243,9 @@ export class SegmentStore {
 
   /** Syncs, and records the sync in the file so that the next open has nothing to copy. */
   close(): void {
-    const current = this.#current;
+    const current = this.#activeSegment;
     try {
-      if (this.#batchBytes > 0) this.abort();
+      if (this.#batchEndOffset > 0) this.abort();
       if (current.usedBytes > current.headBytes && !this.#mustRoll) {
         this.sync();
         const marker = new Uint8Array(PART_HEADER_BYTES);
@@ -272,7 +272,7 @@ export class SegmentStore {
   }
 
   #append(part: Uint8Array, info: { readonly flags: number; readonly records: number; readonly offset: number }): void {
-    const current = this.#current;
+    const current = this.#activeSegment;
     const { flags, records, offset } = info;
     writePart(part, { durableBytes: this.#durableBytes, flags, records });
     const number = this.#groupNumber + 1;
@@ -289,12 +289,12 @@ export class SegmentStore {
 
   #syncTo(bytes: number): void {
     if (bytes <= this.#durableBytes) return;
-    this.#current.file!.dataSync();
+    this.#activeSegment.file!.dataSync();
     this.#durableBytes = bytes;
   }
 
   #roll(): void {
-    const previous = this.#current;
+    const previous = this.#activeSegment;
     this.#syncTo(previous.usedBytes);
     let slot = this.#slots.indexOf(undefined);
     if (slot < 0) slot = this.#slots.length;
@@ -337,14 +337,14 @@ export class SegmentStore {
   #rewriteSlice(): void {
     if (this.#rewriting === undefined) {
       const segment = this.#segments[0]!;
-      assert(segment !== this.#current, "the active segment is never rewritten");
+      assert(segment !== this.#activeSegment, "the active segment is never rewritten");
       const reader = openStoreReader(this.#options, segment.number, this.#rewriteWindow);
       reader.nonce = segment.nonce;
       this.#rewriting = { segment, reader, offset: segment.headBytes };
     }
     const rewriting = this.#rewriting;
     const { segment, reader } = rewriting;
-    let movedTo = PART_HEADER_BYTES;
+    let moveOffset = PART_HEADER_BYTES;
     let readBytes = 0;
     while (segment.liveRecords > 0 && rewriting.offset < segment.usedBytes && readBytes < BATCH_PART_BYTES_MAX) {
       const offset = rewriting.offset;
@@ -357,9 +357,9 @@ export class SegmentStore {
       readRecords(group.bytes, {
         put: (keyOffset, keyBytes, start, end) => {
           if (this.#index.positionOf(group.bytes, keyOffset, keyBytes) !== position + start) return;
-          this.#reserveMoved(movedTo, movedTo + end - start);
-          this.#moved.set(group.bytes.subarray(start, end), movedTo);
-          movedTo += end - start;
+          this.#growMoveBuffer(moveOffset, moveOffset + end - start);
+          this.#moveBuffer.set(group.bytes.subarray(start, end), moveOffset);
+          moveOffset += end - start;
         },
         delete: () => {},
       });
@@ -367,23 +367,23 @@ export class SegmentStore {
       rewriting.offset = offset + roundUpToSector(group.bytes.byteLength);
     }
     this.#rewriteCredit = Math.max(-BATCH_PART_BYTES_MAX, this.#rewriteCredit - readBytes);
-    if (movedTo > PART_HEADER_BYTES) this.#writeMoved(this.#moved.subarray(0, movedTo));
-    if (this.#moved.byteLength > STORE_REWRITE_BUFFER_RETAINED_BYTES) this.#moved = EMPTY;
+    if (moveOffset > PART_HEADER_BYTES) this.#writeMoved(this.#moveBuffer.subarray(0, moveOffset));
+    if (this.#moveBuffer.byteLength > STORE_REWRITE_BUFFER_RETAINED_BYTES) this.#moveBuffer = EMPTY;
     if (segment.liveRecords === 0 || rewriting.offset >= segment.usedBytes) this.#removeOldest();
   }
 
-  #reserveMoved(used: number, needed: number): void {
-    if (needed <= this.#moved.byteLength) return;
-    const grown = new Uint8Array(Math.max(needed, 2 * this.#moved.byteLength, BATCH_PART_BYTES_MAX));
-    grown.set(this.#moved.subarray(0, used));
-    this.#moved = grown;
+  #growMoveBuffer(used: number, needed: number): void {
+    if (needed <= this.#moveBuffer.byteLength) return;
+    const grown = new Uint8Array(Math.max(needed, 2 * this.#moveBuffer.byteLength, BATCH_PART_BYTES_MAX));
+    grown.set(this.#moveBuffer.subarray(0, used));
+    this.#moveBuffer = grown;
   }
 
   /** The part starts with space for a header. */
   #writeMoved(part: Uint8Array): void {
     try {
-      if (this.#mustRoll || this.#current.usedBytes >= this.#options.segmentBytes) this.#roll();
-      this.#append(part, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: this.#current.usedBytes });
+      if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#options.segmentBytes) this.#roll();
+      this.#append(part, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: this.#activeSegment.usedBytes });
     } catch (error) {
       this.#mustRoll = true;
       // The next rewrite starts over, skipping the records that were already moved.
@@ -391,7 +391,7 @@ export class SegmentStore {
       this.#rewriting = undefined;
       throw error;
     }
-    const current = this.#current;
+    const current = this.#activeSegment;
     const position = current.slot * OFFSET_SPAN + current.usedBytes;
     current.usedBytes += roundUpToSector(part.byteLength);
     readRecords(part, {
@@ -450,11 +450,11 @@ export class SegmentStore {
     this.#windows.set(segment, window);
     const isInside = offset >= window.from && offset + bytes <= window.from + window.bytes.byteLength;
     // The read-ahead window excludes later writes to the segment, which are read from the file.
-    const isNear = offset >= window.lastEnd && offset - window.lastEnd < STORE_READ_AHEAD_GAP_BYTES && window.lastEnd >= 0;
+    const isSequential = offset >= window.lastEnd && offset - window.lastEnd < STORE_READ_AHEAD_GAP_BYTES && window.lastEnd >= 0;
     window.lastEnd = offset + bytes;
     if (isInside) return window.bytes.subarray(offset - window.from, offset - window.from + bytes);
     const file = this.#getFile(segment);
-    if (!isNear || bytes > STORE_READ_AHEAD_BYTES) {
+    if (!isSequential || bytes > STORE_READ_AHEAD_BYTES) {
       const buffer = new Uint8Array(bytes);
       return buffer.subarray(0, file.read(buffer, offset));
     }
@@ -467,14 +467,14 @@ export class SegmentStore {
 
   #getFile(segment: StoreSegment): FileHandle {
     if (segment.file !== undefined) return segment.file;
-    let open = 0;
-    for (const other of this.#segments) if (other.file !== undefined) open++;
+    let openFiles = 0;
+    for (const other of this.#segments) if (other.file !== undefined) openFiles++;
     for (const other of this.#segments) {
-      if (open < STORE_OPEN_FILES_MAX) break;
-      if (other.file === undefined || other === this.#current) continue;
+      if (openFiles < STORE_OPEN_FILES_MAX) break;
+      if (other.file === undefined || other === this.#activeSegment) continue;
       other.file.close();
       other.file = undefined;
-      open--;
+      openFiles--;
     }
     segment.file = this.#options.fileSystem.open(segment.path, "read");
     return segment.file;

@@ -86,12 +86,12 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   for (let offset = PART_HEADER_BYTES; offset < bytes.byteLength;) {
     if (bytes.byteLength - offset < LOG_RECORD_HEADER_BYTES) return "a truncated record";
-    const body = offset + LOG_RECORD_HEADER_BYTES;
-    const end = body + view.getUint32(offset, true);
+    const bodyOffset = offset + LOG_RECORD_HEADER_BYTES;
+    const end = bodyOffset + view.getUint32(offset, true);
     const kind = view.getUint32(offset + 4, true);
     if (end > bytes.byteLength) return "a truncated record";
     if (kind !== RECORD_PUT && kind !== RECORD_DELETE) return `a record of unknown kind ${kind}`;
-    const keyOffset = kind === RECORD_PUT ? body + 5 : body + 1;
+    const keyOffset = kind === RECORD_PUT ? bodyOffset + 5 : bodyOffset + 1;
     const keyBytes = keyOffset <= end ? bytes[keyOffset - 1]! : 0;
     if (keyBytes === 0 || keyOffset + keyBytes > end || (kind === RECORD_DELETE && keyOffset + keyBytes !== end))
       return "a record with an invalid key";
@@ -164,10 +164,10 @@ export class PartWriter {
    * the value follows.
    */
   beginPut(keyBytes: number, valueBytes: number): number {
-    const body = this.#beginRecord(RECORD_PUT, 5 + keyBytes + valueBytes);
-    this.#view.setUint32(body, 0, true);
-    this.#view.setUint8(body + 4, keyBytes);
-    return body + 5;
+    const bodyOffset = this.#beginRecord(RECORD_PUT, 5 + keyBytes + valueBytes);
+    this.#view.setUint32(bodyOffset, 0, true);
+    this.#view.setUint8(bodyOffset + 4, keyBytes);
+    return bodyOffset + 5;
   }
 
   delete(key: Uint8Array): void {
@@ -177,9 +177,9 @@ export class PartWriter {
 
   /** Reserves a delete without writing its key. Returns the key's offset in `bytes`. */
   beginDelete(keyBytes: number): number {
-    const body = this.#beginRecord(RECORD_DELETE, 1 + keyBytes);
-    this.#view.setUint8(body, keyBytes);
-    return body + 1;
+    const bodyOffset = this.#beginRecord(RECORD_DELETE, 1 + keyBytes);
+    this.#view.setUint8(bodyOffset, keyBytes);
+    return bodyOffset + 1;
   }
 
   /** The part's buffer. Valid until the next record is started. */
@@ -208,9 +208,9 @@ export class PartWriter {
     const end = this.#used + LOG_RECORD_HEADER_BYTES + bytes;
     if (end > this.#bytes.length)
       this.#grow(end > BATCH_PART_BUFFER_BYTES_MAX ? end : Math.max(BATCH_PART_BUFFER_BYTES_MIN, 2 ** Math.ceil(Math.log2(end))));
-    const body = writeRecordHeader(this.#view, this.#used, { kind, bytes });
+    const bodyOffset = writeRecordHeader(this.#view, this.#used, { kind, bytes });
     this.#used = end;
-    return body;
+    return bodyOffset;
   }
 
   #grow(bytes: number): void {

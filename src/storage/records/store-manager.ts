@@ -88,7 +88,7 @@ export interface StoreManagerOptions {
 
 export class StoreManager {
   readonly #options: StoreManagerOptions;
-  readonly #open = new Map<string, OpenStore>();
+  readonly #openStores = new Map<string, OpenStore>();
 
   constructor(options: StoreManagerOptions) {
     this.#options = options;
@@ -96,7 +96,7 @@ export class StoreManager {
 
   get diskBytes(): number {
     let bytes = 0;
-    for (const store of this.#open.values()) bytes += store.usedBytes;
+    for (const store of this.#openStores.values()) bytes += store.usedBytes;
     return bytes;
   }
 
@@ -134,28 +134,28 @@ export class StoreManager {
    * disk is full.
    */
   runBackgroundSlice(onlyUrgent: boolean): boolean {
-    for (const store of this.#open.values()) if (store.runBackgroundSlice(onlyUrgent)) return true;
+    for (const store of this.#openStores.values()) if (store.runBackgroundSlice(onlyUrgent)) return true;
     return false;
   }
 
   /** Makes the stores reclaim as much space as they can on a full disk. */
   reclaim(): void {
-    for (const store of this.#open.values()) store.reclaim();
+    for (const store of this.#openStores.values()) store.reclaim();
   }
 
   /** Closes all stores. After a failure `clean` is false, and nothing more is written. */
   close(clean: boolean): void | Promise<void> {
     const closing: Promise<void>[] = [];
-    for (const store of this.#open.values()) {
+    for (const store of this.#openStores.values()) {
       const done = clean ? store.close() : store.closeUnclean();
       if (done !== undefined) closing.push(done);
     }
-    this.#open.clear();
+    this.#openStores.clear();
     if (closing.length > 0) return Promise.all(closing).then(() => {});
   }
 
   #getStore(name: string): OpenStore {
-    const store = this.#open.get(name);
+    const store = this.#openStores.get(name);
     if (store === undefined) throw invalidArgument("store", `${name} is not open`);
     return store;
   }
@@ -174,7 +174,7 @@ export class StoreManager {
     // The directory must survive a crash, because the log will reference the store.
     const register = (store: OpenStore): string => {
       fileSystem.syncDirectory(directory);
-      this.#open.set(name, store);
+      this.#openStores.set(name, store);
       return name;
     };
     // On a full disk, free the space that this attempt took.
@@ -193,7 +193,7 @@ export class StoreManager {
   #openExisting(name: string): StoreValue | Promise<StoreValue> {
     const opened = this.#openAt(name, false);
     const register = (store: OpenStore): Uint8Array | undefined | Promise<Uint8Array | undefined> => {
-      this.#open.set(name, store);
+      this.#openStores.set(name, store);
       return store.get(STORE_HEADER_KEY);
     };
     return opened instanceof Promise ? opened.then(register) : register(opened);
@@ -229,8 +229,8 @@ export class StoreManager {
 
   #remove(name: string): undefined | Promise<undefined> {
     const { fileSystem, directory } = this.#options;
-    const store = this.#open.get(name);
-    this.#open.delete(name);
+    const store = this.#openStores.get(name);
+    this.#openStores.delete(name);
     const removeFiles = (): undefined => {
       fileSystem.removeDirectory(`${directory}/${name}`);
       fileSystem.syncDirectory(directory);

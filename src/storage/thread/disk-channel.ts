@@ -40,14 +40,14 @@ export function createChannelMemory(): SharedArrayBuffer {
 /** The buffers that slots can reference. Both ends see the same messages, so their lists match. */
 class BufferRegistry {
   readonly buffers: ArrayBufferLike[] = [];
-  #next = 0;
+  #nextIndex = 0;
 
   register(message: DiskMessage): void {
     if (message?.kind !== "append") return;
     const { buffer } = message.records;
     if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > DISK_CHANNEL_BUFFER_BYTES_MAX) return;
-    this.buffers[this.#next] = buffer;
-    this.#next = (this.#next + 1) % DISK_CHANNEL_BUFFERS;
+    this.buffers[this.#nextIndex] = buffer;
+    this.#nextIndex = (this.#nextIndex + 1) % DISK_CHANNEL_BUFFERS;
   }
 }
 
@@ -75,12 +75,12 @@ export class RequestSender {
   #fillSlot(request: DiskRequest): boolean {
     if (request.kind !== "append") return false;
     const { records } = request;
-    const buffer = this.#registry.buffers.indexOf(records.buffer);
-    if (buffer < 0 || records.byteOffset !== 0 || records.length === 0) return false;
+    const bufferIndex = this.#registry.buffers.indexOf(records.buffer);
+    if (bufferIndex < 0 || records.byteOffset !== 0 || records.length === 0) return false;
     if (((this.#sent - Atomics.load(this.#counters, CONSUMED)) | 0) >= SLOTS) return false;
     const offset = slotOffset(this.#sent);
     this.#slots[offset] = request.id;
-    this.#slots[offset + 1] = buffer;
+    this.#slots[offset + 1] = bufferIndex;
     this.#slots[offset + 2] = records.length;
     return true;
   }
@@ -114,7 +114,7 @@ export class RequestReceiver {
   readonly #registry = new BufferRegistry();
   #consumed = 0;
   /** The request counter as last read by receive(). */
-  #seen = 0;
+  #lastSeenCount = 0;
 
   constructor(options: ReceiverOptions) {
     this.#counters = new Int32Array(options.memory, 0, COUNTERS);
@@ -125,9 +125,10 @@ export class RequestReceiver {
   /** Takes all pending requests. From now on, the thread must watch the futex word or call tryStopWaiting(). */
   receive(): void {
     Atomics.store(this.#counters, IS_WAITING, 1);
-    this.#seen = Atomics.load(this.#counters, FUTEX_WORD);
+    this.#lastSeenCount = Atomics.load(this.#counters, FUTEX_WORD);
     // A message can arrive before the counter is incremented, which puts `#consumed` ahead by one.
-    while (((this.#seen - this.#consumed) | 0) > 0) if (!this.#consumeSlot()) this.#consumeMessage(this.#options.nextMessage());
+    while (((this.#lastSeenCount - this.#consumed) | 0) > 0)
+      if (!this.#consumeSlot()) this.#consumeMessage(this.#options.nextMessage());
   }
 
   /** Takes a message delivered by the event loop, after any slots that were filled before it. */
@@ -139,13 +140,13 @@ export class RequestReceiver {
 
   /** Blocks until there is a request that receive() has not taken. Returns false on timeout. */
   wait(timeoutMs: number): boolean {
-    return Atomics.wait(this.#counters, FUTEX_WORD, this.#seen, timeoutMs) !== "timed-out";
+    return Atomics.wait(this.#counters, FUTEX_WORD, this.#lastSeenCount, timeoutMs) !== "timed-out";
   }
 
   /** Returns true if the thread may return to its event loop, or false if it must receive() again. */
   tryStopWaiting(): boolean {
     Atomics.store(this.#counters, IS_WAITING, 0);
-    return Atomics.load(this.#counters, FUTEX_WORD) === this.#seen;
+    return Atomics.load(this.#counters, FUTEX_WORD) === this.#lastSeenCount;
   }
 
   #consumeSlot(): boolean {

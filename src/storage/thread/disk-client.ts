@@ -81,8 +81,8 @@ class DiskClient implements Storage {
   readonly #batchedBytesMax: number;
   readonly #batcher = new AppendBatcher();
   readonly #pending = new Map<number, PendingDiskRequest>();
-  readonly #appends = new Map<number, AppendBatch>();
-  readonly #inline: InlineAppender | undefined;
+  readonly #appendsInFlight = new Map<number, AppendBatch>();
+  readonly #inlineAppender: InlineAppender | undefined;
   /** appendInline() had no space, so the append that follows requests some. */
   #wantsGrant = false;
   /** Syncs performed by this thread, which the disk's gauges do not include. */
@@ -103,7 +103,7 @@ class DiskClient implements Storage {
    * Number of log resets in flight. Until a reset completes, the disk still reports the old log's
    * first index.
    */
-  #resets = 0;
+  #resetsInFlight = 0;
   #gauges: DiskGauges = {
     firstIndex: 0,
     logBytes: 0,
@@ -125,8 +125,9 @@ class DiskClient implements Storage {
     this.#onProgress = options.onProgress;
     this.#appendsInFlightMax = options.appendsInFlightMax ?? APPENDS_IN_FLIGHT_DEFAULT;
     this.#batchedBytesMax = options.batchedBytesMax ?? LOG_UNSYNCED_BYTES_MAX;
-    this.#inline =
-      options.inlineHost && new InlineAppender(options.inlineHost, (report, onResponse) => this.#report(report, onResponse));
+    this.#inlineAppender =
+      options.inlineHost &&
+      new InlineAppender(options.inlineHost, (report, onResponse) => this.#sendInlineReport(report, onResponse));
     this.failed = new Promise((resolve) => (this.#settleFailed = resolve));
     this.#port.onReply((reply) => this.#onReply(reply));
   }
@@ -191,7 +192,7 @@ class DiskClient implements Storage {
   }
 
   get logBytes(): number {
-    return this.#gauges.logBytes + (this.#inline?.unacknowledgedBytes ?? 0);
+    return this.#gauges.logBytes + (this.#inlineAppender?.unacknowledgedBytes ?? 0);
   }
 
   get oldLogBytes(): number {
@@ -223,11 +224,11 @@ class DiskClient implements Storage {
   }
 
   appendInline(entries: readonly Entry[]): boolean {
-    const inline = this.#inline;
+    const inline = this.#inlineAppender;
     const write = { vote: undefined, entries };
     if (inline === undefined || this.#terminalError !== undefined || this.#gauges.full || entries.length === 0) return false;
     const bytes = logWriteBytes(write);
-    if (!inline.isEligible(bytes) || this.#check(write) !== undefined) return false;
+    if (!inline.isEligible(bytes) || this.#checkWrite(write) !== undefined) return false;
     if (!inline.write(entries, bytes)) {
       this.#wantsGrant = true;
       return false;
@@ -240,7 +241,7 @@ class DiskClient implements Storage {
     return true;
   }
 
-  #report(report: InlineReport, onResponse: (grant: InlineGrant | undefined) => void): void {
+  #sendInlineReport(report: InlineReport, onResponse: (grant: InlineGrant | undefined) => void): void {
     if (this.#terminalError !== undefined) return;
     const id = this.#nextId++;
     // The request fails only if the storage does, which `failed` reports.
@@ -250,11 +251,11 @@ class DiskClient implements Storage {
 
   /** Sends any request other than an inline-append report. */
   #post(request: DiskRequest): void {
-    this.#inline?.release();
+    this.#inlineAppender?.release();
     this.#port.post(request);
   }
 
-  #check(write: LogWrite): EngineError | undefined {
+  #checkWrite(write: LogWrite): EngineError | undefined {
     const log = this.#base === undefined ? undefined : { base: this.#base, lastIndex: this.#lastIndex, terms: this.#terms };
     return checkLogWrite(log, write);
   }
@@ -267,10 +268,10 @@ class DiskClient implements Storage {
   }
 
   append(write: LogWrite): Promise<void> {
-    const wantsGrant = this.#wantsGrant && this.#appends.size === 0 && this.#pending.size === 0;
+    const wantsGrant = this.#wantsGrant && this.#appendsInFlight.size === 0 && this.#pending.size === 0;
     this.#wantsGrant = false;
     if (this.#terminalError !== undefined) return Promise.reject(this.#terminalError);
-    const error = this.#check(write);
+    const error = this.#checkWrite(write);
     if (error !== undefined) return Promise.reject(error);
     const bytes = logWriteBytes(write);
     if (bytes > LOG_WRITE_BYTES_MAX)
@@ -282,8 +283,8 @@ class DiskClient implements Storage {
     if (write.vote === undefined && write.entries.length === 0) return this.#whenDurable();
     this.#recordWrite(write);
     const done = new Promise<void>((resolve, reject) => this.#batcher.add(write, { resolve, reject }));
-    if (this.#appends.size < this.#appendsInFlightMax) this.#postAppend();
-    if (wantsGrant) this.#inline!.requestGrant();
+    if (this.#appendsInFlight.size < this.#appendsInFlightMax) this.#postAppend();
+    if (wantsGrant) this.#inlineAppender!.requestGrant();
     return done;
   }
 
@@ -300,13 +301,13 @@ class DiskClient implements Storage {
     await this.#whenDurable();
     const entries: Entry[] = [];
     let remainingBytes = bytesMax;
-    for (let next = from; next <= through;) {
-      const bytes = (await this.#request({ kind: "read", from: next, through, bytesMax: remainingBytes })) as Uint8Array;
+    for (let nextIndex = from; nextIndex <= through;) {
+      const bytes = (await this.#request({ kind: "read", from: nextIndex, through, bytesMax: remainingBytes })) as Uint8Array;
       for (const entry of decodeEntries(bytes)) {
         remainingBytes -= entry.record.byteLength;
         if (remainingBytes < 0 && entries.length > 0) return entries;
         entries.push(entry);
-        next++;
+        nextIndex++;
       }
       if (remainingBytes <= 0) break;
     }
@@ -387,7 +388,7 @@ class DiskClient implements Storage {
 
   async #close(): Promise<void> {
     if (this.#terminalError === undefined) {
-      this.#inline?.release();
+      this.#inlineAppender?.release();
       this.#terminalError = new EngineError("CLOSED", "storage is closed", {});
       while (!this.#batcher.isEmpty) this.#postAppend();
       this.#port.post({ id: this.#nextId++, kind: "close" });
@@ -406,7 +407,7 @@ class DiskClient implements Storage {
       if (this.#batcher.attachToLast(waiter)) return;
       // The last append sent is also the last to complete.
       let last: AppendBatch | undefined;
-      for (const batch of this.#appends.values()) last = batch;
+      for (const batch of this.#appendsInFlight.values()) last = batch;
       if (last === undefined) resolve();
       else last.waiters.push(waiter);
     });
@@ -427,11 +428,11 @@ class DiskClient implements Storage {
     while (!this.#batcher.isEmpty) this.#postAppend();
     const written = this.#request({ kind: "activateStore", meta, store, resetLog });
     if (resetLog) {
-      this.#resets++;
+      this.#resetsInFlight++;
       this.#resetLog(meta);
     } else this.#base = meta;
     await written;
-    if (resetLog) this.#resets--;
+    if (resetLog) this.#resetsInFlight--;
   }
 
   #resetLog(base: SnapshotMeta): void {
@@ -445,7 +446,7 @@ class DiskClient implements Storage {
     const batch = this.#batcher.nextBatch();
     if (batch === undefined) return;
     const id = this.#nextId++;
-    this.#appends.set(id, batch);
+    this.#appendsInFlight.set(id, batch);
     this.#post({ id, kind: "append", records: batch.buffer.subarray(0, batch.usedBytes) });
   }
 
@@ -471,21 +472,21 @@ class DiskClient implements Storage {
       const { syncs, syncMs, commits, commitMs } = reply.gauges.times;
       if (syncs !== times.syncs) {
         this.syncMs = reply.gauges.syncMs;
-        this.#inline?.onSync(this.syncMs);
+        this.#inlineAppender?.onSync(this.syncMs);
         this.times.sync.observeTotals(syncs + this.#inlineSyncs.count, syncMs + this.#inlineSyncs.ms);
       }
       this.times.commit.observeTotals(commits, commitMs);
       if (full !== reply.gauges.full) this.#onFullChange();
-      if (this.#resets === 0 && reply.gauges.firstIndex > this.#firstIndex) {
+      if (this.#resetsInFlight === 0 && reply.gauges.firstIndex > this.#firstIndex) {
         this.#firstIndex = reply.gauges.firstIndex;
         this.#terms.discardBefore(this.#firstIndex);
       }
     }
-    const batch = this.#appends.get(reply.id);
+    const batch = this.#appendsInFlight.get(reply.id);
     if (batch !== undefined) {
-      this.#appends.delete(reply.id);
+      this.#appendsInFlight.delete(reply.id);
       this.#batcher.recycle(batch);
-      if (this.#appends.size < this.#appendsInFlightMax) this.#postAppend();
+      if (this.#appendsInFlight.size < this.#appendsInFlightMax) this.#postAppend();
       const error = reply.error === undefined ? undefined : fromWire(reply.error);
       for (const waiter of batch.waiters) {
         if (error === undefined) waiter.resolve();
@@ -506,15 +507,15 @@ class DiskClient implements Storage {
       this.#terminalError = error;
       this.#settleFailed(error);
     }
-    this.#inline?.release();
+    this.#inlineAppender?.release();
     this.#rejectAll(error);
   }
 
   #rejectAll(error: Error): void {
     const pending = [...this.#pending.values()];
-    const appends = [...this.#appends.values()];
+    const appends = [...this.#appendsInFlight.values()];
     this.#pending.clear();
-    this.#appends.clear();
+    this.#appendsInFlight.clear();
     for (let batch = this.#batcher.nextBatch(); batch !== undefined; batch = this.#batcher.nextBatch()) appends.push(batch);
     for (const request of pending) request.reject(error);
     for (const batch of appends) for (const waiter of batch.waiters) waiter.reject(error);

@@ -20,8 +20,8 @@ import { GROUP_COMMIT_BYTES_MAX } from "../limits.ts";
 export class DiskQueue {
   readonly #server: DiskServer;
   readonly #respond: (reply: DiskReply) => void;
-  #log: LogRequest[] = [];
-  #others: OtherRequest[] = [];
+  #logRequests: LogRequest[] = [];
+  #otherRequests: OtherRequest[] = [];
   #isWaiting = false;
   /** Whether background work has changed the file sizes since they were last reported. */
   #hasSizeChanged = false;
@@ -40,12 +40,12 @@ export class DiskQueue {
   }
 
   push(request: DiskRequest): void {
-    if (isLogRequest(request)) this.#log.push(request);
-    else this.#others.push(request);
+    if (isLogRequest(request)) this.#logRequests.push(request);
+    else this.#otherRequests.push(request);
   }
 
   get isEmpty(): boolean {
-    return this.#log.length === 0 && this.#others.length === 0;
+    return this.#logRequests.length === 0 && this.#otherRequests.length === 0;
   }
 
   /**
@@ -53,17 +53,17 @@ export class DiskQueue {
    * urgent background work. Returns false if there was nothing to do.
    */
   runOne(): boolean {
-    const first = this.#log[0];
+    const first = this.#logRequests[0];
     if (first !== undefined) {
       if (first.kind === "append") this.#append();
       else {
-        this.#log.shift();
+        this.#logRequests.shift();
         this.#deliver(this.#server.handle(first));
       }
-      this.#background(true);
+      this.#runBackgroundSlice(true);
       return true;
     }
-    const other = this.#isWaiting ? undefined : this.#others.shift();
+    const other = this.#isWaiting ? undefined : this.#otherRequests.shift();
     if (other === undefined) return false;
     this.#deliver(this.#server.handle(other));
     return true;
@@ -84,9 +84,9 @@ export class DiskQueue {
 
   /** Performs one slice of background work and returns whether more may remain. */
   runIdle(): boolean {
-    const more = this.#background(false);
-    this.#hasSizeChanged ||= more;
-    return more;
+    const hasMore = this.#runBackgroundSlice(false);
+    this.#hasSizeChanged ||= hasMore;
+    return hasMore;
   }
 
   /** Reports the new file sizes if background work has changed them. Called when that work is done. */
@@ -95,26 +95,26 @@ export class DiskQueue {
     this.#hasSizeChanged = false;
   }
 
-  #background(onlyUrgent: boolean): boolean {
+  #runBackgroundSlice(onlyUrgent: boolean): boolean {
     if (this.#server.failure !== undefined) return false;
     const { full } = this.#server;
-    const more = this.#server.runBackgroundSlice(onlyUrgent);
+    const hasMore = this.#server.runBackgroundSlice(onlyUrgent);
     // The node must know this before its next write.
     if (this.#server.full !== full) this.#respond({ id: 0, gauges: this.#server.gauges });
     if (this.#server.failure !== undefined) this.#respond({ id: 0, error: this.#server.failure, fatal: true });
-    return more;
+    return hasMore;
   }
 
   #append(): void {
     const merged: AppendRequest[] = [];
     let bytes = 0;
-    for (const request of this.#log) {
+    for (const request of this.#logRequests) {
       if (request.kind !== "append") break;
       bytes += request.records.byteLength;
       if (merged.length > 0 && bytes > GROUP_COMMIT_BYTES_MAX) break;
       merged.push(request);
     }
-    this.#log.splice(0, merged.length);
+    this.#logRequests.splice(0, merged.length);
     for (const reply of this.#server.handleAppends(merged)) this.#respond(reply);
   }
 }

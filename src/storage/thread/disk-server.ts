@@ -65,7 +65,7 @@ export class DiskServer {
   #isCorrupt = false;
   readonly #discarded: DiscardedTail[] = [];
   /** The progress that was last reported. */
-  #reported = 0;
+  #reportedBytes = 0;
   #closed = false;
   /** The fatal error, if there was one. */
   failure: WireError | undefined;
@@ -133,8 +133,8 @@ export class DiskServer {
   runBackgroundSlice(onlyUrgent: boolean): boolean {
     if (this.failure !== undefined || this.#log === undefined || this.#closed) return false;
     try {
-      const more = this.#log.runBackgroundSlice(onlyUrgent);
-      return this.#stores.runBackgroundSlice(onlyUrgent) || more;
+      const hasMore = this.#log.runBackgroundSlice(onlyUrgent);
+      return this.#stores.runBackgroundSlice(onlyUrgent) || hasMore;
     } catch (error) {
       this.#toErrorReply(0, error);
       return false;
@@ -373,8 +373,8 @@ export class DiskServer {
   }
 
   #reportProgress(bytes: number, bytesMax: number): void {
-    if (bytes - this.#reported < RECOVERY_PROGRESS_BYTES && bytes < bytesMax) return;
-    this.#reported = bytes < bytesMax ? bytes : 0;
+    if (bytes - this.#reportedBytes < RECOVERY_PROGRESS_BYTES && bytes < bytesMax) return;
+    this.#reportedBytes = bytes < bytesMax ? bytes : 0;
     this.#options.onProgress?.({ bytes, bytesMax });
   }
 }
@@ -386,10 +386,10 @@ export class DiskServer {
 function readTail(log: SegmentLog, from: number): Uint8Array[] {
   const { lastIndex } = log.state;
   const tail: Uint8Array[] = [];
-  for (let next = from; next <= lastIndex;) {
-    const entries = log.read({ from: next, through: lastIndex, bytesMax: WAL_SLICE_BYTES });
+  for (let nextIndex = from; nextIndex <= lastIndex;) {
+    const entries = log.read({ from: nextIndex, through: lastIndex, bytesMax: WAL_SLICE_BYTES });
     tail.push(entries);
-    for (let offset = 0; offset < entries.byteLength; next++) offset += decodeEntry(entries, offset)!.record.byteLength;
+    for (let offset = 0; offset < entries.byteLength; nextIndex++) offset += decodeEntry(entries, offset)!.record.byteLength;
   }
   return tail;
 }

@@ -83,12 +83,12 @@ export class SimClients {
     const onEnd = (): void => listener.onEnd(noEndpointError("connection lost"));
     const onBroken = (): void => {
       client.deliver(onEnd);
-      member.deliver(() => served.close());
+      member.deliver(() => serverStream.close());
     };
     const toMember = this.#createChannel(client, member, onBroken);
     const toClient = this.#createChannel(member, client, onBroken);
     const hangUp = (): void => toClient(onEnd);
-    const served = new RemoteStream({
+    const serverStream = new RemoteStream({
       engine: internalsOf(node.engine!)!,
       caller,
       budget: new ByteBudget(SIM_CLIENT_CALLS_BYTES_MAX),
@@ -96,8 +96,8 @@ export class SimClients {
       writes: new WriteWindow(32_768, SIM_CLIENT_CALLS_BYTES_MAX),
       messageBytesMax: SIM_CLIENT_MESSAGE_BYTES_MAX,
       end: hangUp,
-      send: (answer) => {
-        const bytes = new Uint8Array(encodeProto("d_engine.remote.Answer", answer));
+      send: (response) => {
+        const bytes = new Uint8Array(encodeProto("d_engine.remote.Answer", response));
         toClient(() => {
           stream.bytesReceived++;
           listener.onMessage(decodeProto("d_engine.remote.Answer", bytes));
@@ -109,11 +109,11 @@ export class SimClients {
       bytesReceived: 0,
       send: (request) => {
         const bytes = encodeProto("d_engine.remote.Request", request);
-        toMember(() => served.receive(decodeProto("d_engine.remote.Request", bytes)));
+        toMember(() => serverStream.receive(decodeProto("d_engine.remote.Request", bytes)));
       },
       close: () => {
         streams.delete(hangUp);
-        toMember(() => served.close());
+        toMember(() => serverStream.close());
       },
     };
     streams.add(hangUp);

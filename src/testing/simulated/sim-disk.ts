@@ -146,7 +146,7 @@ class DiskChannel implements DiskPort {
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
   #replies: DiskReply[] = [];
-  #reply: ((reply: DiskReply) => void) | undefined;
+  #onReply: ((reply: DiskReply) => void) | undefined;
   #isBusy = false;
   /** A step came due while the disk was hung. */
   #isWaiting = false;
@@ -174,7 +174,7 @@ class DiskChannel implements DiskPort {
   }
 
   onReply(callback: (reply: DiskReply) => void): void {
-    this.#reply = callback;
+    this.#onReply = callback;
   }
 
   /** Runs all pending requests immediately, without delivering their responses. */
@@ -237,7 +237,7 @@ class DiskChannel implements DiskPort {
       // killed.
       this.#scheduler.after(this.#random.fraction() * 0.05, () => {
         this.#process.deliver(() => {
-          for (const reply of replies) this.#reply?.(reply);
+          for (const reply of replies) this.#onReply?.(reply);
         });
       });
     }

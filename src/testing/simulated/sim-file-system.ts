@@ -115,7 +115,7 @@ export class SimFileSystem implements FileSystem {
       this.#startOperation("read", path);
       const inode = this.#entries.get(path);
       if (inode === undefined) throw new FileError({ operation: "open", path, errno: "ENOENT" });
-      return this.#handle(path, inode, mode);
+      return this.#createHandle(path, inode, mode);
     }
     this.#startOperation("create", path);
     if (this.#entries.has(path)) throw new FileError({ operation: "open", path, errno: "EEXIST" });
@@ -123,7 +123,7 @@ export class SimFileSystem implements FileSystem {
     const inode: Inode = { durable: [], durableBytes: 0, bytes: 0, pending: new Map(), phantom: new Map() };
     this.#entries.set(path, inode);
     this.#unsyncedOperations.push({ kind: "create", path, inode });
-    return this.#handle(path, inode, mode);
+    return this.#createHandle(path, inode, mode);
   }
 
   list(directory: string): readonly string[] {
@@ -430,7 +430,7 @@ export class SimFileSystem implements FileSystem {
     return position + bytes.byteLength <= end ? bytes : bytes.subarray(0, Math.max(0, end - position));
   }
 
-  #handle(path: string, inode: Inode, mode: "create" | "write" | "read"): FileHandle {
+  #createHandle(path: string, inode: Inode, mode: "create" | "write" | "read"): FileHandle {
     const boot = this.#boot;
     let open = true;
     const check = (operation: SimOperation): void => {
@@ -542,24 +542,24 @@ function readSector(inode: Inode, sector: number): Uint8Array {
 
 function readInode(inode: Inode, into: Uint8Array, position: number): number {
   const count = Math.max(0, Math.min(into.byteLength, inode.bytes - position));
-  for (let done = 0; done < count;) {
-    const sectorOffset = (position + done) % SIM_SECTOR_BYTES;
-    const part = Math.min(SIM_SECTOR_BYTES - sectorOffset, count - done);
+  for (let bytesRead = 0; bytesRead < count;) {
+    const sectorOffset = (position + bytesRead) % SIM_SECTOR_BYTES;
+    const chunkBytes = Math.min(SIM_SECTOR_BYTES - sectorOffset, count - bytesRead);
     into.set(
-      readSector(inode, Math.floor((position + done) / SIM_SECTOR_BYTES)).subarray(sectorOffset, sectorOffset + part),
-      done,
+      readSector(inode, Math.floor((position + bytesRead) / SIM_SECTOR_BYTES)).subarray(sectorOffset, sectorOffset + chunkBytes),
+      bytesRead,
     );
-    done += part;
+    bytesRead += chunkBytes;
   }
   return count;
 }
 
 function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
-  for (let done = 0; done < bytes.byteLength;) {
-    const sector = Math.floor((position + done) / SIM_SECTOR_BYTES);
-    const sectorOffset = (position + done) % SIM_SECTOR_BYTES;
-    const part = Math.min(SIM_SECTOR_BYTES - sectorOffset, bytes.byteLength - done);
-    const chunk = bytes.subarray(done, done + part);
+  for (let bytesWritten = 0; bytesWritten < bytes.byteLength;) {
+    const sector = Math.floor((position + bytesWritten) / SIM_SECTOR_BYTES);
+    const sectorOffset = (position + bytesWritten) % SIM_SECTOR_BYTES;
+    const chunkBytes = Math.min(SIM_SECTOR_BYTES - sectorOffset, bytes.byteLength - bytesWritten);
+    const chunk = bytes.subarray(bytesWritten, bytesWritten + chunkBytes);
     const before = readSector(inode, sector);
     if (before === ZEROS && isZero(chunk)) {
       inode.pending.set(sector, ZEROS);
@@ -568,7 +568,7 @@ function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
       content.set(chunk, sectorOffset);
       inode.pending.set(sector, content);
     }
-    done += part;
+    bytesWritten += chunkBytes;
   }
   inode.bytes = Math.max(inode.bytes, position + bytes.byteLength);
 }

@@ -112,8 +112,8 @@ export class SimNetwork {
     for (const from of names) {
       for (const to of names) {
         if (from === to) continue;
-        const together = groups.some((group) => group.includes(from) && group.includes(to));
-        this.setLinkFaults(from, to, { ...this.linkFaults(from, to), cut: !together });
+        const isSameGroup = groups.some((group) => group.includes(from) && group.includes(to));
+        this.setLinkFaults(from, to, { ...this.linkFaults(from, to), cut: !isSameGroup });
       }
     }
   }

@@ -50,8 +50,8 @@ export class SimMachine {
 
   /** The monotonic clock. */
   now(): number {
-    const awake = (this.#suspendedAt ?? this.scheduler.now) - this.#sleptMs;
-    return this.#originMs + awake * this.rate;
+    const awakeMs = (this.#suspendedAt ?? this.scheduler.now) - this.#sleptMs;
+    return this.#originMs + awakeMs * this.rate;
   }
 
   wallNow(): number {
@@ -98,7 +98,7 @@ export class SimProcess {
   #pausesAtDefer = false;
   /** In arrival order. While the process catches up in random order, it dequeues by kind. */
   readonly #backlog: { readonly kind: BacklogKind; readonly run: () => void }[] = [];
-  #order: { readonly random: SimRandom; readonly preferred: readonly BacklogKind[] } | undefined;
+  #catchUpOrder: { readonly random: SimRandom; readonly preferred: readonly BacklogKind[] } | undefined;
   readonly #killListeners: (() => void)[] = [];
 
   constructor(machine: SimMachine) {
@@ -178,7 +178,7 @@ export class SimProcess {
 
   #catchUp(random: SimRandom | undefined): void {
     if (!this.isRunning || this.#backlog.length === 0) return;
-    this.#order = random?.chance(0.7) === true ? { random, preferred: random.shuffle(BACKLOG_KINDS) } : undefined;
+    this.#catchUpOrder = random?.chance(0.7) === true ? { random, preferred: random.shuffle(BACKLOG_KINDS) } : undefined;
     this.machine.scheduler.after(0, () => this.#runNext());
   }
 
@@ -186,16 +186,16 @@ export class SimProcess {
     if (!this.isRunning || this.#backlog.length === 0) return;
     const index = this.#nextIndex();
     const [event] = index < 0 ? [] : this.#backlog.splice(index, 1);
-    const delayMs = this.#order === undefined ? 0 : this.#order.random.fraction() * SIM_CATCH_UP_MS_MAX;
+    const delayMs = this.#catchUpOrder === undefined ? 0 : this.#catchUpOrder.random.fraction() * SIM_CATCH_UP_MS_MAX;
     if (this.#backlog.length > 0) this.machine.scheduler.after(delayMs, () => this.#runNext());
-    else this.#order = undefined;
+    else this.#catchUpOrder = undefined;
     event?.run();
   }
 
   /** Returns the index of the next queued event to run, or -1 to let a moment pass first. */
   #nextIndex(): number {
-    if (this.#order === undefined) return 0;
-    const { random, preferred } = this.#order;
+    if (this.#catchUpOrder === undefined) return 0;
+    const { random, preferred } = this.#catchUpOrder;
     for (const kind of preferred) {
       const index = this.#backlog.findIndex((event) => event.kind === kind);
       if (index >= 0) return index;

@@ -38,7 +38,7 @@ export class TimeDriver {
     return new Promise<T>((resolve, reject) => {
       this.#waiters++;
       let isDone = false;
-      const done = (): boolean => {
+      const trySettle = (): boolean => {
         if (isDone) return false;
         isDone = true;
         this.#waiters--;
@@ -47,12 +47,12 @@ export class TimeDriver {
         return true;
       };
       const fail = (error: Error): void => {
-        if (done()) reject(error);
+        if (trySettle()) reject(error);
       };
       const cleanup = onAbort?.(fail);
       this.#failureListeners.add(fail);
       promise.then((value) => {
-        if (done()) resolve(value);
+        if (trySettle()) resolve(value);
       }, fail);
       this.#run();
     });

@@ -65,9 +65,9 @@ export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX):
  */
 function quoteLongIntegers(text: string, fieldsMax: number): string {
   /** Member names of each open object, innermost last. */
-  const levels: (Set<string> | undefined)[] = [];
+  const openObjects: (Set<string> | undefined)[] = [];
   let quoted = "";
-  let copied = 0;
+  let copiedOffset = 0;
   // Every value but the outermost follows a comma or an opening bracket. Counting strings and numbers
   // too bounds the work on text that JSON.parse will reject.
   let fields = 0;
@@ -80,12 +80,12 @@ function quoteLongIntegers(text: string, fieldsMax: number): string {
     if (c === 0x22) {
       scalars++;
       const end = findStringEnd(text, offset);
-      if (isMemberName(text, end)) addMemberName(levels, text.slice(offset, end));
+      if (isMemberName(text, end)) addMemberName(openObjects, text.slice(offset, end));
       offset = end;
       continue;
     }
-    if (c === 0x7b && levels.push(undefined) > JSON_NESTING_MAX) throw new MalformedMessage("objects nested too deeply");
-    if (c === 0x7d) levels.pop();
+    if (c === 0x7b && openObjects.push(undefined) > JSON_NESTING_MAX) throw new MalformedMessage("objects nested too deeply");
+    if (c === 0x7d) openObjects.pop();
     if (c < ZERO || c > NINE) {
       offset++;
       continue;
@@ -96,12 +96,12 @@ function quoteLongIntegers(text: string, fieldsMax: number): string {
     const isInteger = !/[.eE]/.test(text.charAt(end)) && !/[.eE+]/.test(text.charAt(offset - 1));
     if (end - offset >= LONG_INTEGER_DIGITS && isInteger) {
       const start = text.charAt(offset - 1) === "-" ? offset - 1 : offset;
-      quoted += `${text.slice(copied, start)}"${text.slice(start, end)}"`;
-      copied = end;
+      quoted += `${text.slice(copiedOffset, start)}"${text.slice(start, end)}"`;
+      copiedOffset = end;
     }
     offset = end;
   }
-  return copied === 0 ? text : quoted + text.slice(copied);
+  return copiedOffset === 0 ? text : quoted + text.slice(copiedOffset);
 }
 
 /** Returns whether a colon follows. */
@@ -112,8 +112,8 @@ function isMemberName(text: string, end: number): boolean {
 }
 
 /** `quoted` is the name as it appears in the input, including its quotes. */
-function addMemberName(levels: (Set<string> | undefined)[], quoted: string): void {
-  const members = (levels[levels.length - 1] ??= new Set());
+function addMemberName(openObjects: (Set<string> | undefined)[], quoted: string): void {
+  const members = (openObjects[openObjects.length - 1] ??= new Set());
   const name = quoted.includes("\\") ? canonicalizeName(quoted) : quoted;
   if (members.has(name)) throw new MalformedMessage(`duplicate field ${name.slice(0, 100)}`);
   members.add(name);

@@ -97,17 +97,17 @@ export function varintBytes(value: number): number {
 /** Writes an unsigned varint below 2^53, and returns the offset after it. */
 export function writeVarint(buffer: Uint8Array, offset: number, value: number): number {
   let rest = value;
-  let next = offset;
+  let cursor = offset;
   while (rest > 0x7fffffff) {
-    buffer[next++] = (rest % 128) | 0x80;
+    buffer[cursor++] = (rest % 128) | 0x80;
     rest = Math.floor(rest / 128);
   }
   while (rest > 0x7f) {
-    buffer[next++] = (rest & 0x7f) | 0x80;
+    buffer[cursor++] = (rest & 0x7f) | 0x80;
     rest >>>= 7;
   }
-  buffer[next++] = rest;
-  return next;
+  buffer[cursor++] = rest;
+  return cursor;
 }
 
 /** Returns the varint size of a 64-bit value given as two 32-bit words. */
@@ -121,19 +121,19 @@ export function varint64Bytes(high: number, low: number): number {
 /** Writes a 64-bit value, given as two 32-bit words, as a varint. Returns the offset after it. */
 export function writeVarint64(buffer: Uint8Array, offset: number, high: number, low: number): number {
   if (high === 0) return writeVarint(buffer, offset, low);
-  let next = offset;
-  for (let shift = 0; shift < 28; shift += 7) buffer[next++] = ((low >>> shift) & 0x7f) | 0x80;
+  let cursor = offset;
+  for (let shift = 0; shift < 28; shift += 7) buffer[cursor++] = ((low >>> shift) & 0x7f) | 0x80;
   const middle = (low >>> 28) | ((high & 7) << 4);
   let rest = high >>> 3;
   if (rest === 0) {
-    buffer[next++] = middle;
-    return next;
+    buffer[cursor++] = middle;
+    return cursor;
   }
-  buffer[next++] = middle | 0x80;
+  buffer[cursor++] = middle | 0x80;
   while (rest > 0x7f) {
-    buffer[next++] = (rest & 0x7f) | 0x80;
+    buffer[cursor++] = (rest & 0x7f) | 0x80;
     rest >>>= 7;
   }
-  buffer[next++] = rest;
-  return next;
+  buffer[cursor++] = rest;
+  return cursor;
 }

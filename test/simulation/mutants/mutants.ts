@@ -585,13 +585,19 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a watch misses its start revision",
-    edits: [kv("watches/cohort.ts", "if (member.next > this.#activeRevision ||", "if (member.next >= this.#activeRevision ||")],
+    edits: [
+      kv(
+        "watches/cohort.ts",
+        "if (member.nextRevision > this.#activeRevision ||",
+        "if (member.nextRevision >= this.#activeRevision ||",
+      ),
+    ],
     profile: { ...LOSSY, workload: { ...CROWDED, watchesPerNode: 3 } },
     seedsMax: 5,
   },
   {
     name: "a watch misses the revision at which it fell behind",
-    edits: [kv("watches/cohort.ts", "member.next = this.#activeRevision;", "member.next = this.boundary;")],
+    edits: [kv("watches/cohort.ts", "member.nextRevision = this.#activeRevision;", "member.nextRevision = this.boundary;")],
     profile: WATCHES,
     seedsMax: 5,
   },
@@ -600,8 +606,8 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       kv(
         "watches/cohort.ts",
-        "Math.max(0, member.from - this.#activeRevisionStart)",
-        "Math.max(0, member.from > this.#activeRevisionStart ? member.from + 1 - this.#activeRevisionStart : 0)",
+        "Math.max(0, member.startPosition - this.#activeRevisionStart)",
+        "Math.max(0, member.startPosition > this.#activeRevisionStart ? member.startPosition + 1 - this.#activeRevisionStart : 0)",
       ),
     ],
     profile: SPLIT_WATCH_BATCHES,
@@ -613,7 +619,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       kv(
         "watches/cohort.ts",
         "this.#sink.send(member, {",
-        "if (!more || member.from <= this.#activeRevisionStart) this.#sink.send(member, {",
+        "if (!more || member.startPosition <= this.#activeRevisionStart) this.#sink.send(member, {",
       ),
     ],
     profile: SPLIT_WATCH_BATCHES,
@@ -624,7 +630,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       kv(
         "watches/hub.ts",
-        "if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;",
+        "if (watcher.reset === undefined && watcher.nextRevision <= this.#machine.freedRevision) watcher.hasGap = true;",
         "",
       ),
       kv("watches/hub.ts", "if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;", "return;"),
@@ -637,9 +643,9 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       kv(
         "watches/hub.ts",
-        "else if (watcher.next <= machine.compactRevision) watcher.gap = true;",
-        `else if (watcher.next <= machine.compactRevision) watcher.gap = true;
-         else watcher.next = Math.max(machine.compactRevision + 1, watcher.next - 20);`,
+        "else if (watcher.nextRevision <= machine.compactRevision) watcher.hasGap = true;",
+        `else if (watcher.nextRevision <= machine.compactRevision) watcher.hasGap = true;
+         else watcher.nextRevision = Math.max(machine.compactRevision + 1, watcher.nextRevision - 20);`,
       ),
       // Without this edit, the feed would hide the bug.
       {
@@ -655,7 +661,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     name: "a lagging watch is sent progress that it has not made",
     edits: [
       kv("watches/hub.ts", "if (watcher.cohort === this.#synced) this.#progress.add(watcher);", "this.#progress.add(watcher);"),
-      kv("watches/hub.ts", "if (watcher.cohort !== synced) {", "if (watcher.progressAt < 0) {"),
+      kv("watches/hub.ts", "if (watcher.cohort !== synced) {", "if (watcher.progressRevision < 0) {"),
     ],
     profile: WATCHES,
     seedsMax: 10,

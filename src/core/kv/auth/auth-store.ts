@@ -124,7 +124,7 @@ export class AuthStore {
     if (change.kind === "logIn" || change.kind === "requestLogOut") return this.isEnabled ? undefined : "authDisabled";
     if (change.kind === "enable") return this.#enable(change.secret);
     if (change.kind === "disable" && !this.isEnabled) return undefined;
-    const rejection = this.#change(change);
+    const rejection = this.#applyChange(change);
     if (rejection === undefined) this.revision++;
     return rejection;
   }
@@ -156,7 +156,7 @@ export class AuthStore {
     this.#initSecret(secret.join(""));
   }
 
-  #change(change: AuthChange): RejectionCode | undefined {
+  #applyChange(change: AuthChange): RejectionCode | undefined {
     if (this.isEnabled && removesRoot(change)) return "rootRequired";
     if (change.kind === "setLimits") {
       const { of, values } = change;

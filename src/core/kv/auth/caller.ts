@@ -47,8 +47,8 @@ const RUN_HEADER_BYTES = 8;
  * Creates a caller. Members reject its writes if a name is longer than AUTH_NAME_LENGTH_MAX or it has
  * more than USER_ROLES_MAX roles.
  */
-export function createCaller(facts: CallerAttributes): Caller {
-  const { user, revision, token, issuerToken, roles, withoutRoot = false, alwaysAuthorize = false } = facts;
+export function createCaller(attributes: CallerAttributes): Caller {
+  const { user, revision, token, issuerToken, roles, withoutRoot = false, alwaysAuthorize = false } = attributes;
   const flags = (withoutRoot ? WITHOUT_ROOT : 0) | (alwaysAuthorize ? ALWAYS_AUTHORIZE : 0);
   const rolesOrToken = roles ?? token;
   const optional =
@@ -124,8 +124,8 @@ function parseCaller(text: string): Caller {
 export class CallerRuns {
   readonly #writer = new ByteWriter(64);
   #text = "";
-  #runAt = -1;
-  #runFrom = 0;
+  #runOffset = -1;
+  #runFirstCommand = 0;
   #commands = 0;
 
   get bytes(): number {
@@ -150,16 +150,16 @@ export class CallerRuns {
   #extend(text: string, end: number): void {
     if (end <= this.#commands) return;
     const writer = this.#writer;
-    if (this.#runAt < 0 || text !== this.#text) {
+    if (this.#runOffset < 0 || text !== this.#text) {
       this.#text = text;
-      this.#runAt = writer.length;
-      this.#runFrom = this.#commands;
+      this.#runOffset = writer.length;
+      this.#runFirstCommand = this.#commands;
       writer.u32(0);
       writer.u32(text.length);
       writer.raw(mapKeyToBytes(text));
     }
     this.#commands = end;
-    writer.setU32(this.#runAt, end - this.#runFrom);
+    writer.setU32(this.#runOffset, end - this.#runFirstCommand);
   }
 }
 

@@ -86,9 +86,9 @@ export class KeyRangeSet {
     if (index === this.#count) return undefined;
     const view = this.#view;
     const prefixLength = this.#prefixBytes;
-    const skipped = view.getUint32(this.#offsetAt(index)) - prefixLength;
-    const bound = new Uint8Array(view.getUint32(this.#offsetAt(index + 1)) - skipped);
-    for (let i = 0; i < bound.length; i++) bound[i] = view.getUint8(i < prefixLength ? i : skipped + i);
+    const baseOffset = view.getUint32(this.#offsetAt(index)) - prefixLength;
+    const bound = new Uint8Array(view.getUint32(this.#offsetAt(index + 1)) - baseOffset);
+    for (let i = 0; i < bound.length; i++) bound[i] = view.getUint8(i < prefixLength ? i : baseOffset + i);
     return bound;
   }
 

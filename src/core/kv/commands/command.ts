@@ -518,7 +518,7 @@ export class CommandReader implements CommandShape {
   #bytes: Uint8Array = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
   #at = 0;
-  #keyAt = 0;
+  #keyOffset = 0;
   #featureLevel = 1;
 
   /** `featureLevel` is the entry's level. Newer commands are rejected. */
@@ -567,38 +567,38 @@ export class CommandReader implements CommandShape {
       this.lease = leaseFromWords(view.getUint32(keyAt, true), view.getUint32(keyAt + 4, true));
       keyAt += 8;
     }
-    this.#keyAt = keyAt;
+    this.#keyOffset = keyAt;
     return checkCommand(this, this.#featureLevel);
   }
 
   /** Returns the key. Like the methods below, it returns a view of the batch's bytes. */
   key(): Uint8Array {
-    return this.#bytes.subarray(this.#keyAt, this.#keyAt + this.keyBytes);
+    return this.#bytes.subarray(this.#keyOffset, this.#keyOffset + this.keyBytes);
   }
 
   value(): Uint8Array {
-    const at = this.#keyAt + this.keyBytes;
+    const at = this.#keyOffset + this.keyBytes;
     return this.#bytes.subarray(at, at + this.valueBytes);
   }
 
   /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */
   txn(reader: TxnSource): TxnCommand | RejectionCode {
-    const at = this.#keyAt + this.keyBytes;
+    const at = this.#keyOffset + this.keyBytes;
     return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
   }
 
   /** Returns the 32-bit word at the given 0-based position in the value. */
   word(index: number): number {
-    return this.#view.getUint32(this.#keyAt + index * 4, true);
+    return this.#view.getUint32(this.#keyOffset + index * 4, true);
   }
 
   /** Returns the f64 at the given 0-based position in the value. */
   number(index: number): number {
-    return this.#view.getFloat64(this.#keyAt + this.keyBytes + index * 8, true);
+    return this.#view.getFloat64(this.#keyOffset + this.keyBytes + index * 8, true);
   }
 
   expected(): Uint8Array {
-    const at = this.#keyAt + this.keyBytes + this.valueBytes;
+    const at = this.#keyOffset + this.keyBytes + this.valueBytes;
     return this.#bytes.subarray(at, at + this.expectedBytes);
   }
 }

@@ -89,16 +89,19 @@ function keptValueBytes(
 function addTxn(context: ScanContext, at: number, end: number, depth: number, cost: GrowthCost): void {
   const { view } = context;
   if (end - at < TXN_HEADER_BYTES || depth > TXN_DEPTH_MAX) return;
-  let next = at + TXN_HEADER_BYTES;
+  let offset = at + TXN_HEADER_BYTES;
   for (let remaining = view.getUint32(at, true); remaining > 0; remaining--) {
-    if (end - next < COMPARE_HEADER_BYTES) return;
-    next +=
-      COMPARE_HEADER_BYTES + view.getUint32(next + 4, true) + view.getUint32(next + 8, true) + view.getUint32(next + 12, true);
+    if (end - offset < COMPARE_HEADER_BYTES) return;
+    offset +=
+      COMPARE_HEADER_BYTES +
+      view.getUint32(offset + 4, true) +
+      view.getUint32(offset + 8, true) +
+      view.getUint32(offset + 12, true);
   }
   const success = { bytes: 0, keys: 0 };
-  next = addOps(context, next, end, view.getUint32(at + 4, true), depth, success);
+  offset = addOps(context, offset, end, view.getUint32(at + 4, true), depth, success);
   const failure = { bytes: 0, keys: 0 };
-  addOps(context, next, end, view.getUint32(at + 8, true), depth, failure);
+  addOps(context, offset, end, view.getUint32(at + 8, true), depth, failure);
   cost.bytes += Math.max(success.bytes, failure.bytes);
   cost.keys += Math.max(success.keys, failure.keys);
 }

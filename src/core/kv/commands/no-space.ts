@@ -87,23 +87,23 @@ export function rejectGrowth(record: Uint8Array, count: number, rejection: Space
   const out = new Uint8Array(record.byteLength + stubsMax * STUB_BYTES + (callers?.length ?? 0));
   const outView = new DataView(out.buffer);
   out.set(record.subarray(0, BATCH_PREFIX_BYTES));
-  let from = BATCH_PREFIX_BYTES;
-  let to = BATCH_PREFIX_BYTES;
+  let readOffset = BATCH_PREFIX_BYTES;
+  let writeOffset = BATCH_PREFIX_BYTES;
   for (let remaining = count; remaining > 0; remaining--) {
-    const length = lengthAt(view, from);
+    const length = lengthAt(view, readOffset);
     if (length === 0) break;
-    if (canGrow(view, from)) {
-      writeStub(outView, to, rejection);
-      to += STUB_BYTES;
+    if (canGrow(view, readOffset)) {
+      writeStub(outView, writeOffset, rejection);
+      writeOffset += STUB_BYTES;
     } else {
-      out.set(record.subarray(from, from + length), to);
-      to += length;
+      out.set(record.subarray(readOffset, readOffset + length), writeOffset);
+      writeOffset += length;
     }
-    from += length;
+    readOffset += length;
   }
-  if (callers !== undefined) out.set(callers, to);
+  if (callers !== undefined) out.set(callers, writeOffset);
   // The log retains the record, so give it an exactly sized array.
-  return out.slice(0, to + (callers?.length ?? 0));
+  return out.slice(0, writeOffset + (callers?.length ?? 0));
 }
 
 /**

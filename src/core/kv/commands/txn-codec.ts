@@ -227,7 +227,7 @@ export class TxnReader {
   #bytes: Uint8Array = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
   #at = 0;
-  #total = 0;
+  #itemCount = 0;
 
   /**
    * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the
@@ -237,7 +237,7 @@ export class TxnReader {
     this.#bytes = bytes;
     this.#view = view;
     this.#at = at;
-    this.#total = 0;
+    this.#itemCount = 0;
     this.#rejection = "malformed";
     const txn = this.#txn(end, 1);
     // Do not retain the input.
@@ -254,17 +254,17 @@ export class TxnReader {
     const compares = view.getUint32(at, true);
     const success = view.getUint32(at + 4, true);
     const failure = view.getUint32(at + 8, true);
-    this.#total += compares + success + failure;
-    if (this.#total > TXN_OPS_CEILING) return this.#reject("txnOps");
+    this.#itemCount += compares + success + failure;
+    if (this.#itemCount > TXN_OPS_CEILING) return this.#reject("txnOps");
     this.#at = at + TXN_HEADER_BYTES;
-    const compare = this.#compares(compares, end);
+    const compare = this.#readCompares(compares, end);
     const successOps = compare === undefined ? undefined : this.#ops(success, end, depth);
     const failureOps = successOps === undefined ? undefined : this.#ops(failure, end, depth);
     if (compare === undefined || successOps === undefined || failureOps === undefined || this.#at !== end) return undefined;
     return { compare, success: successOps, failure: failureOps };
   }
 
-  #compares(count: number, end: number): readonly TxnCompare[] | undefined {
+  #readCompares(count: number, end: number): readonly TxnCompare[] | undefined {
     if (count === 0) return NO_COMPARES;
     const compares: TxnCompare[] = [];
     for (let i = 0; i < count; i++) {
@@ -334,23 +334,23 @@ export class TxnReader {
 
   #op(at: number, end: number, depth: number): TxnCommandOp | undefined {
     const flags = this.#view.getUint8(at + 5);
-    const body = at + OP_HEADER_BYTES;
+    const bodyAt = at + OP_HEADER_BYTES;
     switch (this.#view.getUint8(at + 4)) {
       case KIND_PUT:
-        return this.#put(body, end, flags);
+        return this.#put(bodyAt, end, flags);
       case KIND_INCREMENT:
-        return this.#increment(body, end, flags);
+        return this.#readIncrement(bodyAt, end, flags);
       case KIND_DELETE:
-        return this.#delete(body, end, flags);
+        return this.#delete(bodyAt, end, flags);
       case KIND_GET: {
-        if (flags !== 0 || end - body < 4 || this.#view.getUint32(body, true) !== end - body - 4) return undefined;
-        return { kind: "get", key: this.#bytes.subarray(body + 4, end) };
+        if (flags !== 0 || end - bodyAt < 4 || this.#view.getUint32(bodyAt, true) !== end - bodyAt - 4) return undefined;
+        return { kind: "get", key: this.#bytes.subarray(bodyAt + 4, end) };
       }
       case KIND_RANGE:
-        return this.#range(at, body, end, flags);
+        return this.#range(at, bodyAt, end, flags);
       case KIND_TXN: {
         if (flags !== 0) return undefined;
-        this.#at = body;
+        this.#at = bodyAt;
         const txn = this.#txn(end, depth + 1);
         return txn === undefined ? undefined : { kind: "txn", txn };
       }
@@ -359,24 +359,24 @@ export class TxnReader {
     }
   }
 
-  #increment(body: number, end: number, flags: number): TxnIncrement | undefined {
-    const put = (flags & ~(FLAG_TTL | FLAG_COMMAND_LEASE)) === 0 ? this.#put(body, end, flags) : undefined;
+  #readIncrement(bodyAt: number, end: number, flags: number): TxnIncrement | undefined {
+    const put = (flags & ~(FLAG_TTL | FLAG_COMMAND_LEASE)) === 0 ? this.#put(bodyAt, end, flags) : undefined;
     if (put?.value.length !== AMOUNT_BYTES) return undefined;
     const by = this.#view.getFloat64(end - AMOUNT_BYTES, true);
     return { kind: "increment", key: put.key, by, lease: put.lease, ttlMs: put.ttlMs };
   }
 
-  #put(body: number, end: number, flags: number): TxnPut | undefined {
+  #put(bodyAt: number, end: number, flags: number): TxnPut | undefined {
     const view = this.#view;
     const bytes = this.#bytes;
     const hasTtl = (flags & FLAG_TTL) !== 0;
     const hasLease = (flags & FLAG_COMMAND_LEASE) !== 0;
     if ((flags & ~(FLAG_PREV_KV | FLAG_TTL | FLAG_COMMAND_LEASE | FLAG_IGNORE_VALUE | FLAG_IGNORE_LEASE)) !== 0) return undefined;
-    const leaseAt = body + 8 + (hasTtl ? 8 : 0);
+    const leaseAt = bodyAt + 8 + (hasTtl ? 8 : 0);
     const keyAt = leaseAt + (hasLease ? 8 : 0);
     if (keyAt > end) return undefined;
-    const keyBytes = view.getUint32(body, true);
-    if (keyBytes + view.getUint32(body + 4, true) !== end - keyAt) return undefined;
+    const keyBytes = view.getUint32(bodyAt, true);
+    if (keyBytes + view.getUint32(bodyAt + 4, true) !== end - keyAt) return undefined;
     const lease = hasLease ? leaseFromWords(view.getUint32(leaseAt, true), view.getUint32(leaseAt + 4, true)) : undefined;
     if (hasLease && lease === undefined) return this.#reject("leaseId");
     return {
@@ -384,36 +384,36 @@ export class TxnReader {
       key: bytes.subarray(keyAt, keyAt + keyBytes),
       value: bytes.subarray(keyAt + keyBytes, end),
       lease,
-      ttlMs: hasTtl ? view.getFloat64(body + 8, true) : undefined,
+      ttlMs: hasTtl ? view.getFloat64(bodyAt + 8, true) : undefined,
       ignoreValue: (flags & FLAG_IGNORE_VALUE) !== 0,
       ignoreLease: (flags & FLAG_IGNORE_LEASE) !== 0,
       prevKv: (flags & FLAG_PREV_KV) !== 0,
     };
   }
 
-  #delete(body: number, end: number, flags: number): TxnCommandOp | undefined {
-    const keyAt = body + 8;
+  #delete(bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {
+    const keyAt = bodyAt + 8;
     if (keyAt > end) return undefined;
-    const keyBytes = this.#view.getUint32(body, true);
-    const endBytes = this.#view.getUint32(body + 4, true);
+    const keyBytes = this.#view.getUint32(bodyAt, true);
+    const endBytes = this.#view.getUint32(bodyAt + 4, true);
     if (keyBytes + endBytes !== end - keyAt) return undefined;
     const where = this.#where(flags & ~FLAG_PREV_KV, keyAt, keyBytes, endBytes);
     return where === undefined ? undefined : { kind: "delete", where, prevKv: (flags & FLAG_PREV_KV) !== 0 };
   }
 
-  #range(at: number, body: number, end: number, flags: number): TxnCommandOp | undefined {
+  #range(at: number, bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {
     const view = this.#view;
-    const keyAt = body + RANGE_BODY_BYTES;
+    const keyAt = bodyAt + RANGE_BODY_BYTES;
     if (keyAt > end) return undefined;
-    const keyBytes = view.getUint32(body, true);
-    const endBytes = view.getUint32(body + 4, true);
+    const keyBytes = view.getUint32(bodyAt, true);
+    const endBytes = view.getUint32(bodyAt + 4, true);
     if (keyBytes + endBytes !== end - keyAt) return undefined;
     const where = this.#where(flags & ~(FLAG_KEYS_ONLY | FLAG_COUNT_ONLY), keyAt, keyBytes, endBytes);
     const sortBy = SORTS[view.getUint8(at + 6)];
     const order = ORDERS[view.getUint8(at + 7)];
     if (where === undefined || isOneKey(where) || sortBy === undefined || order === undefined) return undefined;
     const readBound = (index: number): number | undefined => {
-      const revision = view.getFloat64(body + 8 + index * 8, true);
+      const revision = view.getFloat64(bodyAt + 8 + index * 8, true);
       return revision === 0 ? undefined : revision;
     };
     const readUpperBound = (index: number): number | undefined => {
@@ -422,7 +422,7 @@ export class TxnReader {
     };
     const request: RangeRequest = {
       interval: where,
-      limit: view.getFloat64(body + 8, true),
+      limit: view.getFloat64(bodyAt + 8, true),
       order,
       sortBy,
       keysOnly: (flags & FLAG_KEYS_ONLY) !== 0,

@@ -55,13 +55,13 @@ export class KeyWriter {
   /** The key's live record, if the write depends on it. */
   #previousRef: RecordRef = 0;
   /** The lease for `#ttlMs`, once its ID has been chosen. */
-  #newLease: string | undefined = undefined;
+  #newLeaseId: string | undefined = undefined;
   #quota: UserQuota | undefined = undefined;
   /** How many lease IDs have been chosen since rewind(), and where the search for the next one starts. */
-  #newLeases = 0;
+  #newLeaseCount = 0;
   #leaseOrdinal = 0;
   #cursor: TableCursor | undefined = undefined;
-  #previous: PreviousSink | undefined = undefined;
+  #previousSink: PreviousSink | undefined = undefined;
 
   constructor(data: MvccStore, position: WritePosition) {
     this.#data = data;
@@ -70,7 +70,7 @@ export class KeyWriter {
 
   /** Starts a pass over a command's writes. Every pass chooses the same lease IDs. */
   rewind(): void {
-    this.#newLeases = 0;
+    this.#newLeaseCount = 0;
     this.#leaseOrdinal = 0;
   }
 
@@ -79,7 +79,7 @@ export class KeyWriter {
     this.key = key;
     this.lease = lease;
     this.#ttlMs = ttlMs;
-    this.#newLease = undefined;
+    this.#newLeaseId = undefined;
   }
 
   /** If `value` is undefined, the key keeps its value. Only an existing key can keep its value or lease. */
@@ -118,8 +118,8 @@ export class KeyWriter {
         ? undefined
         : { code: "leaseNotFound", lease, max: undefined };
     if (this.#ttlMs === undefined) return undefined;
-    const id = this.#newLease ?? this.#chooseLease();
-    return checkNewLease(this.#data, id, this.#quota, this.#newLeases);
+    const id = this.#newLeaseId ?? this.#chooseLease();
+    return checkNewLease(this.#data, id, this.#quota, this.#newLeaseCount);
   }
 
   /** Performs the prepared write. Returns the live record that it replaced, or 0. */
@@ -128,7 +128,7 @@ export class KeyWriter {
     const ttlMs = this.#ttlMs;
     let lease = this.#ignoreLease ? data.table.lease(this.#previousRef) : this.lease;
     if (ttlMs !== undefined) {
-      lease = this.#newLease ?? this.#chooseLease();
+      lease = this.#newLeaseId ?? this.#chooseLease();
       const dueMs = leaseDeadline(this.#position.clockMs, ttlMs);
       data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_IMPLICIT, owner: this.#quota?.owner });
     }
@@ -147,10 +147,10 @@ export class KeyWriter {
     const data = this.#data;
     const { index, command, caller } = this.#position;
     this.#quota = getUserQuota(data.authStore, caller, "leasesMax");
-    this.#newLeases++;
+    this.#newLeaseCount++;
     this.#leaseOrdinal = data.nextFreeLeaseOrdinal(index, command, this.#leaseOrdinal);
-    this.#newLease = data.leaseIdOf(index, command, this.#leaseOrdinal++);
-    return this.#newLease;
+    this.#newLeaseId = data.leaseIdOf(index, command, this.#leaseOrdinal++);
+    return this.#newLeaseId;
   }
 
   /** Deletes a key if it exists. Returns the number of keys deleted. */
@@ -169,20 +169,20 @@ export class KeyWriter {
   beginDeletion(interval: KeyInterval, previous: PreviousSink | undefined): void {
     assert(this.#cursor === undefined, "one range is deleted at a time");
     this.#cursor = this.#data.table.cursor(interval, "ascending", "live");
-    this.#previous = previous;
+    this.#previousSink = previous;
     this.deleted = 0;
   }
 
   /** Deletes up to `budget` keys of the range, and returns the remaining budget. */
   deleteSome(initialBudget: number, revision: number): number {
     const cursor = this.#cursor;
-    const previous = this.#previous;
+    const previous = this.#previousSink;
     assert(cursor !== undefined, "a range deletion has begun");
     for (let budget = initialBudget; budget > 0; budget--) {
       const ref = cursor.next();
       if (ref === 0) {
         this.#cursor = undefined;
-        this.#previous = undefined;
+        this.#previousSink = undefined;
         return budget - 1;
       }
       if (previous !== undefined) budget -= this.#data.table.valueBytes(ref) >>> TXN_COPY_BYTES_PER_RECORD_LOG2;

@@ -40,9 +40,9 @@ export function checkNewLease(
 export class LeaseChanges {
   readonly #data: MvccStore;
   #keys: LeaseKeys | undefined = undefined;
-  #ids: Uint8Array | undefined = undefined;
-  #denied: ReadonlySet<string> | undefined = undefined;
-  #renewed = 0;
+  #renewalIds: Uint8Array | undefined = undefined;
+  #deniedLeases: ReadonlySet<string> | undefined = undefined;
+  #renewalIndex = 0;
   /** Why the current or last lease was removed, and how many of its keys have been deleted so far. */
   cause: DeletionCause = "expiry";
   deleted = 0;
@@ -56,7 +56,7 @@ export class LeaseChanges {
   }
 
   get isRenewing(): boolean {
-    return this.#ids !== undefined;
+    return this.#renewalIds !== undefined;
   }
 
   /**
@@ -92,13 +92,13 @@ export class LeaseChanges {
   }
 
   /**
-   * Starts a renewal. `ids` must not change until isRenewing is false again. Leases in `denied` are
+   * Starts a renewal. `renewalIds` must not change until isRenewing is false again. Leases in `deniedLeases` are
    * reported as if they did not exist.
    */
   beginRenewal(ids: Uint8Array, denied: ReadonlySet<string>): void {
-    this.#denied = denied;
-    this.#ids = ids;
-    this.#renewed = 0;
+    this.#deniedLeases = denied;
+    this.#renewalIds = ids;
+    this.#renewalIndex = 0;
   }
 
   /**
@@ -106,17 +106,17 @@ export class LeaseChanges {
    * caller is waiting for the result.
    */
   stepRenewal(budget: number, clockMs: number, results: ResultWriter | undefined): number {
-    const ids = this.#ids;
+    const ids = this.#renewalIds;
     assert(ids !== undefined, "a lease renewal must be in progress");
     const count = ids.length / LEASE_ID_BYTES;
     let remaining = budget;
-    while (remaining > 0 && this.#renewed < count) {
-      const id = leaseIdAt(ids, this.#renewed++);
-      const ttlMs = id === undefined || this.#denied!.has(id) ? 0 : this.#data.leases.renew(id, clockMs);
+    while (remaining > 0 && this.#renewalIndex < count) {
+      const id = leaseIdAt(ids, this.#renewalIndex++);
+      const ttlMs = id === undefined || this.#deniedLeases!.has(id) ? 0 : this.#data.leases.renew(id, clockMs);
       results?.addRenewed(ttlMs);
       remaining--;
     }
-    if (this.#renewed === count) this.#ids = undefined;
+    if (this.#renewalIndex === count) this.#renewalIds = undefined;
     return remaining;
   }
 }

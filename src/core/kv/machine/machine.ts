@@ -83,8 +83,8 @@ export class KvMachine {
   readonly #readResultWriter = new ByteWriter();
   #publishedRevision = 0;
   #freedRevision: number;
-  #index: number;
-  #term: number;
+  #appliedIndex: number;
+  #appliedTerm: number;
 
   constructor(options: KvMachineOptions) {
     const { state, applied } = options;
@@ -95,8 +95,8 @@ export class KvMachine {
     this.#context.clockMs = state?.clockMs ?? applied?.clockMs ?? 0;
     this.#applier = new EntryApplier(this.#context, this.#pins, (change, caller) => this.onAuthChanged?.(change, caller));
     this.#freedRevision = this.data.ledger.compactRevision;
-    this.#index = state?.appliedIndex ?? applied?.index ?? 0;
-    this.#term = state?.appliedTerm ?? applied?.term ?? 0;
+    this.#appliedIndex = state?.appliedIndex ?? applied?.index ?? 0;
+    this.#appliedTerm = state?.appliedTerm ?? applied?.term ?? 0;
     this.#publish();
   }
 
@@ -169,11 +169,11 @@ export class KvMachine {
   }
 
   get appliedIndex(): number {
-    return this.#index;
+    return this.#appliedIndex;
   }
 
   get appliedTerm(): number {
-    return this.#term;
+    return this.#appliedTerm;
   }
 
   get clockMs(): number {
@@ -228,7 +228,7 @@ export class KvMachine {
 
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */
   begin(entry: MachineEntry, wantResults: boolean): void {
-    assert(entry.index > this.#index, "entries must be applied in index order");
+    assert(entry.index > this.#appliedIndex, "entries must be applied in index order");
     this.#applier.begin(entry, wantResults);
   }
 
@@ -237,8 +237,8 @@ export class KvMachine {
     const { entry } = this.#applier;
     const finished = this.#applier.step(recordsMax);
     if (finished) {
-      this.#index = entry!.index;
-      this.#term = entry!.term;
+      this.#appliedIndex = entry!.index;
+      this.#appliedTerm = entry!.term;
     }
     if (this.#publishedRevision !== this.#context.revision) this.#publish();
     return finished;

@@ -20,7 +20,7 @@ export class TxnScanCost {
   /** Set if the keys of the current range must be scanned individually. */
   #cursor: TableCursor | undefined = undefined;
   #scanRevision = 0;
-  #factor = 1;
+  #costPerKey = 1;
 
   /** `revision` is the revision at which the transaction starts, which is the latest. */
   constructor(data: MvccStore, revision: number) {
@@ -41,13 +41,13 @@ export class TxnScanCost {
     const liveCount = table.count(interval);
     const resultCount = limit === 0 ? liveCount : Math.min(limit, liveCount);
     const comparisons = sortBy === "key" || countOnly ? 0 : 32 - Math.clz32(resultCount);
-    this.#factor = 1 + (sortBy === "value" ? comparisons : comparisons >>> TXN_SORT_COMPARISONS_PER_KEY_LOG2);
+    this.#costPerKey = 1 + (sortBy === "value" ? comparisons : comparisons >>> TXN_SORT_COMPARISONS_PER_KEY_LOG2);
     // Each value costs at least one key, so skip the scan if that alone exceeds the limit.
-    const isTooLarge = !isPast && this.keys + this.#factor * liveCount > TXN_KEYS_MAX;
+    const isTooLarge = !isPast && this.keys + this.#costPerKey * liveCount > TXN_KEYS_MAX;
     if (isPast || (sortBy === "value" && !isTooLarge)) {
       this.#cursor = table.cursor(interval, "ascending");
       this.#scanRevision = request.revision ?? this.#revision;
-    } else this.keys += this.#factor * (sortBy === "key" && !isFiltered(request) ? resultCount : liveCount);
+    } else this.keys += this.#costPerKey * (sortBy === "key" && !isFiltered(request) ? resultCount : liveCount);
   }
 
   /** Scans up to `budget` keys and returns the remaining budget. */
@@ -64,7 +64,7 @@ export class TxnScanCost {
       if (table.version(newest) === 0 && table.revision(newest) <= ledger.compactRevision) continue;
       const ref = table.asOf(newest, this.#scanRevision);
       const comparedBytes = ref === 0 ? 0 : table.valueBytes(ref);
-      this.keys += this.#factor * (1 + (comparedBytes >>> TXN_SORT_BYTES_PER_KEY_LOG2));
+      this.keys += this.#costPerKey * (1 + (comparedBytes >>> TXN_SORT_BYTES_PER_KEY_LOG2));
     }
     return 0;
   }

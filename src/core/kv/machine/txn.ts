@@ -112,7 +112,7 @@ export class TxnExecutor implements PreviousSink {
   readonly #context: TxnContext;
   readonly #planner: TxnPlanner;
   readonly #results: ByteWriter | undefined;
-  readonly #resultsAt: number;
+  readonly #resultsStart: number;
   #phase: TxnPhase = "plan";
   #frames: TxnFrame[] = NO_FRAMES;
   /**
@@ -124,10 +124,10 @@ export class TxnExecutor implements PreviousSink {
   #plannedKeptBytes = 0;
   #leases: LeaseParams[] | undefined = undefined;
   /** The extra cost of the current operation, in records. */
-  #cost = 0;
+  #extraCost = 0;
   #resultItems = 0;
   #rangeReader: RangeReader | undefined = undefined;
-  #resultAt = 0;
+  #opResultStart = 0;
   /** Created at the first range of a logged transaction. */
   #scanCost: TxnScanCost | undefined = undefined;
 
@@ -142,7 +142,7 @@ export class TxnExecutor implements PreviousSink {
     this.#context = context;
     this.#planner = new TxnPlanner(context.data.table, txn, { revision: context.revision, isExclusive: this.#blocksLog });
     this.#results = context.results;
-    this.#resultsAt = context.results?.length ?? 0;
+    this.#resultsStart = context.results?.length ?? 0;
   }
 
   get isDone(): boolean {
@@ -189,8 +189,8 @@ export class TxnExecutor implements PreviousSink {
       else if (this.#rangeReader !== undefined) budget = this.#readRange(this.#rangeReader, budget);
       else {
         this.#runNextOp();
-        budget -= 1 + this.#cost;
-        this.#cost = 0;
+        budget -= 1 + this.#extraCost;
+        this.#extraCost = 0;
       }
     }
     return budget;
@@ -365,7 +365,7 @@ export class TxnExecutor implements PreviousSink {
     const replaced = writer.apply(this.#context.revision + 1);
     this.changed = true;
     this.keptBytes += writer.keptBytes;
-    this.#cost += writer.keptBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
+    this.#extraCost += writer.keptBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
     this.#openResult(op.kind === "put" ? KIND_PUT : KIND_INCREMENT);
     if (op.kind === "put" && op.prevKv && replaced !== 0) this.#addResultKv(replaced);
     this.#closeResult(0, op.kind === "put" ? 0 : writer.sum);
@@ -396,7 +396,7 @@ export class TxnExecutor implements PreviousSink {
     const writer = this.#writer;
     const budget = writer.deleteSome(initialBudget, this.#context.revision + 1);
     // The writer has charged for the previous values.
-    this.#cost = 0;
+    this.#extraCost = 0;
     this.changed ||= writer.deleted > 0;
     if (!writer.isDeleting) this.#closeResult(0, writer.deleted);
     return budget;
@@ -450,7 +450,7 @@ export class TxnExecutor implements PreviousSink {
 
   #openResult(kind: number): void {
     if (this.#results === undefined || this.truncated) return;
-    this.#resultAt = openOpResult(this.#results, kind);
+    this.#opResultStart = openOpResult(this.#results, kind);
     this.#resultItems = 0;
   }
 
@@ -464,18 +464,18 @@ export class TxnExecutor implements PreviousSink {
     if (results.length + valueBytes > context.resultsEnd) return this.#truncateResults();
     writeResultKv(results, table, ref, omitsValue);
     this.omitsValues ||= omitsValue;
-    this.#cost += valueBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
+    this.#extraCost += valueBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2;
     this.#resultItems++;
   }
 
   #closeResult(flags: number, number: number): void {
     if (this.#results === undefined || this.truncated) return;
     if (this.#results.length > this.#context.resultsEnd) return this.#truncateResults();
-    closeOpResult(this.#results, this.#resultAt, { flags, items: this.#resultItems, revision: this.revision, number });
+    closeOpResult(this.#results, this.#opResultStart, { flags, items: this.#resultItems, revision: this.revision, number });
   }
 
   #truncateResults(): void {
     this.truncated = true;
-    this.#results!.length = this.#resultsAt;
+    this.#results!.length = this.#resultsStart;
   }
 }

@@ -60,9 +60,9 @@ export class RangeReader {
   readonly #isPage: boolean;
   readonly #cursor: TableCursor;
   /** Whether keys are counted during the scan, because the table has no count for this revision. */
-  readonly #counting: boolean;
-  readonly #counted: boolean;
-  readonly #filtered: boolean;
+  readonly #countsDuringScan: boolean;
+  readonly #hasCount: boolean;
+  readonly #hasFilters: boolean;
   readonly #writer: ByteWriter = new ByteWriter();
   #phase: RangePhase = "scan";
   #count = 0;
@@ -71,7 +71,7 @@ export class RangeReader {
   #rejection: ReadRejection | undefined = undefined;
   /** Set if the result is not in key order. */
   #sorted: SortedRecords | undefined = undefined;
-  #packed = 0;
+  #packIndex = 0;
 
   constructor(view: ReadView | ReadRejection, table: Table, request: RangeRequest, options: RangeReaderOptions) {
     this.#request = request;
@@ -82,22 +82,22 @@ export class RangeReader {
     this.#revision = view.revision;
     const cursorMode = options.isExclusive === true && "newest" in view && view.newest ? "live" : "all";
     this.#cursor = table.cursor(request.interval, request.sortBy === "key" ? request.order : "ascending", cursorMode);
-    this.#filtered = isFiltered(request);
+    this.#hasFilters = isFiltered(request);
     if ("rejected" in view) {
       this.#rejection = view;
       this.#pin = undefined;
       this.#phase = "done";
-      this.#counting = false;
-      this.#counted = false;
+      this.#countsDuringScan = false;
+      this.#hasCount = false;
       return;
     }
     // Keep one extra record to detect whether there are more.
     const recordsMax = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit + 1;
     if (request.sortBy !== "key" && !request.countOnly) this.#sorted = new SortedRecords(table, request, recordsMax);
     this.#pin = view.pin;
-    this.#counting = !view.newest && (!this.#isPage || options.isCounted === true);
-    this.#packed = options.skip ?? 0;
-    this.#counted = view.newest || this.#counting;
+    this.#countsDuringScan = !view.newest && (!this.#isPage || options.isCounted === true);
+    this.#packIndex = options.skip ?? 0;
+    this.#hasCount = view.newest || this.#countsDuringScan;
     if (view.newest) this.#count = table.count(request.interval);
     if (view.newest && request.countOnly) this.#finish();
   }
@@ -121,7 +121,7 @@ export class RangeReader {
     const returned = this.#returned;
     const more = this.#more;
     const revision = this.#revision;
-    return { kvs: this.#writer.take(), returned, count: this.#counted ? this.#count : -1, more, revision };
+    return { kvs: this.#writer.take(), returned, count: this.#hasCount ? this.#count : -1, more, revision };
   }
 
   cancel(): void {
@@ -142,9 +142,9 @@ export class RangeReader {
       }
       const ref = table.asOf(newest, revision);
       if (ref === 0 || table.version(ref) === 0) continue;
-      if (this.#counting) this.#count++;
-      if (request.countOnly || (this.#more && this.#counting)) continue;
-      if (this.#filtered && !this.#matchesFilters(ref)) continue;
+      if (this.#countsDuringScan) this.#count++;
+      if (request.countOnly || (this.#more && this.#countsDuringScan)) continue;
+      if (this.#hasFilters && !this.#matchesFilters(ref)) continue;
       if (this.#sorted !== undefined) {
         budget -= this.#sorted.add(ref);
         continue;
@@ -154,7 +154,7 @@ export class RangeReader {
       } else {
         budget -= this.#add(ref);
       }
-      if (this.#rejection !== undefined || (this.#more && !this.#counting)) {
+      if (this.#rejection !== undefined || (this.#more && !this.#countsDuringScan)) {
         this.#finish();
         return budget;
       }
@@ -170,11 +170,11 @@ export class RangeReader {
   #pack(initialBudget: number): void {
     const sorted = this.#sorted!;
     const end = this.#more ? this.#request.limit : sorted.length;
-    for (let budget = Math.max(1, initialBudget); this.#packed < end; budget--) {
+    for (let budget = Math.max(1, initialBudget); this.#packIndex < end; budget--) {
       if (budget <= 0) return;
       const more = this.#more;
       this.#more = false;
-      budget -= this.#add(sorted.at(this.#packed++));
+      budget -= this.#add(sorted.at(this.#packIndex++));
       if (this.#rejection !== undefined || this.#more) break;
       this.#more = more;
     }

@@ -22,7 +22,7 @@ export class SortedRecords {
   readonly #refs: RecordRef[] = [];
   readonly #sortKeys: number[] = [];
   readonly #arrivalOrder: number[] = [];
-  #added = 0;
+  #addedCount = 0;
   /** The extra cost of the last comparisons, in records. */
   #cost = 0;
   #sort: IncrementalSort | undefined = undefined;
@@ -51,7 +51,7 @@ export class SortedRecords {
       this.#set(0, ref);
       this.#siftDown();
     }
-    this.#added++;
+    this.#addedCount++;
     return this.#cost;
   }
 
@@ -73,7 +73,7 @@ export class SortedRecords {
   #set(at: number, ref: RecordRef): void {
     this.#refs[at] = ref;
     this.#sortKeys[at] = this.#sortKey(ref);
-    this.#arrivalOrder[at] = this.#added;
+    this.#arrivalOrder[at] = this.#addedCount;
   }
 
   #sortKey(ref: RecordRef): number {

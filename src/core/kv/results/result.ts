@@ -65,9 +65,9 @@ export const FLAG_RESULT_OMITS = 8;
 export class ResultWriter {
   readonly #writer: ByteWriter = new ByteWriter();
   #start = 0;
-  #kvs = 0;
+  #kvCount = 0;
   #truncated = false;
-  #omits = false;
+  #hasOmittedValues = false;
   #mayOmit = false;
   /** The results before the last command, which do not count against its limit. */
   #earlierBytes = 0;
@@ -185,7 +185,7 @@ export class ResultWriter {
   put(revision: number, table: Table, previous: RecordRef): void {
     this.#open(OP_PUT, 0);
     if (previous !== 0) this.addPrevious(table, previous);
-    this.#close(revision, this.#kvs > 0 ? FLAG_RESULT_PREV_KV : 0);
+    this.#close(revision, this.#kvCount > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
   increment(revision: number, counter: number): void {
@@ -204,7 +204,7 @@ export class ResultWriter {
   /** Like addPrevious(), for a key-value pair that is not in a table. Ignores the size limit. */
   addUnpacked(previous: Omit<UnpackedKv, "next">): void {
     writeUnpackedKv(this.#writer, previous);
-    this.#kvs++;
+    this.#kvCount++;
   }
 
   compareAndSwap(op: number, revision: number, succeeded: boolean): void {
@@ -229,8 +229,8 @@ export class ResultWriter {
       return;
     }
     writeResultKv(this.#writer, table, previous, omitsValue);
-    this.#omits ||= omitsValue;
-    this.#kvs++;
+    this.#hasOmittedValues ||= omitsValue;
+    this.#kvCount++;
   }
 
   /**
@@ -248,7 +248,7 @@ export class ResultWriter {
    */
   endTxn(revision: number, succeeded: boolean, truncated: boolean, omitsValues = false): void {
     this.#truncated = truncated;
-    this.#omits = omitsValues;
+    this.#hasOmittedValues = omitsValues;
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
@@ -283,8 +283,8 @@ export class ResultWriter {
 
   endDelete(revision: number, deleted: number): void {
     this.#writer.setF64(this.#start + RESULT_HEADER_BYTES, deleted);
-    this.#writer.setU32(this.#start + RESULT_HEADER_BYTES + 8, this.#kvs);
-    this.#close(revision, this.#kvs > 0 ? FLAG_RESULT_PREV_KV : 0);
+    this.#writer.setU32(this.#start + RESULT_HEADER_BYTES + 8, this.#kvCount);
+    this.#close(revision, this.#kvCount > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
   /** Returns the results so far in a dedicated ArrayBuffer, which may have unused space at the end. */
@@ -306,9 +306,9 @@ export class ResultWriter {
 
   #open(op: number, rejection: number): void {
     this.#start = this.#writer.length;
-    this.#kvs = 0;
+    this.#kvCount = 0;
     this.#truncated = false;
-    this.#omits = false;
+    this.#hasOmittedValues = false;
     this.#writer.reserve(RESULT_HEADER_BYTES + 16);
     this.#writer.length += RESULT_HEADER_BYTES;
     this.#writer.setU32(this.#start + 4, rejection | (op << 8));
@@ -316,7 +316,7 @@ export class ResultWriter {
 
   #close(revision: number, flags: number): void {
     this.#writer.setU32(this.#start, this.#writer.length - this.#start);
-    const allFlags = flags | (this.#truncated ? FLAG_RESULT_TRUNCATED : this.#omits ? FLAG_RESULT_OMITS : 0);
+    const allFlags = flags | (this.#truncated ? FLAG_RESULT_TRUNCATED : this.#hasOmittedValues ? FLAG_RESULT_OMITS : 0);
     if ((allFlags & FLAG_RESULT_OMITS) !== 0) this.omitsValues = true;
     this.#writer.setU8(this.#start + 6, allFlags);
     this.#writer.setF64(this.#start + 8, revision);
@@ -346,9 +346,9 @@ export class ResultReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   #at = 0;
-  #startAt = 0;
-  #kvsAt = 0;
-  #kvs = 0;
+  #resultOffset = 0;
+  #bodyOffset = 0;
+  #kvCount = 0;
 
   constructor(results: Uint8Array) {
     this.#bytes = results;
@@ -370,9 +370,9 @@ export class ResultReader {
     this.succeeded = (flags & FLAG_SUCCEEDED) !== 0;
     this.truncated = (flags & FLAG_RESULT_TRUNCATED) !== 0;
     this.omitsValues = (flags & FLAG_RESULT_OMITS) !== 0;
-    this.#startAt = at;
-    this.#kvsAt = at + RESULT_HEADER_BYTES;
-    this.#kvs = (flags & FLAG_RESULT_PREV_KV) === 0 ? 0 : 1;
+    this.#resultOffset = at;
+    this.#bodyOffset = at + RESULT_HEADER_BYTES;
+    this.#kvCount = (flags & FLAG_RESULT_PREV_KV) === 0 ? 0 : 1;
     this.deleted = 0;
     const code = view.getUint8(at + 4);
     // V8 treats index -1 as a named property lookup, which takes several microseconds.
@@ -396,53 +396,53 @@ export class ResultReader {
     this.rejection = undefined;
     if (this.op === OP_DELETE_RANGE || this.op === OP_DELETE_KEY) {
       this.deleted = view.getFloat64(at + RESULT_HEADER_BYTES, true);
-      this.#kvs = view.getUint32(at + RESULT_HEADER_BYTES + 8, true);
-      this.#kvsAt += 12;
+      this.#kvCount = view.getUint32(at + RESULT_HEADER_BYTES + 8, true);
+      this.#bodyOffset += 12;
     }
     return true;
   }
 
   /** Returns a view of the current result. */
   bytes(): Uint8Array {
-    return this.#bytes.subarray(this.#startAt, this.#at);
+    return this.#bytes.subarray(this.#resultOffset, this.#at);
   }
 
   /** Returns the per-operation results of a transaction that was applied and not truncated. */
   opResults(): OpResultReader {
-    return new OpResultReader(this.#bytes, this.#view, this.#kvsAt);
+    return new OpResultReader(this.#bytes, this.#view, this.#bodyOffset);
   }
 
   /** The ID of the opened session, as two 32-bit words. */
   get session(): { readonly high: number; readonly low: number } | undefined {
     if (this.op !== OP_SESSION_OPEN || this.rejection !== undefined) return undefined;
-    return { high: this.#view.getUint32(this.#kvsAt, true), low: this.#view.getUint32(this.#kvsAt + 4, true) };
+    return { high: this.#view.getUint32(this.#bodyOffset, true), low: this.#view.getUint32(this.#bodyOffset + 4, true) };
   }
 
   /** The counter's value after an increment. */
   get counter(): number {
-    return this.op === OP_INCREMENT && this.rejection === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
+    return this.op === OP_INCREMENT && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
   }
 
   /** The index of the entry that changed the auth store. */
   get index(): number {
-    return this.op === OP_AUTH && this.rejection === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
+    return this.op === OP_AUTH && this.rejection === undefined ? this.#view.getFloat64(this.#bodyOffset, true) : 0;
   }
 
   /** The number of leases listed in a renewal. */
   get renewals(): number {
-    return this.op === OP_LEASE_RENEW && this.rejection === undefined ? this.#view.getUint32(this.#kvsAt, true) : 0;
+    return this.op === OP_LEASE_RENEW && this.rejection === undefined ? this.#view.getUint32(this.#bodyOffset, true) : 0;
   }
 
   /** Returns the TTL of the lease at this position in the renewal, or 0 if the lease does not exist. */
   renewedTtlMs(index: number): number {
-    return index < this.renewals ? this.#view.getFloat64(this.#kvsAt + 4 + index * 8, true) : 0;
+    return index < this.renewals ? this.#view.getFloat64(this.#bodyOffset + 4 + index * 8, true) : 0;
   }
 
   /** Returns the previous key-value pairs as views into the results. A put has at most one. */
   prevKvs(): UnpackedKv[] {
     const kvs: UnpackedKv[] = [];
-    let at = this.#kvsAt;
-    for (let i = 0; i < this.#kvs; i++) {
+    let at = this.#bodyOffset;
+    for (let i = 0; i < this.#kvCount; i++) {
       const kv = decodeKv(this.#bytes, at);
       kvs.push(kv);
       at = kv.next;
@@ -451,6 +451,6 @@ export class ResultReader {
   }
 
   prevKv(): UnpackedKv | undefined {
-    return this.#kvs === 0 ? undefined : decodeKv(this.#bytes, this.#kvsAt);
+    return this.#kvCount === 0 ? undefined : decodeKv(this.#bytes, this.#bodyOffset);
   }
 }

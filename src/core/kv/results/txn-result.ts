@@ -62,7 +62,7 @@ export class OpResultReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   #at: number;
-  #kvsAt = 0;
+  #kvsOffset = 0;
 
   /** The number of operations in the branch that was taken. */
   readonly operations: number;
@@ -86,8 +86,8 @@ export class OpResultReader {
     this.number = view.getFloat64(at + 16, true);
     this.more = (flags & OP_RESULT_MORE) !== 0;
     this.succeeded = (flags & OP_RESULT_SUCCEEDED) !== 0;
-    this.#kvsAt = at + OP_RESULT_HEADER_BYTES;
-    this.#at = this.#kvsAt;
+    this.#kvsOffset = at + OP_RESULT_HEADER_BYTES;
+    this.#at = this.#kvsOffset;
     if (this.kind === KIND_TXN) return;
     for (let i = 0; i < this.items; i++) this.#at = decodeKv(this.#bytes, this.#at).next;
   }
@@ -95,7 +95,7 @@ export class OpResultReader {
   /** Returns the key-value pairs as views into the results. */
   kvs(): UnpackedKv[] {
     const kvs: UnpackedKv[] = [];
-    let at = this.#kvsAt;
+    let at = this.#kvsOffset;
     for (let i = 0; i < this.items; i++) {
       const kv = decodeKv(this.#bytes, at);
       kvs.push(kv);
@@ -106,11 +106,11 @@ export class OpResultReader {
 
   /** Returns the key-value pairs without decoding them. Not valid for a nested transaction. */
   packedKvs(): Uint8Array {
-    return this.#bytes.subarray(this.#kvsAt, this.#at);
+    return this.#bytes.subarray(this.#kvsOffset, this.#at);
   }
 
   /** Returns the single key-value pair, or undefined if there is none. */
   kv(): UnpackedKv | undefined {
-    return this.items === 0 ? undefined : decodeKv(this.#bytes, this.#kvsAt);
+    return this.items === 0 ? undefined : decodeKv(this.#bytes, this.#kvsOffset);
   }
 }

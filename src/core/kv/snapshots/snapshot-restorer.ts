@@ -90,7 +90,7 @@ export class SnapshotRestorer {
   #clockMs = 0;
   #leasesRemaining = 0;
   #sessionsRemaining = 0;
-  #bases = 0;
+  #baseCount = 0;
   #events = 0;
   #lastKey: Uint8Array = EMPTY_BYTES;
   #lastRevision = 0;
@@ -254,13 +254,14 @@ export class SnapshotRestorer {
       case TAG_LEASE:
         return this.#readLease(at);
       case TAG_SESSION:
-        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        if (this.#sessionsRemaining-- === 0 || this.#leasesRemaining > 0 || this.#baseCount > 0 || this.#events > 0)
+          return "order";
         return restoreSession(this.#data!.sessions, this.#view, at) ? undefined : "session";
       case TAG_RESULT:
-        if (this.#sessionsRemaining > 0 || this.#bases > 0 || this.#events > 0) return "order";
+        if (this.#sessionsRemaining > 0 || this.#baseCount > 0 || this.#events > 0) return "order";
         return restoreCachedResult(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
       case TAG_AUTH: {
-        if (this.#bases > 0 || this.#events > 0) return "order";
+        if (this.#baseCount > 0 || this.#events > 0) return "order";
         const json = this.#bytes.subarray(at + AUTH_HEADER_BYTES, at + this.#recordBytes(at));
         if (this.#leasesRemaining > 0) {
           const owner = readLeaseOwner(json);
@@ -298,7 +299,7 @@ export class SnapshotRestorer {
     const id = leaseFromWords(view.getUint32(at + 2, true), view.getUint32(at + 6, true));
     const ttlMs = view.getFloat64(at + 10, true);
     const dueMs = view.getFloat64(at + 18, true);
-    if (this.#leasesRemaining-- === 0 || this.#bases > 0 || this.#events > 0) return "order";
+    if (this.#leasesRemaining-- === 0 || this.#baseCount > 0 || this.#events > 0) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
     if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT) return "lease";
     leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
@@ -318,7 +319,7 @@ export class SnapshotRestorer {
     data!.onRestored(key, value);
     if (lease !== undefined) data!.leases.attach(lease, ref);
     if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
-    this.#bases++;
+    this.#baseCount++;
     return undefined;
   }
 
@@ -376,7 +377,7 @@ export class SnapshotRestorer {
     const view = this.#view;
     if (view.getUint32(at + 20, true) !== this.#crc) return "checksum";
     if (view.getUint32(at, true) !== TAG_END) return "malformed";
-    if (view.getFloat64(at + 4, true) !== this.#bases || view.getFloat64(at + 12, true) !== this.#events) return "count";
+    if (view.getFloat64(at + 4, true) !== this.#baseCount || view.getFloat64(at + 12, true) !== this.#events) return "count";
     if (this.#leasesRemaining > 0 || this.#sessionsRemaining > 0 || this.#lastRevision !== this.#revision) return "count";
     this.#ended = true;
     return undefined;

@@ -32,7 +32,7 @@ export class SnapshotSerializer {
   readonly #authTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
   #phase: "header" | "leases" | "sessions" | "results" | "auth" | "base" | "events" | "end" | "done" = "header";
-  #isPreamble = false;
+  #isPreambleOnly = false;
   #sent = 0;
   #crc = 0;
   /**
@@ -44,7 +44,7 @@ export class SnapshotSerializer {
   #lease = 0;
   #session = 0;
   #result = 0;
-  #bases = 0;
+  #baseCount = 0;
   #event: number;
   #events = 0;
 
@@ -65,7 +65,7 @@ export class SnapshotSerializer {
   read(bytesMax: number, targetBytes: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
     if (this.#sent === writer.length) {
-      if (this.#phase === "done" || this.#isAtRecords) return undefined;
+      if (this.#phase === "done" || this.#isPreambleDone) return undefined;
       this.#sent = 0;
       writer.length = 0;
       this.#fill(targetBytes);
@@ -80,12 +80,12 @@ export class SnapshotSerializer {
    * sessions, cached results and the auth store. The caller must call cancel() afterward.
    */
   onlyPreamble(): this {
-    this.#isPreamble = true;
+    this.#isPreambleOnly = true;
     return this;
   }
 
-  get #isAtRecords(): boolean {
-    return this.#isPreamble && this.#phase === "base";
+  get #isPreambleDone(): boolean {
+    return this.#isPreambleOnly && this.#phase === "base";
   }
 
   cancel(): void {
@@ -109,7 +109,7 @@ export class SnapshotSerializer {
     let digested = 0;
     for (
       let budget = SNAPSHOT_SLICE_RECORDS_MAX;
-      budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isAtRecords;
+      budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isPreambleDone;
       budget--
     ) {
       switch (this.#phase) {
@@ -231,7 +231,7 @@ export class SnapshotSerializer {
     const start = writer.length;
     writer.u8(TAG_BASE);
     writeKv(writer, table, ref, false);
-    this.#bases++;
+    this.#baseCount++;
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 
@@ -263,7 +263,7 @@ export class SnapshotSerializer {
   #writeEnd(): void {
     const writer = this.#writer;
     writer.u32(TAG_END);
-    writer.f64(this.#bases);
+    writer.f64(this.#baseCount);
     writer.f64(this.#events);
     writer.u32(this.#crc);
     this.#phase = "done";

@@ -58,13 +58,13 @@ const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: NO_REFS };
 
 /** All leases of one state, at most LEASES_MAX. */
 export class LeaseTable {
-  readonly #slots: Map<string, number>[] = [];
+  readonly #slotShards: Map<string, number>[] = [];
   /**
    * A min-heap of slots, ordered by deadline. The first `#size` elements are in use, and the rest
    * are free slots.
    */
   #heap: Uint32Array = new Uint32Array(0);
-  #heapAt: Uint32Array = new Uint32Array(0);
+  #heapIndex: Uint32Array = new Uint32Array(0);
   #idHigh: Uint32Array = new Uint32Array(0);
   #idLow: Uint32Array = new Uint32Array(0);
   #ttlMs: Float64Array = new Float64Array(0);
@@ -85,7 +85,7 @@ export class LeaseTable {
   #restoring = false;
 
   constructor() {
-    for (let i = 0; i < LEASE_TABLE_SHARDS; i++) this.#slots.push(new Map());
+    for (let i = 0; i < LEASE_TABLE_SHARDS; i++) this.#slotShards.push(new Map());
   }
 
   get count(): number {
@@ -135,7 +135,7 @@ export class LeaseTable {
     if (slot === undefined || this.#dueMs[slot]! <= clockMs) return 0;
     const ttlMs = this.#ttlMs[slot]!;
     this.#dueMs[slot] = leaseDeadline(clockMs, ttlMs);
-    this.#siftDown(this.#siftUp(this.#heapAt[slot]!));
+    this.#siftDown(this.#siftUp(this.#heapIndex[slot]!));
     return ttlMs;
   }
 
@@ -150,7 +150,7 @@ export class LeaseTable {
     if (this.#size === this.#heap.length) this.#grow();
     const at = this.#size++;
     const slot = this.#heap[at]!;
-    this.#heapAt[slot] = at;
+    this.#heapIndex[slot] = at;
     this.#shard(lease.id).set(lease.id, slot);
     this.#idHigh[slot] = leaseHigh(lease.id);
     this.#idLow[slot] = leaseLow(lease.id);
@@ -256,7 +256,7 @@ export class LeaseTable {
       kind: new Uint8Array(this.#size),
     };
     for (let slot = 0, to = 0; slot < length; slot++) {
-      if (this.#heapAt[slot] === NO_SLOT) continue;
+      if (this.#heapIndex[slot] === NO_SLOT) continue;
       columns.idHigh[to] = this.#idHigh[slot]!;
       columns.idLow[to] = this.#idLow[slot]!;
       columns.ttlMs[to] = this.#ttlMs[slot]!;
@@ -298,7 +298,7 @@ export class LeaseTable {
 
   #shard(id: string): Map<string, number> {
     const low = leaseLow(id);
-    return this.#slots[(low ^ (low >>> 16)) & (LEASE_TABLE_SHARDS - 1)]!;
+    return this.#slotShards[(low ^ (low >>> 16)) & (LEASE_TABLE_SHARDS - 1)]!;
   }
 
   #remove(id: string, slot: number): void {
@@ -306,14 +306,14 @@ export class LeaseTable {
     if (this.#usageByOwner.size > 0) this.#clearOwner(slot);
     this.#refSets.delete(slot);
     this.#singleRef[slot] = 0;
-    const at = this.#heapAt[slot]!;
+    const at = this.#heapIndex[slot]!;
     const last = --this.#size;
     const moved = this.#heap[last]!;
     this.#heap[last] = slot;
-    this.#heapAt[slot] = NO_SLOT;
+    this.#heapIndex[slot] = NO_SLOT;
     if (at === last) return;
     this.#heap[at] = moved;
-    this.#heapAt[moved] = at;
+    this.#heapIndex[moved] = at;
     this.#siftDown(this.#siftUp(at));
   }
 
@@ -331,7 +331,7 @@ export class LeaseTable {
       return to;
     };
     this.#heap = growWords(this.#heap);
-    this.#heapAt = growWords(this.#heapAt);
+    this.#heapIndex = growWords(this.#heapIndex);
     this.#idHigh = growWords(this.#idHigh);
     this.#idLow = growWords(this.#idLow);
     this.#ttlMs = growFloats(this.#ttlMs);
@@ -342,7 +342,7 @@ export class LeaseTable {
     this.#singleRef = growFloats(this.#singleRef);
     for (let slot = oldLength; slot < length; slot++) {
       this.#heap[slot] = slot;
-      this.#heapAt[slot] = NO_SLOT;
+      this.#heapIndex[slot] = NO_SLOT;
     }
   }
 
@@ -355,7 +355,7 @@ export class LeaseTable {
 
   #setHeapSlot(slot: number, at: number): void {
     this.#heap[at] = slot;
-    this.#heapAt[slot] = at;
+    this.#heapIndex[slot] = at;
   }
 
   #siftUp(from: number): number {

@@ -110,10 +110,10 @@ export class MvccStore {
 
   /** Returns the id of the `ordinal` lease that a command creates. Once auth has been enabled, users cannot predict it. */
   leaseIdOf(index: number, command: number, ordinal: number): string {
-    const plain = implicitLeaseId(index, command, ordinal);
-    const encrypted = this.authStore.leaseCipher?.encrypt(leaseHigh(plain), leaseLow(plain));
+    const plainId = implicitLeaseId(index, command, ordinal);
+    const encrypted = this.authStore.leaseCipher?.encrypt(leaseHigh(plainId), leaseLow(plainId));
     // etcd's clients expect a positive id.
-    return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plain;
+    return (encrypted && leaseFromWords(encrypted.high & 0x7fff_ffff, encrypted.low)) ?? plainId;
   }
 
   /** Returns whether the user may not have `count` more leases. */

@@ -101,7 +101,7 @@ export class SessionTable {
   #at = 0;
   #slotsUsed = 0;
   #oldest: CachedResult | undefined = undefined;
-  #newest: CachedResult | undefined = undefined;
+  #newestResult: CachedResult | undefined = undefined;
   #resultBytes = 0;
   /** No session expires before this clock reading. */
   #earliestDueMs: number = Number.POSITIVE_INFINITY;
@@ -398,10 +398,10 @@ export class SessionTable {
   }
 
   #cacheBody(session: Session, sequence: number, bytes: Uint8Array): void {
-    const result: CachedResult = { session, sequence, bytes, older: this.#newest, newer: undefined };
-    if (this.#newest === undefined) this.#oldest = result;
-    else this.#newest.newer = result;
-    this.#newest = result;
+    const result: CachedResult = { session, sequence, bytes, older: this.#newestResult, newer: undefined };
+    if (this.#newestResult === undefined) this.#oldest = result;
+    else this.#newestResult.newer = result;
+    this.#newestResult = result;
     const at = sequence & (session.outcomes.length - 1);
     if (session.results.length === 0) session.results = emptyResults(session.outcomes.length);
     session.results[at] = result;
@@ -419,7 +419,7 @@ export class SessionTable {
     const { session, sequence, bytes, older, newer } = result;
     if (older === undefined) this.#oldest = newer;
     else older.newer = newer;
-    if (newer === undefined) this.#newest = older;
+    if (newer === undefined) this.#newestResult = older;
     else newer.older = older;
     session.results[sequence & (session.outcomes.length - 1)] = undefined;
     this.#resultBytes -= bytes.length + CACHED_RESULT_OVERHEAD_BYTES;

@@ -130,7 +130,7 @@ export class UsageCounters {
     for (const counter of this.forKey(key)) addUsage(counter, keys, bytes);
   }
 
-  #coversOf({ of }: UsageLimit): readonly KeyRangeSet[] {
+  #getKeySets({ of }: UsageLimit): readonly KeyRangeSet[] {
     if ("prefix" in of) {
       const { end } = prefixInterval(of.prefix);
       return [new KeyRangeSet([["write", of.prefix, end === undefined ? "\0" : mapKey(end)]], "write")];
@@ -143,13 +143,13 @@ export class UsageCounters {
   /** A role gets new key sets whenever it changes, so comparing them by identity is enough. */
   #hasSameKeys({ limit, covers }: UsageCounter): boolean {
     if ("prefix" in limit.of) return true;
-    const current = this.#coversOf(limit);
+    const current = this.#getKeySets(limit);
     return current.length === covers.length && current.every((cover, at) => cover === covers[at]);
   }
 
   /** Returns the spans that must be counted. */
   #add(limit: UsageLimit): readonly Span[] {
-    const covers = this.#coversOf(limit);
+    const covers = this.#getKeySets(limit);
     const isExact = covers.reduce((sum, { size }) => sum + size, 0) <= USAGE_COUNTER_SPANS_MAX;
     const merged = mergeSpans(covers.flatMap((cover) => (isExact ? cover.spans() : [cover.hull()])));
     const spans: readonly Span[] = isExact ? merged : [[merged[0]![0], merged.at(-1)![1]]];

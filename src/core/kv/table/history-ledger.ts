@@ -37,8 +37,8 @@ export class HistoryLedger {
   /** Buckets keyed by the revision divided by HISTORY_BUCKET_REVISIONS. A missing bucket is all zeros. */
   readonly #buckets: Map<number, Bucket> = new Map();
   /** The most recently updated bucket. */
-  #newest: Bucket | undefined = undefined;
-  #newestNumber = -1;
+  #newestBucket: Bucket | undefined = undefined;
+  #newestBucketNumber = -1;
   #last: number;
 
   constructor(limits: HistoryLimits, compactRevision: number) {
@@ -151,7 +151,7 @@ export class HistoryLedger {
     for (const number of this.#buckets.keys()) {
       if ((number + 1) * HISTORY_BUCKET_REVISIONS > Math.min(through, this.#compacted) + 1) return;
       this.#buckets.delete(number);
-      if (number === this.#newestNumber) this.#newest = undefined;
+      if (number === this.#newestBucketNumber) this.#newestBucket = undefined;
     }
   }
 
@@ -159,7 +159,8 @@ export class HistoryLedger {
   add(revision: number, bytes: number): void {
     assert(revision >= this.#last, "revisions must not decrease");
     const number = Math.floor(revision / HISTORY_BUCKET_REVISIONS);
-    const bucket = this.#newest !== undefined && number === this.#newestNumber ? this.#newest : this.#openBucket(number);
+    const bucket =
+      this.#newestBucket !== undefined && number === this.#newestBucketNumber ? this.#newestBucket : this.#openBucket(number);
     this.#last = revision;
     const at = revision % HISTORY_BUCKET_REVISIONS;
     const size = bucket.bytes[at]! + bytes;
@@ -212,8 +213,8 @@ export class HistoryLedger {
       bucket = { bytes: new Float64Array(HISTORY_BUCKET_REVISIONS), sum: 0, total: 0, largest: 0 };
       this.#buckets.set(number, bucket);
     }
-    this.#newest = bucket;
-    this.#newestNumber = number;
+    this.#newestBucket = bucket;
+    this.#newestBucketNumber = number;
     return bucket;
   }
 }

@@ -25,21 +25,21 @@ const FILTER_SATURATED = 0xffff;
 
 /** Maps each interval to one value. */
 export class IntervalIndex<T> {
-  readonly #single: Map<string, T> = new Map();
+  readonly #singleKeys: Map<string, T> = new Map();
   /**
    * A counting filter: the number of single keys per hash. A saturated counter is never
    * decremented. Undefined while there are few keys.
    */
   #filter: Uint16Array | undefined = undefined;
   #root: TreeNode<T> | undefined = undefined;
-  #intervals = 0;
+  #treeSize = 0;
 
   get size(): number {
-    return this.#single.size + this.#intervals;
+    return this.#singleKeys.size + this.#treeSize;
   }
 
   get(interval: KeyInterval): T | undefined {
-    if (isSingleKey(interval)) return this.#single.get(mapKey(interval.start));
+    if (isSingleKey(interval)) return this.#singleKeys.get(mapKey(interval.start));
     let node = this.#root;
     while (node !== undefined) {
       const order = compareIntervals(interval, node.interval);
@@ -52,12 +52,12 @@ export class IntervalIndex<T> {
   /** Adds an interval, which must be new. The index retains it, so its bytes must not change. */
   add(interval: KeyInterval, value: T): void {
     if (isSingleKey(interval)) {
-      this.#single.set(mapKey(interval.start), value);
+      this.#singleKeys.set(mapKey(interval.start), value);
       if (this.#filter !== undefined) adjustFilter(this.#filter, interval.start, 1);
-      else if (this.#single.size >= INTERVAL_FILTER_KEYS_MIN) this.#filter = this.#buildFilter();
+      else if (this.#singleKeys.size >= INTERVAL_FILTER_KEYS_MIN) this.#filter = this.#buildFilter();
       return;
     }
-    this.#intervals++;
+    this.#treeSize++;
     const node: TreeNode<T> = { interval, value, left: undefined, right: undefined, height: 1, maxEnd: interval.end };
     this.#root = insertNode(this.#root, node);
   }
@@ -65,19 +65,19 @@ export class IntervalIndex<T> {
   /** Removes an interval, which must be in the index. */
   remove(interval: KeyInterval): void {
     if (isSingleKey(interval)) {
-      this.#single.delete(mapKey(interval.start));
-      if (this.#single.size === 0) this.#filter = undefined;
+      this.#singleKeys.delete(mapKey(interval.start));
+      if (this.#singleKeys.size === 0) this.#filter = undefined;
       if (this.#filter !== undefined) adjustFilter(this.#filter, interval.start, -1);
       return;
     }
-    this.#intervals--;
+    this.#treeSize--;
     this.#root = removeNode(this.#root, interval);
   }
 
   /** Adds the values of all intervals that contain the key to `into`. */
   collect(key: Uint8Array, into: T[]): void {
-    if (this.#single.size > 0 && (this.#filter === undefined || this.#filter[filterSlot(key)]! > 0)) {
-      const value = this.#single.get(mapKey(key));
+    if (this.#singleKeys.size > 0 && (this.#filter === undefined || this.#filter[filterSlot(key)]! > 0)) {
+      const value = this.#singleKeys.get(mapKey(key));
       if (value !== undefined) into.push(value);
     }
     if (this.#root !== undefined) collect(this.#root, key, into);
@@ -85,7 +85,7 @@ export class IntervalIndex<T> {
 
   #buildFilter(): Uint16Array {
     const filter = new Uint16Array(FILTER_SLOTS);
-    for (const key of this.#single.keys()) {
+    for (const key of this.#singleKeys.keys()) {
       adjustFilter(
         filter,
         Uint8Array.from(key, (char) => char.charCodeAt(0)),

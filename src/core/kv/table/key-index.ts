@@ -50,13 +50,13 @@ export class KeyIndex {
    * Per segment: the number of hash bits that its keys share (local depth), the number of used
    * slots, and how many of those are tombstones.
    */
-  readonly #depths: number[] = [];
-  readonly #used: number[] = [];
+  readonly #localDepths: number[] = [];
+  readonly #usedSlots: number[] = [];
   readonly #deleted: number[] = [];
   /** Free segments, and replaced segments that readers may still be using. */
   readonly #free: number[] = [];
   readonly #retired: number[] = [];
-  #depth = 0;
+  #globalDepth = 0;
 
   constructor(options: {
     readonly control: Uint32Array;
@@ -98,11 +98,11 @@ export class KeyIndex {
   /** Adds a key, which must not be in the index. */
   insert(ref: number, hash: number): void {
     let segment = this.#segment(hash);
-    while (this.#used[segment]! >= SEGMENT_USED_MAX) {
+    while (this.#usedSlots[segment]! >= SEGMENT_USED_MAX) {
       if (!this.#rebuildSegment(segment)) break;
       segment = this.#segment(hash);
     }
-    assert(this.#used[segment]! < SEGMENT_SLOTS - 1, "a key index segment must keep an empty slot");
+    assert(this.#usedSlots[segment]! < SEGMENT_SLOTS - 1, "a key index segment must keep an empty slot");
     this.#putSlot(segment, ref, hash);
   }
 
@@ -118,7 +118,7 @@ export class KeyIndex {
       // If the next slot is empty, every probe stops there anyway, so this slot needs no tombstone.
       const isChainEnd = words[base + ((slot + 1) & (SEGMENT_SLOTS - 1)) * 2] === 0;
       Atomics.store(words, at, isChainEnd ? 0 : SLOT_DELETED);
-      if (isChainEnd) this.#used[segment]!--;
+      if (isChainEnd) this.#usedSlots[segment]!--;
       else this.#deleted[segment]!++;
       return;
     }
@@ -133,7 +133,7 @@ export class KeyIndex {
   }
 
   #segment(hash: number): number {
-    return this.#control[CONTROL_DIRECTORY + (hash & ((1 << this.#depth) - 1))]!;
+    return this.#control[CONTROL_DIRECTORY + (hash & ((1 << this.#globalDepth) - 1))]!;
   }
 
   #matchesKey(ref: number, key: Uint8Array): boolean {
@@ -157,7 +157,7 @@ export class KeyIndex {
       if (occupant !== 0 && occupant !== SLOT_DELETED) continue;
       words[at + 1] = hash;
       Atomics.store(words, at, ref);
-      if (occupant === 0) this.#used[segment]!++;
+      if (occupant === 0) this.#usedSlots[segment]!++;
       else this.#deleted[segment]!--;
       return;
     }
@@ -165,11 +165,11 @@ export class KeyIndex {
 
   /** Splits a segment, or copies it without its tombstones. Returns false if neither is possible. */
   #rebuildSegment(segment: number): boolean {
-    const live = this.#used[segment]! - this.#deleted[segment]!;
-    const depth = this.#depths[segment]!;
+    const live = this.#usedSlots[segment]! - this.#deleted[segment]!;
+    const depth = this.#localDepths[segment]!;
     const shouldSplit = live >= SPLIT_LIVE_MIN && depth < DIRECTORY_DEPTH_MAX;
     if (!shouldSplit && this.#deleted[segment] === 0) return false;
-    if (shouldSplit && depth === this.#depth) this.#doubleDirectory();
+    if (shouldSplit && depth === this.#globalDepth) this.#doubleDirectory();
 
     const low = this.#allocateSegment(shouldSplit ? depth + 1 : depth);
     const high = shouldSplit ? this.#allocateSegment(depth + 1) : low;
@@ -186,7 +186,7 @@ export class KeyIndex {
     // If the segment has no live keys, search the directory for the hashes that map to it.
     const directory = this.#control;
     const first = live > 0 ? anyHash & ((1 << depth) - 1) : directory.indexOf(segment, CONTROL_DIRECTORY) - CONTROL_DIRECTORY;
-    for (let entry = first; entry < 1 << this.#depth; entry += 1 << depth) {
+    for (let entry = first; entry < 1 << this.#globalDepth; entry += 1 << depth) {
       Atomics.store(directory, CONTROL_DIRECTORY + entry, ((entry >>> depth) & 1) === 0 ? low : high);
     }
     this.#retired.push(segment);
@@ -196,26 +196,26 @@ export class KeyIndex {
   #doubleDirectory(): void {
     // The upper half of the new directory mirrors the lower half. Readers use it only after the
     // depth changes, and then find the same segments as before.
-    const size = 1 << this.#depth;
+    const size = 1 << this.#globalDepth;
     this.#control.copyWithin(CONTROL_DIRECTORY + size, CONTROL_DIRECTORY, CONTROL_DIRECTORY + size);
-    this.#depth++;
-    Atomics.store(this.#control, CONTROL_DEPTH, this.#depth);
+    this.#globalDepth++;
+    Atomics.store(this.#control, CONTROL_DEPTH, this.#globalDepth);
   }
 
   #allocateSegment(depth: number): number {
     let segment = this.#free.pop();
     if (segment === undefined) {
-      segment = this.#depths.length;
+      segment = this.#localDepths.length;
       if ((segment & SEGMENTS_MASK) === 0) this.#addBuffer();
-      this.#depths.push(depth);
-      this.#used.push(0);
+      this.#localDepths.push(depth);
+      this.#usedSlots.push(0);
       this.#deleted.push(0);
       return segment;
     }
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
     this.#buffers[segment >>> SEGMENTS_LOG2]!.fill(0, base, base + SEGMENT_WORDS);
-    this.#depths[segment] = depth;
-    this.#used[segment] = 0;
+    this.#localDepths[segment] = depth;
+    this.#usedSlots[segment] = 0;
     this.#deleted[segment] = 0;
     return segment;
   }

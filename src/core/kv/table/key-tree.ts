@@ -48,8 +48,8 @@ export class KeyTree {
   #length = 0;
   /** The eight bytes of the search key that start at `#prefixAt`. */
   #prefixAt = 0;
-  #high = 0;
-  #low = 0;
+  #searchHigh = 0;
+  #searchLow = 0;
 
   constructor(slabs: SlabAllocator) {
     this.#slabs = slabs;
@@ -204,8 +204,8 @@ export class KeyTree {
 
   #seekPrefix(at: number): void {
     this.#prefixAt = at;
-    this.#high = readPrefixWord(this.#bytes, this.#from + at, this.#length - at);
-    this.#low = readPrefixWord(this.#bytes, this.#from + at + 4, this.#length - at - 4);
+    this.#searchHigh = readPrefixWord(this.#bytes, this.#from + at, this.#length - at);
+    this.#searchLow = readPrefixWord(this.#bytes, this.#from + at + 4, this.#length - at - 4);
   }
 
   /** Descends to the leaf for the search key, recording the path in #path and #pathSlots. */
@@ -267,9 +267,9 @@ export class KeyTree {
    */
   #compare(words: Uint32Array, at: number): number {
     const high = words[at + HIGH]!;
-    if (high !== this.#high) return this.#high > high ? 1 : -1;
+    if (high !== this.#searchHigh) return this.#searchHigh > high ? 1 : -1;
     const low = words[at + LOW]!;
-    if (low !== this.#low) return this.#low > low ? 1 : -1;
+    if (low !== this.#searchLow) return this.#searchLow > low ? 1 : -1;
     const ref = words[at + KEYS]!;
     const slab = ref >>> SLAB_UNITS_LOG2;
     const wordOffset = (ref & SLAB_UNITS_MASK) << 1;

@@ -151,8 +151,8 @@ export class PackedTable implements Table {
   }
 
   find(key: Uint8Array): RecordRef {
-    const at = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
-    return at === 0 ? 0 : this.#word(at, KEY_HEAD);
+    const keyRef = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
+    return keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
   }
 
   put(record: {
@@ -164,15 +164,15 @@ export class PackedTable implements Table {
     const { key, value, revision } = record;
     this.#checkWrite(key, revision);
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
-    const at = this.#index.find(key, hash);
-    const previous = at === 0 ? 0 : this.#word(at, KEY_HEAD);
+    const keyRef = this.#index.find(key, hash);
+    const previous = keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
     // A new or deleted key starts at version 1.
     const isOverwrite = previous !== 0 && this.#isPut(previous);
     const createRevision = isOverwrite ? this.createRevision(previous) : revision;
     const version = isOverwrite ? this.version(previous) + 1 : 1;
     const ref = this.#allocateRecord(value, record.lease, 0, revision, createRevision, version);
-    if (at === 0) this.#addKey(key, hash, ref);
-    else this.#supersede(at, previous, ref);
+    if (keyRef === 0) this.#addKey(key, hash, ref);
+    else this.#supersede(keyRef, previous, ref);
     this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
     this.#historyBytes += EVENT_BYTES;
     this.#events.push(ref);
@@ -182,13 +182,13 @@ export class PackedTable implements Table {
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
     const { key, revision } = record;
     this.#checkWrite(key, revision);
-    const at = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
-    const previous = at === 0 ? 0 : this.#word(at, KEY_HEAD);
+    const keyRef = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
+    const previous = keyRef === 0 ? 0 : this.#word(keyRef, KEY_HEAD);
     assert(previous !== 0 && this.#isPut(previous), "a deleted key must be live");
     const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
-    this.#supersede(at, previous, ref);
+    this.#supersede(keyRef, previous, ref);
     this.#liveKeys--;
-    this.#tree.setLive(at, false);
+    this.#tree.setLive(keyRef, false);
     this.#dataBytes += key.length + RECORD_OVERHEAD_BYTES;
     this.#historyBytes += key.length + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
@@ -247,9 +247,9 @@ export class PackedTable implements Table {
   }
 
   key(ref: RecordRef): Uint8Array {
-    const at = this.#word(ref, RECORD_KEY);
-    const from = (at & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
-    return this.#slabs.bytes[at >>> SLAB_UNITS_LOG2]!.subarray(from, from + this.#word(at, KEY_BYTES));
+    const keyRef = this.#word(ref, RECORD_KEY);
+    const from = (keyRef & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
+    return this.#slabs.bytes[keyRef >>> SLAB_UNITS_LOG2]!.subarray(from, from + this.#word(keyRef, KEY_BYTES));
   }
 
   value(ref: RecordRef): Uint8Array {
@@ -278,9 +278,9 @@ export class PackedTable implements Table {
   }
 
   asOf(ref: RecordRef, revision: number): RecordRef {
-    let at = ref;
-    while (at !== 0 && this.revision(at) > revision) at = this.#word(at, RECORD_PREVIOUS);
-    return at;
+    let current = ref;
+    while (current !== 0 && this.revision(current) > revision) current = this.#word(current, RECORD_PREVIOUS);
+    return current;
   }
 
   cursor(interval: KeyInterval, order: "ascending" | "descending", mode: "all" | "live" = "all"): TableCursor {
@@ -314,17 +314,18 @@ export class PackedTable implements Table {
    */
   compact(revision: number, recordsMax: number): boolean {
     let finished = true;
-    for (let done = 0; this.#events.first < this.#events.end; done++) {
+    for (let processed = 0; this.#events.first < this.#events.end; processed++) {
       const event = this.#events.at(this.#events.first);
-      const at = this.revision(event);
-      if (at > revision) break;
-      if (done >= recordsMax) {
+      const eventRevision = this.revision(event);
+      if (eventRevision > revision) break;
+      if (processed >= recordsMax) {
         finished = false;
         break;
       }
-      assert(at <= this.#control.published, "only published revisions may be compacted");
+      assert(eventRevision <= this.#control.published, "only published revisions may be compacted");
       if (this.#unlinkedCount + UNLINKED_PER_EVENT > TABLE_UNLINKED_MAX) this.#reclaim();
-      if (done % COMPACTION_PREFETCH_EVENTS === 0) this.#prefetch(Math.min(COMPACTION_PREFETCH_EVENTS, recordsMax - done));
+      if (processed % COMPACTION_PREFETCH_EVENTS === 0)
+        this.#prefetch(Math.min(COMPACTION_PREFETCH_EVENTS, recordsMax - processed));
       this.#compactEvent(event);
     }
     this.#reclaim();
@@ -439,7 +440,7 @@ export class PackedTable implements Table {
     this.#setWord(record, RECORD_PREVIOUS, previous);
     this.#setWord(record, RECORD_KEY, key);
     if (this.#isPut(previous)) {
-      this.#historyBytes += this.#putBytes(previous);
+      this.#historyBytes += this.#logicalPutBytes(previous);
     } else {
       this.#setWord(previous, DELETION_NEXT, record);
       this.#liveKeys++;
@@ -448,7 +449,7 @@ export class PackedTable implements Table {
     Atomics.store(this.#slabs.words[key >>> SLAB_UNITS_LOG2]!, ((key & SLAB_UNITS_MASK) << 1) + KEY_HEAD, record);
   }
 
-  #putBytes(ref: RecordRef): number {
+  #logicalPutBytes(ref: RecordRef): number {
     return (this.#word(ref, RECORD_VALUE_BYTES) & VALUE_BYTES_MASK) + RECORD_OVERHEAD_BYTES;
   }
 
@@ -463,7 +464,7 @@ export class PackedTable implements Table {
     if (previous !== 0) {
       assert(this.#isPut(previous), "a tombstone must be compacted before the record that follows it");
       this.#setWord(event, RECORD_PREVIOUS, 0);
-      this.#unlinkRecord(previous, this.#putBytes(previous));
+      this.#unlinkRecord(previous, this.#logicalPutBytes(previous));
     }
     if (this.#isPut(event)) return;
     const successor = this.#word(event, DELETION_NEXT);

@@ -168,11 +168,11 @@ export class SharedTableReader {
   #read(key: Uint8Array, keyBytes: number, hash: number): SharedHit | undefined | "retry" | "again" {
     const published = this.published();
     if (Number.isNaN(published)) return RETRY;
-    const at = this.#find(key, keyBytes, hash);
-    if (at === 0) return undefined;
-    if (at === SLOT_DELETED) return RETRY;
+    const keyRef = this.#find(key, keyBytes, hash);
+    if (keyRef === 0) return undefined;
+    if (keyRef === SLOT_DELETED) return RETRY;
 
-    let ref = Atomics.load(this.#words[at >>> SLAB_UNITS_LOG2]!, ((at & SLAB_UNITS_MASK) << 1) + KEY_HEAD);
+    let ref = Atomics.load(this.#words[keyRef >>> SLAB_UNITS_LOG2]!, ((keyRef & SLAB_UNITS_MASK) << 1) + KEY_HEAD);
     for (let skipped = 0; skipped < SHARED_READ_UNPUBLISHED_MAX; skipped++) {
       if (ref === 0) {
         // Either the key had no record at the published revision, or that record was compacted
@@ -183,10 +183,10 @@ export class SharedTableReader {
       const slab = ref >>> SLAB_UNITS_LOG2;
       if (!this.#isSlabCurrent(slab)) return RETRY;
       const words = this.#words[slab]!;
-      const first = (ref & SLAB_UNITS_MASK) << 1;
-      const revision = combineWords(words[first + RECORD_REVISION_LOW]!, words[first + RECORD_REVISION_HIGH]!);
-      if (revision <= published) return this.#copy(slab, first, revision);
-      ref = words[first + RECORD_PREVIOUS] ?? 0;
+      const recordAt = (ref & SLAB_UNITS_MASK) << 1;
+      const revision = combineWords(words[recordAt + RECORD_REVISION_LOW]!, words[recordAt + RECORD_REVISION_HIGH]!);
+      if (revision <= published) return this.#copy(slab, recordAt, revision);
+      ref = words[recordAt + RECORD_PREVIOUS] ?? 0;
     }
     return RETRY;
   }
@@ -229,12 +229,12 @@ export class SharedTableReader {
     return true;
   }
 
-  #copy(slab: number, first: number, modRevision: number): SharedHit | undefined | "again" {
+  #copy(slab: number, recordAt: number, modRevision: number): SharedHit | undefined | "again" {
     const words = this.#words[slab]!;
-    const word = words[first + RECORD_VALUE_BYTES]!;
+    const word = words[recordAt + RECORD_VALUE_BYTES]!;
     if (word >>> CAUSE_SHIFT !== 0) return undefined;
     const bytes = this.#bytes[slab]!;
-    const from = first * 4 + RECORD_HEADER_BYTES + ((word & FLAG_LEASE) === 0 ? 0 : LEASE_BYTES);
+    const from = recordAt * 4 + RECORD_HEADER_BYTES + ((word & FLAG_LEASE) === 0 ? 0 : LEASE_BYTES);
     const length = word & VALUE_BYTES_MASK;
     if (from + length > bytes.length) return AGAIN;
     const value =
@@ -242,10 +242,10 @@ export class SharedTableReader {
         ? this.#copyToPool(words, from >>> 2, length)
         : (bytes.slice(from, from + length) as Uint8Array<ArrayBuffer>);
     return {
-      createRevision: combineWords(words[first + RECORD_CREATE_LOW]!, words[first + RECORD_CREATE_HIGH]!),
+      createRevision: combineWords(words[recordAt + RECORD_CREATE_LOW]!, words[recordAt + RECORD_CREATE_HIGH]!),
       modRevision,
-      version: versionAt(words, first),
-      lease: leaseAt(words, first),
+      version: versionAt(words, recordAt),
+      lease: leaseAt(words, recordAt),
       value,
     };
   }

@@ -75,7 +75,7 @@ export class SlabAllocator {
    * first never-used unit, and its neighbors in the `#partialSlabs` list.
    */
   readonly #sizeClass: number[] = [POOLED];
-  readonly #used: number[] = [0];
+  readonly #usedSlots: number[] = [0];
   readonly #freeListHead: number[] = [0];
   readonly #firstUnusedUnit: number[] = [0];
   readonly #next: number[] = [0];
@@ -85,7 +85,7 @@ export class SlabAllocator {
   /** Empty slabs, most recently emptied last. */
   readonly #pool: number[] = [];
   #pooledBytes = 0;
-  readonly #unused: number[] = [];
+  readonly #freeSlabNumbers: number[] = [];
 
   constructor(options: {
     readonly control: Uint32Array;
@@ -100,7 +100,7 @@ export class SlabAllocator {
 
   /** The number of slabs that can still be added. */
   get slabsAvailable(): number {
-    return this.#slabsMax - this.words.length + this.#unused.length + this.#pool.length;
+    return this.#slabsMax - this.words.length + this.#freeSlabNumbers.length + this.#pool.length;
   }
 
   /** Returns all buffers, as the notifications that a new reader needs. */
@@ -132,7 +132,7 @@ export class SlabAllocator {
       unit = this.#firstUnusedUnit[slab]!;
       this.#firstUnusedUnit[slab] = unit + slotUnits;
     }
-    this.#used[slab]!++;
+    this.#usedSlots[slab]!++;
     if (this.#isFull(slab, slotUnits)) this.#unlink(slab, sizeClass);
     return ((slab << SLAB_UNITS_LOG2) | unit) >>> 0;
   }
@@ -153,7 +153,7 @@ export class SlabAllocator {
     const wasFull = this.#isFull(slab, sizeClassUnits(sizeClass));
     this.words[slab]![unit << 1] = this.#freeListHead[slab]!;
     this.#freeListHead[slab] = unit + 1;
-    const used = --this.#used[slab]!;
+    const used = --this.#usedSlots[slab]!;
     if (wasFull) this.#link(slab, sizeClass);
     // Keep a size class's last slab with a free slot. Otherwise a put and its compaction could
     // repeatedly take and return the same slab.
@@ -170,7 +170,7 @@ export class SlabAllocator {
   #openSlab(sizeClass: number): number {
     const slab = this.#acquireSlab(SLAB_BYTES);
     this.#sizeClass[slab] = sizeClass;
-    this.#used[slab] = 0;
+    this.#usedSlots[slab] = 0;
     this.#freeListHead[slab] = 0;
     this.#firstUnusedUnit[slab] = 0;
     this.#link(slab, sizeClass);
@@ -196,7 +196,7 @@ export class SlabAllocator {
       this.#pooledBytes -= length;
       return slab;
     }
-    if (this.#unused.length === 0 && this.words.length === this.#slabsMax) this.#dropOldest();
+    if (this.#freeSlabNumbers.length === 0 && this.words.length === this.#slabsMax) this.#dropOldest();
     return this.#add(bytes);
   }
 
@@ -216,13 +216,20 @@ export class SlabAllocator {
   }
 
   #add(bytes: number): number {
-    const slab = this.#unused.pop() ?? this.words.length;
+    const slab = this.#freeSlabNumbers.pop() ?? this.words.length;
     assert(slab < this.#slabsMax, "the table's address space must not be exhausted");
     const buffer = new SharedArrayBuffer(bytes);
     this.words[slab] = new Uint32Array(buffer);
     this.bytes[slab] = new Uint8Array(buffer);
     if (slab === this.#sizeClass.length) {
-      for (const column of [this.#sizeClass, this.#used, this.#freeListHead, this.#firstUnusedUnit, this.#next, this.#previous])
+      for (const column of [
+        this.#sizeClass,
+        this.#usedSlots,
+        this.#freeListHead,
+        this.#firstUnusedUnit,
+        this.#next,
+        this.#previous,
+      ])
         column.push(0);
     }
     this.memoryBytes += bytes;
@@ -234,7 +241,7 @@ export class SlabAllocator {
     this.memoryBytes -= this.bytes[slab]!.length;
     this.words[slab] = NO_WORDS;
     this.bytes[slab] = NO_BYTES;
-    this.#unused.push(slab);
+    this.#freeSlabNumbers.push(slab);
     this.#notify(slab, undefined);
   }
 

@@ -19,7 +19,7 @@ export class PackedCursor implements TableCursor {
   readonly #liveOnly: boolean;
   /** A copy of the last key returned, since the table may have freed the original. */
   #last: Uint8Array = new Uint8Array(32);
-  #lastBytes = -1;
+  #lastKeyBytes = -1;
   #generation = -1;
   #leaf: number = NONE;
   /** The next slot to return, and the slots of this leaf that belong to the interval. */
@@ -63,17 +63,17 @@ export class PackedCursor implements TableCursor {
 
   #seek(): void {
     this.#generation = this.#tree.generation;
-    const key = this.#lastBytes >= 0 ? this.#last : this.#ascending ? this.#start : this.#end;
+    const key = this.#lastKeyBytes >= 0 ? this.#last : this.#ascending ? this.#start : this.#end;
     if (key === undefined) {
       this.#enter(this.#tree.outermostLeaf("last"));
       this.#slot = this.#to - 1;
       return;
     }
-    const length = this.#lastBytes >= 0 ? this.#lastBytes : key.length;
+    const length = this.#lastKeyBytes >= 0 ? this.#lastKeyBytes : key.length;
     this.#enter(this.#tree.findLeaf(key, length));
     if (this.#leaf === NONE) return;
     this.#slot = this.#ascending
-      ? this.#tree.slotsBelow(this.#leaf, key, length, this.#lastBytes >= 0)
+      ? this.#tree.slotsBelow(this.#leaf, key, length, this.#lastKeyBytes >= 0)
       : this.#tree.slotsBelow(this.#leaf, key, length, false) - 1;
   }
 
@@ -98,7 +98,7 @@ export class PackedCursor implements TableCursor {
     if (length > this.#last.length) this.#last = new Uint8Array(length * 2);
     const from = at * 4 + KEY_HEADER_BYTES;
     for (let i = 0; i < length; i++) this.#last[i] = bytes[from + i]!;
-    this.#lastBytes = length;
+    this.#lastKeyBytes = length;
     return words[at + KEY_HEAD]!;
   }
 }

@@ -140,8 +140,8 @@ function onCohorts(machine: KvMachine, mutate: (cohort: object) => void): void {
 }
 
 interface WatcherPosition {
-  next: number;
-  skip: number;
+  nextRevision: number;
+  eventOffset: number;
 }
 
 const ALL_KEYS = { start: "", end: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
@@ -162,7 +162,7 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
         replace(cohort, "leave", (original) => (member) => {
           original(member);
           const position = member as WatcherPosition;
-          if (position.skip > 0) position.skip++;
+          if (position.eventOffset > 0) position.eventOffset++;
         }),
       ),
   },
@@ -172,7 +172,7 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
       onCohorts(machine, (cohort) =>
         replace(cohort, "leave", (original) => (member) => {
           original(member);
-          (member as WatcherPosition).skip = 0;
+          (member as WatcherPosition).eventOffset = 0;
         }),
       ),
   },
@@ -201,7 +201,7 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
           const position = watcher as WatcherPosition;
           const { boundary } = cohort as { readonly boundary: number };
           // The watcher loses its offset if the cohort is at or before the same revision.
-          if (position.next >= boundary) position.skip = 0;
+          if (position.nextRevision >= boundary) position.eventOffset = 0;
           original(watcher);
         }),
       ),
@@ -221,9 +221,9 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
     name: "a watcher that is reset mid-revision is treated as being in the middle of the next one",
     mutate: (machine) => {
       replace(field(getHub(machine), "resets"), "begin", (original) => (watcher, reason) => {
-        const { skip } = watcher as WatcherPosition;
+        const { eventOffset } = watcher as WatcherPosition;
         original(watcher, reason);
-        (watcher as WatcherPosition).skip = skip;
+        (watcher as WatcherPosition).eventOffset = eventOffset;
       });
     },
     actions: [
@@ -253,11 +253,11 @@ export const SPLIT_REVISION_MUTANTS: readonly KvMutant[] = [
         const watchers = field<Map<number, WatcherPosition>>(getHub(machine), "watchers");
         replace(getHub(machine), "detach", (detach) => (watcher) => {
           detach(watcher);
-          (watcher as WatcherPosition).skip = 0;
+          (watcher as WatcherPosition).eventOffset = 0;
         });
         original(restored);
         delete (getHub(machine) as unknown as { detach?: unknown }).detach;
-        for (const watcher of watchers.values()) watcher.skip = 0;
+        for (const watcher of watchers.values()) watcher.eventOffset = 0;
       }),
     actions: [
       ...WATCHED_KEYS,
@@ -318,7 +318,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
       replace(synced, "leave", (original) => (member) => {
         const { activeRevision } = synced;
         original(member);
-        if (activeRevision > 0) (member as { next: number }).next = activeRevision + 1;
+        if (activeRevision > 0) (member as { nextRevision: number }).nextRevision = activeRevision + 1;
       });
     },
   },
@@ -343,7 +343,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     mutate: (machine) =>
       replace(field(getHub(machine), "resets"), "step", (original) => (watcher, options) => {
         const part = original(watcher, options) as { readonly more: boolean } | undefined;
-        if (part?.more === false) (watcher as { next: number }).next++;
+        if (part?.more === false) (watcher as { nextRevision: number }).nextRevision++;
         return part;
       }),
   },
@@ -351,8 +351,8 @@ export const KV_MUTANTS: readonly KvMutant[] = [
     name: "a watcher whose history is gone continues without an error",
     mutate: (machine) =>
       replace(getHub(machine), "onGap", () => (watcher) => {
-        (watcher as { gap: boolean }).gap = false;
-        (watcher as { next: number }).next = machine.freedRevision + 1;
+        (watcher as { hasGap: boolean }).hasGap = false;
+        (watcher as { nextRevision: number }).nextRevision = machine.freedRevision + 1;
         method(getHub(machine), "assign")(watcher);
       }),
   },
@@ -374,7 +374,7 @@ export const KV_MUTANTS: readonly KvMutant[] = [
       replace(getHub(machine), "rebase", (original) => (restored) => {
         replace(syncedCohort(machine), "leave", (leave) => (member) => {
           leave(member);
-          (member as { next: number }).next--;
+          (member as { nextRevision: number }).nextRevision--;
         });
         return original(restored);
       }),

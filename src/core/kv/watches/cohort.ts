@@ -53,7 +53,7 @@ export class WatchCohort {
   readonly #pendingMembers: Watcher[] = [];
   /** Total size of the distinct parts that members hold. */
   #partsBytes = 0;
-  readonly #packed: RevisionPart[] = [];
+  readonly #packedParts: RevisionPart[] = [];
 
   /** Starts at a revision, after its first `skip` events. */
   constructor(options: {
@@ -96,9 +96,9 @@ export class WatchCohort {
    * Infinity if the cohort has already passed it.
    */
   distanceTo(watcher: Watcher): number {
-    const { next, skip } = watcher;
-    if (next < this.frontier || (next < this.boundary && skip === 0)) return Number.POSITIVE_INFINITY;
-    const distance = this.#machine.table.seekEvent(next) + skip - this.#position;
+    const { nextRevision, eventOffset } = watcher;
+    if (nextRevision < this.frontier || (nextRevision < this.boundary && eventOffset === 0)) return Number.POSITIVE_INFINITY;
+    const distance = this.#machine.table.seekEvent(nextRevision) + eventOffset - this.#position;
     return distance < 0 ? Number.POSITIVE_INFINITY : distance;
   }
 
@@ -109,7 +109,7 @@ export class WatchCohort {
 
   /** Returns the first revision from which this member may still need events. */
   nextOf(member: Watcher): number {
-    return Math.max(member.next, this.frontier);
+    return Math.max(member.nextRevision, this.frontier);
   }
 
   /** Moves the cohort to another revision. No member may still need events from the revision in progress. */
@@ -121,10 +121,11 @@ export class WatchCohort {
 
   /** Adds a watcher. It must not need any event that the cohort has passed. */
   join(watcher: Watcher): void {
-    const { next, skip } = watcher;
+    const { nextRevision, eventOffset } = watcher;
     const { interval } = watcher.request;
-    watcher.from = skip === 0 ? 0 : this.#machine.table.seekEvent(next) + skip;
-    const canJoin = next >= this.boundary || (next === this.#activeRevision && watcher.from >= this.#position);
+    watcher.startPosition = eventOffset === 0 ? 0 : this.#machine.table.seekEvent(nextRevision) + eventOffset;
+    const canJoin =
+      nextRevision >= this.boundary || (nextRevision === this.#activeRevision && watcher.startPosition >= this.#position);
     assert(watcher.cohort === undefined && canJoin, "a joining watcher must not need events that the cohort has passed");
     const sameInterval = this.#index.get(interval);
     if (sameInterval === undefined) this.#index.add(interval, new Set([watcher]));
@@ -135,12 +136,12 @@ export class WatchCohort {
 
   /** Removes a member, saving its progress in the watcher. */
   leave(member: Watcher): void {
-    if (this.#activeRevision > 0 && member.next <= this.#activeRevision) {
-      member.next = this.#activeRevision;
-      member.skip = Math.max(0, member.from - this.#activeRevisionStart);
-    } else if (member.next < this.#nextRevision) {
-      member.next = this.#nextRevision;
-      member.skip = 0;
+    if (this.#activeRevision > 0 && member.nextRevision <= this.#activeRevision) {
+      member.nextRevision = this.#activeRevision;
+      member.eventOffset = Math.max(0, member.startPosition - this.#activeRevisionStart);
+    } else if (member.nextRevision < this.#nextRevision) {
+      member.nextRevision = this.#nextRevision;
+      member.eventOffset = 0;
     }
     this.#setPart(member, undefined);
     this.members.delete(member);
@@ -158,8 +159,8 @@ export class WatchCohort {
   advance(limit: number, budget: number): number {
     const remaining = this.#read(limit, budget);
     // The caller may transfer the encoded events to another thread.
-    for (const part of this.#packed) part.packed = undefined;
-    this.#packed.length = 0;
+    for (const part of this.#packedParts) part.packed = undefined;
+    this.#packedParts.length = 0;
     return remaining;
   }
 
@@ -176,8 +177,8 @@ export class WatchCohort {
           const member = this.#pendingMembers.pop()!;
           if (member.cohort === this && member.part !== undefined) remaining -= this.#send(member, member.part, false);
         }
-        this.#emptyPartWithPrevious.longer = undefined;
-        this.#emptyPart.longer = undefined;
+        this.#emptyPartWithPrevious.extended = undefined;
+        this.#emptyPart.extended = undefined;
         this.#nextRevision = this.#activeRevision + 1;
         this.#activeRevision = 0;
       }
@@ -210,7 +211,7 @@ export class WatchCohort {
     for (const sameInterval of matches) {
       for (const member of sameInterval) {
         const { only } = member.request;
-        if (member.next > this.#activeRevision || this.#position < member.from) continue;
+        if (member.nextRevision > this.#activeRevision || this.#position < member.startPosition) continue;
         if (only !== undefined && (only === "deletes") !== isDeletion) continue;
         // The member matches the current event too, so the revision definitely has another part.
         if (member.part !== undefined && this.#isFull(member.part)) cost += this.#send(member, member.part, true);
@@ -230,11 +231,11 @@ export class WatchCohort {
     const { prevKv } = member.request;
     if (member.part === undefined) this.#pendingMembers.push(member);
     const parent = member.part ?? this.#getEmptyPart(prevKv);
-    if (parent.longer?.position !== this.#position) {
+    if (parent.extended?.position !== this.#position) {
       const packedBytes = parent.packedBytes + watchEventBytes(this.#machine.table, ref, prevKv);
-      parent.longer = createPart(parent, this.#position, packedBytes);
+      parent.extended = createPart(parent, this.#position, packedBytes);
     }
-    this.#setPart(member, parent.longer);
+    this.#setPart(member, parent.extended);
   }
 
   #getEmptyPart(withPrevious: boolean): RevisionPart {
@@ -275,10 +276,10 @@ export class WatchCohort {
     });
     this.#setPart(member, more ? this.#getEmptyPart(prevKv) : undefined);
     if (more) {
-      member.from = this.#position;
+      member.startPosition = this.#position;
     } else {
-      member.next = revision + 1;
-      member.skip = 0;
+      member.nextRevision = revision + 1;
+      member.eventOffset = 0;
     }
     return cost;
   }
@@ -290,12 +291,12 @@ export class WatchCohort {
     for (let at = part; at.before !== undefined; at = at.before) positions.push(at.position);
     const writer = new ByteWriter(part.packedBytes);
     while (positions.length > 0) writeWatchEvent(writer, table, table.event(positions.pop()!), withPrevious);
-    this.#packed.push(part);
+    this.#packedParts.push(part);
     return (part.packed = writer.take());
   }
 }
 
 function createPart(parent: RevisionPart | undefined, position: number, packedBytes: number): RevisionPart {
   const count = parent === undefined ? 0 : parent.count + 1;
-  return { before: parent, position, count, packedBytes, longer: undefined, members: 0, packed: undefined };
+  return { before: parent, position, count, packedBytes, extended: undefined, members: 0, packed: undefined };
 }

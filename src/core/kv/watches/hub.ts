@@ -78,7 +78,7 @@ export class WatchHub {
   /** Total bytes sent to all watchers and not yet returned as credit. */
   #outstandingBytes = 0;
   #keyBytes = 0;
-  #exhausted = false;
+  #isBudgetExhausted = false;
   #now = 0;
 
   constructor(machine: KvMachine) {
@@ -110,7 +110,7 @@ export class WatchHub {
 
   /** Whether another call to pump() would find work. */
   get hasPendingWork(): boolean {
-    return this.#exhausted || this.#waiting.size > 0 || this.#awaitingCohort.size > 0 || this.#cohorts.length > 0;
+    return this.#isBudgetExhausted || this.#waiting.size > 0 || this.#awaitingCohort.size > 0 || this.#cohorts.length > 0;
   }
 
   /**
@@ -126,7 +126,7 @@ export class WatchHub {
     this.#keyBytes += boundBytes(request.interval);
     if (request.initial) this.#resets.begin(watcher, "initial");
     else if (this.#retainedRevisions.has(next)) this.#holdMidRevision(watcher);
-    else if (next <= compactRevision) watcher.gap = true;
+    else if (next <= compactRevision) watcher.hasGap = true;
     this.#assign(watcher);
     return { revision: next - 1 };
   }
@@ -178,7 +178,7 @@ export class WatchHub {
   requestProgress(id: number): void {
     const watcher = this.#watchers.get(id);
     if (watcher === undefined) return;
-    watcher.progressAt = this.#machine.revision;
+    watcher.progressRevision = this.#machine.revision;
     if (watcher.cohort === this.#synced) this.#progress.add(watcher);
   }
 
@@ -221,8 +221,8 @@ export class WatchHub {
     for (const { members, frontier, isMidRevision } of [this.#synced, ...this.#cohorts]) {
       if (isMidRevision || (members.size > 0 && previous.has(frontier))) revisions.add(frontier);
     }
-    for (const { cohort, next, lastSentAt } of this.#midRevision) {
-      if (cohort === undefined && this.#now - lastSentAt <= REVISION_PART_WAIT_MS_MAX) revisions.add(next);
+    for (const { cohort, nextRevision, lastSentAt } of this.#midRevision) {
+      if (cohort === undefined && this.#now - lastSentAt <= REVISION_PART_WAIT_MS_MAX) revisions.add(nextRevision);
     }
     for (const [revision, lastSentAt] of this.#multipartRevisions) {
       if (this.#now - lastSentAt > REVISION_PART_RESUME_MS || revision <= this.#machine.freedRevision)
@@ -272,7 +272,7 @@ export class WatchHub {
     this.#progress.clear();
     for (const watcher of this.#watchers.values()) {
       if (watcher.reset !== undefined) this.#resets.begin(watcher, watcher.reset);
-      else if (watcher.next <= machine.compactRevision) watcher.gap = true;
+      else if (watcher.nextRevision <= machine.compactRevision) watcher.hasGap = true;
       this.#assign(watcher);
     }
   }
@@ -293,12 +293,12 @@ export class WatchHub {
    */
   #assign(watcher: Watcher): void {
     this.#awaitingCohort.delete(watcher);
-    if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;
-    if (watcher.gap) this.#midRevision.delete(watcher);
-    if (watcher.gap || watcher.reset !== undefined) {
+    if (watcher.reset === undefined && watcher.nextRevision <= this.#machine.freedRevision) watcher.hasGap = true;
+    if (watcher.hasGap) this.#midRevision.delete(watcher);
+    if (watcher.hasGap || watcher.reset !== undefined) {
       // Ending a watch needs no credit.
-      if (this.#canSend(watcher) || (watcher.gap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
-    } else if (watcher.next >= this.#synced.boundary) {
+      if (this.#canSend(watcher) || (watcher.hasGap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
+    } else if (watcher.nextRevision >= this.#synced.boundary) {
       this.#joinSynced(watcher);
     } else if (this.#canSend(watcher)) {
       this.#joinCatchUpCohort(watcher);
@@ -316,7 +316,7 @@ export class WatchHub {
       distance = events;
     }
     if (distance > COHORT_JOIN_EVENTS_MAX && this.#cohorts.length < COHORTS_MAX)
-      nearest = this.#startCohort(watcher.next, watcher.skip);
+      nearest = this.#startCohort(watcher.nextRevision, watcher.eventOffset);
     if (nearest === undefined) this.#awaitingCohort.add(watcher);
     else this.#join(nearest, watcher);
   }
@@ -346,9 +346,9 @@ export class WatchHub {
     const machine = this.#machine;
     // An empty synced cohort has sent nothing recently, so it can skip the events that this watcher
     // does not need.
-    if (synced.members.size === 0) synced.moveTo(Math.max(synced.boundary, Math.min(watcher.next, machine.revision + 1)));
+    if (synced.members.size === 0) synced.moveTo(Math.max(synced.boundary, Math.min(watcher.nextRevision, machine.revision + 1)));
     this.#join(synced, watcher);
-    if (watcher.progressAt >= 0) this.#progress.add(watcher);
+    if (watcher.progressRevision >= 0) this.#progress.add(watcher);
   }
 
   /**
@@ -359,7 +359,7 @@ export class WatchHub {
     const { freedRevision } = this.#machine;
     if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;
     for (const watcher of cohort.members) {
-      if (watcher.next > freedRevision) continue;
+      if (watcher.nextRevision > freedRevision) continue;
       cohort.leave(watcher);
       this.#assign(watcher);
     }
@@ -370,7 +370,7 @@ export class WatchHub {
   #advanceSynced(budget: number): number {
     const synced = this.#synced;
     const machine = this.#machine;
-    this.#exhausted = false;
+    this.#isBudgetExhausted = false;
     // Records above the machine's revision belong to an unfinished command and must not be visible
     // to watchers yet.
     const limit = machine.revision + 1;
@@ -379,14 +379,14 @@ export class WatchHub {
       return budget;
     }
     const remaining = synced.advance(limit, budget);
-    this.#exhausted = remaining === 0;
+    this.#isBudgetExhausted = remaining === 0;
     return remaining;
   }
 
   #catchUp(budget: number): void {
-    const half = this.#cohorts.length === 0 ? 0 : Math.ceil(budget / 2);
-    this.#advanceCohorts(half);
-    this.#serve(Math.max(1, budget - half));
+    const cohortBudget = this.#cohorts.length === 0 ? 0 : Math.ceil(budget / 2);
+    this.#advanceCohorts(cohortBudget);
+    this.#serveWaiting(Math.max(1, budget - cohortBudget));
   }
 
   /**
@@ -414,13 +414,13 @@ export class WatchHub {
   }
 
   /** Serves each waiting watcher once. */
-  #serve(initialBudget: number): void {
+  #serveWaiting(initialBudget: number): void {
     let budget = initialBudget;
     let count = this.#waiting.size;
     for (const watcher of this.#waiting) {
       if (budget <= 0 || count-- === 0) break;
       this.#waiting.delete(watcher);
-      if (watcher.gap) {
+      if (watcher.hasGap) {
         this.#onGap(watcher);
         budget--;
       } else {
@@ -430,12 +430,12 @@ export class WatchHub {
     if (this.#awaitingCohort.size === 0 || this.#cohorts.length >= COHORTS_MAX) return;
     // A new cohort is allowed now. Start it at the watcher that is furthest behind, so that it
     // serves all the others too.
-    const watchers = [...this.#awaitingCohort].sort((a, b) => a.next - b.next || a.skip - b.skip);
+    const watchers = [...this.#awaitingCohort].sort((a, b) => a.nextRevision - b.nextRevision || a.eventOffset - b.eventOffset);
     for (const watcher of watchers) this.#assign(watcher);
   }
 
   #join(cohort: WatchCohort, watcher: Watcher): void {
-    if (watcher.skip === 0) this.#midRevision.delete(watcher);
+    if (watcher.eventOffset === 0) this.#midRevision.delete(watcher);
     cohort.join(watcher);
   }
 
@@ -469,7 +469,7 @@ export class WatchHub {
   }
 
   #onGap(watcher: Watcher): void {
-    watcher.gap = false;
+    watcher.hasGap = false;
     if (watcher.request.onGap === "reset") {
       this.#resets.begin(watcher, "compacted");
       this.#assign(watcher);
@@ -480,7 +480,7 @@ export class WatchHub {
       ...EMPTY,
       id,
       kind: "ended",
-      revision: watcher.next - 1,
+      revision: watcher.nextRevision - 1,
       compactRevision: this.#machine.compactRevision,
     });
     this.remove(id);
@@ -498,9 +498,9 @@ export class WatchHub {
       }
       const next = synced.nextOf(watcher);
       // Never send progress between the parts of a revision.
-      if (next <= watcher.progressAt || this.#midRevision.has(watcher)) continue;
+      if (next <= watcher.progressRevision || this.#midRevision.has(watcher)) continue;
       this.#progress.delete(watcher);
-      watcher.progressAt = -1;
+      watcher.progressRevision = -1;
       this.#send(watcher, { ...EMPTY, id: watcher.request.id, kind: "progress", revision: Math.min(next - 1, machine.revision) });
     }
   }

@@ -38,8 +38,8 @@ export class WatchResets {
    */
   begin(watcher: Watcher, reason: ResetReason): void {
     watcher.reset = reason;
-    watcher.next = this.#machine.revision + 1;
-    watcher.skip = 0;
+    watcher.nextRevision = this.#machine.revision + 1;
+    watcher.eventOffset = 0;
     this.#pin(watcher);
   }
 
@@ -90,7 +90,7 @@ export class WatchResets {
       watcher.resetFrom = keyAfter(lastKey(kvs, count));
     } else {
       this.end(watcher);
-      watcher.next = revision + 1;
+      watcher.nextRevision = revision + 1;
     }
     return { revision, kvs, count, more };
   }

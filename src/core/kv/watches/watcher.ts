@@ -67,7 +67,7 @@ export interface RevisionPart {
   readonly count: number;
   readonly packedBytes: number;
   /** This part extended by one event, if some member matched it. */
-  longer: RevisionPart | undefined;
+  extended: RevisionPart | undefined;
   members: number;
   packed: Uint8Array<ArrayBuffer> | undefined;
 }
@@ -85,12 +85,12 @@ export class Watcher {
    * All events below this revision have been sent. In a cohort, the watcher may be further along:
    * see WatchCohort.nextOf().
    */
-  next: number;
+  nextRevision: number;
   /**
    * How many events of its next revision this watcher has passed. Nonzero only while a large revision
    * is being sent in parts. Not valid while in a cohort.
    */
-  skip = 0;
+  eventOffset = 0;
   creditBytes = 0;
   /** Bytes sent and not yet returned as credit. */
   outstandingBytes = 0;
@@ -101,11 +101,11 @@ export class Watcher {
    * In a cohort, the history position before which the watcher needs no events, because it has
    * already received that part of the revision.
    */
-  from = 0;
+  startPosition = 0;
   /** In a cohort, set if the revision in progress has events for this watcher. */
   part: RevisionPart | undefined = undefined;
   /** Whether the watcher needs events that have been discarded. */
-  gap = false;
+  hasGap = false;
   /** Set during a reset: the reason, the pin, and the part being read. */
   reset: ResetReason | undefined = undefined;
   pin: Pin | undefined = undefined;
@@ -113,10 +113,10 @@ export class Watcher {
   /** The key at which the reset's next part starts, or undefined for the start of the interval. */
   resetFrom: Uint8Array | undefined = undefined;
   /** The store's revision when progress was requested, or -1. */
-  progressAt = -1;
+  progressRevision = -1;
 
-  constructor(request: WatchRequest, next: number) {
+  constructor(request: WatchRequest, nextRevision: number) {
     this.request = request;
-    this.next = next;
+    this.nextRevision = nextRevision;
   }
 }
