@@ -15,7 +15,7 @@ export default {
     "examples/{bank,bundle}/*.ts",
     "examples/service/{main,replica}.ts",
     "examples/demo/{main,node}.ts",
-    "bench/{main,lone-writes}.ts",
+    "bench/{main,sequential-writes}.ts",
     "bench/{floor-member,lock-member,member}.ts",
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",
