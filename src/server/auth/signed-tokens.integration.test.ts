@@ -126,7 +126,7 @@ test("mismatched or weak keys are rejected at startup", () => {
     [{ algorithm: "none", privateKey: pem(EC.privateKey) }, /must be one of/],
     [{ privateKey: pem(EC.privateKey) }, /must be one of/],
     [{ algorithm: "ES256" }, /privateKey or publicKey is required/],
-    [{ algorithm: "ES384", privateKey: pem(EC.privateKey) }, /secp384r1, not prime256v1/],
+    [{ algorithm: "ES384", privateKey: pem(EC.privateKey) }, /secp384r1, got prime256v1/],
     [{ algorithm: "RS256", privateKey: pem(generateKeyPairSync("rsa", { modulusLength: 1024 }).privateKey) }, /2048 bits/],
     [{ algorithm: "HS256", privateKey: bytes("short") }, /at least 32 bytes/],
     [{ algorithm: "HS256", privateKey: "a secret in place of a path" }, /: failed to read key file: ENOENT$/],
