@@ -8,7 +8,7 @@ import { attachEngine, createEngineHandle } from "./attached-engine.ts";
 async function addUsers({ auth }: Client): Promise<void> {
   await auth.addRole({ name: "team", permissions: [{ access: "readwrite", target: { prefix: "t/" } }] });
   for (const name of ["u", "v"]) await auth.addUser({ name, roles: ["team"] });
-  await auth.addUser({ name: "stranger" });
+  await auth.addUser({ name: "unprivileged" });
   await auth.addUser({ name: "root", roles: ["root"] });
 }
 
@@ -75,7 +75,7 @@ test("only administrators can set limits or see those of others", async (t) => {
   const visibleLimits = async (client: Client): Promise<unknown[]> =>
     (await client.maintenance.status()).limits.map(({ target }) => target);
   assert.deepEqual(await visibleLimits(engine.as("u")), [{ user: "u" }]);
-  assert.deepEqual(await visibleLimits(engine.as("stranger")), []);
+  assert.deepEqual(await visibleLimits(engine.as("unprivileged")), []);
   assert.equal((await visibleLimits(engine.as("root"))).length, 3);
   assert.doesNotMatch(await engine.metrics(), /secret/);
   await assert.rejects(engine.auth.setLimits({ user: "nobody" }, {}), { details: { what: "user", id: "nobody" } });
@@ -122,7 +122,7 @@ test("a rate-limited user is told when to retry, and can still delete and renew"
 test("a call that is denied or reads beyond a prefix consumes none of that prefix's budget", async (t) => {
   const { engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/a/" }, { operationsPerSecondMax: 1 });
-  const [user, unprivileged] = [engine.as("u"), engine.as("stranger")];
+  const [user, unprivileged] = [engine.as("u"), engine.as("unprivileged")];
   const calls = [
     unprivileged.put("t/a/1", ""),
     user.range({ prefix: "t/" }),

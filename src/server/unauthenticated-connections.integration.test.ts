@@ -57,7 +57,7 @@ test(
       return { session, stream };
     };
     const user = await open("/user");
-    const unauthenticated = await open("/stranger");
+    const unauthenticated = await open("/unauthenticated");
     await once(unauthenticated.session, "goaway");
     assert.equal(unauthenticated.stream.closed, false);
     await new Promise((resolve) => unauthenticated.stream.on("close", resolve));

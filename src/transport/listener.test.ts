@@ -209,7 +209,7 @@ test("full-size frames are accepted after the handshake, and larger ones are not
   await eventually(() => peer.closed);
 });
 
-test("no connection stays half open if judge() changes the peers", TEST_TIMEOUT, async (t) => {
+test("no connection stays half open if the admission check changes the peers", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   a.admit = () => {

@@ -81,7 +81,7 @@ test("an initial member opens with a bootstrap list that grew with its cluster, 
   const first = await open(context, ports[0]!, { ...identity, bootstrap: { a } });
   await (await open(context, ports[1]!, { name: "b", join: [a] })).put("k", "v", { timeoutMs: 20_000 });
   await first.close();
-  await assert.rejects(open(context, ports[0]!, { ...identity, bootstrap: { a, stranger: b } }), { code: "INCOMPATIBLE" });
+  await assert.rejects(open(context, ports[0]!, { ...identity, bootstrap: { a, other: b } }), { code: "INCOMPATIBLE" });
   const reopened = await open(context, ports[0]!, { ...identity, bootstrap: { a, b } });
   assert.equal((await reopened.get("k"))?.text(), "v");
 });
