@@ -2,4 +2,4 @@
  * The package version. Duplicated from package.json, which is missing in a bundle. A test checks
  * that they match.
  */
-export const VERSION = "0.2.0";
+export const VERSION = "0.3.0";

@@ -25,6 +25,8 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "0.2.0", operationMax: 16 },
+  // Level 2: see "Feature levels" in docs/formats.md.
+  { since: "0.3.0", operationMax: 16 },
 ];
 
 /** The highest level that this build supports. */
