@@ -31,6 +31,7 @@ import {
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
+import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
@@ -492,6 +493,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   txn: () => compareWithPuts("Three nodes, durable, transactions", txns),
   watch: () => compareWithPuts("Three nodes, durable, with watchers", watched),
   locks: () => measureLocks(context),
+  redis: () => measureLocksAgainstRedis(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),

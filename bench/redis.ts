@@ -1,0 +1,37 @@
+/** Starts a real Redis server to compare with. */
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { freePorts } from "../src/host/node-free-ports.ts";
+
+const PROGRAM = process.env["REDIS_SERVER"] ?? "redis-server";
+
+export interface RedisServer {
+  /** On 127.0.0.1. */
+  readonly port: number;
+  close(): Promise<void>;
+}
+
+/** Returns the installed version, such as "8.8.0", or undefined if Redis is not installed. */
+export function redisVersion(): string | undefined {
+  return /v=(\S+)/.exec(spawnSync(PROGRAM, ["--version"], { encoding: "utf8" }).stdout ?? "")?.[1];
+}
+
+/** With "always", Redis syncs before it acknowledges a write, as d-engine does. */
+export async function startRedis(directoryPrefix: string, appendfsync: "always" | "everysec"): Promise<RedisServer> {
+  const port = (await freePorts(1))[0]!;
+  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), save: "", appendonly: "yes", appendfsync };
+  const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
+  const server = spawn(PROGRAM, flags, { stdio: ["ignore", "pipe", "inherit"] });
+  const exited = once(server, "exit");
+  const close = async (): Promise<void> => {
+    server.kill("SIGKILL");
+    await exited;
+  };
+  await new Promise<void>((resolve, reject) => {
+    createInterface(server.stdout).on("line", (line) => line.includes("Ready to accept connections") && resolve());
+    exited.then(() => reject(new Error("Redis exited during startup")), reject);
+  });
+  return { port, close };
+}
