@@ -40,12 +40,12 @@ export interface ErrorDetails {
   COMPACTED: { readonly compactRevision: number };
   FUTURE_REVISION: { readonly currentRevision: number };
   NOT_FOUND: { readonly what: "key" | "lease" | "member" | "user" | "role" | "permission"; readonly id: string };
-  ALREADY_EXISTS: { readonly what: "lease" | "member" | "user" | "role"; readonly id: string };
+  ALREADY_EXISTS: { readonly what: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
   /**
    * The cluster cannot do this in its current state, for example because it would lose quorum or a
    * learner has not caught up.
    */
-  REJECTED: { readonly reason: string };
+  REJECTED: { readonly reason: string; readonly tag?: number };
   LOST: { readonly what: "lease" | "lock" | "leadership"; readonly name: string; readonly token?: number };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };

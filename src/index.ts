@@ -16,10 +16,13 @@ export { connect } from "./remote/connect.ts";
 export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
 
 export type {
+  AbortOp,
   Comparison,
   DeleteOp,
   GetOp,
   IncrementOp,
+  MoveOp,
+  MoveResult,
   Match,
   Op,
   OpResult,

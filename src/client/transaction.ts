@@ -41,6 +41,8 @@ export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) 
   readonly modRevision?: Match<Revision>;
   readonly value?: Match<Value>;
   readonly lease?: Match<LeaseId>;
+  /** The number of keys in the range. It takes logarithmic time. Requires feature level 2. */
+  readonly count?: Match<number>;
 };
 
 export interface GetOp {
@@ -88,6 +90,42 @@ export interface DeleteOp {
 }
 
 /**
+ * Renames the lowest keys of a range, as they were before the transaction. Watches see a deletion
+ * and a put for each key, and the new keys have no lease. The range and the prefix `to` must overlap
+ * neither each other nor another write. If a destination key exists, the transaction rejects with
+ * ALREADY_EXISTS. Requires feature level 2.
+ *
+ *   { move: { prefix: "todo/" }, limit: 10, strip: 5, to: "doing/" }   // todo/a becomes doing/a
+ */
+export interface MoveOp {
+  readonly move: KeyRange;
+  /** The maximum number of keys to move, from 1 to 1,000. */
+  readonly limit: number;
+  /** The number of leading bytes to drop from each key. */
+  readonly strip: number;
+  /** The non-empty prefix that replaces them. */
+  readonly to: Key;
+  /** The value of the new keys, at most 256 bytes. By default, each key keeps its value. */
+  readonly value?: Value | undefined;
+}
+
+export interface MoveResult {
+  /** The new key-values, in the order of the old keys. */
+  readonly kvs: readonly KeyValue[];
+  /** Whether keys remain in the range. */
+  readonly more: boolean;
+  readonly revision: Revision;
+}
+
+/**
+ * If the transaction reaches this operation, it writes nothing and rejects with the error that the
+ * function returns. This lets a nested transaction veto the outer one. Requires feature level 2.
+ */
+export interface AbortOp {
+  readonly abort: () => Error;
+}
+
+/**
  * A nested transaction. Its comparisons see the data as it was before the outermost transaction. A
  * transaction that contains one counts as a write, even if it only reads.
  */
@@ -95,7 +133,7 @@ export interface TxnOp {
   readonly txn: Txn;
 }
 
-export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | TxnOp;
+export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | MoveOp | AbortOp | TxnOp;
 
 /**
  * Executes `success` if all comparisons hold or there are none, and otherwise `failure`. Operations
@@ -123,7 +161,9 @@ export type OpResult<O> = O extends { readonly get: Key }
             ? RangeResult<KeyMeta>
             : O extends { readonly range: KeyRange }
               ? RangeResult
-              : never;
+              : O extends { readonly move: KeyRange }
+                ? MoveResult
+                : never;
 
 type BranchOf<T, Branch extends "success" | "failure"> = T extends { readonly [B in Branch]: infer Ops extends readonly Op[] }
   ? Ops

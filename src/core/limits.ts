@@ -77,6 +77,15 @@ export const TXN_DEPTH_MAX = 16;
  * Replicated.
  */
 export const TXN_KEYS_MAX = 100_000;
+/** Maximum number of keys per move, which is applied in one step of a few milliseconds. Replicated. */
+export const MOVE_KEYS_MAX = 1_000;
+/** Maximum size of the value that a move assigns, because it is written once per key but logged only once. Replicated. */
+export const MOVE_VALUE_BYTES_MAX = 256;
+/**
+ * A move that assigns a value and lengthens its keys by at most this much is admitted when the store
+ * is full, like a deletion. It is enough to add a timestamp to a key.
+ */
+export const MOVE_EXEMPT_GROWTH_BYTES = 32;
 
 // Results
 
@@ -145,8 +154,8 @@ export const KEYS_MAX = 16_777_216;
 /** Maximum logical size of the live keys (docs/formats.md). Fixed for the same reason as KEYS_MAX. Replicated. */
 export const DATA_BYTES_MAX = 4_294_967_296;
 /**
- * Limit on the total size of the values that one batch's `ignoreValue` puts keep, and thus write to
- * history again. Without it, a few bytes of log could consume a lot of memory.
+ * Limit on the total size of the values that one batch's `ignoreValue` puts keep, and of the keys and values
+ * that its moves copy. Without it, a few bytes of log could consume a lot of memory.
  * Replicated.
  */
 export const KEPT_BYTES_MAX = 67_108_864;

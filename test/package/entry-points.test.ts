@@ -20,6 +20,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
     source: "src/index.ts",
     values: ["Engine", "EngineError", "connect"],
     types: [
+      "AbortOp",
       "AnyEngineError",
       "AuditOptions",
       "AuditOutcome",
@@ -88,6 +89,8 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "MemberId",
       "Members",
       "ModuleRef",
+      "MoveOp",
+      "MoveResult",
       "NewMember",
       "NewUser",
       "Op",

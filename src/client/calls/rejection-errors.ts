@@ -107,6 +107,19 @@ export function rejectionError(rejection: Rejection): EngineError {
       return invalidArgument("txn", `transactions can be nested at most ${max} levels deep`);
     case "duplicateKey":
       return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
+    case "moveKeyExists":
+      return new EngineError(
+        "ALREADY_EXISTS",
+        "cannot move keys: a destination key exists, or two keys have the same destination",
+        {
+          what: "key",
+          id: "",
+        },
+      );
+    case "moveKeyBytes":
+      return invalidArgument("move", `a source key is shorter than strip, or a destination key would exceed ${max} bytes`);
+    case "aborted":
+      return new EngineError("REJECTED", "transaction reached an abort operation", { reason: "aborted", tag: max });
     case "quotaFull":
       return noSpaceError("quota", rejection.used ?? max, max);
     case "keysFull":

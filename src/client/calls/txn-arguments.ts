@@ -3,7 +3,7 @@
  * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
-import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
+import { KEY_BYTES_MAX, MOVE_KEYS_MAX, MOVE_VALUE_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
@@ -17,7 +17,15 @@ import { createRangeRequest } from "./range-request.ts";
 
 const EMPTY = new Uint8Array(0);
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success", "failure"]);
-const COMPARE_FIELDS: ReadonlySet<string> = new Set(["exists", "version", "createRevision", "modRevision", "value", "lease"]);
+const COMPARE_FIELDS: ReadonlySet<string> = new Set([
+  "exists",
+  "version",
+  "createRevision",
+  "modRevision",
+  "value",
+  "lease",
+  "count",
+]);
 const RANGE_FIELDS = [
   "limit",
   "sortBy",
@@ -36,14 +44,19 @@ const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   put: new Set(["put", "value", "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]),
   increment: new Set(["increment", "by", "lease", "ttlMs"]),
   delete: new Set(["delete", "prevKv"]),
+  move: new Set(["move", "limit", "strip", "to", "value"]),
+  abort: new Set(["abort"]),
   txn: new Set(["txn"]),
 };
-const OP_KINDS = ["put", "get", "delete", "range", "txn", "increment"];
-const OP_KIND_ERROR = "must have exactly one of get, range, put, increment, delete and txn";
+const OP_KINDS = ["put", "get", "delete", "range", "txn", "increment", "move", "abort"];
+const OP_KIND_ERROR = "must have exactly one of get, range, put, increment, delete, move, abort and txn";
 const MATCHES: Readonly<Record<string, CompareResult>> = { not: "not", lessThan: "less", greaterThan: "greater" };
 
-/** Throws INVALID_ARGUMENT. */
-export function toTxnCommand(input: unknown, depth = 1): TxnCommand {
+/** The functions of a transaction's abort operations, indexed by tag. */
+export type Aborts = (() => Error)[];
+
+/** Appends to `aborts`. Throws INVALID_ARGUMENT. */
+export function toTxnCommand(input: unknown, aborts: Aborts = [], depth = 1): TxnCommand {
   if (depth > TXN_DEPTH_MAX) throw invalidArgument("txn", `transactions can be nested at most ${TXN_DEPTH_MAX} levels deep`);
   if (typeof input !== "object" || input === null)
     throw invalidArgument("txn", `must be { compare, success, failure }, got ${describeValue(input)}`);
@@ -53,8 +66,8 @@ export function toTxnCommand(input: unknown, depth = 1): TxnCommand {
   for (const item of checkArray(compare, "compare")) addCompare(item, comparisons);
   return {
     compare: comparisons,
-    success: toOps(success, "success", depth),
-    failure: toOps(failure, "failure", depth),
+    success: toOps(success, "success", aborts, depth),
+    failure: toOps(failure, "failure", aborts, depth),
   };
 }
 
@@ -65,10 +78,10 @@ function checkArray(input: unknown, argument: string): readonly unknown[] {
 }
 
 /** Rejects sparse arrays. */
-function toOps(input: unknown, argument: string, depth: number): readonly TxnCommandOp[] {
+function toOps(input: unknown, argument: string, aborts: Aborts, depth: number): readonly TxnCommandOp[] {
   const list = checkArray(input, argument);
   const ops: TxnCommandOp[] = [];
-  for (let i = 0; i < list.length; i++) ops.push(toOp(list[i], depth));
+  for (let i = 0; i < list.length; i++) ops.push(toOp(list[i], aborts, depth));
   return ops;
 }
 
@@ -139,7 +152,7 @@ function parseLeaseOperand(operand: unknown): string | undefined {
   return lease;
 }
 
-function toOp(input: unknown, depth: number): TxnCommandOp {
+function toOp(input: unknown, aborts: Aborts, depth: number): TxnCommandOp {
   if (typeof input !== "object" || input === null) throw invalidArgument("op", `must be an object, got ${describeValue(input)}`);
   const op = input as Record<string, unknown>;
   let kind: string | undefined;
@@ -159,13 +172,19 @@ function toOp(input: unknown, depth: number): TxnCommandOp {
       return toPut(op);
     case "increment":
       return toIncrement(op);
+    case "move":
+      return toMove(op);
+    case "abort":
+      if (typeof op["abort"] !== "function")
+        throw invalidArgument("abort", `must be a function that returns an error, got ${describeValue(op["abort"])}`);
+      return { kind: "abort", tag: aborts.push(op["abort"] as () => Error) - 1 };
     case "delete": {
       const target = op["delete"] as Target;
       const prevKv = parseFlag(op, "prevKv");
       return { kind: "delete", where: isKey(target) ? toOwnKey(target) : toInterval(target), prevKv };
     }
     default:
-      return { kind: "txn", txn: toTxnCommand(op["txn"], depth + 1) };
+      return { kind: "txn", txn: toTxnCommand(op["txn"], aborts, depth + 1) };
   }
 }
 
@@ -193,6 +212,17 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
   const lease = toLeaseId(op["lease"] as LeaseId | Lease | undefined);
   return { kind: "increment", key: toOwnKey(op["increment"]), by: by ?? 1, lease, ttlMs: parseTtl(op) };
+}
+
+function toMove(op: Readonly<Record<string, unknown>>): TxnCommandOp {
+  for (const name of ["limit", "strip", "to"]) if (op[name] === undefined) throw invalidArgument(`move.${name}`, "is required");
+  const { limit, strip } = op as { readonly limit: number; readonly strip: number };
+  checkNumber(limit, "move.limit", { min: 1, max: MOVE_KEYS_MAX });
+  checkNumber(strip, "move.strip", { min: 0, max: KEY_BYTES_MAX });
+  const value = op["value"] === undefined ? undefined : toBytes(op["value"] as Value, "move.value");
+  if (value !== undefined && value.length > MOVE_VALUE_BYTES_MAX)
+    throw invalidArgument("move.value", `must be at most ${MOVE_VALUE_BYTES_MAX} bytes, got ${value.length}`);
+  return { kind: "move", source: toInterval(op["move"] as KeyRange), limit, strip, to: toOwnKey(op["to"]), value };
 }
 
 function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {

@@ -1,10 +1,16 @@
 /** Transactions. Each becomes either one command in the current tick's batch or one read. */
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
-import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import {
+  featureLevelOfTxn,
+  isReadOnly,
+  MOVE_FEATURE_LEVEL,
+  type TxnCommand,
+  type TxnCommandOp,
+} from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import type { EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
 import { rejectWithCallerStack } from "../caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
@@ -14,7 +20,7 @@ import { writeResultTooLargeError, packingError } from "../calls/rejection-error
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyMeta } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
-import { toTxnCommand } from "../calls/txn-arguments.ts";
+import { toTxnCommand, type Aborts } from "../calls/txn-arguments.ts";
 
 /** An untyped transaction result. The public type is more precise. */
 interface AnyTxnResult {
@@ -34,17 +40,31 @@ export class LocalTransactions {
   /** `txn` is validated against the public type at runtime. */
   txn(txn: unknown, options?: CallOptions): Promise<AnyTxnResult> {
     try {
-      if (options === undefined) return this.#run(toTxnCommand(txn), this.#context.settings.timeoutMs, undefined);
+      if (options === undefined) return this.#run(txn, this.#context.settings.timeoutMs, undefined);
       checkOptions(options, CALL_OPTIONS, "options");
       const { signal } = options;
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-      return this.#run(toTxnCommand(txn), timeoutMs, signal);
+      return this.#run(txn, timeoutMs, signal);
     } catch (error) {
       return Promise.reject(error as Error);
     }
   }
 
-  #run(txn: TxnCommand, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
+  #run(input: unknown, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
+    const aborts: Aborts = [];
+    const txn = toTxnCommand(input, aborts);
+    const { featureLevel } = this.#context.calls;
+    const result =
+      featureLevel < MOVE_FEATURE_LEVEL && featureLevel < featureLevelOfTxn(txn)
+        ? this.#context.withFeatureLevel(MOVE_FEATURE_LEVEL, { signal, timeoutMs }, (ms) => this.#trySend(txn, ms, signal))
+        : this.#trySend(txn, timeoutMs, signal);
+    if (aborts.length === 0) return result;
+    return result.catch((error: unknown) => {
+      throw (EngineError.is(error, "REJECTED") ? aborts[error.details.tag ?? -1]?.() : undefined) ?? error;
+    });
+  }
+
+  #trySend(txn: TxnCommand, timeoutMs: number, signal: AbortSignal | undefined): Promise<AnyTxnResult> {
     try {
       return this.#send(txn, timeoutMs, signal);
     } catch (error) {
@@ -139,6 +159,10 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
         return reader.number;
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
+      case "move":
+        return { kvs: reader.kvs().map(createKeyValue), more: reader.more, revision };
+      case "abort":
+        return undefined;
       case "range": {
         const createKv: (kv: Parameters<typeof createKeyValue>[0]) => KeyMeta = op.request.keysOnly
           ? createKeyMeta

@@ -32,6 +32,9 @@ test("a call that requires a higher feature level does not reach the log until t
   await cluster.clock.advance(2_000);
   const { commitIndex } = await engine.maintenance.status();
   await assert.rejects(engine.increment("n"), { code: "UNSUPPORTED", mayHaveApplied: false });
+  const move = { success: [{ move: { prefix: "k" }, limit: 1, strip: 1, to: "m" }] };
+  for (const txn of [move, { compare: [{ range: { prefix: "k" }, count: 1 }] }])
+    await assert.rejects(engine.txn(txn), { code: "UNSUPPORTED", message: /finishUpgrade/, mayHaveApplied: false });
   assert.equal((await engine.maintenance.status()).commitIndex, commitIndex);
 
   // This member will start with a log that lacks the new level.
@@ -39,6 +42,7 @@ test("a call that requires a higher feature level does not reach the log until t
   cluster.link(engine.name, name, "cut");
   await engine.cluster.finishUpgrade();
   await engine.increment("n");
+  assert.ok((await engine.txn(move)).succeeded);
   const increment = (await cluster.restart(name)).increment("n");
   cluster.heal();
   assert.equal(await increment, 2);

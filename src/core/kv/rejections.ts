@@ -68,6 +68,9 @@ export const REJECTION_CODES = [
   "operationsLimit",
   "userLeasesMax",
   "userSessionsMax",
+  "moveKeyExists",
+  "moveKeyBytes",
+  "aborted",
 ] as const;
 
 export type RejectionCode = (typeof REJECTION_CODES)[number];
@@ -76,7 +79,8 @@ export type RejectionCode = (typeof REJECTION_CODES)[number];
  *
  * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
  * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "resultNotCached". `lease` is the lease that was not found or already
+ * command was first applied for "resultNotCached". For "aborted", it is the tag of the operation.
+ * `lease` is the lease that was not found or already
  * exists.
  */
 export interface Rejection {
@@ -119,6 +123,7 @@ export class CommandError extends Error {
 export function limitForCode(code: RejectionCode): number {
   switch (code) {
     case "keyBytes":
+    case "moveKeyBytes":
       return KEY_BYTES_MAX;
     case "requestBytes":
       return COMMAND_BYTES_MAX;

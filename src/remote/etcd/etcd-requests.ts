@@ -92,10 +92,14 @@ function toEtcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
       return { request_txn: toEtcdTxn(op.txn) };
     case "increment":
       throw incrementUnsupported();
+    case "move":
+    case "abort":
+      throw unsupportedByEtcd(`the ${op.kind} operation`, "it requires a d-engine server, and so do queues");
   }
 }
 
 function toEtcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
+  if (target === "count") throw unsupportedByEtcd("the count comparison", "it requires a d-engine server, and so do queues");
   const operand = {
     version: { version: number },
     createRevision: { create_revision: number },

@@ -169,6 +169,7 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
     case "NOT_FOUND":
       return etcdError(error.details.what === "permission" ? "permissionNotGranted" : `${error.details.what}NotFound`);
     case "ALREADY_EXISTS":
+      if (error.details.what === "key") return new RpcError(GrpcStatus.ALREADY_EXISTS, `etcdserver: ${error.message}`);
       return etcdError(`${error.details.what}Exists`);
     case "REJECTED": {
       const name = AUTH_REJECTIONS.get(error.details.reason);

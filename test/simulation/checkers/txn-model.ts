@@ -162,6 +162,7 @@ class TxnEvaluator {
       this.#put(op.increment as string, String(counter));
       return { kind: "increment", counter };
     }
+    if (!("put" in op)) throw new TypeError("the workload sent an operation that this model lacks");
     const key = op.put as string;
     const before = this.#data.get(key);
     const value = "value" in op ? (op.value as string) : before?.value;

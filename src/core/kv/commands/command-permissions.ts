@@ -5,8 +5,7 @@ import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermissio
 import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
-import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
-import { hasPuts } from "./no-space.ts";
+import { destinationOf, hasOp, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 
 /** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
 export function writePermissions(
@@ -38,7 +37,7 @@ export function commandPermissions(reader: command.CommandReader): readonly Requ
         wantsPrevious,
       );
     case command.OP_TXN: {
-      const txn = readTxn(reader.value());
+      const txn = readTxn(reader.value(), reader.featureLevel);
       return typeof txn === "string" ? REQUIRES_ADMIN : txnPermissions(txn);
     }
     case command.OP_LEASE_REVOKE:
@@ -84,6 +83,11 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
       return required.push({ kind: "read", where: op.key });
     case "range":
       return required.push({ kind: "read", where: op.request.interval });
+    case "move":
+      // Which keys move depends on the data, so both intervals are required as a whole.
+      return required.push(...writePermissions(op.source, true), ...writePermissions(destinationOf(op), true));
+    case "abort":
+      return required.push(...REQUIRES_USER);
     case "txn":
       // Even an empty nested transaction goes through the log, so it requires authentication.
       required.push(...REQUIRES_USER);
@@ -104,9 +108,8 @@ export function isRateLimitedCommand(reader: command.CommandReader): boolean {
 
 /** Returns whether a transaction can delete keys but cannot put any. */
 export function isDeleteOnlyTxn(txn: TxnCommand): boolean {
-  return hasDeletes(txn) && !hasPuts(txn);
-}
-
-function hasDeletes({ success, failure }: TxnCommand): boolean {
-  return [success, failure].some((ops) => ops.some((op) => op.kind === "delete" || (op.kind === "txn" && hasDeletes(op.txn))));
+  return (
+    hasOp(txn, ({ kind }) => kind === "delete") &&
+    !hasOp(txn, ({ kind }) => kind === "put" || kind === "increment" || kind === "move")
+  );
 }

@@ -519,12 +519,13 @@ export class CommandReader implements CommandShape {
   #view: DataView = EMPTY_VIEW;
   #at = 0;
   #keyOffset = 0;
-  #featureLevel = 1;
+  /** The level whose rules apply to the commands. */
+  featureLevel = 1;
 
   /** `featureLevel` is the entry's level. Newer commands are rejected. */
   open(commands: Uint8Array, featureLevel: number): void {
     this.#bytes = commands;
-    this.#featureLevel = featureLevel;
+    this.featureLevel = featureLevel;
     this.#view = new DataView(commands.buffer, commands.byteOffset, commands.byteLength);
     this.#at = 0;
   }
@@ -568,7 +569,7 @@ export class CommandReader implements CommandShape {
       keyAt += 8;
     }
     this.#keyOffset = keyAt;
-    return checkCommand(this, this.#featureLevel);
+    return checkCommand(this, this.featureLevel);
   }
 
   /** Returns the key. Like the methods below, it returns a view of the batch's bytes. */

@@ -5,6 +5,9 @@
  * A command's size alone is not enough: a transaction can put many keys, and a put that keeps the
  * current value adds that value to history again. The input is scanned in place, without decoding,
  * and is untrusted. Malformed bytes are charged by their length.
+ *
+ * The cost of a move is only an estimate, because its keys are not known yet. KEPT_BYTES_MAX bounds
+ * the error.
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import {
@@ -17,9 +20,18 @@ import {
   OP_PUT,
   OP_TXN,
 } from "./command.ts";
-import { TXN_DEPTH_MAX } from "../../limits.ts";
+import { MOVE_KEYS_MAX, TXN_DEPTH_MAX } from "../../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
-import { COMPARE_HEADER_BYTES, KIND_INCREMENT, KIND_PUT, KIND_TXN, OP_HEADER_BYTES, TXN_HEADER_BYTES } from "./txn-codec.ts";
+import {
+  COMPARE_HEADER_BYTES,
+  KIND_INCREMENT,
+  KIND_MOVE,
+  KIND_PUT,
+  KIND_TXN,
+  MOVE_BODY_BYTES,
+  OP_HEADER_BYTES,
+  TXN_HEADER_BYTES,
+} from "./txn-codec.ts";
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -123,6 +135,10 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
         const key = { at: at + OP_HEADER_BYTES + 8 + optionBytes(flags), bytes: view.getUint32(at + OP_HEADER_BYTES, true) };
         cost.bytes += keptValueBytes(context, key, at + length);
       }
+    } else if (kind === KIND_MOVE && length >= OP_HEADER_BYTES + MOVE_BODY_BYTES) {
+      // Each key leaves a tombstone and a new record.
+      const keys = Math.min(view.getUint32(at + OP_HEADER_BYTES + 12, true), MOVE_KEYS_MAX);
+      cost.bytes += keys * (2 * GROWTH_OVERHEAD_BYTES + length);
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }

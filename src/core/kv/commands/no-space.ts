@@ -22,7 +22,8 @@ import {
 } from "./command.ts";
 import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
-import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
+import { hasOp, type TxnCommandOp } from "./txn-command.ts";
+import { MOVE_EXEMPT_GROWTH_BYTES } from "../../limits.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../auth/ascii-json.ts";
@@ -171,12 +172,11 @@ function canGrow(view: DataView, at: number): boolean {
   if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const bytes = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true));
   const txn = readTxn(bytes.subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && hasPuts(txn);
+  return typeof txn !== "string" && hasOp(txn, isGrowingOp);
 }
 
-/** Returns whether either branch can put a key. */
-export function hasPuts(txn: TxnCommand): boolean {
-  const couldPut = (op: TxnCommandOp): boolean =>
-    op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && hasPuts(op.txn));
-  return txn.success.some(couldPut) || txn.failure.some(couldPut);
+/** A move adds no keys. One that only renames small markers must pass, or a full store could not be drained. */
+function isGrowingOp(op: TxnCommandOp): boolean {
+  if (op.kind === "move") return op.value === undefined || op.to.length > op.strip + MOVE_EXEMPT_GROWTH_BYTES;
+  return op.kind === "put" || op.kind === "increment";
 }

@@ -16,11 +16,14 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
+ *   move     u32 keyBytes | u32 endBytes | u32 toBytes | u32 limit | u32 strip | start | end | to | value
+ *   abort    u32 tag
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
+import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandError, limitForCode, type RejectionCode } from "../rejections.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING, TXN_OPS_MAX } from "../../limits.ts";
 import {
@@ -37,17 +40,19 @@ import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-validation.ts";
 import {
   isOneKey,
+  MOVE_FEATURE_LEVEL,
   type CompareResult,
   type CompareTarget,
   type TxnCommand,
   type TxnCompare,
   type TxnCommandOp,
   type TxnIncrement,
+  type TxnMove,
   type TxnPut,
 } from "./txn-command.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
-const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
+const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease", "count"];
 const RESULTS: readonly CompareResult[] = ["equal", "not", "less", "greater"];
 const SORTS: readonly RangeRequest["sortBy"][] = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS: readonly RangeRequest["order"][] = ["ascending", "descending"];
@@ -59,6 +64,8 @@ export const KIND_GET = 3;
 export const KIND_RANGE = 4;
 export const KIND_TXN = 5;
 export const KIND_INCREMENT = 6;
+export const KIND_MOVE = 7;
+const KIND_ABORT = 8;
 
 /** Set on comparisons, deletions and ranges that target an interval rather than a single key. */
 const FLAG_INTERVAL = 2;
@@ -70,6 +77,7 @@ export const TXN_HEADER_BYTES = 12;
 export const COMPARE_HEADER_BYTES = 24;
 export const OP_HEADER_BYTES = 8;
 const RANGE_BODY_BYTES = 56;
+export const MOVE_BODY_BYTES = 20;
 
 const EMPTY_BYTES = new Uint8Array(0);
 const EMPTY_VIEW = new DataView(EMPTY_BYTES.buffer);
@@ -163,6 +171,13 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "range":
       writeRange(writer, op.request);
       break;
+    case "move":
+      writeMove(writer, op);
+      break;
+    case "abort":
+      writer.u32(KIND_ABORT);
+      writer.u32(op.tag);
+      break;
     case "txn":
       writer.u32(KIND_TXN);
       writeTxn(writer, op.txn);
@@ -183,6 +198,13 @@ function writePutHeader(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags:
     writer.u32(leaseLow(lease));
   }
   writer.raw(op.key);
+}
+
+function writeMove(writer: ByteWriter, { source: { start, end }, to, limit, strip, value }: TxnMove): void {
+  const flags = FLAG_INTERVAL | (end === undefined ? FLAG_NO_END : 0) | (value === undefined ? FLAG_IGNORE_VALUE : 0);
+  writer.u32(KIND_MOVE | (flags << 8));
+  for (const word of [start.length, end?.length ?? 0, to.length, limit, strip]) writer.u32(word);
+  for (const bytes of [start, end, to, value]) if (bytes !== undefined) writer.raw(bytes);
 }
 
 function writeRange(writer: ByteWriter, request: RangeRequest): void {
@@ -214,8 +236,10 @@ function encodeUpperBound(revision: number | undefined): number {
  * Decodes a transaction that spans all of `bytes` and aliases them. Returns the reason if they are
  * not a valid transaction. Never throws.
  */
-export function readTxn(bytes: Uint8Array): TxnCommand | RejectionCode {
-  return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
+export function readTxn(bytes: Uint8Array, featureLevel: number = FEATURE_LEVEL): TxnCommand | RejectionCode {
+  const reader = new TxnReader();
+  reader.featureLevel = featureLevel;
+  return reader.read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
 }
 
 /**
@@ -223,6 +247,8 @@ export function readTxn(bytes: Uint8Array): TxnCommand | RejectionCode {
  * leave the reason in `#rejection`.
  */
 export class TxnReader {
+  /** Anything newer than this level is malformed, as it is for a member that does not know it. */
+  featureLevel: number = FEATURE_LEVEL;
   #rejection: RejectionCode = "malformed";
   #bytes: Uint8Array = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
@@ -291,6 +317,7 @@ export class TxnReader {
     const valueBytes = view.getUint32(at + 12, true);
     const keyAt = at + COMPARE_HEADER_BYTES;
     if (target === undefined || result === undefined || view.getUint8(at + 3) !== 0) return undefined;
+    if (target === "count" && this.featureLevel < MOVE_FEATURE_LEVEL) return undefined;
     if (keyBytes + endBytes + valueBytes > end - keyAt || (target !== "value" && valueBytes > 0)) return undefined;
     const where = this.#where(flags, keyAt, keyBytes, endBytes);
     if (where === undefined) return undefined;
@@ -348,6 +375,11 @@ export class TxnReader {
       }
       case KIND_RANGE:
         return this.#range(at, bodyAt, end, flags);
+      case KIND_MOVE:
+        return this.featureLevel < MOVE_FEATURE_LEVEL ? undefined : this.#move(bodyAt, end, flags);
+      case KIND_ABORT:
+        if (this.featureLevel < MOVE_FEATURE_LEVEL || flags !== 0 || end - bodyAt !== 4) return undefined;
+        return { kind: "abort", tag: this.#view.getUint32(bodyAt, true) };
       case KIND_TXN: {
         if (flags !== 0) return undefined;
         this.#at = bodyAt;
@@ -399,6 +431,28 @@ export class TxnReader {
     if (keyBytes + endBytes !== end - keyAt) return undefined;
     const where = this.#where(flags & ~FLAG_PREV_KV, keyAt, keyBytes, endBytes);
     return where === undefined ? undefined : { kind: "delete", where, prevKv: (flags & FLAG_PREV_KV) !== 0 };
+  }
+
+  #move(bodyAt: number, end: number, flags: number): TxnMove | undefined {
+    const view = this.#view;
+    const keyAt = bodyAt + MOVE_BODY_BYTES;
+    if (keyAt > end) return undefined;
+    const keyBytes = view.getUint32(bodyAt, true);
+    const endBytes = view.getUint32(bodyAt + 4, true);
+    const toAt = keyAt + keyBytes + endBytes;
+    const valueAt = toAt + view.getUint32(bodyAt + 8, true);
+    const keepsValue = (flags & FLAG_IGNORE_VALUE) !== 0;
+    if (valueAt > end || (keepsValue && valueAt < end)) return undefined;
+    const source = this.#where(flags & ~FLAG_IGNORE_VALUE, keyAt, keyBytes, endBytes);
+    if (source === undefined || isOneKey(source)) return undefined;
+    return {
+      kind: "move",
+      source,
+      limit: view.getUint32(bodyAt + 12, true),
+      strip: view.getUint32(bodyAt + 16, true),
+      to: this.#bytes.subarray(toAt, valueAt),
+      value: keepsValue ? undefined : this.#bytes.subarray(valueAt, end),
+    };
   }
 
   #range(at: number, bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {

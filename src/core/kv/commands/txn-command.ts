@@ -5,10 +5,13 @@
  * The byte arrays are views into memory owned by the caller or by the encoded command.
  */
 import type { RangeRequest } from "./range-request.ts";
-import type { KeyInterval } from "../../bytes.ts";
+import { prefixEnd, type KeyInterval } from "../../bytes.ts";
 
-/** The field of a key that a comparison tests. */
-export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
+/** The feature level that adds the "move" and "abort" operations and the "count" comparison. */
+export const MOVE_FEATURE_LEVEL = 2;
+
+/** The field of a key that a comparison tests, or the number of live keys. */
+export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease" | "count";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 
 /**
@@ -21,7 +24,7 @@ export interface TxnCompare {
   readonly where: Uint8Array | KeyInterval;
   readonly target: CompareTarget;
   readonly result: CompareResult;
-  /** The operand if `target` is the version or a revision. */
+  /** The operand if `target` is the version, a revision or the count. */
   readonly number: number;
   /** The operand if `target` is the value. Compared lexicographically as unsigned bytes. */
   readonly value: Uint8Array;
@@ -73,13 +76,30 @@ export interface TxnRange {
   readonly request: RangeRequest;
 }
 
+/** Renames the lowest `limit` keys of `source` by replacing their first `strip` bytes with `to`. The new keys have no lease. */
+export interface TxnMove {
+  readonly kind: "move";
+  readonly source: KeyInterval;
+  readonly limit: number;
+  readonly strip: number;
+  readonly to: Uint8Array;
+  /** If undefined, each key keeps its value. */
+  readonly value: Uint8Array | undefined;
+}
+
+/** Rejects the whole transaction if it is on the chosen path. The rejection carries `tag`. */
+export interface TxnAbort {
+  readonly kind: "abort";
+  readonly tag: number;
+}
+
 /** A nested transaction. */
 export interface TxnNested {
   readonly kind: "txn";
   readonly txn: TxnCommand;
 }
 
-export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnNested;
+export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnMove | TxnAbort | TxnNested;
 
 /** Runs the operations of `success` if every comparison holds, else those of `failure`. */
 export interface TxnCommand {
@@ -118,4 +138,23 @@ export function oldestReadRevision({ success, failure }: TxnCommand, readableFro
 /** Returns whether the target is a single key rather than an interval. */
 export function isOneKey(where: Uint8Array | KeyInterval): where is Uint8Array {
   return "length" in where;
+}
+
+/** Returns the interval of all keys that a move could create. */
+export function destinationOf({ to }: TxnMove): KeyInterval {
+  // A Buffer's slice() would not copy.
+  return { start: to, end: prefixEnd(new Uint8Array(to)) };
+}
+
+/** Returns whether any operation in either branch, at any depth, satisfies the predicate. */
+export function hasOp({ success, failure }: TxnCommand, predicate: (op: TxnCommandOp) => boolean): boolean {
+  const matches = (op: TxnCommandOp): boolean => predicate(op) || (op.kind === "txn" && hasOp(op.txn, predicate));
+  return success.some(matches) || failure.some(matches);
+}
+
+/** Returns the lowest feature level at which members understand the transaction. */
+export function featureLevelOfTxn(txn: TxnCommand): number {
+  const counts = ({ compare }: TxnCommand): boolean => compare.some(({ target }) => target === "count");
+  const isNew = (op: TxnCommandOp): boolean => op.kind === "move" || op.kind === "abort" || (op.kind === "txn" && counts(op.txn));
+  return counts(txn) || hasOp(txn, isNew) ? MOVE_FEATURE_LEVEL : 1;
 }

@@ -5,16 +5,33 @@
  *
  * The duplicate-key rule: no path through the nested transactions may put a key twice, or both put
  * and delete it, in either order. The two branches of a transaction are mutually exclusive, so they
- * may write the same keys. Deletions may overlap. An increment counts as a put.
+ * may write the same keys. Deletions may overlap. An increment counts as a put. The source and
+ * the destination of a move may overlap neither each other nor any other write.
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, singleKeyInterval, type KeyInterval } from "../../bytes.ts";
-import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../../limits.ts";
+import {
+  COMMAND_BYTES_MAX,
+  KEY_BYTES_MAX,
+  MOVE_KEYS_MAX,
+  MOVE_VALUE_BYTES_MAX,
+  TXN_DEPTH_MAX,
+  TXN_OPS_CEILING,
+} from "../../limits.ts";
 import { isTtl } from "../limit-checks.ts";
 import type { RejectionCode } from "../rejections.ts";
 import { canonicalLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
-import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
+import {
+  destinationOf,
+  isOneKey,
+  type TxnMove,
+  type TxnCommand,
+  type TxnCompare,
+  type TxnCommandOp,
+  type TxnIncrement,
+  type TxnPut,
+} from "./txn-command.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `opsMax` limits the
@@ -94,9 +111,21 @@ function checkOp(op: TxnCommandOp, opsRemaining: number, depth: number, counts: 
       return isValidKey(op.key) ? undefined : "keyBytes";
     case "range":
       return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
+    case "move":
+      counts.puts++;
+      counts.deletions++;
+      return checkMove(op);
+    case "abort":
+      return undefined;
     case "txn":
       return checkBranches(op.txn, opsRemaining, depth + 1, counts);
   }
+}
+
+function checkMove({ source, limit, strip, to, value }: TxnMove): RejectionCode | undefined {
+  if (limit < 1 || limit > MOVE_KEYS_MAX || strip > KEY_BYTES_MAX || (value?.length ?? 0) > MOVE_VALUE_BYTES_MAX)
+    return "malformed";
+  return isValidKey(to) ? checkWhere(source) : "keyBytes";
 }
 
 function checkPut(op: TxnPut): RejectionCode | undefined {
@@ -140,6 +169,8 @@ interface BranchDeletion {
 interface Writes {
   readonly puts: readonly BranchPut[];
   readonly deletions: readonly BranchDeletion[];
+  /** The sources and destinations of moves. */
+  readonly moved: readonly BranchDeletion[];
 }
 
 /**
@@ -152,18 +183,23 @@ interface Writes {
 function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   const puts: BranchPut[] = [];
   const deletions: BranchDeletion[] = [];
+  const moved: BranchDeletion[] = [];
   for (let opIndex = 0; opIndex < ops.length; opIndex++) {
     const op = ops[opIndex]!;
     if (op.kind === "put" || op.kind === "increment") {
       puts.push({ key: op.key, opIndex });
     } else if (op.kind === "delete") {
       deletions.push({ interval: isOneKey(op.where) ? singleKeyInterval(op.where) : op.where, opIndex });
+    } else if (op.kind === "move") {
+      if (isNonEmpty(op.source)) moved.push({ interval: op.source, opIndex });
+      moved.push({ interval: destinationOf(op), opIndex });
     } else if (op.kind === "txn") {
       const success = collectWrites(op.txn.success);
       const failure = collectWrites(op.txn.failure);
       if (success === undefined || failure === undefined) return undefined;
       for (const key of uniqueKeys([...success.puts, ...failure.puts])) puts.push({ key, opIndex });
       for (const interval of mergeIntervals([...success.deletions, ...failure.deletions])) deletions.push({ interval, opIndex });
+      for (const interval of mergeIntervals([...success.moved, ...failure.moved])) moved.push({ interval, opIndex });
     }
   }
   if (puts.length > 1) {
@@ -175,7 +211,34 @@ function collectWrites(ops: readonly TxnCommandOp[]): Writes | undefined {
   for (const deletion of deletions) {
     if (overlapsPut(deletion, puts)) return undefined;
   }
-  return { puts, deletions };
+  if (moved.length > 0 && (moved.some((move) => overlapsPut(move, puts)) || overlapsMove(moved, deletions))) return undefined;
+  return { puts, deletions, moved };
+}
+
+/** Returns whether a move's interval overlaps another one, or a deletion from another operation. Sorts `moved`. */
+function overlapsMove(moved: BranchDeletion[], deletions: readonly BranchDeletion[]): boolean {
+  moved.sort((left, right) => compareBytes(left.interval.start, right.interval.start));
+  if (moved.some(({ interval }, at) => at > 0 && endsAfter(moved[at - 1]!.interval, interval.start))) return true;
+  return deletions.some(({ interval, opIndex }) => {
+    if (!isNonEmpty(interval)) return false;
+    let low = 0;
+    for (let high = moved.length; low < high;) {
+      const middle = (low + high) >>> 1;
+      if (endsAfter(moved[middle]!.interval, interval.start)) high = middle;
+      else low = middle + 1;
+    }
+    for (; low < moved.length && endsAfter(interval, moved[low]!.interval.start); low++)
+      if (moved[low]!.opIndex !== opIndex) return true;
+    return false;
+  });
+}
+
+function endsAfter({ end }: KeyInterval, key: Uint8Array): boolean {
+  return end === undefined || compareBytes(key, end) < 0;
+}
+
+function isNonEmpty(interval: KeyInterval): boolean {
+  return endsAfter(interval, interval.start);
 }
 
 function byKey(left: BranchPut, right: BranchPut): number {
@@ -188,7 +251,6 @@ function uniqueKeys(puts: BranchPut[]): Uint8Array[] {
 }
 
 function mergeIntervals(deletions: BranchDeletion[]): KeyInterval[] {
-  const isNonEmpty = ({ start, end }: KeyInterval): boolean => end === undefined || compareBytes(start, end) < 0;
   const sorted = deletions.map(({ interval }) => interval).filter(isNonEmpty);
   sorted.sort((left, right) => compareBytes(left.start, right.start));
   const merged: KeyInterval[] = [];

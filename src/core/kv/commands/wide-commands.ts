@@ -51,7 +51,10 @@ function estimateOpsBytes(ops: readonly TxnCommandOp[]): number {
 function estimateKvBytes(op: TxnCommandOp): number {
   switch (op.kind) {
     case "increment":
+    case "abort":
       return 0;
+    case "move":
+      return op.limit * (KV_BYTES + op.to.length + RANGE_KEY_SUFFIX_BYTES);
     case "get":
       return KV_BYTES + op.key.length;
     case "put":

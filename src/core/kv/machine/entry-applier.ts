@@ -299,6 +299,7 @@ export class EntryApplier {
   #beginTxn(): void {
     const context = this.#context;
     const { data, results } = context;
+    this.#txnReader.featureLevel = context.featureLevel;
     const txn = context.commands.txn(this.#txnReader);
     if (typeof txn === "string") return context.reject(txn);
     const rejection = checkTxn(txn, TXN_OPS_CEILING);

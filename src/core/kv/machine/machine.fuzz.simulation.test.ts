@@ -68,6 +68,11 @@ class CommandGenerator {
   }
 
   op(depth: number): TxnCommandOp {
+    if (this.#draw(40) === 0) return { kind: "abort", tag: this.#draw(3) };
+    if (this.#draw(6) === 0) {
+      const value = this.pick([undefined, text("moved")]);
+      return { kind: "move", source: this.interval(), limit: 1 + this.#draw(3), strip: this.#draw(3), to: this.key(), value };
+    }
     const choice = this.#draw(depth > 2 ? 9 : 11);
     if (choice < 5) {
       const keep = this.#draw(6);
@@ -102,7 +107,7 @@ class CommandGenerator {
     const ops = (): TxnCommandOp[] => Array.from({ length: this.#draw(4) }, () => this.op(depth));
     const compare = Array.from({ length: this.#draw(2) }, () => ({
       where: this.#draw(2) === 0 ? this.key() : this.interval(),
-      target: this.pick(["version", "value", "lease", "modRevision"] as const),
+      target: this.pick(["version", "value", "lease", "modRevision", "count"] as const),
       result: this.pick(["equal", "not", "less", "greater"] as const),
       number: this.#draw(5),
       value: this.value(),

@@ -16,8 +16,9 @@ import {
   type UsageCounter,
 } from "../state/usage-counters.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
+import type { MovedKey } from "./txn-move.ts";
 
-/** Call put() and delete() for each operation on the chosen path, then step() until `isDone`. */
+/** Call put(), move() and delete() for each operation on the chosen path, then step() until `isDone`. */
 export class TxnGrowth {
   isDone = false;
   readonly #data: MvccStore;
@@ -37,6 +38,16 @@ export class TxnGrowth {
   put({ key, value, ignoreValue }: Pick<TxnPut, "key" | "value" | "ignoreValue">): void {
     if (ignoreValue) return;
     const { keys, bytes } = this.#data.growthOf(key, value.length);
+    this.#add(key, keys, bytes);
+  }
+
+  /** A move is net zero for a counter that covers both of its keys, except for the change in size. */
+  move({ from, to, valueBytes }: MovedKey): void {
+    this.#add(to, 1, to.length + valueBytes);
+    this.#deleted.push(from);
+  }
+
+  #add(key: Uint8Array, keys: number, bytes: number): void {
     for (const counter of this.#data.usageCounters.forKey(key)) {
       if (!limitAppliesTo(counter, this.#user)) continue;
       const growth = this.#growths.get(counter);

@@ -3,7 +3,7 @@
  * single revision. Nested transactions are evaluated only along the chosen path, and against the
  * same state: the one before the transaction.
  */
-import { compareBytes, commonPrefixLength } from "../../bytes.ts";
+import { compareBytes, commonPrefixLength, type KeyInterval } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { isOneKey, type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../commands/txn-command.ts";
@@ -28,33 +28,36 @@ export class TxnPlanner {
   readonly root: PlannedTxn;
   /**
    * The number of keys scanned in intervals, plus the cost of comparing their values. Identical on
-   * all members if `isExclusive` is true.
+   * all members for a transaction in the log.
    */
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
   readonly #isExclusive: boolean;
+  readonly #isNewest: (() => boolean) | undefined;
   /** Stack of undecided transactions. The last one is being evaluated. */
   readonly #undecided: PlannedTxn[];
   #compareIndex = 0;
   /** Set while the comparison at `#compareIndex` is partway through scanning an interval. */
   #cursor: TableCursor | undefined = undefined;
   #hasMatchedKey = false;
+  #countedKeys = 0;
   /** The number of value bytes that the last comparison examined. */
   #comparedBytes = 0;
 
   /**
-   * `isExclusive` means that nothing is written during planning, so the newest records are the ones at
-   * `revision`.
+   * `isNewest` returns whether the newest records are the ones at `revision`. It is undefined if nothing is
+   * written during planning.
    */
   constructor(
     table: Table,
     txn: TxnCommand,
-    { revision, isExclusive }: { readonly revision: number; readonly isExclusive: boolean },
+    { revision, isNewest }: { readonly revision: number; readonly isNewest: (() => boolean) | undefined },
   ) {
     this.#table = table;
     this.#revision = revision;
-    this.#isExclusive = isExclusive;
+    this.#isExclusive = isNewest === undefined;
+    this.#isNewest = isNewest;
     this.root = createPlan(txn);
     this.#undecided = [this.root];
   }
@@ -106,6 +109,7 @@ export class TxnPlanner {
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
+    if (compare.target === "count") return this.#evaluateCount(compare, compare.where);
     if (this.#cursor === undefined) {
       this.#cursor = table.cursor(compare.where, "ascending", this.#isExclusive ? "live" : "all");
       this.#hasMatchedKey = false;
@@ -117,6 +121,18 @@ export class TxnPlanner {
     if (ref === 0) return undefined;
     this.#hasMatchedKey = true;
     return this.#holds(compare, ref) ? undefined : false;
+  }
+
+  /** The index counts only the newest records, so a read that a write has overtaken scans instead. */
+  #evaluateCount({ result, number }: TxnCompare, interval: KeyInterval): boolean | undefined {
+    if (this.#cursor === undefined) {
+      if (this.#isNewest?.() !== false) return matchesResult(result, this.#table.count(interval) - number);
+      this.#cursor = this.#table.cursor(interval, "ascending", "all");
+      this.#countedKeys = 0;
+    }
+    const newest = this.#cursor.next();
+    if (this.#asOf(newest) !== 0) this.#countedKeys++;
+    return newest === 0 || this.#countedKeys > number ? matchesResult(result, this.#countedKeys - number) : undefined;
   }
 
   /** Returns the live record as of the revision, or 0 if there is none. */
@@ -138,6 +154,8 @@ export class TxnPlanner {
       }
       case "lease":
         return matchesResult(result, compareLeases(ref === 0 ? undefined : table.lease(ref), compare.lease));
+      case "count":
+        return matchesResult(result, (ref === 0 ? 0 : 1) - compare.number);
       case "version":
         return matchesResult(result, (ref === 0 ? 0 : table.version(ref)) - compare.number);
       case "createRevision":

@@ -20,17 +20,19 @@ import { RangeReader } from "../reads/range-reader.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { MvccStore } from "../state/mvcc-store.ts";
 import type { RecordRef, Table } from "../table/table.ts";
-import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
+import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_MOVE, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
 import {
   isOneKey,
   type TxnCommand,
   type TxnDelete,
   type TxnCommandOp,
   type TxnIncrement,
+  type TxnMove,
   type TxnPut,
 } from "../commands/txn-command.ts";
 import type { KeyWriter, PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
+import { planMove, type MovePlan } from "./txn-move.ts";
 import { TxnPlanner, type PlannedTxn } from "./txn-planner.ts";
 import { TxnScanCost } from "./txn-scan-cost.ts";
 import { OP_RESULT_MORE, OP_RESULT_SUCCEEDED, closeOpResult, openOpResult } from "../results/txn-result.ts";
@@ -67,7 +69,7 @@ export interface TxnRejection {
   readonly code: RejectionCode;
   /**
    * For "compacted" the first readable revision, for "future" the current one, for "userLeasesMax"
-   * the user's limit. It is undefined for all other codes, which have a fixed limit.
+   * the user's limit, for "aborted" the tag. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;
   readonly lease: string | undefined;
@@ -123,6 +125,9 @@ export class TxnExecutor implements PreviousSink {
   #bytes = 0;
   #plannedKeptBytes = 0;
   #leases: LeaseParams[] | undefined = undefined;
+  /** The keys of each move on the path, selected in the "check" phase. */
+  #moves: Map<TxnMove, MovePlan> | undefined = undefined;
+  #movedKeys = 0;
   /** The extra cost of the current operation, in records. */
   #extraCost = 0;
   #resultItems = 0;
@@ -140,7 +145,7 @@ export class TxnExecutor implements PreviousSink {
   constructor(context: TxnContext, txn: TxnCommand, growth?: TxnGrowth) {
     this.#growth = growth;
     this.#context = context;
-    this.#planner = new TxnPlanner(context.data.table, txn, { revision: context.revision, isExclusive: this.#blocksLog });
+    this.#planner = new TxnPlanner(context.data.table, txn, { revision: context.revision, isNewest: context.isNewest });
     this.#results = context.results;
     this.#resultsStart = context.results?.length ?? 0;
   }
@@ -301,6 +306,48 @@ export class TxnExecutor implements PreviousSink {
     if (op.kind === "put" || op.kind === "increment") this.#checkWrite(op);
     else if (op.kind === "range") this.#checkRange(op.request);
     else if (op.kind === "delete") this.#growth?.delete(op.where);
+    else if (op.kind === "move") this.#checkMove(op);
+    else if (op.kind === "abort") this.#reject("aborted", undefined, op.tag);
+  }
+
+  #checkMove(op: TxnMove): void {
+    const plan = planMove(this.#context.data, op, this.#context.keptBytesMax - this.#plannedKeptBytes);
+    if (typeof plan === "string") return this.#reject(plan);
+    this.#movedKeys += plan.keys.length;
+    if (this.#movedKeys > TXN_KEYS_MAX) return this.#reject("txnKeys");
+    (this.#moves ??= new Map()).set(op, plan);
+    this.#plannedKeptBytes += plan.copiedBytes;
+    this.#bytes += plan.copiedBytes;
+    this.#extraCost += plan.keys.length + (plan.copiedBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2);
+    if (this.#growth !== undefined) for (const moved of plan.keys) this.#growth.move(moved);
+  }
+
+  /** Unlike a put, a move is credited with the keys that it deletes. */
+  #measureMove(op: TxnMove): void {
+    const { data } = this.#context;
+    const { keys } = this.#moves!.get(op)!;
+    for (const { from, to, valueBytes } of keys)
+      this.#bytes += Math.max(0, to.length - from.length + data.growthOf(from, valueBytes).bytes);
+    this.#extraCost += keys.length;
+  }
+
+  #move(op: TxnMove): void {
+    const { data } = this.#context;
+    const revision = this.#context.revision + 1;
+    const { keys, more, copiedBytes } = this.#moves!.get(op)!;
+    this.#openResult(KIND_MOVE);
+    for (const { from, to } of keys) {
+      const ref = data.live(from);
+      // Copy a kept value, because the deletion would invalidate a view of it.
+      const value = op.value ?? data.table.value(ref).slice();
+      data.delete(ref, revision, "request");
+      data.put(to, value, revision, undefined);
+      if (this.#results !== undefined) this.#addResultKv(data.live(to));
+    }
+    this.changed ||= keys.length > 0;
+    this.keptBytes += copiedBytes;
+    this.#extraCost += 2 * keys.length + (copiedBytes >>> TXN_COPY_BYTES_PER_RECORD_LOG2);
+    this.#closeResult(more ? OP_RESULT_MORE : 0, keys.length);
   }
 
   #checkRange(request: RangeRequest): void {
@@ -335,6 +382,7 @@ export class TxnExecutor implements PreviousSink {
 
   /** Computes how much the operation grows the data, without crediting the transaction's own deletions. */
   #measure(op: TxnCommandOp): void {
+    if (op.kind === "move") return this.#measureMove(op);
     if ((op.kind !== "put" && op.kind !== "increment") || !this.#prepare(op)) return;
     const { key, value } = this.#writer;
     const { keys, bytes } = this.#context.data.growthOf(key, value.length);
@@ -353,6 +401,9 @@ export class TxnExecutor implements PreviousSink {
         return this.#get(op.key);
       case "range":
         return this.#beginRange(op.request);
+      case "move":
+        return this.#move(op);
+      case "abort":
       case "txn":
     }
   }

@@ -120,7 +120,7 @@ function evaluateComparesLate(run: object): void {
     if (phase === "run") {
       const planner = new TxnPlanner(context.data.table, plan.nested[nested]!.txn, {
         revision: (run as { readonly revision: number }).revision,
-        isExclusive: true,
+        isNewest: undefined,
       });
       planner.step(1_000);
       plan.nested[nested] = planner.root as LatePlan;

@@ -47,6 +47,13 @@ export function toTxnCommand(txn: ModelTxn): TxnCommand {
         return { kind: "increment", key: bytesOf(op.key), by: op.by, lease: op.lease, ttlMs: op.ttlMs };
       case "delete":
         return { kind: "delete", where: where(op), prevKv: op.prevKv ?? false };
+      case "move": {
+        const { limit, strip } = op;
+        const value = op.value === undefined ? undefined : bytesOf(op.value);
+        return { kind: "move", source: intervalOf(op.start, op.end), limit, strip, to: bytesOf(op.to), value };
+      }
+      case "abort":
+        return { kind: "abort", tag: op.tag };
       case "get":
         return { kind: "get", key: bytesOf(op.key) };
       case "range": {
@@ -72,7 +79,7 @@ export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
   }
 }
 
-const KINDS = ["", "put", "delete", "get", "range", "txn", "increment"];
+const KINDS = ["", "put", "delete", "get", "range", "txn", "increment", "move"];
 
 /** Converts a result's responses to the model's form. */
 export function toModelResults(results: ResultReader, convertKv: (kv: UnpackedKv) => ModelKv): ModelOpResult[] {
@@ -120,6 +127,7 @@ const compare: fc.Arbitrary<ModelCompare> = fc
         "modRevision" as const,
         "value" as const,
         "lease" as const,
+        "count" as const,
       ),
       result: fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const),
       number: fc.oneof(fc.integer({ min: -1, max: 3 }), fc.integer({ min: 0, max: 30 })),
@@ -168,6 +176,18 @@ export const increment: fc.Arbitrary<ModelIncrement> = fc.oneof(
   fc.record({ op: fc.constant("increment" as const), key, by, lease }),
 );
 
+const move: fc.Arbitrary<ModelOp> = fc
+  .tuple(
+    fc.oneof(bounds, fc.constantFrom({ start: "a", end: "b" }, { start: "a", end: "c" }, { start: "c", end: undefined })),
+    fc.record({
+      limit: fc.integer({ min: 1, max: 3 }),
+      strip: fc.constantFrom(0, 1, 1, 2),
+      to: fc.constantFrom("a", "b", "c", "d", "\xff"),
+      value: fc.option(value, { nil: undefined, freq: 2 }),
+    }),
+  )
+  .map(([source, rest]) => ({ op: "move" as const, ...source, ...rest }));
+
 const write: fc.Arbitrary<ModelOp> = fc.oneof(
   { weight: 1, arbitrary: increment },
   { weight: 2, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ttlMs }) },
@@ -192,16 +212,22 @@ const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({
   ops: fc.array(
     fc.oneof(
       { depthSize: "small", withCrossShrink: true },
-      { weight: 4, arbitrary: write },
-      { weight: 3, arbitrary: read },
-      { weight: 2, arbitrary: tie("txn").map((nested) => ({ op: "txn" as const, txn: nested })) },
+      { weight: 16, arbitrary: write },
+      { weight: 12, arbitrary: read },
+      { weight: 3, arbitrary: move },
+      { weight: 1, arbitrary: fc.record({ op: fc.constant("abort" as const), tag: fc.nat(3) }) },
+      { weight: 8, arbitrary: tie("txn").map((nested) => ({ op: "txn" as const, txn: nested })) },
     ),
     { maxLength: 4, depthIdentifier: "txn" },
   ),
   txn: fc.record({ compare: fc.array(compare, { maxLength: 2 }), success: tie("ops"), failure: tie("ops") }),
 }));
 
-export const txn: fc.Arbitrary<ModelTxn> = anyTxn;
+export const txn: fc.Arbitrary<ModelTxn> = fc.oneof(
+  { weight: 5, arbitrary: anyTxn },
+  // Among other writes, most moves overlap one.
+  { weight: 1, arbitrary: fc.tuple(move, read).map((success) => ({ compare: [], success, failure: [] })) },
+);
 
 export const readOnlyTxn: fc.Arbitrary<ModelTxn> = fc.record({
   compare: fc.array(compare, { maxLength: 2 }),

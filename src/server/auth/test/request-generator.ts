@@ -141,13 +141,19 @@ export class RequestGenerator {
         }),
         () => ({ kind: "increment", key: this.#key(BOTH), by: 1, ...noExpiry }),
         () => ({ kind: "delete", where: this.#target(written), prevKv }),
+        () => ({ kind: "move", source: this.#interval(BOTH), to: this.#prefix(BOTH, ""), limit: 1, strip: 0, value: undefined }),
+        () => this.#withAccess("user", { kind: "abort", tag: 0 } as const),
         () => this.#withAccess("user", { kind: "txn", txn: this.#txn(depth + 1, false) } as const),
       ];
-      return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 6 : 5));
+      return this.#oneOf(...kinds.slice(0, isReadOnly ? 2 : depth < 3 ? 8 : 7));
     };
     const equal = { target: "version", result: "equal", number: 0, value: EMPTY, lease: undefined } as const;
     return {
-      compare: this.#listOf(() => ({ ...equal, where: this.#target(READ) })),
+      compare: this.#listOf(() => ({
+        ...equal,
+        target: this.#random.pick(["version", "count"] as const),
+        where: this.#target(READ),
+      })),
       success: this.#listOf(op),
       failure: this.#listOf(op),
     };

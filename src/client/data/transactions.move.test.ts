@@ -1,0 +1,82 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { CommandBatch } from "../../core/kv/commands/command.ts";
+import { packTxn } from "../../core/kv/commands/txn-codec.ts";
+import { KvMachine } from "../../core/kv/machine/machine.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import { createTable } from "../../core/kv/table/packed-table.ts";
+import type { Engine } from "../../engine/engine.ts";
+import { createTestCluster } from "../../testing/test-cluster.ts";
+import { toTxnCommand } from "../calls/txn-arguments.ts";
+import type { MoveOp, Txn } from "../transaction.ts";
+
+const CLAIM = { move: { prefix: "todo/" }, limit: 2, strip: 5, to: "doing/" } satisfies MoveOp;
+
+async function open(context: TestContext): Promise<Engine> {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  return await cluster.leader();
+}
+
+test("a move renames the lowest keys, also in a namespace, and a count guards it", async (context) => {
+  const engine = await open(context);
+  for (const client of [engine, engine.namespace("é/")]) {
+    const large = "x".repeat(10_000);
+    await Promise.all([client.put("todo/c", "3"), client.put("todo/a", large, { ttlMs: 60_000 }), client.put("todo/b", "2")]);
+    const txn = { compare: [{ range: { prefix: "doing/" }, count: { lessThan: 2 } }], success: [CLAIM] } as const;
+    const first = await client.txn(txn);
+    assert.ok(first.succeeded && first.results[0].more);
+    assert.deepEqual(
+      first.results[0].kvs.map((kv) => [kv.key, kv.text(), kv.lease, kv.modRevision]),
+      [
+        ["doing/a", large, undefined, first.revision],
+        ["doing/b", "2", undefined, first.revision],
+      ],
+    );
+    assert.equal((await client.txn(txn)).succeeded, false);
+    assert.equal((await client.txn({ compare: [{ range: { prefix: "todo/" }, count: 1 }] })).succeeded, true);
+    await client.put("doing/c", "");
+    await assert.rejects(client.txn({ success: [CLAIM] }), { code: "ALREADY_EXISTS", mayHaveApplied: false });
+    for (const invalid of [{ strip: -1 }, { strip: 7 }, { limit: 1_001 }, { to: "" }, { to: "todo/x" }, { value: large }])
+      await assert.rejects(client.txn({ success: [{ ...CLAIM, ...invalid }] }), { code: "INVALID_ARGUMENT" });
+  }
+});
+
+test("an abort in a nested transaction rejects the outer one with the caller's error", async (context) => {
+  const engine = await open(context);
+  const veto = { txn: { failure: [{ abort: () => new Error("first") }], success: [{ abort: () => new Error("second") }] } };
+  await assert.rejects(engine.txn({ success: [{ put: "a", value: "" }, veto] }), { message: "second" });
+  assert.equal(await engine.get("a"), undefined);
+});
+
+test("a move is charged to the limits of its destination and credited to those of its source", async (context) => {
+  const engine = await open(context);
+  await Promise.all(["q/todo/a", "q/todo/b", "q/todo/c"].map((key) => engine.put(key, "")));
+  await engine.auth.setLimits({ prefix: "q/" }, { keysMax: 3 });
+  await engine.auth.setLimits({ prefix: "q/doing/" }, { keysMax: 2 });
+  const client = engine.namespace("q/");
+  await client.txn({ success: [CLAIM] });
+  await assert.rejects(client.txn({ success: [CLAIM] }), { code: "NO_SPACE", message: /q\/doing\// });
+});
+
+test("an entry of feature level 1 treats move, abort and count as malformed, as the previous version does", () => {
+  const txns: Txn[] = [
+    { success: [CLAIM] },
+    { failure: [{ abort: () => new Error("unused") }] },
+    { success: [{ txn: { compare: [{ range: { all: true }, count: 0 }] } }] },
+  ];
+  const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
+  for (const featureLevel of [1, 2]) {
+    for (const txn of txns) {
+      const batch = new CommandBatch();
+      batch.txn(packTxn(toTxnCommand(txn)));
+      const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
+      machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel, commands, count: 1 }, true);
+      assert.ok(machine.step(1_000));
+      const reader = new ResultReader(machine.results()!);
+      reader.next();
+      assert.equal(reader.rejection?.code, featureLevel === 1 ? "malformed" : undefined);
+    }
+  }
+});
