@@ -120,6 +120,11 @@ export interface Status {
   readonly revision: Revision;
   /** The oldest readable revision. */
   readonly compactRevision: Revision;
+  /**
+   * An estimate of that revision's age at the time of the latest write, which is how far back watches
+   * can resume. At most the time since the member started. Undefined against etcd.
+   */
+  readonly oldestRevisionAgeMs: number | undefined;
   readonly keys: number;
   /** Logical size of keys, values and history, as limited by `limits.dataBytesMax`. */
   readonly dataBytes: number;

@@ -28,6 +28,7 @@ export function inspect(
     appliedIndex: raft === undefined ? 0 : state.appliedIndex,
     revision: state.revision,
     compactRevision: state.kv?.readableFrom ?? 1,
+    oldestRevisionAgeMs: state.oldestRevisionAgeMs,
     keys: state.keys,
     dataBytes: state.usedBytes,
     dataBytesMax: options.dataBytesMax,

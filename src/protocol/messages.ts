@@ -303,6 +303,8 @@ export interface NodeInspection {
   readonly revision: number;
   /** The oldest readable revision. */
   readonly compactRevision: number;
+  /** Not reported by etcd or by version 0.2. */
+  readonly oldestRevisionAgeMs?: number | undefined;
   readonly keys: number;
   /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;

@@ -71,9 +71,15 @@ async function sendRequest<K extends RemoteResponse["kind"]>(
 }
 
 /** Resolves to the limits visible to the user, as currently known to the serving member. */
-export async function readLimits(remote: Remote, io: ProcessIo): Promise<readonly LimitStatus[]> {
-  const { inspection } = await sendRequest({ remote, io }, { inspect: true }, "inspect");
-  return toLimitStatuses(inspection.limits);
+async function readLimits(remote: Remote, io: ProcessIo): Promise<readonly LimitStatus[]> {
+  return toLimitStatuses((await inspectMember(remote, io)).limits);
+}
+
+export async function inspectMember(
+  remote: Remote,
+  io: ProcessIo,
+): Promise<(RemoteResponse & { readonly kind: "inspect" })["inspection"]> {
+  return (await sendRequest({ remote, io }, { inspect: true }, "inspect")).inspection;
 }
 
 async function setLimits(remote: Remote, io: ProcessIo, subject: LimitTarget, limits: UsageLimits): Promise<void> {

@@ -6,7 +6,8 @@ import { statusJson } from "./endpoint.ts";
 import { isJson, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { formatSize, formatTable } from "../output.ts";
-import { limitRows, limitsJson, readLimits } from "./limit.ts";
+import { toLimitStatuses } from "../../client/calls/limit-errors.ts";
+import { inspectMember, limitRows, limitsJson } from "./limit.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
 function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
@@ -18,6 +19,10 @@ function featureLevelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | u
     level,
     ["upgrade", outdated === "" ? "ready to finish: run d-engine upgrade finish" : `blocked by an older version on ${outdated}`],
   ];
+}
+
+function formatAge(ms: number): string {
+  return ms < 120_000 ? `${Math.round(ms / 1_000)} s` : `${Math.round(ms / 60_000)} min`;
 }
 
 /** Resolves to undefined if the user may not read all keys. */
@@ -50,12 +55,15 @@ export const status: CliCommand = {
       const unknownText = revision === 0 ? "unknown until this member has caught up" : undefined;
       const count = unknownText === undefined ? await countKeys(remote) : undefined;
       // A real etcd has neither feature levels nor limits.
-      const limits = unknownText !== undefined || response.featureLevels === undefined ? [] : await readLimits(remote, io);
+      const inspection =
+        unknownText !== undefined || response.featureLevels === undefined ? undefined : await inspectMember(remote, io);
+      const limits = toLimitStatuses(inspection?.limits ?? []);
+      const { compactRevision, oldestRevisionAgeMs } = inspection ?? {};
       const leader = members.find(({ ID }) => ID === response.leader);
       if (isJson(line, io)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", response }) as Record<string, unknown>;
         await io.print(
-          `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
+          `${JSON.stringify({ ...node, compactRevision, oldestRevisionAgeMs, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
         );
       } else {
         const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
@@ -72,6 +80,9 @@ export const status: CliCommand = {
                 .join(", "),
             ],
             ["revision", unknownText ?? String(revision)],
+            ...(oldestRevisionAgeMs === undefined
+              ? []
+              : [["history", `from revision ${compactRevision}, about ${formatAge(oldestRevisionAgeMs)} old`]]),
             ["keys", String(count ?? unknownText ?? "unknown (permission denied)")],
             ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
             ["on disk", formatSize(response.diskBytes || response.dbSize)],

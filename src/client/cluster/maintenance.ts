@@ -55,6 +55,7 @@ export class LocalMaintenance implements Maintenance {
       lastApplied: appliedIndex,
       revision,
       compactRevision,
+      oldestRevisionAgeMs: inspection.oldestRevisionAgeMs,
       keys,
       dataBytes,
       dataBytesMax,

@@ -73,6 +73,11 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
     ),
     gauge("etcd_debugging_mvcc_keys_total", "The number of keys.", node?.keys),
     gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision that has not been compacted.", node?.compactRevision),
+    gauge(
+      "d_engine_oldest_revision_age_seconds",
+      "Estimated age of the oldest revision that has not been compacted.",
+      node?.oldestRevisionAgeMs === undefined ? undefined : node.oldestRevisionAgeMs / 1e3,
+    ),
     gauge("etcd_debugging_mvcc_watcher_total", "The number of watches.", node?.watches),
     gauge("d_engine_disk_bytes", "Size of the WAL and the record store on disk in bytes.", node?.diskBytes),
     diskHistogram("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fdatasync calls.", "sync"),

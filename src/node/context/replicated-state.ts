@@ -144,6 +144,8 @@ export interface ReplicatedState extends PendingCalls {
   autoCompaction(clockMs: number): StateBatch | undefined;
   /** The lease clock reading at which autoCompaction() will next have something to propose, absent other changes. */
   readonly autoCompactionAt: number;
+  /** Undefined for a state without history. */
+  readonly oldestRevisionAgeMs?: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */
   readonly kv?: KvMachine;
   /**

@@ -146,3 +146,18 @@ test("all members compact the same history by age, even across leader changes", 
   assert.equal((await leader.get("k", { revision: revision - 5 }))?.text(), "25", "the last five revisions are retained");
   await cluster.close();
 });
+
+test("the age of the oldest revision shows when the revision limit shortens history", () => {
+  for (const ageMs of [3_600_000, Number.POSITIVE_INFINITY]) {
+    const machine = create();
+    const compactor = new AutoCompactor(rules({ ageMs, revisionsMax: 100 }), machine);
+    for (let second = 1; second <= 300; second++) {
+      put(machine, 1_000 * second);
+      compactor.observe(machine);
+      const batch = compactor.nextBatch(machine, 1_000 * second);
+      if (batch !== undefined) apply(machine, 1_000 * second, batch);
+      assert.equal(compactor.oldestRevisionAgeMs(machine), 1_000 * (machine.revision - machine.readableFrom));
+    }
+    assert.ok(machine.readableFrom > 100);
+  }
+});

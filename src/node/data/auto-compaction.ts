@@ -12,6 +12,7 @@
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import { HOUR_MS } from "../../host/time-units.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 import { HISTORY_SAMPLES_PER_PERIOD, HISTORY_SAMPLES_MAX, HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
@@ -50,7 +51,9 @@ export class AutoCompactor {
 
   constructor(policy: RetentionPolicy, machine: KvMachine) {
     this.#policy = policy;
-    this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, policy.ageMs / HISTORY_SAMPLES_PER_PERIOD);
+    // Without compaction by age, the samples serve only oldestRevisionAgeMs().
+    const periodMs = Number.isFinite(policy.ageMs) ? policy.ageMs : HOUR_MS;
+    this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, periodMs / HISTORY_SAMPLES_PER_PERIOD);
     this.reset(machine);
   }
 
@@ -86,6 +89,19 @@ export class AutoCompactor {
       if (sample.revision > readableFrom) return Math.min(sample.clockMs + ageMs, nextSampleAt);
     }
     return nextSampleAt;
+  }
+
+  /**
+   * Estimates how long before the last entry the oldest readable revision was written, by
+   * interpolating between samples. For a revision that precedes all samples, it is a lower bound.
+   */
+  oldestRevisionAgeMs({ readableFrom, clockMs, revision }: KvMachine): number {
+    const samples = [...this.#samples, { clockMs, revision }];
+    const at = samples.findIndex((sample) => sample.revision >= readableFrom);
+    const [before, after] = [samples[at - 1], samples[at]!];
+    if (before === undefined) return Math.round(clockMs - after.clockMs);
+    const fraction = (after.revision - readableFrom) / (after.revision - before.revision);
+    return Math.round(clockMs - after.clockMs + fraction * (after.clockMs - before.clockMs));
   }
 
   /** Returns what a leader should propose at this lease clock reading, if anything. */

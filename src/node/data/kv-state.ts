@@ -271,6 +271,10 @@ export class KvState implements ReplicatedState {
     return this.#compactor.nextBatch(this.#machine.kv, clockMs);
   }
 
+  get oldestRevisionAgeMs(): number {
+    return this.#compactor.oldestRevisionAgeMs(this.#machine.kv);
+  }
+
   get autoCompactionAt(): number {
     return this.#compactor.dueAt(this.#machine.kv);
   }
