@@ -14,7 +14,7 @@ export interface ErrorDetails {
   };
   TIMEOUT: {
     readonly timeoutMs: number;
-    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "connection";
+    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "connection";
     readonly holder?: string;
   };
   ABORTED: { readonly reason: unknown };
@@ -39,7 +39,7 @@ export interface ErrorDetails {
   CORRUPT: { readonly path: string; readonly offset: number; readonly expected: string; readonly found: string };
   COMPACTED: { readonly compactRevision: number };
   FUTURE_REVISION: { readonly currentRevision: number };
-  NOT_FOUND: { readonly what: "key" | "lease" | "member" | "user" | "role" | "permission"; readonly id: string };
+  NOT_FOUND: { readonly what: "key" | "lease" | "member" | "user" | "role" | "permission" | "job"; readonly id: string };
   ALREADY_EXISTS: { readonly what: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
   /**
    * The cluster cannot do this in its current state, for example because it would lose quorum or a

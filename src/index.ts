@@ -101,6 +101,27 @@ export type {
   SingletonOptions,
   SkippedRun,
 } from "./client/job.ts";
+export type {
+  AddOptions,
+  AddResult,
+  Backoff,
+  JobError,
+  JobInfo,
+  JobPage,
+  JobPolicy,
+  JobState,
+  ListJobsOptions,
+  Queue,
+  QueueCounts,
+  QueueHandler,
+  QueueJob,
+  QueueJobContext,
+  QueueOptions,
+  QueueWorker,
+  Retention,
+  WorkerStats,
+  WorkOptions,
+} from "./client/queue.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type { BaseView, View, ViewChange } from "./client/view.ts";
 export type {

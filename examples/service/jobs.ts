@@ -1,4 +1,4 @@
-/** Jobs that run on one replica at a time. Every replica starts all of them. */
+/** Background work. Every replica starts all of it, and each job or occurrence runs on one of them. */
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "d-engine";
@@ -7,13 +7,11 @@ import type { Shop } from "./shop.ts";
 /** Failover delay after a replica dies. */
 export const TTL_MS = 3_000;
 
-export function startJobs({ client, outbox }: Shop): void {
-  client.singleton("jobs/delivery", { ttlMs: TTL_MS }, async (job) => {
-    for await (const event of outbox.watch({ initial: true, signal: job.signal })) {
-      if (event.kind !== "put") continue;
-      // A real shop would send an email here. A crash before the next line would send it twice.
-      await job.txn({ success: [outbox.deleteOp(event.item.id), { increment: "totals/delivered" }] });
-    }
+export function startJobs({ client, deliveries }: Shop): void {
+  deliveries.work({ concurrency: 4, globalConcurrency: 8, ttlMs: TTL_MS }, (_job, { txn }) => {
+    // A real shop would send an email here, and a crash could send it twice. The count is exact,
+    // because it commits with the job's completion.
+    txn({ success: [{ increment: "totals/delivered" }] });
   });
 
   client.schedule("jobs/report", { cron: "* * * * * *", ttlMs: TTL_MS }, async (job) => {

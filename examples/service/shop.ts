@@ -2,7 +2,7 @@
  * The ticket shop's data model and sales logic. It depends only on a Client, so it works unchanged
  * in a replica, a remote tool and a test cluster.
  */
-import type { Client, Collection } from "d-engine";
+import type { Client, Collection, Queue } from "d-engine";
 import { z } from "zod";
 
 export interface Shop {
@@ -10,7 +10,7 @@ export interface Shop {
   readonly client: Client;
   readonly shows: Collection<{ seats: number }>;
   /** Tickets that are sold but not yet delivered. */
-  readonly outbox: Collection<{ show: string; user: string }>;
+  readonly deliveries: Queue<{ show: string; user: string }>;
 }
 
 /** Rate limit: ticket requests per user per minute, across all replicas. */
@@ -21,7 +21,7 @@ export function createShop(cluster: Client): Shop {
   return {
     client,
     shows: client.collection("shows", { schema: z.object({ seats: z.int().min(0) }) }),
-    outbox: client.collection("outbox", { schema: z.object({ show: z.string(), user: z.string() }) }),
+    deliveries: client.queue("deliveries", { schema: z.object({ show: z.string(), user: z.string() }) }),
   };
 }
 
@@ -30,7 +30,7 @@ export async function isWithinLimit({ client }: Shop, user: string): Promise<boo
 }
 
 /** Returns whether the user now has a ticket. Repeated requests are deduplicated for one day. */
-export function sell({ client, shows, outbox }: Shop, order: { show: string; user: string }): Promise<boolean> {
+export function sell({ client, shows, deliveries }: Shop, order: { show: string; user: string }): Promise<boolean> {
   const id = `${order.show}/${order.user}`;
   return client.withLock(`locks/${order.show}`, async (lock) => {
     if ((await client.get(`bought/${id}`)) !== undefined) return true;
@@ -40,7 +40,7 @@ export function sell({ client, shows, outbox }: Shop, order: { show: string; use
     await lock.txn({
       success: [
         await shows.putOp(order.show, { seats: seats - 1 }),
-        await outbox.putOp(id, order),
+        deliveries.addOp(order, { id, attempts: 5 }),
         { put: `bought/${id}`, value: "", ttlMs: 86_400_000 },
         { increment: "totals/sold" },
       ],

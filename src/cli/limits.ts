@@ -225,3 +225,8 @@ export const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 
 /** Largest accepted safety margin of `lock`: a day, beyond which a value is probably a typo. */
 export const LOCK_MARGIN_MS_MAX = 86_400_000;
+
+// Queues
+
+/** Maximum number of queues that `queue list` shows. Finding each takes a round trip. */
+export const CLI_QUEUES_MAX = 10_000;

@@ -21,6 +21,7 @@ import type {
 } from "./job.ts";
 import type { Election, LockContext, Lock, LockOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
+import type { Queue, QueueOptions } from "./queue.ts";
 import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
@@ -114,6 +115,12 @@ export interface Recipes {
    * this one waits until that key is gone.
    */
   register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
+  /**
+   * Returns the durable job queue `name`, whose keys are under `__d-engine/queues/name/`. Sends no
+   * request and does not need to be closed. The name must not contain a slash. Requires feature
+   * level 2, and does not work against etcd.
+   */
+  queue<In = unknown, Out = In, Result = unknown>(name: string, options?: QueueOptions<In, Out>): Queue<In, Out, Result>;
 }
 
 /** The core operations, which each kind of client implements itself. */

@@ -15,6 +15,8 @@ export interface ClientSettings {
   readonly pendingCallsMax: number;
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
+  /** The storage quota, if the member reports it. */
+  readonly dataBytesMax?: number | undefined;
   /** Maximum size of one log entry's results on this node. */
   readonly responseBytesMax: number;
   readonly watchersMax: number;

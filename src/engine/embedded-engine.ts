@@ -14,6 +14,7 @@ import type { EngineSettings } from "./options/engine-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
+import { queueMetrics } from "./metrics/queue-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { openNodeClient } from "./node-opening.ts";
 import type { Client, Recipes } from "../client/client.ts";
@@ -85,6 +86,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       random,
       timeoutMs: settings.timeoutMs,
       closeTimeoutMs: settings.closeTimeoutMs,
+      txnOpsMax: settings.txnOpsMax,
+      dataBytesMax: settings.dataBytesMax,
+      cheapestConsistency: settings.allowConsistencyOverride ? "eventual" : undefined,
+      queueStats: new Map(),
       clusterId: () => this.clusterId,
     });
     exposeInternals(this, {
@@ -135,9 +140,11 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return createUserClient(this, createCaller({ user: checkUserOrRoleName(user, "user"), alwaysAuthorize: true }));
   }
 
-  metrics(): Promise<string> {
+  async metrics(): Promise<string> {
     const { context, status, reads } = this.#core;
-    return engineMetrics(context.calls, status, reads, this.#authCache.audit);
+    return (
+      await Promise.all([engineMetrics(context.calls, status, reads, this.#authCache.audit), queueMetrics(this.#scope)])
+    ).join("");
   }
 
   close(options?: CloseOptions): Promise<void> {

@@ -109,3 +109,65 @@ export const SCHEDULE_SKIP_GRACE_MS = 1_000;
 export const SCHEDULE_INTERVAL_MS_MIN = 10;
 /** Largest allowed everyMs: about ten years. */
 export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * DAY_MS;
+
+// Queues
+
+/** Maximum length of a queue's name or a job's ID, in UTF-16 code units. Both are part of several keys per job. */
+export const QUEUE_NAME_LENGTH_MAX = 256;
+/** Maximum size of a job with its payload. It leaves space for keys within the default request size. */
+export const QUEUE_JOB_BYTES_MAX: number = 1 << 20;
+/** Maximum size of a result, so that the completed jobs retained by default take at most 64 MB. */
+export const QUEUE_RESULT_BYTES_MAX = 65_536;
+/** A larger job gets an extra key that counts toward `backlogBytesMax`, and loses its payload when it completes. */
+export const QUEUE_SMALL_JOB_BYTES_MAX = 1_024;
+/** What a job's two keys cost in addition to its record, for `backlogBytesMax`. */
+export const QUEUE_JOB_OVERHEAD_BYTES = 256;
+/** Default limit on waiting and delayed jobs. With two keys each, they take an eighth of KEYS_MAX. */
+export const QUEUE_BACKLOG_MAX = 1_000_000;
+/** The default `backlogBytesMax` as a fraction of the quota, which leaves the rest for locks and other data. */
+export const QUEUE_BACKLOG_QUOTA_FRACTION = 0.25;
+/** The quota that is assumed for a member that does not report one: the default with 4 GiB of memory. */
+export const QUEUE_QUOTA_BYTES_ASSUMED: number = 2 ** 30;
+/** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. */
+export const QUEUE_KEEP_COMPLETED = { count: 1_000, ageMs: 86_400_000 };
+/** Failed jobs are kept long enough for an operator to notice them. */
+export const QUEUE_KEEP_FAILED = { count: 10_000, ageMs: 604_800_000 };
+/** Priorities are stored as six hex digits. */
+export const QUEUE_PRIORITY_MAX = 8_000_000;
+/** Maximum delay, backoff and rate limit window: about ten years. */
+export const QUEUE_DELAY_MS_MAX: number = 3_660 * DAY_MS;
+/** Default number of attempts, enough to outlast a brief failure of a dependency. */
+export const QUEUE_ATTEMPTS_DEFAULT = 3;
+/** Default number of requeues after worker deaths. The innocent jobs of a crashing worker are charged too, so it exceeds 1. */
+export const QUEUE_STALLS_MAX_DEFAULT = 3;
+/** The jitter keeps jobs that failed together from being retried together. */
+export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, delayMsMax: 3_600_000, jitter: 0.25 };
+/** Limits on the errors stored with a job, which keep its state below 5 KB of ASCII text. */
+export const QUEUE_ERRORS = { countMax: 5, messageLengthMax: 500, stackLengthMax: 2_000 };
+/** Maximum `concurrency`, and `rateLimit.max`, each of whose claims holds a lease for the window. */
+export const QUEUE_CONCURRENCY_MAX = 100_000;
+/** Maximum number of jobs per claim. With a rate limit, each takes one of a transaction's operations. */
+export const QUEUE_CLAIM_JOBS_MAX = 120;
+/** Limits on the writes that are merged into one transaction. Beyond them, merging saves nothing more. */
+export const QUEUE_BATCH = { opsMax: 128, bytesMax: 131_072 };
+/** Number of jobs per step of addBulk(), per promotion of due jobs and per removal of finished ones, and the largest page. */
+export const QUEUE_PAGE_JOBS = 1_000;
+/** Default page size of list(). */
+export const QUEUE_LIST_JOBS_DEFAULT = 100;
+/** Number of due times that a worker keeps in memory. It reads the next ones when these have passed. */
+export const QUEUE_DUE_TIMES_MAX = 256;
+/**
+ * How long each worker waits for the one ahead of it to claim, promote or requeue a job before it
+ * steps in. It exceeds a normal commit, and is the delay that a hung worker adds.
+ */
+export const QUEUE_TAKEOVER_MS = 100;
+/** If claims are slow, the takeover delay is this multiple of their latency instead. */
+export const QUEUE_TAKEOVER_LATENCIES = 4;
+/** Minimum interval between removals of finished jobs, so that they are removed in batches. */
+export const QUEUE_RETENTION_INTERVAL_MS = 250;
+/** Default time for which a closing worker waits for its jobs. It equals Kubernetes' termination grace period. */
+export const QUEUE_CLOSE_TIMEOUT_MS = 30_000;
+/** How long a closing worker waits for handlers after aborting their signals. */
+export const QUEUE_ABORT_GRACE_MS = 1_000;
+/** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
+export const QUEUE_METRICS_QUEUES_MAX = 100;

@@ -15,7 +15,8 @@ test("five replicas uphold the guarantees of locks, schedules, presence and view
   const { violations, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
   assert.deepEqual(violations.slice(0, 5), []);
-  for (const counter of [...SOAK_FAULTS, "occurrences started", "view revisions compared"]) assert.ok(counter in counts, counter);
+  for (const counter of [...SOAK_FAULTS, "occurrences started", "jobs completed", "view revisions compared"])
+    assert.ok(counter in counts, counter);
 });
 
 const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [

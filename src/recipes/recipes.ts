@@ -16,6 +16,7 @@ import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
 import { NamedElection } from "./locks/election.ts";
 import { acquireLock, tryLock, withLock } from "./locks/locks.ts";
+import { JobQueue } from "./queues/job-queue.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
 import { defineMethods } from "../client/define-methods.ts";
 
@@ -50,6 +51,7 @@ function createRecipes(scope: Scope): Recipes {
       if (extraArgs.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
       return new ScheduledJob(scope, name, when, work);
     },
+    queue: (name, options) => new JobQueue(scope, name, options) as never,
     register: (key, value, options) => registerKey(scope, key, value, options),
   };
 }

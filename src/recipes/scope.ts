@@ -4,6 +4,7 @@ import type { Clock } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import type { Primitives } from "../client/client.ts";
+import type { WorkerStats } from "../client/queue.ts";
 import { CLIENT_RESOURCES_MAX } from "./limits.ts";
 
 /** A recipe's dependencies other than its client. A namespace shares its parent's. */
@@ -14,6 +15,13 @@ export interface RecipeHost {
   readonly timeoutMs: number;
   /** Timeout for the client's close(), half of which goes to the recipes. */
   readonly closeTimeoutMs: number;
+  /** The limits of the member. */
+  readonly txnOpsMax: number;
+  readonly dataBytesMax: number | undefined;
+  /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
+  readonly cheapestConsistency: "eventual" | undefined;
+  /** Totals of the queue workers by queue name, if the client has metrics. */
+  readonly queueStats?: Map<string, { readonly client: Primitives; readonly counters: Record<keyof WorkerStats, number> }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
   /** Keeps the process alive until the promise settles, even after unref(). */
@@ -23,6 +31,8 @@ export interface RecipeHost {
 /** A resource that closes with the client that created it. */
 export interface ScopedResource {
   close(): Promise<void>;
+  /** Aborts the work that close() would wait for. */
+  abort?(): void;
 }
 
 /** One per client. */
@@ -74,6 +84,10 @@ export class Scope {
     if (this.#isClosed) return;
     this.#resources.delete(resource);
     if (this.isEmpty) this.#parent?.unregister(this);
+  }
+
+  abort(): void {
+    for (const resource of this.#resources) resource.abort?.();
   }
 
   /**

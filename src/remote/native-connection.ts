@@ -106,6 +106,8 @@ class NativeConnection implements MemberConnection, CallStreamListener {
         const { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = response.limits;
         this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin };
         checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
+        const { dataBytesMax } = response.limits;
+        if (typeof dataBytesMax === "number") this.limits = { ...this.limits, dataBytesMax };
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";
         this.#onHandshake();

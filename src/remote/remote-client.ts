@@ -200,6 +200,9 @@ class RemotePort implements NodePort, RouterListener {
       random,
       timeoutMs: this.#settings.timeoutMs,
       closeTimeoutMs: CLOSE_TIMEOUT_MS_DEFAULT,
+      txnOpsMax: context.settings.txnOpsMax,
+      dataBytesMax: context.settings.dataBytesMax,
+      cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     });

@@ -32,14 +32,16 @@ export class Metrics {
   /** Labels per method, in counter order. */
   readonly #labels: Labels[] = [];
   readonly #backend: Backend;
+  readonly #isOpen: boolean;
   #currentRender: Promise<unknown> = Promise.resolve();
   #nextRender: Promise<Uint8Array> | undefined;
 
   /**
    * `counters` must have a slot for every method passed to instrument(). All server threads must
-   * register methods in the same order.
+   * register methods in the same order. `isOpen` means that a scrape needs no credentials.
    */
-  constructor(backend: Backend, counters: CallCounters) {
+  constructor(backend: Backend, counters: CallCounters, isOpen: boolean) {
+    this.#isOpen = isOpen;
     this.#backend = backend;
     this.#counters = counters;
   }
@@ -66,7 +68,10 @@ export class Metrics {
   }
 
   async #render(): Promise<Uint8Array> {
-    const text = [await this.#backend.client.metrics(), ...processMetrics(), ...this.#callMetrics()].join("");
+    let engineText = await this.#backend.client.metrics();
+    // The names of queues are data, which auth protects.
+    if (this.#isOpen && this.#backend.mayRequireAuth) engineText = engineText.replaceAll(/^d_engine_queue_[^\n]*\n/gm, "");
+    const text = [engineText, ...processMetrics(), ...this.#callMetrics()].join("");
     return new TextEncoder().encode(text);
   }
 

@@ -13,11 +13,20 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 /** Parts of an engine whose methods are wrapped like the engine's own. */
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth"]);
 /** Lease and collection methods that return synchronously, even after a crash. */
-const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
+const SYNC_METHODS: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp", "addOp"]);
 /** View methods that also return synchronously after a crash, because a view keeps its last state. */
 const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
 /** Methods that return a handle synchronously. They throw after a crash. */
-const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace", "as"]);
+const HANDLES: ReadonlySet<string | symbol> = new Set([
+  "election",
+  "singleton",
+  "schedule",
+  "collection",
+  "namespace",
+  "as",
+  "queue",
+  "work",
+]);
 /** The results of isLeader(), leader() and health() after the machine has crashed. */
 const RESULTS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
@@ -55,7 +64,7 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(wrapHandle), onCrash).catch(rethrowToCaller);
-    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result
+    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result || "addOp" in result
       ? wrap(result)
       : wrapHandle(result);
   };
@@ -88,9 +97,9 @@ export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriv
       hasCrashed = true;
       for (const reject of [...rejects]) reject(crashError());
       // Job functions run in the test's own process, so only their signals can stop them.
-      internalsOf(target as Client as Engine)
-        ?.scope.close()
-        .catch(() => {});
+      const scope = internalsOf(target as Client as Engine)?.scope;
+      scope?.abort();
+      scope?.close().catch(() => {});
     },
   };
 }

@@ -22,6 +22,8 @@ export interface MemberLimits {
   readonly txnOpsMax: number;
   readonly responseBytesMax: number;
   readonly keepAliveTtlMsMin: number;
+  /** The storage quota. Version 0.2 and etcd do not report it. */
+  readonly dataBytesMax?: number | undefined;
 }
 
 /** Any message from a member. */

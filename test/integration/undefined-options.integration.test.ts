@@ -23,6 +23,13 @@ import {
   type EngineOptions,
   type HistoryOptions,
   type IncrementOptions,
+  type AddOptions,
+  type Backoff,
+  type JobPolicy,
+  type ListJobsOptions,
+  type QueueOptions,
+  type Retention,
+  type WorkOptions,
   type LeaseOptions,
   type LockOptions,
   type PeerOptions,
@@ -176,6 +183,39 @@ test("an engine and its calls ignore undefined options", async () => {
     const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
     await numbers.update("a", () => 1, put);
     assert.equal((await numbers.view(call)).size, 1);
+    const backoff: Undefined<Backoff> = { delayMs: undefined, factor: undefined, delayMsMax: undefined, jitter: undefined };
+    const policy: Undefined<JobPolicy> = {
+      priority: undefined,
+      attempts: undefined,
+      backoff: undefined,
+      attemptTimeoutMs: undefined,
+      stallsMax: undefined,
+    };
+    const add: Undefined<AddOptions> = { ...policy, id: undefined, delayMs: undefined };
+    const keepFailed: Undefined<Retention> = { count: undefined, ageMs: undefined };
+    const queueOptions: Undefined<QueueOptions> = {
+      schema: undefined,
+      defaults: undefined,
+      backlogMax: undefined,
+      backlogBytesMax: undefined,
+      keepCompleted: undefined,
+      keepFailed: undefined,
+    };
+    const work: Undefined<WorkOptions> = {
+      concurrency: undefined,
+      globalConcurrency: undefined,
+      rateLimit: undefined,
+      ttlMs: undefined,
+      appLagMsMax: undefined,
+      onError: undefined,
+      signal: undefined,
+    };
+    const page: Undefined<ListJobsOptions> = { ...call, limit: undefined, cursor: undefined };
+    const queue = engine.queue("q", { ...queueOptions, keepFailed, defaults: { ...policy, backoff } });
+    const worker = queue.work(work, () => 1);
+    assert.equal(await queue.result((await queue.add(0, add)).id, call), 1);
+    assert.equal((await queue.list("completed", page)).jobs.length, 1);
+    await worker.close({ timeoutMs: undefined });
     const stream = engine.watch("b", watch);
     await stream.ready();
     await stream.close();

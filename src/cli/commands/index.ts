@@ -22,6 +22,7 @@ import { lock } from "./lock.ts";
 import { locks } from "./locks.ts";
 import { tree } from "./tree.ts";
 import { put } from "./put.ts";
+import { queueCommands } from "./queue.ts";
 import { recover } from "./recover.ts";
 import { roleCommands } from "./role.ts";
 import { serve } from "./serve.ts";
@@ -51,6 +52,7 @@ export const commands: readonly CliCommand[] = [
   status,
   tree,
   locks,
+  ...queueCommands,
   ...memberCommands,
   endpointStatus,
   endpointHealth,

@@ -9,7 +9,7 @@ export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 export type MetricType = "gauge" | "counter" | "histogram";
 
 export interface MetricSample {
-  /** Values are names and IDs from this package, so they never need escaping. */
+  /** Values are not escaped here, because most are names and IDs from this package. */
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;
   /** The sample's name, if it differs from the metric's. */

@@ -404,6 +404,7 @@ export function resolveOptions(input: EngineOptions): ResolvedOptions {
       pendingCallsMax,
       requestBytesMax,
       txnOpsMax,
+      dataBytesMax,
       responseBytesMax: memory.responseBytesMax,
       keepAliveTtlMsMin: Math.ceil(3 * heartbeatMs),
       log,

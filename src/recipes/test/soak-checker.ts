@@ -2,6 +2,8 @@
 import type { SkippedRun } from "../../client/job.ts";
 import type { LockContext } from "../../client/lock.ts";
 
+type QueueGuarantee = "job lost" | "job owner" | "job completed twice" | "job concurrency" | "job rate";
+
 export type SoakGuarantee =
   | "signal"
   | "token"
@@ -11,7 +13,8 @@ export type SoakGuarantee =
   | "presence"
   | "view"
   | "progress"
-  | "error";
+  | "error"
+  | QueueGuarantee;
 
 export interface SoakHolder {
   readonly held: LockContext;

@@ -63,8 +63,13 @@ export class SoakReplica {
 
   #enter(name: string, held: LockContext): void {
     const { process, checker } = this.#dependencies;
-    const isAwake = (): boolean => process.isRunning && process.machine.scheduler.now > this.wokeAt + WAKEUP_GRACE_MS;
-    checker.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake });
+    checker.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake: () => this.isAwake() });
+  }
+
+  /** Returns whether the process has been running long enough for its timers to fire. */
+  isAwake(): boolean {
+    const { process } = this.#dependencies;
+    return process.isRunning && process.machine.scheduler.now > this.wokeAt + WAKEUP_GRACE_MS;
   }
 
   /**

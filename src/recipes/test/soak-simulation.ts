@@ -8,6 +8,7 @@ import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../client/kv.ts";
 import { SoakChecker, type SoakGuarantee } from "./soak-checker.ts";
+import { SoakQueue } from "./soak-queue.ts";
 import { SOAK_SCHEDULE_INTERVAL_MS, SOAK_VIEW_RANGE, SoakReplica } from "./soak-replica.ts";
 
 export const SOAK_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
@@ -41,6 +42,7 @@ class SoakSimulation {
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
   readonly #checker = new SoakChecker();
+  readonly #queue = new SoakQueue(this.#checker);
   readonly #replicas = new Map<SimNode, SoakReplica>();
   /** What the views showed at each revision since the last quiet period. */
   readonly #viewContents = new Map<number, Set<string>>();
@@ -54,7 +56,9 @@ class SoakSimulation {
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;
       const dependencies = { engine, owner, process: node.process!, random: this.#random.split(owner), checker: this.#checker };
-      this.#replicas.set(node, new SoakReplica(dependencies));
+      const replica = new SoakReplica(dependencies);
+      this.#replicas.set(node, replica);
+      this.#queue.start({ ...dependencies, random: this.#random.split(`queue/${owner}`) }, () => replica.isAwake());
     };
   }
 
@@ -134,7 +138,8 @@ class SoakSimulation {
     )
       checker.checkReported(WALL_EPOCH_MS + this.#uncheckedOccurrenceMs);
     let isDone = false;
-    const checked = Promise.all([this.#checkPresence(when), this.#checkViews()]).finally(() => (isDone = true));
+    const queueChecked = this.#queue.check(this.#cluster.nodes[0]!.engine!, when);
+    const checked = Promise.all([this.#checkPresence(when), this.#checkViews(), queueChecked]).finally(() => (isDone = true));
     await Promise.all([checked, this.#cluster.scheduler.run(() => isDone)]);
   }
 

@@ -108,6 +108,8 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.txn({ success: [{ move: { prefix: "a" }, limit: 1, strip: 1, to: "b" }] }),
         () => client.txn({ compare: [{ range: { prefix: "a" }, count: 1 }] }),
         () => client.txn({ failure: [{ abort: () => new Error("unreachable") }] }),
+        () => client.queue("q").add(1),
+        () => new Promise((_, onError) => void client.queue("q").work({ onError }, () => {})),
         () => client.lease({ ttlMs: 2_500 }),
         () => client.lease({ ttlMs: 1_000 }),
         () => client.cluster.finishUpgrade(),

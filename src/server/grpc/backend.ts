@@ -116,6 +116,12 @@ export class Backend {
     this.#responseBudget = new ResponseBudget(memory.clientResponsesBytesMax);
   }
 
+  /** False only if auth is known to be disabled. */
+  get mayRequireAuth(): boolean {
+    const { authCache } = this.#internals;
+    return authCache.authStore.isEnabled || authCache.isAuthStateUnknown;
+  }
+
   /**
    * This member's ID, as 16 hex digits. It may change until the member has joined a cluster,
    * because a member that has lost its disk gets a new ID.

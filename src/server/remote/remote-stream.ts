@@ -101,8 +101,15 @@ export class RemoteStream implements WatchTransport {
     this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
-    const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin } = options.engine.context.settings;
-    this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin };
+    const { requestBytesMax, txnOpsMax, responseBytesMax, keepAliveTtlMsMin, dataBytesMax } = options.engine.context.settings;
+    this.#limits = {
+      messageBytesMax: options.messageBytesMax,
+      requestBytesMax,
+      txnOpsMax,
+      responseBytesMax,
+      keepAliveTtlMsMin,
+      dataBytesMax,
+    };
   }
 
   /** Never throws. An invalid request gets an error response. */

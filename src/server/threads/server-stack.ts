@@ -90,7 +90,7 @@ export class ServerStack {
     });
     this.#api = createApi(backend, authenticator, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counters = thread.counters ?? createCallCounters(this.#api.methods.length, thread.serverThreads);
-    const metrics = new Metrics(backend, new CallCounters(this.counters, thread));
+    const metrics = new Metrics(backend, new CallCounters(this.counters, thread), (options.http?.metrics ?? "open") === "open");
     this.metrics = metrics;
     const methods = this.#api.methods.map((method) => metrics.instrument(method));
     const memory = splitClientMemory(options, thread.serverThreads);

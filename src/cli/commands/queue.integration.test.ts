@@ -1,0 +1,85 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { connect, Engine } from "../../index.ts";
+import { serve } from "../../server/index.ts";
+import { EXIT } from "../exit.ts";
+import { temporaryDirectory } from "../test/processes.ts";
+import { run } from "../test/run-cli.ts";
+
+async function open(context: TestContext): Promise<{ readonly engine: Engine; readonly address: string }> {
+  const engine = await Engine.open({ dataDir: temporaryDirectory(context) });
+  const server = await serve(engine, { listen: "127.0.0.1:0" });
+  context.after(() => server.close().then(() => engine.close()));
+  return { engine, address: server.addresses[0]! };
+}
+
+test("the CLI and the metrics show a queue, and the CLI administers it", { timeout: 120_000 }, async (context) => {
+  const { engine, address } = await open(context);
+  const expectOutput = async (words: readonly string[], text: RegExp, code: number = EXIT.ok): Promise<void> => {
+    const result = await run([...words, "--endpoints", address, "--timeout", "30s"]);
+    assert.match(result.stdout + result.stderr, text);
+    assert.equal(result.code, code);
+  };
+  await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--attempts", "1"], /^a\n$/);
+  await expectOutput(["queue", "add", "mail", "1", "--id", "a"], /already exists/);
+  await expectOutput(["queue", "add", "mail", "{"], /not valid JSON/, EXIT.usage);
+  await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-1\n$/);
+  await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
+  assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
+  const queue = engine.queue("mail");
+  const worker = queue.work(() => assert.fail("no mailbox"));
+  await assert.rejects(queue.result("a"));
+  await worker.close();
+  await expectOutput(["queue", "pause", "mail"], /queue mail paused/);
+  await expectOutput(["queue", "list"], /mail"2 +0 +1 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +yes\n$/);
+  await expectOutput(["queue", "jobs", "mail", "failed"], /\na +\S+Z +1 +no mailbox\n$/);
+  await expectOutput(["queue", "jobs", "mail", "lost"], /must be one of/, EXIT.usage);
+  await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
+  await expectOutput(["status"], /history +from revision 1, about \d+ s old/);
+
+  const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
+  const metrics = await scrape();
+  for (const line of [
+    'd_engine_queue_jobs{queue="mail",state="failed"} 1',
+    String.raw`d_engine_queue_jobs{queue="mail\"2",state="delayed"} 1`,
+    'd_engine_queue_paused{queue="mail"} 1',
+    'd_engine_queue_runs_total{queue="mail",outcome="failed"} 1',
+  ])
+    assert.ok(metrics.includes(`\n${line}\n`), line);
+
+  await expectOutput(["queue", "retry", "mail", "--all"], /retried 1 job/);
+  await expectOutput(["queue", "retry", "mail", "a"], /failed job "a" not found/, EXIT.negative);
+  await expectOutput(["queue", "resume", "mail", "-o", "json"], /"isPaused":false/);
+  await expectOutput(["queue", "remove", "mail", "a"], /removed 1 job/);
+  await expectOutput(["queue", "get", "mail", "a"], /job "a" not found/, EXIT.negative);
+
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.enable();
+  assert.doesNotMatch(await scrape(), /mail/, "unauthenticated clients do not learn the names of queues");
+});
+
+test("a handler that blocks the event loop for longer than the TTL keeps its job", { timeout: 120_000 }, async (context) => {
+  const { engine } = await open(context);
+  const queue = engine.queue("q");
+  let runs = 0;
+  queue.work({ ttlMs: 4_000 }, (_job, { throwIfLost }) => {
+    runs++;
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_000);
+    throwIfLost();
+  });
+  const { id } = await queue.add(null);
+  await queue.result(id);
+  assert.deepEqual([runs, (await queue.get(id))?.stalls], [1, 0]);
+});
+
+test("large payloads and full batches pass through connect()", { timeout: 120_000 }, async (context) => {
+  await using client = await connect({ endpoints: [(await open(context)).address], timeoutMs: 60_000 });
+  const queue = client.queue<string>("q");
+  const payloads = Array.from({ length: 500 }, (_, at) => "x".repeat(at % 100 === 0 ? 1_000_000 : at));
+  const jobs = await queue.addBulk(payloads.map((data) => ({ data })));
+  queue.work({ concurrency: 200 }, ({ data }) => data.length);
+  assert.deepEqual(
+    await Promise.all(jobs.map(({ id }) => queue.result(id))),
+    payloads.map(({ length }) => length),
+  );
+});

@@ -1,0 +1,227 @@
+/** Commands that inspect and administer job queues. */
+import type { Client } from "../../client/client.ts";
+import type { JobInfo, JobState, Queue } from "../../client/queue.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import { JOB_STATES } from "../../recipes/queues/job-store.ts";
+import { readQueueNames } from "../../recipes/queues/queue-counts.ts";
+import { withClient } from "../client.ts";
+import type { CommandLine, CommandSpec, OptionSpec } from "../command-line.ts";
+import { printResult, type CliCommand } from "../command.ts";
+import { parseDurationMs } from "../duration.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
+import { CLI_QUEUES_MAX } from "../limits.ts";
+import { escapeControlChars, formatTable } from "../output.ts";
+import { REQUEST_OPTIONS } from "../remote.ts";
+
+const NAMESPACE_OPTION: OptionSpec = {
+  name: "namespace",
+  kind: "text",
+  value: "PREFIX",
+  help: "The namespace that the queue is in",
+};
+const QUEUE = { name: "queue" };
+const ID = { name: "id" };
+
+interface Output {
+  readonly json: unknown;
+  readonly text: string;
+}
+
+function queueCommand(spec: CommandSpec, run: (client: Client, line: CommandLine) => Promise<Output>): CliCommand {
+  return {
+    spec: { ...spec, options: [...spec.options, NAMESPACE_OPTION, ...REQUEST_OPTIONS] },
+    run: (line, io) =>
+      withClient(line, io, async ({ client }) => {
+        const namespace = line.text("namespace");
+        try {
+          const { json, text } = await run(namespace === undefined ? client : client.namespace(namespace), line);
+          await printResult(line, io, json, text);
+          return EXIT.ok;
+        } catch (error) {
+          throw EngineError.is(error, "INVALID_ARGUMENT") ? usageError(error.message) : error;
+        }
+      }),
+  };
+}
+
+function queueOf(client: Client, line: CommandLine): Queue {
+  return client.queue(line.positional("queue"));
+}
+
+function notFound(what: string, line: CommandLine): ExitError {
+  return new ExitError(EXIT.negative, `${what} ${JSON.stringify(line.positional("id"))} not found`);
+}
+
+function formatTime(ms: number | undefined): string {
+  const date = new Date(ms ?? Number.NaN);
+  return Number.isNaN(date.getTime()) ? "" : date.toISOString();
+}
+
+function formatRows(rows: readonly (readonly (string | number)[])[]): string {
+  return formatTable(rows.map((row) => row.map((cell) => escapeControlChars(String(cell)))));
+}
+
+const list = queueCommand(
+  {
+    name: "queue list",
+    summary: "Show the number of jobs in each state, for QUEUE or for all queues.",
+    positionals: [{ ...QUEUE, optional: true }],
+    options: [],
+    notes: ["A user who may read only some queues must name one."],
+  },
+  async (client, line) => {
+    const only = line.optionalPositional("queue");
+    const names = only === undefined ? await readQueueNames(client, CLI_QUEUES_MAX) : [only];
+    const json = await Promise.all(names.map(async (name) => ({ name, ...(await client.queue(name).counts()) })));
+    const rows = json.map((queue) => [
+      queue.name,
+      ...JOB_STATES.map((state) => queue[state]),
+      queue.workers,
+      queue.isPaused ? "yes" : "no",
+    ]);
+    return {
+      json,
+      text: formatRows([["QUEUE", ...JOB_STATES.map((state) => state.toUpperCase()), "WORKERS", "PAUSED"], ...rows]),
+    };
+  },
+);
+
+const jobs = queueCommand(
+  {
+    name: "queue jobs",
+    summary: "List the jobs of QUEUE in STATE, which is waiting, delayed, active, completed or failed.",
+    positionals: [QUEUE, { name: "state" }],
+    options: [
+      { name: "limit", kind: "number", value: "N", help: "Maximum number of jobs, up to 1000. Default: 100" },
+      { name: "cursor", kind: "text", value: "CURSOR", help: "Continue an earlier listing" },
+    ],
+  },
+  async (client, line) => {
+    const options = { limit: line.number("limit"), cursor: line.text("cursor") };
+    const page = await queueOf(client, line).list(line.positional("state") as JobState, options);
+    const rows = page.jobs.map((job) => [job.id, formatTime(job.addedAt), job.attemptsMade, job.errors.at(-1)?.message ?? ""]);
+    const more = page.cursor === undefined ? "" : `more: --cursor ${escapeControlChars(page.cursor)}\n`;
+    return { json: page, text: formatRows([["ID", "ADDED", "ATTEMPTS", "LAST ERROR"], ...rows]) + more };
+  },
+);
+
+function describeJob(job: JobInfo): string {
+  const rows = [
+    ["id", job.id],
+    ["state", job.state],
+    ["priority", job.priority ?? ""],
+    ["added", formatTime(job.addedAt)],
+    ["due", formatTime(job.dueAt)],
+    ["finished", formatTime(job.finishedAt)],
+    ["attempts", job.attemptsMade],
+    ["stalls", job.stalls],
+    ["data", JSON.stringify(job.data) ?? ""],
+    ["result", JSON.stringify(job.result) ?? ""],
+    ...job.errors.map(({ at, message }) => ["error", `${formatTime(at)} ${message}`]),
+  ];
+  return formatRows(rows.filter(([, value]) => value !== ""));
+}
+
+const get = queueCommand(
+  { name: "queue get", summary: "Show a job with its payload, result and errors.", positionals: [QUEUE, ID], options: [] },
+  async (client, line) => {
+    const job = await queueOf(client, line).get(line.positional("id"));
+    if (job === undefined) throw notFound("job", line);
+    return { json: job, text: describeJob(job) };
+  },
+);
+
+const add = queueCommand(
+  {
+    name: "queue add",
+    summary: "Add a job whose payload is JSON, and print its ID.",
+    positionals: [QUEUE, { name: "json" }],
+    options: [
+      { name: "id", kind: "text", value: "ID", help: "Do nothing if a job with this ID exists" },
+      { name: "delay", kind: "text", value: "TIME", help: "Delay before the job can run, such as 30s" },
+      { name: "priority", kind: "text", value: "N", help: "Lower numbers run first. Default: 0" },
+      { name: "attempts", kind: "number", value: "N", help: "Maximum number of attempts. Default: 3" },
+    ],
+    notes: ["The payload is validated only when a worker runs it."],
+  },
+  async (client, line) => {
+    const delay = line.text("delay");
+    const delayMs = delay === undefined ? 0 : parseDurationMs(delay, "--delay");
+    const options = {
+      id: line.text("id"),
+      delayMs,
+      priority: Number(line.text("priority") ?? 0),
+      attempts: line.number("attempts"),
+    };
+    const json = await queueOf(client, line).add(parsePayload(line.positional("json")), options);
+    return { json, text: `${escapeControlChars(json.id)}${json.added ? "" : " (already exists)"}\n` };
+  },
+);
+
+function parsePayload(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch (error) {
+    throw usageError(`the payload is not valid JSON: ${messageOf(error)}`);
+  }
+}
+
+const retry = queueCommand(
+  {
+    name: "queue retry",
+    summary: "Requeue a failed job, or all of them.",
+    positionals: [QUEUE, { ...ID, optional: true }],
+    options: [{ name: "all", kind: "flag", help: "Retry all failed jobs" }],
+  },
+  async (client, line) => {
+    const queue = queueOf(client, line);
+    const id = line.optionalPositional("id");
+    if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
+    if (id !== undefined && !(await queue.retry(id))) throw notFound("failed job", line);
+    const retried = id === undefined ? await retryAll(queue) : 1;
+    return { json: { retried }, text: `retried ${retried} ${retried === 1 ? "job" : "jobs"}\n` };
+  },
+);
+
+/** Stops after as many jobs as had failed at the start, because retried jobs may fail again. */
+async function retryAll(queue: Queue): Promise<number> {
+  let retried = 0;
+  let cursor: string | undefined = "";
+  for (let remaining = (await queue.counts()).failed; remaining > 0 && cursor !== undefined;) {
+    const page = await queue.list("failed", { cursor });
+    retried += (await Promise.all(page.jobs.slice(0, remaining).map(({ id }) => queue.retry(id)))).filter(Boolean).length;
+    remaining -= page.jobs.length;
+    cursor = page.cursor;
+  }
+  return retried;
+}
+
+const remove = queueCommand(
+  { name: "queue remove", summary: "Remove a job that is not active.", positionals: [QUEUE, ID], options: [] },
+  async (client, line) => {
+    if (!(await queueOf(client, line).remove(line.positional("id")))) throw notFound("job", line);
+    return { json: { removed: 1 }, text: "removed 1 job\n" };
+  },
+);
+
+function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
+  return queueCommand({ name: `queue ${action}`, summary, positionals: [QUEUE], options: [] }, async (client, line) => {
+    const queue = queueOf(client, line);
+    await queue[action]();
+    return {
+      json: { name: queue.name, isPaused: action === "pause" },
+      text: `queue ${escapeControlChars(queue.name)} ${action}d\n`,
+    };
+  });
+}
+
+export const queueCommands: readonly CliCommand[] = [
+  list,
+  jobs,
+  get,
+  add,
+  retry,
+  remove,
+  pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
+  pauseCommand("resume", "Let workers claim jobs again."),
+];

@@ -1,0 +1,253 @@
+/** Public types for durable job queues. docs/queues.md is the guide. */
+import type { DocumentSchema } from "./collection.ts";
+import type { Schedule, ScheduleOptions } from "./job.ts";
+import type { CallOptions } from "./kv.ts";
+import type { HoldOptions } from "./lock.ts";
+import type { Comparison, Op, TxnOp } from "./transaction.ts";
+
+/** The delay before retry number n is `delayMs * factor ** (n - 1)`, at most `delayMsMax`, less the jitter. */
+export interface Backoff {
+  /** Defaults to 1,000. */
+  readonly delayMs?: number | undefined;
+  /** Defaults to 2. Use 1 for a fixed delay. */
+  readonly factor?: number | undefined;
+  /** Defaults to one hour, or to `delayMs` if that is longer. */
+  readonly delayMsMax?: number | undefined;
+  /** Each delay is shortened by a random fraction up to this one, from 0 to 1. Defaults to 0.25. */
+  readonly jitter?: number | undefined;
+}
+
+/** How a job is run. These options are stored with the job. */
+export interface JobPolicy {
+  /** Lower numbers run first. An integer from -8,000,000 to 8,000,000; defaults to 0. */
+  readonly priority?: number | undefined;
+  /** How many times the handler may throw or time out before the job fails. Defaults to 3. */
+  readonly attempts?: number | undefined;
+  readonly backoff?: Backoff | undefined;
+  /** After this long, the attempt's signal aborts with TIMEOUT and the attempt fails. Unlimited by default. */
+  readonly attemptTimeoutMs?: number | undefined;
+  /** How many times the job is requeued because its worker died. The next time, it fails. Defaults to 3. */
+  readonly stallsMax?: number | undefined;
+}
+
+export interface AddOptions extends JobPolicy {
+  /**
+   * Up to 256 characters; defaults to a unique ID. While a job with this ID exists, also a finished
+   * one that is still retained, adding another does nothing.
+   */
+  readonly id?: string | undefined;
+  /** The job does not start until this long after the call. Defaults to 0. */
+  readonly delayMs?: number | undefined;
+}
+
+/** A finished job is removed when it exceeds either limit. Both may be Infinity. */
+export interface Retention {
+  readonly count?: number | undefined;
+  readonly ageMs?: number | undefined;
+}
+
+/** None of these options is stored, so give all replicas the same. */
+export interface QueueOptions<In = unknown, Out = In> {
+  /** A Standard Schema that validates each payload when it is added and before it runs. */
+  readonly schema?: DocumentSchema<In, Out> | undefined;
+  /** Defaults for the jobs that this object adds. */
+  readonly defaults?: JobPolicy | undefined;
+  /** Maximum number of waiting and delayed jobs. Defaults to 1,000,000. */
+  readonly backlogMax?: number | undefined;
+  /** Approximate limit on their total size. Defaults to a quarter of the storage quota. */
+  readonly backlogBytesMax?: number | undefined;
+  /** Defaults to 1,000 jobs and one day. */
+  readonly keepCompleted?: Retention | undefined;
+  /** Defaults to 10,000 jobs and seven days. */
+  readonly keepFailed?: Retention | undefined;
+}
+
+export interface AddResult {
+  readonly id: string;
+  /** False if a job with this ID already existed. */
+  readonly added: boolean;
+}
+
+export type JobState = "waiting" | "delayed" | "active" | "completed" | "failed";
+
+export interface JobError {
+  readonly message: string;
+  /** Kept only for the latest error. */
+  readonly stack?: string | undefined;
+  /** Milliseconds since the Unix epoch. */
+  readonly at: number;
+}
+
+/** What a handler receives. */
+export interface QueueJob<Data = unknown> {
+  readonly id: string;
+  readonly data: Data;
+  readonly priority: number;
+  /** Milliseconds since the Unix epoch. */
+  readonly addedAt: number;
+  /** The number of this attempt, from 1 to `attempts`. A run that was interrupted does not count. */
+  readonly attempt: number;
+  readonly attempts: number;
+}
+
+/** Safe to destructure. */
+export interface QueueJobContext {
+  /**
+   * Aborts when this attempt no longer owns the job: with LOST if the worker lost its lease, with
+   * TIMEOUT after `attemptTimeoutMs`, and with CLOSED if a closing worker stops waiting. From then on,
+   * the handler's result and writes are discarded.
+   */
+  readonly signal: AbortSignal;
+  /** The fencing token: the revision of the claim, which is higher than that of every earlier claim of this job. */
+  readonly token: number;
+  /** Throws the reason if the job is no longer owned. Call it after synchronous work, which delays `signal`. */
+  throwIfLost(): void;
+  /**
+   * Adds writes to the transaction that completes the job, so that they are applied exactly once.
+   * Nothing is sent until the handler returns. If a comparison does not hold at that point, or the
+   * transaction is rejected, the attempt fails.
+   *
+   *   txn({ success: [{ increment: "stats/sent" }, receipts.addOp({ order })] });
+   */
+  txn(txn: { readonly compare?: readonly Comparison[]; readonly success?: readonly Op[] }): void;
+  /** If this attempt fails, the job fails without using its remaining attempts. */
+  disableRetries(): void;
+}
+
+/** The return value is stored as JSON, at most 64 KiB, as the job's result. */
+export type QueueHandler<Data = unknown, Result = unknown> = (
+  job: QueueJob<Data>,
+  context: QueueJobContext,
+) => Result | PromiseLike<Result>;
+
+/** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
+export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "appLagMsMax"> {
+  /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
+  readonly concurrency?: number | undefined;
+  /** Maximum number of active jobs in the whole cluster. Give all workers the same. Unlimited by default. */
+  readonly globalConcurrency?: number | undefined;
+  /** At most `max` attempts are claimed in any `perMs` in the whole cluster. Give all workers the same. */
+  readonly rateLimit?: { readonly max: number; readonly perMs: number } | undefined;
+  /**
+   * Called for each failed attempt, with its job, and for the worker's own errors other than
+   * outages. By default, the latter are emitted as process warnings.
+   */
+  readonly onError?: ((error: unknown, job: { readonly id: string } | undefined) => unknown) | undefined;
+  /** Closes the worker. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Totals since the worker started. */
+export interface WorkerStats {
+  readonly completed: number;
+  /** Failed attempts that will be retried. */
+  readonly retried: number;
+  readonly failed: number;
+  /** Jobs of dead workers that this one requeued or failed. */
+  readonly stalled: number;
+  /** Requests for jobs, and how many of them got none. */
+  readonly claims: number;
+  readonly wastedClaims: number;
+}
+
+export interface QueueWorker extends AsyncDisposable {
+  /** "starting" while it has no lease, which is also the case during an outage. */
+  readonly state: "starting" | "running" | "closing" | "closed";
+  /** The number of jobs that it is running. */
+  readonly active: number;
+  readonly stats: WorkerStats;
+  /**
+   * Stops claiming jobs and waits for the running ones. After `timeoutMs` (default 30,000), it aborts
+   * their signals and requeues them without counting an attempt. Closing the client does the same
+   * after a quarter of its `closeTimeoutMs`.
+   */
+  close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
+}
+
+/** A stored job. Times are milliseconds since the Unix epoch. */
+export interface JobInfo<Result = unknown> {
+  readonly id: string;
+  readonly state: JobState;
+  /** The payload as stored, not validated. A completed job does not keep one of more than 1 KiB. */
+  readonly data: unknown;
+  readonly priority: number | undefined;
+  readonly addedAt: number | undefined;
+  /** Set while the job is delayed. */
+  readonly dueAt: number | undefined;
+  readonly finishedAt: number | undefined;
+  /** The number of attempts that have ended. */
+  readonly attemptsMade: number;
+  /** How many times its worker died. */
+  readonly stalls: number;
+  /** The last five errors, oldest first. */
+  readonly errors: readonly JobError[];
+  readonly result: Result | undefined;
+}
+
+/** The number of jobs in each state, and of live workers, at one revision. */
+export interface QueueCounts extends Readonly<Record<JobState, number>> {
+  readonly workers: number;
+  readonly isPaused: boolean;
+}
+
+export interface ListJobsOptions extends CallOptions {
+  /** From 1 to 1,000; defaults to 100. */
+  readonly limit?: number | undefined;
+  /** The `cursor` of the previous page. */
+  readonly cursor?: string | undefined;
+}
+
+export interface JobPage<Result = unknown> {
+  readonly jobs: readonly JobInfo<Result>[];
+  /** Undefined on the last page. */
+  readonly cursor: string | undefined;
+}
+
+/**
+ * A durable job queue. Payloads are stored as JSON, at most 1 MiB each.
+ *
+ *   const mail = client.queue("mail", { schema: z.object({ to: z.email() }) });
+ *   await mail.add({ to: "ann@example.com" }, { attempts: 5 });
+ *   mail.work({ concurrency: 10 }, (job, { signal }) => send(job.data, signal));
+ */
+export interface Queue<In = unknown, Out = In, Result = unknown> {
+  readonly name: string;
+  /** The prefix of all of the queue's keys. Read and write permission on it is all that a user needs. */
+  readonly prefix: string;
+  /**
+   * Resolves once the job is durable. Rejects with INVALID_VALUE if the payload is invalid, and with
+   * OVERLOADED if the backlog is full. After an error with `mayHaveApplied`, a retry is idempotent
+   * only if the job has an `id`.
+   */
+  add(data: In, options?: AddOptions): Promise<AddResult>;
+  /** Validates all jobs, then adds them in order. It is not atomic: after an error, some may have been added. */
+  addBulk(jobs: readonly (AddOptions & { readonly data: In })[]): Promise<readonly AddResult[]>;
+  /**
+   * Returns an operation that adds the job as part of a transaction of the same client. The
+   * operation's result has `succeeded: false` if the ID exists. If the backlog is full, the whole
+   * transaction rejects with OVERLOADED. The schema must be synchronous.
+   */
+  addOp(data: In, options?: AddOptions): TxnOp & { readonly id: string };
+  /** Adds one job per occurrence, on one of the replicas that make this call. See Client.schedule(). */
+  schedule(name: string, when: string | ScheduleOptions, data: In, options?: JobPolicy): Schedule;
+  /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
+  work(handler: QueueHandler<Out, Result>): QueueWorker;
+  work(options: WorkOptions | undefined, handler: QueueHandler<Out, Result>): QueueWorker;
+
+  get(id: string, options?: CallOptions): Promise<JobInfo<Result> | undefined>;
+  /**
+   * Resolves with the job's result. Rejects with REJECTED if the job fails, and with NOT_FOUND if it
+   * does not exist or is removed. Waits indefinitely unless `timeoutMs` is set.
+   */
+  result(id: string, options?: CallOptions): Promise<Result>;
+  counts(options?: CallOptions): Promise<QueueCounts>;
+  /** Returns one page: unfinished jobs in the order in which they run, and finished ones oldest first. */
+  list(state: JobState, options?: ListJobsOptions): Promise<JobPage<Result>>;
+  /** Requeues a failed job with all of its attempts. Resolves with false if there is no failed job with this ID. */
+  retry(id: string, options?: CallOptions): Promise<boolean>;
+  /** Resolves with false if the job does not exist. Rejects with REJECTED if it is active. */
+  remove(id: string, options?: CallOptions): Promise<boolean>;
+  /** No job is claimed anywhere until resume(). Active jobs continue, and jobs can still be added. */
+  pause(options?: CallOptions): Promise<void>;
+  resume(options?: CallOptions): Promise<void>;
+}

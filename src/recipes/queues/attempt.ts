@@ -1,0 +1,118 @@
+/** Runs a handler for one claimed job and records the outcome. */
+import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
+import { checkOptions } from "../../client/validation.ts";
+import type { Lease } from "../../client/lease.ts";
+import type { QueueHandler, QueueJobContext, WorkerStats } from "../../client/queue.ts";
+import { Cancellation } from "../cancellation.ts";
+import { QUEUE_ATTEMPTS_DEFAULT } from "../limits.ts";
+import type { ClaimedJob, StagedWrites } from "./claimed-job.ts";
+import { issuesOf } from "./job-records.ts";
+import { priorityOf } from "./queue-keys.ts";
+import type { QueueContext } from "./queue-options.ts";
+
+const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success"]);
+
+export interface AttemptHost {
+  readonly queue: QueueContext;
+  readonly handler: QueueHandler;
+  count(counter: keyof WorkerStats): void;
+  report(error: unknown, job?: { readonly id: string }): void;
+}
+
+export class Attempt {
+  readonly job: ClaimedJob;
+  /** Canceled with LOST, TIMEOUT or CLOSED. */
+  readonly cancellation: Cancellation = new Cancellation();
+  readonly #host: AttemptHost;
+  readonly #lease: Lease;
+  #staged: StagedWrites | undefined;
+  #mayRetry = true;
+  #hasEnded = false;
+
+  constructor(host: AttemptHost, lease: Lease, job: ClaimedJob) {
+    this.#host = host;
+    this.#lease = lease;
+    this.job = job;
+  }
+
+  /** Calls `onEnded` once, when the job no longer needs its slot. Rejects if the outcome cannot be recorded. */
+  async run(onEnded: () => void): Promise<void> {
+    const { job } = this;
+    let outcome: { readonly result: unknown } | { readonly error: unknown };
+    try {
+      if (!(await job.load())) return;
+      try {
+        outcome = { result: await this.#invoke() };
+      } catch (error) {
+        outcome = { error };
+      }
+    } finally {
+      this.#hasEnded = true;
+      onEnded();
+    }
+    // A handler that was told to stop may return without having done its work.
+    const { reason } = this.cancellation;
+    if (reason?.code === "CLOSED") return void (await job.release());
+    if (reason?.code === "TIMEOUT") return await this.#fail(reason);
+    if (reason !== undefined) return;
+    if ("error" in outcome) return this.#lease.remainingMs() > 0 ? await this.#fail(outcome.error) : undefined;
+    try {
+      if (await job.complete(outcome.result, this.#staged)) this.#host.count("completed");
+    } catch (error) {
+      if (!this.cancellation.isCancelled()) await this.#fail(error);
+    }
+  }
+
+  async #fail(error: unknown): Promise<void> {
+    this.#host.report(error, { id: this.job.id });
+    const counter = await this.job.fail(error, this.#mayRetry);
+    if (counter !== undefined) this.#host.count(counter);
+  }
+
+  async #invoke(): Promise<unknown> {
+    const { id, record, state } = this.job;
+    const { queue, handler } = this.#host;
+    const validation = record && (await queue.schema?.["~standard"].validate(record.data));
+    if (record === undefined || validation?.issues !== undefined) {
+      this.#mayRetry = false;
+      throw invalidValue(queue.keys.data + id, validation ? issuesOf(validation) : [{ message: "not a job record" }]);
+    }
+    this.#throwIfLost();
+    const { addedAt, attempts = QUEUE_ATTEMPTS_DEFAULT, attemptTimeoutMs: timeoutMs } = record;
+    const data = validation === undefined ? record.data : validation.value;
+    const job = { id, data, priority: priorityOf(record.rank), addedAt, attempt: state.attemptsMade + 1, attempts };
+    if (timeoutMs === undefined) return await handler(job, this.#createContext());
+    // The race is separate from the signal, because only a timeout stops waiting for the handler.
+    const timeout = new Cancellation();
+    this.cancellation.cancelWith(timeout);
+    const undo = timeout.cancelAfter(queue.scope.host.clock, timeoutMs, () => {
+      return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
+    });
+    return await timeout.race((async () => await handler(job, this.#createContext()))()).finally(undo);
+  }
+
+  #throwIfLost(): void {
+    this.cancellation.throwIfCancelled();
+    this.#lease.throwIfLost();
+  }
+
+  #createContext(): QueueJobContext {
+    const { cancellation } = this;
+    return {
+      get signal() {
+        return cancellation.signal;
+      },
+      token: this.job.token,
+      throwIfLost: () => this.#throwIfLost(),
+      disableRetries: () => void (this.#mayRetry = false),
+      txn: (txn) => {
+        cancellation.throwIfCancelled();
+        if (this.#hasEnded) throw invalidArgument("txn", "must be called before the handler returns");
+        checkOptions(txn, KNOWN_TXN, "txn");
+        this.#staged ??= { compare: [], success: [] };
+        this.#staged.compare.push(...(txn.compare ?? []));
+        this.#staged.success.push(...(txn.success ?? []));
+      },
+    };
+  }
+}

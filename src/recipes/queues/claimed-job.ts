@@ -1,0 +1,178 @@
+/**
+ * An active job and the ways in which its run can end. Every transition compares the active pointer
+ * with the claim's revision, so at most one of them is ever applied, however often it is retried.
+ *
+ * If the store is full, a transition falls back to a form that only deletes and moves keys.
+ */
+import { EngineError, invalidArgument } from "../../errors.ts";
+import type { KeyValue } from "../../client/kv.ts";
+import type { Comparison, Op } from "../../client/transaction.ts";
+import type { Cancellation } from "../cancellation.ts";
+import { OUTAGE_RETRY_DELAY_MS, QUEUE_ATTEMPTS_DEFAULT, QUEUE_RESULT_BYTES_MAX, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
+import { isLeaseMissing, isOutage } from "../recipe-errors.ts";
+import { parseJob, parseState, retryDelayMs, withError, type JobRecord, type StateRecord } from "./job-records.ts";
+import { idOfSlot, type FinishedState } from "./queue-keys.ts";
+import type { QueueContext } from "./queue-options.ts";
+import type { JobBatcher } from "./job-batcher.ts";
+
+export interface ClaimContext {
+  readonly queue: QueueContext;
+  readonly batcher: JobBatcher;
+  /** Ends retries. Another worker then requeues the job. */
+  readonly lost: Cancellation;
+}
+
+/** What a handler has added to its job's completion. */
+export interface StagedWrites {
+  readonly compare: Comparison[];
+  readonly success: Op[];
+}
+
+export class ClaimedJob {
+  readonly id: string;
+  readonly token: number;
+  /** Undefined if the record is missing or malformed. */
+  record: JobRecord | undefined;
+  state: StateRecord = parseState(undefined);
+  readonly #context: ClaimContext;
+  readonly #pointer: string;
+  readonly #slot: string;
+  #data: KeyValue | undefined;
+
+  constructor(context: ClaimContext, pointer: KeyValue) {
+    this.#context = context;
+    this.#pointer = pointer.key;
+    this.#slot = pointer.key.slice(context.queue.keys.active.length);
+    this.id = idOfSlot(this.#slot);
+    this.token = pointer.modRevision;
+  }
+
+  /** Reads the job's records. If the job has been removed, deletes the pointer and resolves with false. */
+  async load(): Promise<boolean> {
+    const { keys, scope } = this.#context.queue;
+    // Only the owner changes these records, so any state that includes the claim is current.
+    const options = { consistency: scope.host.cheapestConsistency, minRevision: this.token };
+    const [data, state] = await this.#retry(() =>
+      Promise.all([scope.client.get(keys.data + this.id, options), scope.client.get(keys.state + this.id, options)]),
+    );
+    this.#data = data;
+    this.record = parseJob(data);
+    this.state = parseState(state);
+    if (data !== undefined && this.#slot.startsWith(this.record?.rank ?? "")) return true;
+    await this.#commit([{ delete: this.#pointer }]);
+    return false;
+  }
+
+  /** Resolves with false if the job has another owner. Rejects if the result or the staged writes are rejected. */
+  async complete(result: unknown, staged: StagedWrites | undefined): Promise<boolean> {
+    const { keys } = this.#context.queue;
+    const bytes = result === undefined ? 0 : Buffer.byteLength(JSON.stringify(result) ?? "");
+    if (bytes > QUEUE_RESULT_BYTES_MAX)
+      throw invalidArgument("result", `must be at most ${QUEUE_RESULT_BYTES_MAX} bytes of JSON, got ${bytes}`);
+    const ops = this.#finish("completed", { ...this.state, attemptsMade: this.state.attemptsMade + 1, result });
+    const sizeKey = keys.size(this.#bytes, this.id);
+    const payload: Op[] = sizeKey === undefined ? [] : [{ delete: sizeKey }, { delete: keys.data + this.id }];
+    ops.push(...payload);
+    if (staged === undefined) {
+      const submitted = this.#context.batcher.submit({ compare: [this.#isOwned()], success: ops, bytes });
+      if (await submitted.catch(() => false)) return true;
+    }
+    const removal = (): Op[] => [this.#pointer, keys.data + this.id, keys.state + this.id].map((key) => ({ delete: key }));
+    return await this.#commitOr(ops, () => [...removal(), ...payload], staged);
+  }
+
+  /** Ends a failed attempt. Resolves with what became of the job, or undefined if it has another owner. */
+  async fail(error: unknown, mayRetry: boolean): Promise<"retried" | "failed" | undefined> {
+    const { keys, scope } = this.#context.queue;
+    const { record } = this;
+    const now = this.#now();
+    const attemptsMade = this.state.attemptsMade + 1;
+    const state = { ...this.state, attemptsMade, errors: withError(this.state, error, now) };
+    const delayMs = retryDelayMs(record ?? { rank: "", addedAt: 0 }, attemptsMade, scope.host.random);
+    const isFinal = !mayRetry || attemptsMade >= (record?.attempts ?? QUEUE_ATTEMPTS_DEFAULT);
+    const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, delayMs === 0 ? undefined : now + delayMs);
+    // Without space for the count, the job is retried. The delay keeps that from becoming a busy loop.
+    const uncounted = (): Op[] => [keys.release(this.#slot, now + Math.max(delayMs, OUTAGE_RETRY_DELAY_MS))];
+    if (!(await this.#commitOr(ops, uncounted))) return undefined;
+    return isFinal ? "failed" : "retried";
+  }
+
+  /** Takes the job from a dead worker. Resolves with false if another worker did so first. */
+  stall(): Promise<boolean> {
+    const stalls = this.state.stalls + 1;
+    const error = `its worker died or lost its lease (${stalls} times so far)`;
+    const state = { ...this.state, stalls, errors: withError(this.state, error, this.#now()) };
+    const isFinal = stalls > (this.record?.stallsMax ?? QUEUE_STALLS_MAX_DEFAULT);
+    const ops = isFinal ? this.#finish("failed", state) : this.#requeue(state, undefined);
+    return this.#commitOr(ops, () => [this.#context.queue.keys.release(this.#slot, undefined)]);
+  }
+
+  /** Requeues the job without counting its run. */
+  release(): Promise<boolean> {
+    return this.#commit([this.#context.queue.keys.release(this.#slot, undefined)]);
+  }
+
+  get #bytes(): number {
+    return this.#data === undefined ? 0 : Buffer.byteLength(this.record === undefined ? this.#data.value : this.#data.text());
+  }
+
+  #now(): number {
+    return Math.floor(this.#context.queue.scope.host.clock.wallNow());
+  }
+
+  #isOwned(): Comparison {
+    return { key: this.#pointer, modRevision: this.token };
+  }
+
+  #finish(finished: FinishedState, state: StateRecord): Op[] {
+    const { keys } = this.#context.queue;
+    const finishedAt = this.#now();
+    return [
+      { delete: this.#pointer },
+      { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt: undefined, finished, finishedAt }) },
+      // Retention needs the size to find the size key.
+      { put: keys.finished(finished, finishedAt, this.id), value: finished === "failed" ? String(this.#bytes) : "" },
+    ];
+  }
+
+  #requeue(state: StateRecord, dueAt: number | undefined): Op[] {
+    const { keys } = this.#context.queue;
+    return [keys.release(this.#slot, dueAt), { put: keys.state + this.id, value: JSON.stringify({ ...state, dueAt }) }];
+  }
+
+  async #commitOr(ops: readonly Op[], withoutSpace: () => readonly Op[], staged?: StagedWrites): Promise<boolean> {
+    try {
+      return await this.#commit(ops, staged);
+    } catch (error) {
+      if (!EngineError.is(error, "NO_SPACE")) throw error;
+      return await this.#commit(withoutSpace(), staged);
+    }
+  }
+
+  async #commit(ops: readonly Op[], staged?: StagedWrites): Promise<boolean> {
+    const txn = {
+      compare: [this.#isOwned(), ...(staged?.compare ?? [])],
+      success: [...ops, ...(staged?.success ?? [])],
+      failure: [{ get: this.#pointer }],
+    } as const;
+    const result = await this.#retry(() => this.#context.queue.scope.client.txn(txn));
+    if (result.succeeded || result.results[0]?.modRevision !== this.token) return result.succeeded;
+    throw new EngineError("REJECTED", "a comparison passed to txn() did not hold when the job completed", {
+      reason: "comparison",
+    });
+  }
+
+  async #retry<T>(call: () => Promise<T>): Promise<T> {
+    const { queue, lost } = this.#context;
+    for (;;) {
+      try {
+        return await call();
+      } catch (error) {
+        // A missing lease can only be one that the handler's writes refer to.
+        if (!isOutage(error) || isLeaseMissing(error)) throw error;
+      }
+      await lost.sleep(queue.scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      lost.throwIfCancelled();
+    }
+  }
+}

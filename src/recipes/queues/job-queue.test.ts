@@ -1,0 +1,281 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { DocumentSchema } from "../../client/collection.ts";
+import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
+
+const NUMBER: DocumentSchema<number> = {
+  "~standard": {
+    version: 1,
+    validate: (value) => (typeof value === "number" ? { value } : { issues: [{ message: "not a number" }] }),
+  },
+};
+
+test("jobs run by priority, in FIFO order within one, and not before their delay", async (context) => {
+  const cluster = await openCluster(context);
+  const remote = await cluster.connect();
+  for (const client of [cluster.engine("n1"), remote.namespace("é/")]) {
+    const queue = client.queue<string>("größe");
+    const { id } = await queue.add("delayed", { delayMs: 2_000, priority: -5 });
+    await queue.addBulk([
+      { data: "low", priority: 1 },
+      { data: "b", id: "z" },
+      { data: "c".repeat(2_000), id: "y" },
+      { data: "d", id: "x" },
+    ]);
+    await queue.add("high", { priority: -1 });
+    const { state, dueAt } = (await queue.get(id))!;
+    assert.equal(state, "delayed");
+    const page = await queue.list("waiting", { limit: 3 });
+    const listed = [...page.jobs, ...(await queue.list("waiting", { cursor: page.cursor })).jobs];
+    const seen: string[] = [];
+    await using _worker = queue.work(({ data }) => {
+      seen.push(data);
+      return cluster.clock.now().getTime();
+    });
+    const lateMs = Number(await queue.result(id)) - dueAt!;
+    assert.ok(lateMs >= 0 && lateMs < 100, `${lateMs} ms late`);
+    assert.deepEqual(seen, ["high", "b", "c".repeat(2_000), "d", "low", "delayed"]);
+    assert.deepEqual(
+      listed.map(({ data }) => data),
+      seen.slice(0, -1),
+    );
+  }
+});
+
+test("more delayed jobs than a worker keeps in memory all run when they are due", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue<number>("q");
+  queue.work({ concurrency: 50 }, ({ data, addedAt }) => assert.ok(cluster.clock.now().getTime() >= addedAt + data));
+  await untilCount(cluster, queue, "workers", 1);
+  await queue.addBulk(
+    numberedJobs(300)
+      .map(({ data }) => 1_600 - 100 * (data % 6))
+      .map((data) => ({ data, delayMs: data, attempts: 1 })),
+  );
+  await untilCount(cluster, queue, "completed", 300);
+});
+
+test("an ID deduplicates a job until the job is removed", async (context) => {
+  const queue = (await openCluster(context)).engine("n1").queue("q");
+  const added = await Promise.all([
+    queue.add(1, { id: "a" }),
+    queue.add(2, { id: "a" }),
+    queue.add(3, { id: "b", delayMs: 1e6 }),
+  ]);
+  assert.deepEqual(
+    added.map((job) => job.added),
+    [true, false, true],
+  );
+  queue.work(({ data }) => data);
+  assert.equal(await queue.result("a"), 1);
+  assert.equal((await queue.add(4, { id: "a" })).added, false);
+  const waiting = assert.rejects(queue.result("b"), { code: "NOT_FOUND" });
+  await assert.rejects(queue.result("b", { timeoutMs: 100 }), { code: "TIMEOUT" });
+  assert.deepEqual([await queue.remove("a"), await queue.remove("b"), await queue.remove("a")], [true, true, false]);
+  await waiting;
+  assert.deepEqual(await queue.counts(), {
+    waiting: 0,
+    delayed: 0,
+    active: 0,
+    completed: 0,
+    failed: 0,
+    workers: 1,
+    isPaused: false,
+  });
+  await queue.add(5, { id: "a" });
+  assert.equal(await queue.result("a"), 5);
+});
+
+test("a failing job is retried with exponential backoff and jitter, fails with its errors, and can be retried", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q", { defaults: { attempts: 4, backoff: { delayMs: 400, jitter: 0.5 } } });
+  const starts: number[] = [];
+  const worker = queue.work(({ attempt }) => {
+    if (starts.push(cluster.clock.now().getTime()) <= 4) throw new Error(`error ${attempt}`);
+    return attempt;
+  });
+  const { id } = await queue.add(null);
+  await assert.rejects(queue.result(id), { code: "REJECTED", message: /failed: error 4/ });
+  const fractions = [400, 800, 1_600].map((delayMs, at) => (starts[at + 1]! - starts[at]!) / delayMs);
+  assert.ok(fractions.every((fraction) => fraction >= 0.5 && fraction < 1.1) && Math.min(...fractions) < 0.95, String(fractions));
+  const [failed] = (await queue.list("failed")).jobs;
+  assert.deepEqual(
+    failed!.errors.map(({ message }) => message),
+    ["error 1", "error 2", "error 3", "error 4"],
+  );
+  assert.deepEqual([await queue.retry(id), await queue.result(id), await queue.retry(id)], [true, 1, false]);
+  await worker.close();
+  assert.deepEqual([worker.stats.retried, worker.stats.failed, worker.stats.completed], [3, 1, 1]);
+});
+
+test("an attempt that times out is aborted, and its late writes are discarded", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  const reasons: string[] = [];
+  queue.work(async ({ attempt }, { signal, txn, disableRetries }) => {
+    txn({ success: [{ increment: "n" }] });
+    if (attempt === 2) disableRetries();
+    await untilAborted(signal);
+    reasons.push((signal.reason as Error).name);
+    if (attempt === 1) await new Promise(() => {});
+  });
+  const { id } = await queue.add(null, { attemptTimeoutMs: 100, backoff: { delayMs: 0 } });
+  await assert.rejects(queue.result(id), /did not finish within 100 ms/);
+  assert.deepEqual([reasons, await engine.get("n")], [["TimeoutError", "TimeoutError"], undefined]);
+});
+
+test("a job is added atomically with the caller's write, and completes atomically with the handler's", async (context) => {
+  const engine = (await openCluster(context)).engine("n1").namespace("app/");
+  const queue = engine.queue("q", { backlogMax: 2, defaults: { backoff: { delayMs: 0 } } });
+  await engine.txn({ compare: [{ key: "order", exists: true }], success: [queue.addOp("never")] });
+  const op = queue.addOp("first");
+  await engine.txn({ success: [{ put: "order", value: "1" }, op, queue.addOp("second")] });
+  assert.equal((await engine.txn({ success: [op] })).results[0]!.succeeded, false);
+  await assert.rejects(engine.txn({ success: [{ put: "order", value: "2" }, queue.addOp("third")] }), { code: "OVERLOADED" });
+  assert.equal((await engine.get("order"))?.text(), "1");
+  queue.work(({ attempt }, { txn }) => {
+    txn({ compare: [{ key: "order", exists: attempt !== 2 }], success: [{ increment: "n" }] });
+    if (attempt === 1) throw new Error("first attempt");
+  });
+  await queue.result((await queue.add("last", { priority: 1 }).catch(() => op)).id);
+  const { errors } = (await queue.get(op.id))!;
+  assert.match(errors[1]!.message, /comparison passed to txn\(\) did not hold/);
+  const [counter, state] = await engine.getMany(["n", `${queue.prefix}state/${op.id}`]);
+  assert.deepEqual([counter!.createRevision, counter!.version], [state!.modRevision, Number(counter!.text())]);
+});
+
+test("a paused queue accepts jobs but runs none until it is resumed", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  queue.work(() => "done");
+  await queue.pause();
+  const { id } = await queue.add(null);
+  await cluster.clock.advance(2_000);
+  assert.deepEqual([(await queue.get(id))?.state, (await queue.counts()).isPaused], ["waiting", true]);
+  await queue.resume();
+  assert.equal(await queue.result(id), "done");
+});
+
+test("a schedule adds one job per occurrence, however many replicas run it", async (context) => {
+  const cluster = await openCluster(context);
+  const queues = [cluster.engine("n1"), await cluster.connect()].map((client) => client.queue("q"));
+  for (const queue of queues) queue.schedule("tick", { everyMs: 1_000 }, "data");
+  await untilCount(cluster, queues[0]!, "waiting", 3);
+  const times = (await queues[0]!.list("waiting")).jobs.map(({ id }) => Date.parse(id.slice("tick@".length)));
+  assert.deepEqual(times, [times[0], times[0]! + 1_000, times[0]! + 2_000]);
+});
+
+test("an invalid payload is rejected on add, and one that is stored fails only its own job", async (context) => {
+  const engine = (await openCluster(context)).engine("n1");
+  const queue = engine.queue("q", { schema: NUMBER });
+  await assert.rejects(queue.add("1" as never), { code: "INVALID_VALUE" });
+  await assert.rejects(queue.addBulk([{ data: 1 }, { data: Number.NaN }]), { code: "INVALID_VALUE" });
+  await assert.rejects(engine.queue("q").add(1n), { code: "INVALID_VALUE" });
+  await assert.rejects(engine.queue("q").add("x".repeat(1 << 20)), { code: "INVALID_ARGUMENT" });
+  assert.throws(() => engine.queue("a/b"), { code: "INVALID_ARGUMENT" });
+  await engine.queue("q").addBulk([
+    { data: "old", id: "old" },
+    { data: 1, id: "garbage" },
+    { data: 2, id: "good" },
+  ]);
+  await engine.put(`${queue.prefix}data/garbage`, Uint8Array.of(0xff));
+  queue.work({ concurrency: 3 }, ({ data }) => data * 2);
+  assert.equal(await queue.result("good"), 4);
+  await assert.rejects(queue.result("old"), /not a number/);
+  await assert.rejects(queue.result("garbage"), /not a job record/);
+  assert.equal((await queue.get("old"))?.attemptsMade, 1);
+});
+
+test("finished jobs are removed by count and by age, and leave no keys", async (context) => {
+  const cluster = await openCluster(context, {
+    nodes: 1,
+    engine: { limits: { txnOpsMax: 16 }, allowConsistencyOverride: false },
+  });
+  const engine = cluster.engine("n1");
+  const queue = engine.queue<number | string>("q", { keepCompleted: { count: 5, ageMs: 3_000 }, keepFailed: { ageMs: 4_000 } });
+  await queue.addBulk([{ data: "x".repeat(2_000), attempts: 1 }, { data: "y".repeat(2_000) }, ...numberedJobs(30)]);
+  queue.work({ concurrency: 20 }, ({ attempts }) => assert.notEqual(attempts, 1));
+  await untilCount(cluster, queue, "failed", 1);
+  await cluster.clock.advance(1_000);
+  assert.deepEqual((await queue.list("completed")).jobs.length, 5);
+  await until(cluster, async () => (await engine.count({ prefix: queue.prefix })) === 1);
+});
+
+test("by default, a backlog is rejected before it takes the space that locks need", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 20 } } });
+  const remote = await cluster.connect();
+  for (const bytes of [500, 20_000]) {
+    const jobs = numberedJobs(Math.ceil(2 ** 19 / bytes)).map(() => ({ data: "x".repeat(bytes) }));
+    await assert.rejects(remote.queue(`q${bytes}`).addBulk(jobs), { code: "OVERLOADED", message: /backlogBytesMax is 262144/ });
+  }
+  assert.ok(await remote.tryLock("locks/a"));
+  const small = remote.queue("small", { backlogMax: 3 });
+  const outcomes = await Promise.allSettled(numberedJobs(5).map(({ data }) => small.add(data)));
+  assert.deepEqual(
+    outcomes.map(({ status }) => status === "fulfilled"),
+    [true, true, true, false, false],
+  );
+});
+
+for (const limit of ["quota", "prefix limit"]) {
+  test(`a worker that starts in a store that is at its ${limit} drains the queue`, async (context) => {
+    const cluster = await openCluster(context, { nodes: 1, engine: { limits: { dataBytesMax: 1 << 18 }, history: "forever" } });
+    const engine = cluster.engine("n1");
+    const queue = engine.queue("q");
+    await queue.addBulk(numberedJobs(12).map(({ data }) => ({ data, delayMs: data % 2 })));
+    if (limit === "quota")
+      await assert.rejects(
+        async () => {
+          for (let key = 0; ; key++) await engine.put(`filler/${key}`, "x".repeat(10_000));
+        },
+        { code: "NO_SPACE" },
+      );
+    else await engine.auth.setLimits({ prefix: queue.prefix }, { keysMax: 1, bytesMax: 1 });
+    await assert.rejects(queue.add(null), { code: "NO_SPACE" });
+    const starts: number[] = [];
+    const errors: unknown[] = [];
+    const options = {
+      concurrency: 2,
+      rateLimit: { max: 5, perMs: 500 },
+      onError: (error: unknown) => errors.push(String(error)),
+    };
+    for (const _ of [1, 2])
+      queue.work(options, () => assert.notEqual(starts.push(cluster.clock.now().getTime()), 1, "first run"));
+    await until(cluster, async () => (await engine.count({ prefix: `${queue.prefix}data/` })) === 0);
+    assert.deepEqual([starts.length, errors.length], [13, 1], String(errors));
+    assert.ok(
+      starts.every((at, i) => i < 5 || at - starts[i - 5]! >= 480),
+      String(starts),
+    );
+  });
+}
+
+test("permissions on a queue's prefix suffice, and other queues stay closed", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const { prefix } = engine.queue("mail");
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  await engine.auth.addRole({ name: "mail" });
+  await engine.auth.grantPermission("mail", { access: "readwrite", target: { prefix } });
+  await engine.auth.addUser({ name: "ann", roles: ["mail"] });
+  await engine.auth.enable();
+  const ann = engine.as("ann");
+  const queue = ann.queue("mail");
+  const lease = await engine.lease({ ttlMs: 1_000, keepAlive: false });
+  const orphan = await queue.add("orphan");
+  const strip = `${prefix}run/wait/ready/`.length;
+  await ann.txn({
+    success: [{ move: { prefix: `${prefix}run/wait/ready/` }, limit: 1, strip, to: `${prefix}run/active/`, value: lease.id }],
+  });
+  queue.work(
+    { rateLimit: { max: 10, perMs: 100 } },
+    ({ data }, { txn }) => data === "escape" && txn({ success: [{ put: "other", value: "" }] }),
+  );
+  await queue.result(orphan.id);
+  await assert.rejects(queue.result((await queue.add("escape", { attempts: 1 })).id), /permission/i);
+  await assert.rejects(ann.queue("mail2").add(null), { code: "PERMISSION_DENIED" });
+  await assert.rejects(ann.txn({ success: [{ move: { prefix }, limit: 1, strip: 0, to: "other" }] }), {
+    code: "PERMISSION_DENIED",
+  });
+});

@@ -1,0 +1,112 @@
+/** The Queue interface. docs/decisions/067-build-queues-from-moving-pointers.md explains the design. */
+import type { Client } from "../../client/client.ts";
+import type { Schedule, ScheduleOptions } from "../../client/job.ts";
+import type { CallOptions } from "../../client/kv.ts";
+import type {
+  AddOptions,
+  AddResult,
+  JobInfo,
+  JobPage,
+  JobPolicy,
+  JobState,
+  ListJobsOptions,
+  Queue,
+  QueueCounts,
+  QueueHandler,
+  QueueOptions,
+  QueueWorker,
+  WorkOptions,
+} from "../../client/queue.ts";
+import type { TxnOp } from "../../client/transaction.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../limits.ts";
+import { Cancellation } from "../cancellation.ts";
+import { isOutage } from "../recipe-errors.ts";
+import type { Scope } from "../scope.ts";
+import { JobStore } from "./job-store.ts";
+import { Producer } from "./producer.ts";
+import { readCounts } from "./queue-counts.ts";
+import { checkName, checkPolicyOptions, createQueueContext, type QueueContext } from "./queue-options.ts";
+import { Worker } from "./worker.ts";
+
+export class JobQueue implements Queue {
+  readonly name: string;
+  readonly prefix: string;
+  readonly #queue: QueueContext;
+  readonly #producer: Producer;
+  readonly #store: JobStore;
+
+  constructor(scope: Scope, name: string, options: QueueOptions = {}) {
+    this.#queue = createQueueContext(scope, name, options);
+    this.#producer = new Producer(this.#queue);
+    this.#store = new JobStore(this.#queue);
+    this.name = name;
+    this.prefix = this.#queue.keys.prefix;
+  }
+
+  add(data: unknown, options: AddOptions = {}): Promise<AddResult> {
+    return this.#producer.add(data, options);
+  }
+
+  addBulk(jobs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {
+    return this.#producer.addBulk(jobs);
+  }
+
+  addOp(data: unknown, options: AddOptions = {}): TxnOp & { readonly id: string } {
+    return this.#producer.addOp(data, options);
+  }
+
+  schedule(name: string, when: string | ScheduleOptions, data: unknown, options: JobPolicy = {}): Schedule {
+    const { scope } = this.#queue;
+    checkName(name, "name");
+    checkPolicyOptions(options, "options");
+    return (scope.client as Client).schedule(`${this.prefix}schedules/${name}`, when, async ({ scheduledAt, signal }) => {
+      // The ID makes the retries idempotent.
+      const id = `${name}@${scheduledAt.toISOString()}`;
+      for (;;) {
+        try {
+          return await this.add(data, { ...options, id });
+        } catch (error) {
+          if (!isOutage(error) || signal.aborted) throw error;
+        }
+        await new Cancellation().sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      }
+    });
+  }
+
+  work(...args: readonly [QueueHandler] | readonly [WorkOptions | undefined, QueueHandler]): QueueWorker {
+    const [options = {}, handler] = args.length === 1 ? [undefined, args[0]] : args;
+    return new Worker(this.#queue, options, handler);
+  }
+
+  get(id: string, options?: CallOptions): Promise<JobInfo | undefined> {
+    return this.#store.get(id, options);
+  }
+
+  result(id: string, options: CallOptions = {}): Promise<unknown> {
+    return this.#store.result(id, options);
+  }
+
+  counts(options?: CallOptions): Promise<QueueCounts> {
+    return readCounts(this.#queue.scope.client, this.#queue.keys, options);
+  }
+
+  list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage> {
+    return this.#store.list(state, options);
+  }
+
+  retry(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#store.retry(id, options);
+  }
+
+  remove(id: string, options?: CallOptions): Promise<boolean> {
+    return this.#store.remove(id, options);
+  }
+
+  async pause(options?: CallOptions): Promise<void> {
+    await this.#queue.scope.client.put(this.#queue.keys.paused, "", options);
+  }
+
+  async resume(options?: CallOptions): Promise<void> {
+    await this.#queue.scope.client.delete(this.#queue.keys.paused, options);
+  }
+}

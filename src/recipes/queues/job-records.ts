@@ -1,0 +1,80 @@
+/** The two JSON records of a job. Whoever may write a queue's keys can store anything, so parsing never throws. */
+import { messageOf, type ValueIssue } from "../../errors.ts";
+import { withJitter } from "../../host/backoff.ts";
+import type { Random } from "../../host/random.ts";
+import type { KeyValue } from "../../client/kv.ts";
+import type { JobError, JobPolicy } from "../../client/queue.ts";
+import type { SchemaResult } from "../../client/collection.ts";
+import { QUEUE_BACKOFF_DEFAULT, QUEUE_ERRORS } from "../limits.ts";
+import type { FinishedState } from "./queue-keys.ts";
+import { checkPolicy } from "./queue-options.ts";
+
+/** Written once, when the job is added. */
+export interface JobRecord extends Omit<JobPolicy, "priority"> {
+  readonly rank: string;
+  readonly addedAt: number;
+  readonly dueAt?: number | undefined;
+  readonly data?: unknown;
+}
+
+/** Absent until the job's first run ends. */
+export interface StateRecord {
+  readonly attemptsMade: number;
+  readonly stalls: number;
+  readonly errors: readonly JobError[];
+  /** When the next attempt is due. */
+  readonly dueAt?: number | undefined;
+  readonly finished?: FinishedState | undefined;
+  readonly finishedAt?: number | undefined;
+  readonly result?: unknown;
+}
+
+const INITIAL_STATE: StateRecord = { attemptsMade: 0, stalls: 0, errors: [] };
+
+/** Returns undefined if the record is missing or malformed. */
+export function parseJob(kv: KeyValue | undefined): JobRecord | undefined {
+  try {
+    const record = kv?.json() as JobRecord | undefined;
+    if (typeof record?.rank !== "string") return undefined;
+    checkPolicy(record);
+    return record;
+  } catch {
+    return undefined;
+  }
+}
+
+export function parseState(kv: KeyValue | undefined): StateRecord {
+  try {
+    const state = kv?.json() as StateRecord | undefined;
+    const isValid = Number.isInteger(state?.attemptsMade) && Number.isInteger(state?.stalls) && Array.isArray(state?.errors);
+    return isValid ? { ...state!, errors: state!.errors.filter((error) => typeof error?.message === "string") } : INITIAL_STATE;
+  } catch {
+    return INITIAL_STATE;
+  }
+}
+
+export function withError({ errors }: StateRecord, error: unknown, at: number): readonly JobError[] {
+  const earlier = errors.slice(1 - QUEUE_ERRORS.countMax).map((entry) => ({ message: entry.message, at: entry.at }));
+  try {
+    const stack = error instanceof Error ? error.stack?.slice(0, QUEUE_ERRORS.stackLengthMax) : undefined;
+    return [...earlier, { message: messageOf(error).slice(0, QUEUE_ERRORS.messageLengthMax), stack, at }];
+  } catch {
+    return [...earlier, { message: "the thrown value cannot be converted to a string", at }];
+  }
+}
+
+/** Returns the delay after this many failed attempts. */
+export function retryDelayMs({ backoff = {} }: JobRecord, attemptsMade: number, random: Random): number {
+  const defaults = QUEUE_BACKOFF_DEFAULT;
+  const { delayMs = defaults.delayMs, factor = defaults.factor, jitter = defaults.jitter } = backoff;
+  const { delayMsMax = Math.max(delayMs, defaults.delayMsMax) } = backoff;
+  if (delayMs === 0) return 0;
+  return Math.ceil(withJitter(Math.min(delayMsMax, delayMs * factor ** (attemptsMade - 1)), random, 1 - jitter, 1));
+}
+
+export function issuesOf({ issues = [] }: SchemaResult): ValueIssue[] {
+  return Array.from(issues, ({ message, path = [] }) => ({
+    message,
+    path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
+  }));
+}

@@ -1,0 +1,199 @@
+/** Reads and administers stored jobs. See the Queue interface. */
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../../client/validation.ts";
+import type { CallOptions, KeyValue } from "../../client/kv.ts";
+import type { JobInfo, JobPage, JobState, ListJobsOptions } from "../../client/queue.ts";
+import type { Comparison, Op } from "../../client/transaction.ts";
+import { Cancellation } from "../cancellation.ts";
+import { OUTAGE_RETRY_DELAY_MS, QUEUE_LIST_JOBS_DEFAULT, QUEUE_PAGE_JOBS } from "../limits.ts";
+import { closedError, isOutage } from "../recipe-errors.ts";
+import { parseJob, parseState, type JobRecord, type StateRecord } from "./job-records.ts";
+import { createRank, idOfSlot, priorityOf, READY_VALUE, splitTime } from "./queue-keys.ts";
+import { checkName, type QueueContext } from "./queue-options.ts";
+
+export const JOB_STATES: readonly JobState[] = ["waiting", "delayed", "active", "completed", "failed"];
+
+/** A job's keys at one revision. */
+interface StoredJob {
+  readonly revision: number;
+  readonly data: KeyValue | undefined;
+  readonly record: JobRecord | undefined;
+  readonly state: StateRecord;
+  readonly slot: string;
+  /** Holds until either record changes. */
+  readonly unchanged: readonly Comparison[];
+}
+
+export class JobStore {
+  readonly #queue: QueueContext;
+
+  constructor(queue: QueueContext) {
+    this.#queue = queue;
+  }
+
+  async get(id: string, options: CallOptions | undefined): Promise<JobInfo | undefined> {
+    const { keys, scope } = this.#queue;
+    const job = await this.#read(id, options);
+    if (job === undefined) return undefined;
+    if (job.state.finished !== undefined) return toJobInfo(id, job.state.finished, job.record, job.state);
+    const pointers = [keys.ready + job.slot, keys.active + job.slot];
+    const [ready, active] = await scope.client.getMany(pointers, {
+      ...options,
+      revision: job.revision,
+      minRevision: job.revision,
+    });
+    return toJobInfo(id, ready ? "waiting" : active ? "active" : "delayed", job.record, job.state);
+  }
+
+  async list(state: JobState, options: ListJobsOptions): Promise<JobPage> {
+    const { keys, scope } = this.#queue;
+    checkChoice(state ?? "", "state", JOB_STATES);
+    checkOptions(options, new Set(["limit", "cursor", "signal", "timeoutMs"]), "options");
+    const { limit = QUEUE_LIST_JOBS_DEFAULT, cursor = "", ...call } = options;
+    checkNumber(limit, "limit", { min: 1, max: QUEUE_PAGE_JOBS });
+    if (typeof cursor !== "string") throw invalidArgument("cursor", `must be a string, got ${describeValue(cursor)}`);
+    const prefix = keys[state === "waiting" ? "ready" : state === "delayed" ? "backlog" : state];
+    const range = { start: `${prefix}${cursor}\0`, end: state === "delayed" ? keys.ready : `${prefix.slice(0, -1)}0` };
+    const { kvs, more, revision } = await scope.client.range(range, { ...call, limit, keysOnly: true });
+    const read = { ...call, revision, minRevision: revision };
+    const jobs = kvs.map(async ({ key }) => {
+      const rest = state === "waiting" || state === "active" ? key.slice(prefix.length) : splitTime(key, prefix).rest;
+      const id = state === "completed" || state === "failed" ? rest : idOfSlot(rest);
+      const [data, stored] = await scope.client.getMany([keys.data + id, keys.state + id], read);
+      return toJobInfo(id, state, parseJob(data), parseState(stored));
+    });
+    return { jobs: await Promise.all(jobs), cursor: more ? kvs.at(-1)!.key.slice(prefix.length) : undefined };
+  }
+
+  async retry(id: string, options: CallOptions | undefined): Promise<boolean> {
+    const { keys, scope } = this.#queue;
+    const job = await this.#read(id, options);
+    if (job?.state.finished !== "failed") return false;
+    const success = [
+      { delete: keys.finished("failed", job.state.finishedAt ?? 0, id) },
+      { delete: keys.state + id },
+      { put: keys.ready + job.slot, value: READY_VALUE },
+    ];
+    return (await scope.client.txn({ compare: job.unchanged, success }, options)).succeeded;
+  }
+
+  async remove(id: string, options: CallOptions | undefined): Promise<boolean> {
+    const { keys, scope, name } = this.#queue;
+    // Each further round means that a run of the job has ended in the meantime.
+    for (;;) {
+      const job = await this.#read(id, options);
+      if (job === undefined) return false;
+      const { state, slot } = job;
+      const dueAt = state.dueAt ?? job.record?.dueAt;
+      const success: Op[] = [
+        keys.data + id,
+        keys.state + id,
+        keys.ready + slot,
+        keys.size(job.data?.value.length ?? 0, id),
+        dueAt === undefined ? undefined : keys.delayed(dueAt, slot),
+        state.finished && keys.finished(state.finished, state.finishedAt ?? 0, id),
+      ].flatMap((key) => (key === undefined ? [] : [{ delete: key }]));
+      const compare = [...job.unchanged, { key: keys.active + slot, exists: false }];
+      const result = await scope.client.txn({ compare, success, failure: [{ get: keys.active + slot }] }, options);
+      if (result.succeeded) return true;
+      if (result.results[0] !== undefined)
+        throw new EngineError("REJECTED", `job ${id} of queue ${name} is active: wait until it has ended`, { reason: "active" });
+    }
+  }
+
+  async result(id: string, options: CallOptions): Promise<unknown> {
+    const { scope, name } = this.#queue;
+    checkName(id, "id");
+    checkOptions(options, new Set(["signal", "timeoutMs"]), "options");
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+    checkSignal(signal);
+    checkTimeout(timeoutMs);
+    const waiting = new Cancellation();
+    const resource = { close: async () => waiting.cancel(() => closedError("client")) };
+    scope.register(resource);
+    waiting.onCancel(waiting.cancelOnAbort(signal));
+    waiting.onCancel(
+      waiting.cancelAfter(scope.host.clock, timeoutMs, () => {
+        return new EngineError("TIMEOUT", `job ${id} did not finish within ${timeoutMs} ms`, { timeoutMs, waitedFor: "job" });
+      }),
+    );
+    const finished = waiting.race(this.#waitUntilFinished(id, waiting));
+    scope.host.keepAliveFor?.(finished);
+    const state = await finished.finally(() => {
+      waiting.cancel(() => closedError("wait"));
+      scope.unregister(resource);
+    });
+    if (state === undefined) throw new EngineError("NOT_FOUND", `job ${id} of queue ${name} not found`, { what: "job", id });
+    if (state.finished === "completed") return state.result;
+    throw new EngineError("REJECTED", `job ${id} of queue ${name} failed: ${state.errors.at(-1)?.message}`, {
+      reason: "jobFailed",
+    });
+  }
+
+  /** Resolves with undefined if the job does not exist. */
+  async #waitUntilFinished(id: string, waiting: Cancellation): Promise<StateRecord | undefined> {
+    const { keys, scope } = this.#queue;
+    while (!waiting.isCancelled()) {
+      const round = new Cancellation();
+      const undo = round.cancelWith(waiting);
+      try {
+        const job = await this.#read(id, undefined);
+        if (job === undefined || job.state.finished !== undefined) return job?.state;
+        let latest = job.state;
+        const changes = [keys.state + id, keys.data + id].map((key) =>
+          round.consumeWatch(scope.client.watch(key, { fromRevision: job.revision + 1, progressMs: 0 }), (batch) => {
+            // Retention may remove the job before it is read again.
+            const event = batch.kind === "events" && key === keys.state + id ? batch.events[0] : undefined;
+            if (event?.kind === "put") latest = parseState(event.kv);
+            return batch.kind !== "progress";
+          }),
+        );
+        await Promise.race(changes);
+        if (latest.finished !== undefined) return latest;
+      } catch (error) {
+        if (!isOutage(error) && !EngineError.is(error, "COMPACTED")) throw error;
+        await waiting.sleep(scope.host.clock, OUTAGE_RETRY_DELAY_MS);
+      } finally {
+        undo();
+        round.cancel(() => closedError("wait"));
+      }
+    }
+    return undefined;
+  }
+
+  async #read(id: string, options: CallOptions | undefined): Promise<StoredJob | undefined> {
+    const { keys, scope } = this.#queue;
+    checkName(id, "id");
+    const { results, revision } = await scope.client.txn(
+      { success: [{ get: keys.data + id }, { get: keys.state + id }] },
+      options,
+    );
+    const [data, state] = results;
+    if (data === undefined && state === undefined) return undefined;
+    const record = parseJob(data);
+    const unchanged = [
+      { key: keys.data + id, modRevision: data?.modRevision ?? 0 },
+      { key: keys.state + id, modRevision: state?.modRevision ?? 0 },
+    ];
+    return { revision, data, record, state: parseState(state), slot: (record?.rank ?? createRank(0, 0)) + id, unchanged };
+  }
+}
+
+function toJobInfo(id: string, state: JobState, record: JobRecord | undefined, stored: StateRecord): JobInfo {
+  const { attemptsMade, stalls, errors, finishedAt, result } = stored;
+  const dueAt = state === "delayed" ? (stored.dueAt ?? record?.dueAt) : undefined;
+  const priority = record && priorityOf(record.rank);
+  return {
+    id,
+    state,
+    data: record?.data,
+    priority,
+    addedAt: record?.addedAt,
+    dueAt,
+    finishedAt,
+    attemptsMade,
+    stalls,
+    errors,
+    result,
+  };
+}

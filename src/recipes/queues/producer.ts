@@ -1,0 +1,211 @@
+/** Validates new jobs and adds them. */
+import { EngineError, invalidArgument, invalidValue, messageOf } from "../../errors.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
+import { randomId } from "../../host/random.ts";
+import { describeValue } from "../../client/validation.ts";
+import type { SchemaResult } from "../../client/collection.ts";
+import type { AddOptions, AddResult } from "../../client/queue.ts";
+import type { Comparison, Op, TxnOp } from "../../client/transaction.ts";
+import { QUEUE_JOB_BYTES_MAX, QUEUE_JOB_OVERHEAD_BYTES, QUEUE_PAGE_JOBS, QUEUE_SMALL_JOB_BYTES_MAX } from "../limits.ts";
+import type { RecipeHost } from "../scope.ts";
+import { issuesOf, type JobRecord } from "./job-records.ts";
+import { createRank, DELAYED_VALUE, READY_VALUE } from "./queue-keys.ts";
+import { checkAddOptions, type QueueContext } from "./queue-options.ts";
+import { JobBatcher } from "./job-batcher.ts";
+
+/** Jobs are ordered by the time in these units, which leaves space for a counter within each millisecond. */
+const ORDERS_PER_MS = 1_024;
+
+/** One per client, shared by its namespaces and Queue objects. */
+interface Sequence {
+  readonly producer: string;
+  count: number;
+  /** Never decreases, so a clock that is set back does not reorder this client's jobs. */
+  order: number;
+}
+
+const sequences = new WeakMap<RecipeHost, Sequence>();
+
+interface NewJob {
+  readonly id: string;
+  /** False if the ID was generated, and is therefore unique. */
+  readonly mayExist: boolean;
+  readonly bytes: number;
+  readonly puts: readonly Op[];
+  /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
+  readonly validation: Promise<void> | undefined;
+}
+
+export class Producer {
+  readonly #queue: QueueContext;
+  readonly #batcher: JobBatcher;
+  readonly #sequence: Sequence;
+
+  constructor(queue: QueueContext) {
+    const { host } = queue.scope;
+    this.#queue = queue;
+    this.#batcher = new JobBatcher(queue);
+    this.#sequence = sequences.get(host) ?? { producer: randomId(host.random), count: 0, order: 0 };
+    sequences.set(host, this.#sequence);
+  }
+
+  async add(data: unknown, options: AddOptions): Promise<AddResult> {
+    const job = this.#prepare(data, options);
+    if (job.validation !== undefined) await job.validation;
+    return await this.#send(job);
+  }
+
+  async addBulk(inputs: readonly (AddOptions & { readonly data: unknown })[]): Promise<readonly AddResult[]> {
+    if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
+    const jobs = Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
+      if (typeof input !== "object" || input === null || !("data" in input))
+        throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
+      const { data, ...options } = input;
+      return this.#prepare(data, options);
+    });
+    for (const { validation } of jobs) if (validation !== undefined) await validation;
+    const results: AddResult[] = [];
+    while (results.length < jobs.length) {
+      let bytes = 0;
+      const page = jobs.slice(results.length, results.length + QUEUE_PAGE_JOBS);
+      const fitting = page.filter((job) => (bytes += job.bytes) <= QUEUE_JOB_BYTES_MAX);
+      const outcomes = await Promise.allSettled(fitting.map((job) => this.#send(job)));
+      for (const outcome of outcomes) if (outcome.status === "fulfilled") results.push(outcome.value);
+      const errors = outcomes.flatMap((outcome) => (outcome.status === "rejected" ? [outcome.reason as EngineError] : []));
+      if (errors.length === 0) continue;
+      const { code, message, details } = errors[0]!;
+      const mayHaveApplied = results.length > 0 || errors.some((error) => error.mayHaveApplied);
+      throw new EngineError(code, message, details, { mayHaveApplied, cause: errors[0] });
+    }
+    return results;
+  }
+
+  addOp(data: unknown, options: AddOptions): TxnOp & { readonly id: string } {
+    const job = this.#prepare(data, options);
+    if (job.validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
+    // Not enumerable, because a transaction rejects unknown fields.
+    return Object.defineProperty(this.#toOp(job), "id", { value: job.id }) as TxnOp & { readonly id: string };
+  }
+
+  async #send(job: NewJob): Promise<AddResult> {
+    const { id, bytes, puts } = job;
+    if (bytes <= QUEUE_SMALL_JOB_BYTES_MAX) {
+      const write = {
+        compare: job.mayExist ? this.#isAbsent(id) : [],
+        success: puts,
+        bytes,
+        backlogMax: this.#backlogMax(bytes),
+      };
+      if (await this.#batcher.submit(write)) return { id, added: true };
+    }
+    this.#batcher.flush();
+    return { id, added: (await this.#queue.scope.client.txn(this.#toOp(job).txn)).succeeded };
+  }
+
+  #isAbsent(id: string): Comparison[] {
+    const { data, state } = this.#queue.keys;
+    return [
+      { key: data + id, exists: false },
+      { key: state + id, exists: false },
+    ];
+  }
+
+  /** Returns how many jobs of this size the backlog may have. */
+  #jobsWithinBytes(bytes: number): number {
+    return Math.max(1, Math.floor(this.#queue.backlogBytesMax / (bytes + QUEUE_JOB_OVERHEAD_BYTES)));
+  }
+
+  #backlogMax(bytes: number): number {
+    const { backlogMax } = this.#queue;
+    return bytes > QUEUE_SMALL_JOB_BYTES_MAX ? backlogMax : Math.min(backlogMax, this.#jobsWithinBytes(bytes));
+  }
+
+  /**
+   * The store can count keys but not bytes, and a counter could not be decremented in a full store.
+   * So a job is admitted if the jobs of a similar or larger size would fit at its size.
+   */
+  #toOp({ id, bytes, puts }: NewJob): TxnOp {
+    const { keys, backlogMax } = this.#queue;
+    const jobsMax = this.#backlogMax(bytes);
+    const guard = (comparison: Comparison, limit: "backlogMax" | "backlogBytesMax"): Op => ({
+      txn: { compare: [comparison], failure: [{ abort: () => this.#backlogError(limit) }] },
+    });
+    const guards = [
+      guard(
+        { range: { prefix: keys.backlog }, count: { lessThan: jobsMax } },
+        jobsMax < backlogMax ? "backlogBytesMax" : "backlogMax",
+      ),
+    ];
+    if (bytes > QUEUE_SMALL_JOB_BYTES_MAX)
+      guards.push(
+        guard({ range: keys.sizesFrom(bytes >>> 1), count: { lessThan: this.#jobsWithinBytes(bytes) } }, "backlogBytesMax"),
+      );
+    return { txn: { compare: this.#isAbsent(id), success: [...guards, ...puts] } };
+  }
+
+  #backlogError(limit: "backlogMax" | "backlogBytesMax"): EngineError {
+    const { name, [limit]: max } = this.#queue;
+    const message = `the backlog of queue ${name} is full (${limit} is ${max}): add workers, retry later or raise the limit`;
+    return new EngineError("OVERLOADED", message, { limit, max, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
+  }
+
+  #prepare(data: unknown, options: AddOptions): NewJob {
+    checkAddOptions(options);
+    const { keys, defaults, scope } = this.#queue;
+    const sequence = this.#sequence;
+    const id = options.id ?? `${sequence.producer}-${(++sequence.count).toString(36)}`;
+    const json = toJson(data, keys.data + id);
+    const addedAt = Math.floor(scope.host.clock.wallNow());
+    const delayMs = Math.ceil(options.delayMs ?? 0);
+    sequence.order = Math.max(sequence.order + 1, addedAt * ORDERS_PER_MS);
+    const header: JobRecord = {
+      rank: createRank(options.priority ?? defaults.priority ?? 0, sequence.order + delayMs * ORDERS_PER_MS),
+      addedAt,
+      dueAt: delayMs === 0 ? undefined : addedAt + delayMs,
+      attempts: options.attempts ?? defaults.attempts,
+      backoff: options.backoff ?? defaults.backoff,
+      attemptTimeoutMs: options.attemptTimeoutMs ?? defaults.attemptTimeoutMs,
+      stallsMax: options.stallsMax ?? defaults.stallsMax,
+    };
+    const value = json === undefined ? JSON.stringify(header) : `${JSON.stringify(header).slice(0, -1)},"data":${json}}`;
+    const bytes = Buffer.byteLength(value);
+    if (bytes > QUEUE_JOB_BYTES_MAX)
+      throw invalidArgument("data", `a job may take ${QUEUE_JOB_BYTES_MAX} bytes, got ${bytes}: store the payload elsewhere`);
+    const slot = header.rank + id;
+    const puts: Op[] = [
+      { put: keys.data + id, value },
+      header.dueAt === undefined
+        ? { put: keys.ready + slot, value: READY_VALUE }
+        : { put: keys.delayed(header.dueAt, slot), value: DELAYED_VALUE },
+    ];
+    const sizeKey = keys.size(bytes, id);
+    if (sizeKey !== undefined) puts.push({ put: sizeKey, value: "" });
+    return { id, mayExist: options.id !== undefined, bytes, puts, validation: this.#validate(json, id) };
+  }
+
+  /** Validates what a worker will read, so that a payload that does not survive JSON is rejected now. */
+  #validate(json: string | undefined, id: string): Promise<void> | undefined {
+    const { schema, keys } = this.#queue;
+    if (schema === undefined) return undefined;
+    const check = (result: SchemaResult): void => {
+      if (result.issues !== undefined) throw invalidValue(keys.data + id, issuesOf(result));
+    };
+    const result = schema["~standard"].validate(json === undefined ? undefined : JSON.parse(json));
+    if (!("then" in result)) {
+      check(result);
+      return undefined;
+    }
+    const validation = result.then(check);
+    // The caller may throw for another job before it awaits this one.
+    validation.catch(() => {});
+    return validation;
+  }
+}
+
+function toJson(data: unknown, key: string): string | undefined {
+  try {
+    return JSON.stringify(data);
+  } catch (error) {
+    throw invalidValue(key, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
+  }
+}

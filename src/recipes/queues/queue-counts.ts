@@ -1,0 +1,37 @@
+/** Counts a queue's jobs and finds the queues of a client. Neither depends on the number of jobs. */
+import type { Primitives } from "../../client/client.ts";
+import type { CallOptions, KeyRange, ReadOptions } from "../../client/kv.ts";
+import type { QueueCounts } from "../../client/queue.ts";
+import { QUEUES_PREFIX, type QueueKeys } from "./queue-keys.ts";
+
+/** Returns the keys to count for each field of QueueCounts. */
+export function countedRanges(keys: QueueKeys): Readonly<Record<keyof QueueCounts, KeyRange>> {
+  return {
+    waiting: { prefix: keys.ready },
+    delayed: keys.delayedRange,
+    active: { prefix: keys.active },
+    completed: { prefix: keys.completed },
+    failed: { prefix: keys.failed },
+    workers: { prefix: keys.workers },
+    isPaused: { prefix: keys.paused },
+  };
+}
+
+export async function readCounts(client: Primitives, keys: QueueKeys, options: CallOptions | undefined): Promise<QueueCounts> {
+  const ranges = Object.entries(countedRanges(keys));
+  const { results } = await client.txn({ success: ranges.map(([, range]) => ({ range, limit: 1, keysOnly: true })) }, options);
+  const counts = Object.fromEntries(ranges.map(([name], at) => [name, results[at]!.count])) as Record<keyof QueueCounts, number>;
+  return { ...counts, isPaused: counts.isPaused > 0 };
+}
+
+/** Returns the names of the first `limit` queues that have any keys. Takes one read per queue. */
+export async function readQueueNames(client: Primitives, limit: number, options?: ReadOptions): Promise<string[]> {
+  const names: string[] = [];
+  const end = `${QUEUES_PREFIX.slice(0, -1)}0`;
+  for (let start = QUEUES_PREFIX; names.length < limit; start = `${QUEUES_PREFIX}${names.at(-1)}0`) {
+    const [first] = (await client.range({ start, end }, { ...options, limit: 1, keysOnly: true })).kvs;
+    if (first === undefined) break;
+    names.push(first.key.slice(QUEUES_PREFIX.length).split("/", 1)[0]!);
+  }
+  return names;
+}

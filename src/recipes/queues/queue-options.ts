@@ -1,0 +1,119 @@
+/** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
+import { invalidArgument } from "../../errors.ts";
+import { checkNumber, checkOptions, checkSignal, describeValue } from "../../client/validation.ts";
+import type { DocumentSchema } from "../../client/collection.ts";
+import type { AddOptions, JobPolicy, QueueOptions, Retention, WorkOptions } from "../../client/queue.ts";
+import {
+  QUEUE_BACKLOG_MAX,
+  QUEUE_BACKLOG_QUOTA_FRACTION,
+  QUEUE_CONCURRENCY_MAX,
+  QUEUE_DELAY_MS_MAX,
+  QUEUE_KEEP_COMPLETED,
+  QUEUE_KEEP_FAILED,
+  QUEUE_NAME_LENGTH_MAX,
+  QUEUE_PRIORITY_MAX,
+  QUEUE_QUOTA_BYTES_ASSUMED,
+} from "../limits.ts";
+import { checkCallback } from "../locks/lock-request.ts";
+import type { Scope } from "../scope.ts";
+import { QueueKeys, type FinishedState } from "./queue-keys.ts";
+
+const POLICY_OPTIONS = ["priority", "attempts", "backoff", "attemptTimeoutMs", "stallsMax"];
+const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
+const KNOWN_ADD: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs"]);
+const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "delayMsMax", "jitter"]);
+const DURATION = { min: 0, max: QUEUE_DELAY_MS_MAX, integer: false };
+const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
+
+/** What all parts of one Queue object share. */
+export interface QueueContext {
+  readonly scope: Scope;
+  readonly name: string;
+  readonly keys: QueueKeys;
+  readonly schema: DocumentSchema | undefined;
+  readonly defaults: JobPolicy;
+  readonly backlogMax: number;
+  readonly backlogBytesMax: number;
+  readonly retention: Readonly<Record<FinishedState, { readonly count: number; readonly ageMs: number }>>;
+}
+
+export function createQueueContext(scope: Scope, name: string, options: QueueOptions): QueueContext {
+  checkName(name, "name");
+  if (name.includes("/")) throw invalidArgument("name", `must not contain a slash, got ${describeValue(name)}`);
+  checkOptions(
+    options,
+    new Set(["schema", "defaults", "backlogMax", "backlogBytesMax", "keepCompleted", "keepFailed"]),
+    "options",
+  );
+  const { schema, defaults = {}, backlogMax = QUEUE_BACKLOG_MAX } = options;
+  const { backlogBytesMax = Math.ceil((scope.host.dataBytesMax ?? QUEUE_QUOTA_BYTES_ASSUMED) * QUEUE_BACKLOG_QUOTA_FRACTION) } =
+    options;
+  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
+    throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
+  checkPolicyOptions(defaults, "defaults");
+  checkNumber(backlogMax, "backlogMax", { min: 1 });
+  checkNumber(backlogBytesMax, "backlogBytesMax", { min: 1 });
+  const retention = {
+    completed: toRetention(options.keepCompleted, QUEUE_KEEP_COMPLETED, "keepCompleted"),
+    failed: toRetention(options.keepFailed, QUEUE_KEEP_FAILED, "keepFailed"),
+  };
+  return { scope, name, keys: new QueueKeys(name), schema, defaults: { ...defaults }, backlogMax, backlogBytesMax, retention };
+}
+
+type Limits = QueueContext["retention"][FinishedState];
+
+function toRetention(retention: Retention | undefined, defaults: Limits, argument: string): Limits {
+  checkOptions(retention, new Set(["count", "ageMs"]), argument);
+  const { count = defaults.count, ageMs = defaults.ageMs } = retention ?? {};
+  checkNumber(count, `${argument}.count`, UNLIMITED);
+  checkNumber(ageMs, `${argument}.ageMs`, UNLIMITED);
+  return { count, ageMs };
+}
+
+export function checkName(name: string, argument: string): void {
+  const isValid = typeof name === "string" && name !== "" && name.length <= QUEUE_NAME_LENGTH_MAX && !/\p{Surrogate}/u.test(name);
+  if (!isValid)
+    throw invalidArgument(argument, `must be a string of 1 to ${QUEUE_NAME_LENGTH_MAX} characters, got ${describeValue(name)}`);
+}
+
+export function checkPolicyOptions(policy: JobPolicy, argument: string): void {
+  checkOptions(policy, KNOWN_POLICY, argument);
+  checkPolicy(policy);
+}
+
+export function checkPolicy({ priority, attempts, backoff, attemptTimeoutMs, stallsMax }: JobPolicy): void {
+  if (priority !== undefined) checkNumber(priority, "priority", { min: -QUEUE_PRIORITY_MAX, max: QUEUE_PRIORITY_MAX });
+  checkNumber(attempts, "attempts", { min: 1 });
+  checkNumber(attemptTimeoutMs, "attemptTimeoutMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
+  checkNumber(stallsMax, "stallsMax", { min: 0 });
+  if (backoff === undefined) return;
+  checkOptions(backoff, KNOWN_BACKOFF, "backoff");
+  checkNumber(backoff.delayMs, "backoff.delayMs", DURATION);
+  checkNumber(backoff.delayMsMax, "backoff.delayMsMax", DURATION);
+  checkNumber(backoff.factor, "backoff.factor", { min: 1, integer: false });
+  checkNumber(backoff.jitter, "backoff.jitter", { min: 0, max: 1, integer: false });
+}
+
+export function checkAddOptions(options: AddOptions): void {
+  checkOptions(options, KNOWN_ADD, "options");
+  checkPolicy(options);
+  if (options.id !== undefined) checkName(options.id, "id");
+  checkNumber(options.delayMs, "delayMs", DURATION);
+}
+
+export function checkWorkOptions(options: WorkOptions): void {
+  const known = ["concurrency", "globalConcurrency", "rateLimit", "ttlMs", "appLagMsMax", "onError", "signal"];
+  checkOptions(options, new Set(known), "options");
+  const { rateLimit, onError } = options;
+  checkNumber(options.concurrency, "concurrency", { min: 1, max: QUEUE_CONCURRENCY_MAX });
+  checkNumber(options.globalConcurrency, "globalConcurrency", { min: 1 });
+  checkNumber(options.ttlMs, "ttlMs", { min: 1 });
+  checkNumber(options.appLagMsMax, "appLagMsMax", { min: 1, integer: false });
+  checkSignal(options.signal);
+  if (onError !== undefined) checkCallback(onError, "onError");
+  if (rateLimit === undefined) return;
+  checkOptions(rateLimit, new Set(["max", "perMs"]), "rateLimit");
+  if (rateLimit.max === undefined || rateLimit.perMs === undefined) throw invalidArgument("rateLimit", "must have max and perMs");
+  checkNumber(rateLimit.max, "rateLimit.max", { min: 1, max: QUEUE_CONCURRENCY_MAX });
+  checkNumber(rateLimit.perMs, "rateLimit.perMs", { min: 1, max: QUEUE_DELAY_MS_MAX });
+}

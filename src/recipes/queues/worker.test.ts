@@ -1,0 +1,145 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
+
+test("the concurrency and rate limits hold across the cluster", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const starts: number[] = [];
+  let [running, runningMax] = [0, 0];
+  const queues = cluster.engines.map((engine) => engine.queue("q"));
+  await queues[0]!.addBulk(numberedJobs(35));
+  for (const queue of queues) {
+    queue.work({ concurrency: 3, globalConcurrency: 4, rateLimit: { max: 10, perMs: 1_000 } }, async () => {
+      starts.push(cluster.clock.now().getTime());
+      runningMax = Math.max(runningMax, ++running);
+      await cluster.clock.sleep(100);
+      running--;
+    });
+  }
+  await untilCount(cluster, queues[0]!, "completed", 35);
+  assert.equal(runningMax, 4);
+  const windows = starts.slice(10).map((at, i) => at - starts[i]!);
+  assert.ok(Math.min(...windows) >= 980 && Math.max(...windows) < 1_300, String(windows));
+});
+
+test("idle workers send nothing, one job causes one claim, and 32 busy workers waste few claims", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const queue = leader.queue("q");
+  const workers = Array.from({ length: 32 }, (_, at) =>
+    cluster.engines[at % 3]!.queue("q").work({ ttlMs: 600_000 }, () => cluster.clock.sleep(at % 7)),
+  );
+  const total = (name: "claims" | "wastedClaims"): number => workers.reduce((sum, { stats }) => sum + stats[name], 0);
+  await untilCount(cluster, queue, "workers", 32);
+  const { commitIndex } = await leader.maintenance.status();
+  await cluster.clock.advance(3_000);
+  // While a lease exists, the leader logs its clock every so often.
+  assert.ok((await leader.maintenance.status()).commitIndex - commitIndex < 32);
+  for (let job = 0; job < 5; job++) await queue.result((await queue.add(job)).id);
+  assert.equal(total("claims"), 5);
+  await queue.addBulk(numberedJobs(195));
+  await untilCount(cluster, queue, "completed", 200);
+  assert.ok(total("wastedClaims") <= 0.05 * total("claims"), `${total("wastedClaims")} of ${total("claims")}`);
+  assert.ok(workers.every(({ stats }) => stats.completed > 0));
+});
+
+test("a partitioned worker's job is aborted before it is requeued once, with a higher token", async (context) => {
+  const cluster = await openCluster(context);
+  const engine = cluster.engine("n1");
+  const queue = engine.queue("q");
+  const events: string[] = [];
+  const tokens: number[] = [];
+  (await cluster.connect()).queue("q").work({ ttlMs: 2_000 }, async (_job, { signal, token, txn }) => {
+    tokens.push(token);
+    txn({ success: [{ increment: "n" }] });
+    await untilAborted(signal);
+    events.push("aborted");
+  });
+  const { id } = await queue.add(null);
+  await until(cluster, () => tokens.length === 1);
+  await assert.rejects(queue.remove(id), { code: "REJECTED" });
+  const rescuers = [1, 2, 3].map(() =>
+    queue.work(({ attempt }, { token, txn }) => {
+      tokens.push(token);
+      events.push(`attempt ${attempt}`);
+      txn({ success: [{ increment: "n" }] });
+    }),
+  );
+  cluster.partition(["n1"], ["c1"]);
+  await queue.result(id);
+  cluster.heal();
+  await cluster.clock.advance(2_000);
+  assert.deepEqual(events, ["aborted", "attempt 1"]);
+  assert.ok(tokens[1]! > tokens[0]!);
+  const requeues = rescuers.reduce((sum, { stats }) => sum + stats.stalled, 0);
+  assert.deepEqual([requeues, (await queue.get(id))?.stalls, (await engine.get("n"))?.text()], [1, 1, "1"]);
+});
+
+test("a job that keeps crashing its worker ends up failed", async (context) => {
+  const cluster = await openCluster(context);
+  const { id } = await cluster.engine("n1").queue("q").add(null, { stallsMax: 2 });
+  let runs = 0;
+  for (let engine = cluster.engine("n1"); ; engine = await cluster.restart("n1")) {
+    const before = runs;
+    const queue = engine.queue("q");
+    queue.work({ ttlMs: 1_000, onError: () => {} }, () => new Promise(() => void runs++));
+    await until(cluster, async () => runs > before || (await queue.counts()).failed === 1);
+    if (runs === before) break;
+    await cluster.crash("n1");
+  }
+  assert.equal(runs, 3);
+  await assert.rejects(cluster.engine("n1").queue("q").result(id), /its worker died/);
+});
+
+test("jobs whose claim was applied but not answered are run by the same worker, once", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  const runs: unknown[] = [];
+  const remote = await cluster.connect({ timeoutMs: 500 });
+  remote.queue("q").work({ concurrency: 5, ttlMs: 60_000 }, ({ data }) => void runs.push(data));
+  await untilCount(cluster, queue, "workers", 1);
+  await cluster.clock.advance(100);
+  cluster.link("c1", "n1", { delayMs: 200 });
+  await queue.addBulk(numberedJobs(3));
+  await cluster.clock.advance(100);
+  cluster.link("n1", "c1", "cut");
+  await cluster.clock.advance(3_000);
+  assert.deepEqual([(await queue.counts()).active, runs], [3, []]);
+  cluster.heal();
+  await untilCount(cluster, queue, "completed", 3);
+  assert.deepEqual(runs, [0, 1, 2]);
+  assert.ok((await queue.list("completed")).jobs.every(({ stalls }) => stalls === 0));
+});
+
+test("a hung worker delays a job only briefly", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue("q");
+  (await cluster.connect()).queue("q").work(() => "hung");
+  await untilCount(cluster, queue, "workers", 1);
+  queue.work(() => "alive");
+  await untilCount(cluster, queue, "workers", 2);
+  cluster.link("n1", "c1", "cut");
+  assert.equal(await queue.result((await queue.add(null)).id, { timeoutMs: 300 }), "alive");
+  cluster.heal();
+});
+
+test("a closing worker finishes its jobs, and requeues those that outlast the timeout without counting them", async (context) => {
+  const cluster = await openCluster(context);
+  const queue = cluster.engine("n1").queue<number>("q");
+  for (const how of ["worker", "client"]) {
+    const client = await cluster.connect();
+    const [quick, slow, unclaimed] = await queue.addBulk([{ data: 500 }, { data: 1e6 }, { data: 0 }]);
+    const worker = client
+      .queue<number>("q")
+      .work({ concurrency: 2 }, ({ data }, { signal }) => cluster.clock.sleep(data, { signal }));
+    await until(cluster, () => worker.active === 2);
+    await (how === "worker" ? worker.close({ timeoutMs: 1_000 }) : client.close());
+    const jobs = await Promise.all([quick!, slow!, unclaimed!].map(async ({ id }) => (await queue.get(id))!));
+    assert.deepEqual(
+      jobs.map(({ state, attemptsMade, stalls }) => `${state} ${attemptsMade} ${stalls}`),
+      ["completed 1 0", "waiting 0 0", "waiting 0 0"],
+    );
+    assert.deepEqual([worker.state, (await queue.counts()).workers], ["closed", 0]);
+    await Promise.all(jobs.map(({ id }) => queue.remove(id)));
+  }
+});
