@@ -31,6 +31,7 @@ import {
 } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
+import { measureQueues } from "./queues.ts";
 import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
@@ -494,6 +495,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   watch: () => compareWithPuts("Three nodes, durable, with watchers", watched),
   locks: () => measureLocks(context),
   redis: () => measureLocksAgainstRedis(context),
+  queues: () => measureQueues(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),

@@ -1,0 +1,185 @@
+/** Compares queues with BullMQ on a real Redis that syncs every write. Payloads are 200 bytes and handlers are empty. */
+import { mkdtempSync } from "node:fs";
+import { Queue as BullQueue, Worker as BullWorker } from "bullmq";
+import { Engine, type Client } from "d-engine";
+import { connect } from "d-engine/client";
+import { Servers } from "../src/server/test/servers.ts";
+import type { BenchContext } from "./interruptions.ts";
+import { runLoad } from "./load.ts";
+import { redisVersion, startRedis } from "./redis.ts";
+import { median, round, summarize } from "./report.ts";
+
+const PAYLOAD = { text: "x".repeat(189) };
+const BULK_JOBS = 1_000;
+/** The default retention of d-engine's queues, which BullMQ is given too. */
+const KEEP_COMPLETED = 1_000;
+/** The default depends on the machine's memory. */
+const QUEUE_OPTIONS = { backlogBytesMax: 2 ** 30 };
+
+/** One fresh queue of either product. */
+interface BenchQueue {
+  add(): Promise<unknown>;
+  addBulk(count: number): Promise<unknown>;
+  /** Starts a worker and returns a function that stops it. */
+  work(concurrency: number, handler: () => void): () => Promise<void>;
+  destroy(): Promise<unknown>;
+}
+
+let queueCount = 0;
+
+function onEngine(client: Client): BenchQueue {
+  const queue = client.queue(`bench-${queueCount++}`, QUEUE_OPTIONS);
+  return {
+    add: () => queue.add(PAYLOAD),
+    addBulk: (count) => queue.addBulk(Array.from({ length: count }, () => ({ data: PAYLOAD }))),
+    work: (concurrency, handler) => {
+      const worker = queue.work({ concurrency }, handler);
+      return () => worker.close();
+    },
+    destroy: () => client.delete({ prefix: queue.prefix }, { timeoutMs: 60_000 }),
+  };
+}
+
+function onRedis(port: number): BenchQueue {
+  const connection = { host: "127.0.0.1", port };
+  const queue = new BullQueue(`bench-${queueCount++}`, { connection });
+  return {
+    add: () => queue.add("job", PAYLOAD),
+    addBulk: (count) => queue.addBulk(Array.from({ length: count }, () => ({ name: "job", data: PAYLOAD }))),
+    work: (concurrency, handler) => {
+      const options = { connection, concurrency, removeOnComplete: { count: KEEP_COMPLETED } };
+      const worker = new BullWorker(queue.name, async () => handler(), options);
+      return () => worker.close();
+    },
+    destroy: () => queue.obliterate({ force: true }).then(() => queue.close()),
+  };
+}
+
+async function fill(queue: BenchQueue, jobs: number): Promise<void> {
+  for (let added = 0; added < jobs; added += BULK_JOBS) await queue.addBulk(Math.min(BULK_JOBS, jobs - added));
+}
+
+/** Adds `jobs` jobs and returns how many per second a worker processes. The first tenth covers its startup. */
+async function processed(queue: BenchQueue, concurrency: number, jobs: number): Promise<number> {
+  await fill(queue, jobs);
+  const skipped = Math.ceil(jobs / 10);
+  let stop!: () => Promise<void>;
+  const seconds = await new Promise<number>((resolve) => {
+    let [runs, startedAt] = [0, 0];
+    stop = queue.work(concurrency, () => {
+      if (++runs === skipped) startedAt = performance.now();
+      if (runs === jobs) resolve((performance.now() - startedAt) / 1_000);
+    });
+  });
+  await stop();
+  return (jobs - skipped) / seconds;
+}
+
+async function added(queue: BenchQueue, seconds: number): Promise<number> {
+  const result = await runLoad({ clients: 100, seconds }, () => queue.add());
+  if (result.failures > 0) throw new Error(`${result.failures} adds failed, so the measurement is invalid`);
+  return result.operations / result.seconds;
+}
+
+/** All callers and workers run in this process, and the sides take turns. Each server is a process of its own. */
+export async function measureQueues(context: BenchContext): Promise<void> {
+  const { directoryPrefix, print } = context;
+  const cleanups: (() => unknown)[] = [];
+  const closeLater = <T extends { close(): unknown }>(resource: T): T => (cleanups.unshift(() => resource.close()), resource);
+  try {
+    const { addresses } = await Servers.start({ after: (cleanup) => cleanups.unshift(cleanup) }, "ours", 1, { directoryPrefix });
+    const engine = closeLater(await Engine.open({ dataDir: mkdtempSync(directoryPrefix) }));
+    const connectClient = async (): Promise<Client> => closeLater(await connect({ endpoints: addresses }));
+    const remote = await connectClient();
+    if (redisVersion() === undefined) print("\nRedis is not installed; skipping the comparison with BullMQ");
+    else {
+      const { port } = closeLater(await startRedis(directoryPrefix, "always"));
+      await compare(context, {
+        embedded: () => onEngine(engine),
+        "connect()": () => onEngine(remote),
+        BullMQ: () => onRedis(port),
+      });
+    }
+    await measureWastedClaims(context, [remote, await connectClient(), await connectClient(), await connectClient()]);
+    await measureBacklog(context, engine);
+  } finally {
+    for (const cleanup of cleanups) await cleanup();
+  }
+}
+
+type Side = "embedded" | "connect()" | "BullMQ";
+
+async function compare({ quick, print, goals }: BenchContext, sides: Readonly<Record<Side, () => BenchQueue>>): Promise<void> {
+  const scale = quick ? 1 : 4;
+  const workloads: readonly [name: string, embedded: number, remote: number, run: (queue: BenchQueue) => Promise<number>][] = [
+    ["jobs processed, concurrency 100", 3, 2, (queue) => processed(queue, 100, 5_000 * scale)],
+    ["jobs processed, concurrency 1", 1.2, 0.8, (queue) => processed(queue, 1, 400 * scale)],
+    ["jobs added, 100 callers", 2.5, 2, (queue) => added(queue, 0.3 * scale)],
+  ];
+  print(`\nQueues, jobs per second, one node, compared with BullMQ on Redis ${redisVersion()} (appendfsync always)`);
+  for (const [name, embedded, remote, run] of workloads) {
+    const rates: Record<Side, number[]> = { embedded: [], "connect()": [], BullMQ: [] };
+    // The first round warms up the JIT compiler and is discarded.
+    for (let turn = 0; turn <= (quick ? 3 : 5); turn++) {
+      for (const side of Object.keys(sides) as Side[]) {
+        const queue = sides[side]();
+        const rate = await run(queue);
+        await queue.destroy();
+        if (turn > 0) rates[side].push(rate);
+      }
+    }
+    const columns = Object.entries(rates).map(([side, values]) => `${side} ${round(median(values))}`);
+    print(`  ${name}: ${columns.join("; ")}`);
+    for (const [side, required] of [
+      ["embedded", embedded],
+      ["connect()", remote],
+    ] as const) {
+      const ratios = rates[side].map((rate, turn) => rate / rates.BullMQ[turn]!);
+      goals.push(summarize(`${name}, ${side} vs. BullMQ`, ratios, { unit: "x", required, comparison: "atLeast" }));
+    }
+  }
+}
+
+/** 32 workers on four connections drain a backlog, and then compete for jobs that arrive one at a time. */
+async function measureWastedClaims({ quick, print, goals }: BenchContext, clients: readonly Client[]): Promise<void> {
+  for (const [arrival, jobs] of [
+    ["a backlog", quick ? 3_000 : 20_000],
+    ["single jobs", quick ? 300 : 2_000],
+  ] as const) {
+    const queue = clients[0]!.queue(`bench-${queueCount++}`);
+    if (arrival === "a backlog") await queue.addBulk(Array.from({ length: jobs }, () => ({ data: PAYLOAD })));
+    let runs = 0;
+    let onDone!: () => void;
+    const done = new Promise<void>((resolve) => (onDone = resolve));
+    const workers = Array.from({ length: 32 }, (_, at) =>
+      clients[at % clients.length]!.queue(queue.name).work(() => void (++runs === jobs && onDone())),
+    );
+    if (arrival === "single jobs") for (let job = 0; job < jobs; job++) await queue.add(PAYLOAD);
+    await done;
+    await Promise.all(workers.map((worker) => worker.close()));
+    const [claims, wasted] = (["claims", "wastedClaims"] as const).map((name) =>
+      workers.reduce((sum, { stats }) => sum + stats[name], 0),
+    );
+    print(`  32 workers, ${arrival}: ${wasted} of ${claims} claims wasted`);
+    const goal = { unit: "%", required: 5, comparison: "atMost" } as const;
+    goals.push(summarize(`wasted claims, 32 workers, ${arrival}`, [(100 * wasted!) / claims!], goal));
+  }
+}
+
+/** The baseline is measured before the backlog exists, because a larger store could slow down all queues. */
+async function measureBacklog({ quick, print, goals }: BenchContext, engine: Client): Promise<void> {
+  const backlog = quick ? 100_000 : 500_000;
+  const queue = onEngine(engine);
+  const measure = async (): Promise<number[]> => {
+    const rates: number[] = [];
+    for (let turn = 0; turn < (quick ? 3 : 7); turn++) rates.push(await processed(queue, 100, quick ? 10_000 : 30_000));
+    return rates;
+  };
+  const baseline = median(await measure());
+  await fill(queue, backlog);
+  const rates = await measure();
+  const name = `backlog of ${backlog.toLocaleString("en")} jobs`;
+  print(`  jobs processed with a ${name}: ${round(median(rates))}; without: ${round(baseline)}`);
+  const ratios = rates.map((rate) => rate / baseline);
+  goals.push(summarize(`jobs processed with a ${name} vs. none`, ratios, { unit: "x", required: 0.8, comparison: "atLeast" }));
+}
