@@ -43,6 +43,11 @@ export const SHORT_KEY_LENGTH_MAX = 64;
  */
 export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
 /**
+ * A batch is also sealed once its commands exceed this size on average. They gain nothing from
+ * sharing an entry, and on a slow link each would wait for the others at every hop.
+ */
+export const BATCHED_COMMAND_BYTES_MAX: number = 48 << 10;
+/**
  * How long past its deadline a call waits for the node. The node responds to every call by its
  * deadline, so silence for this long means that its thread is hung.
  */

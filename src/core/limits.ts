@@ -485,6 +485,24 @@ export const COMMIT_DELAY_MS = 2;
  */
 export const SUSPENSION_MS = 50;
 /**
+ * From feature level 2, a follower promises not to vote for this fraction of its election timeout
+ * after it hears from the leader. The promise bounds both the leader lease and the fastest failover.
+ * A leader computes it for its followers, so it must be the same on all members.
+ */
+export const VOTE_PROMISE_FRACTION = 0.25;
+/**
+ * The shortest such promise, unless the election timeout is shorter. Less the default drift margin,
+ * it leaves a lease of one and a half default heartbeat intervals. The same on all members.
+ */
+export const VOTE_PROMISE_MS_MIN = 250;
+/** The part of the interval between staggered campaigns that covers scheduling delays, in heartbeat intervals. */
+export const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
+/**
+ * The part that covers the network, in round trips. A vote request arrives one and a half round
+ * trips after a campaign starts, and members notice a failure up to half of one apart.
+ */
+export const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
+/**
  * The highest valid term. No cluster holds this many elections, and incrementing a valid term
  * always yields a safe integer.
  */
@@ -558,10 +576,16 @@ export interface RaftLimits {
    * 64 MiB.
    */
   readonly entriesInMemoryBytesMax: number;
-  /** Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and 8 MiB. */
+  /**
+   * Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and
+   * 24 MiB, which lets a member catch up at 160 MB/s over a round-trip time of 150 ms.
+   */
   readonly inflightMessagesMax: number;
   readonly inflightBytesMax: number;
-  /** Limit on the size of the entries in one append. A single larger entry is still sent. Default: 1 MiB. */
+  /**
+   * Limit on the size of the entries in one append. A single larger entry is still sent. A follower
+   * hears nothing else while an append arrives. Default: 256 KiB, half a second at 4 Mbit/s.
+   */
   readonly appendBytesMax: number;
   /**
    * Limit on the size of the leader's entries that are not yet committed or not yet persisted
@@ -573,7 +597,7 @@ export interface RaftLimits {
 export const RAFT_LIMITS_DEFAULT: RaftLimits = {
   entriesInMemoryBytesMax: 64 << 20,
   inflightMessagesMax: 256,
-  inflightBytesMax: 8 << 20,
-  appendBytesMax: 1 << 20,
+  inflightBytesMax: 24 << 20,
+  appendBytesMax: 256 << 10,
   uncommittedBytesMax: 64 << 20,
 };

@@ -16,6 +16,7 @@ import { decodeSnapshotRequest, FRAME_SNAPSHOT_REQUEST } from "./frames/member-f
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
+  FRAME_FORWARD_PROBE,
   FRAME_SNAPSHOT_ACK,
   FRAME_SNAPSHOT_BEGIN,
   FRAME_SNAPSHOT_CHUNK,
@@ -146,6 +147,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     ...membership.frameHandlers,
     [FRAME_FORWARD]: (from, bytes, raft) => proposals.onForward(from, bytes, raft),
     [FRAME_FORWARD_ACK]: (_from, bytes) => proposals.onForwardAck(bytes),
+    [FRAME_FORWARD_PROBE]: (from, bytes, raft) => proposals.onForwardProbe(from, bytes, raft),
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),

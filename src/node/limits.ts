@@ -1,5 +1,5 @@
 /** Limits and timeouts of src/node. */
-import { COMMAND_BYTES_MAX, MEMBERS_MAX } from "../core/limits.ts";
+import { COMMAND_BYTES_MAX, MEMBERS_MAX, RAFT_LIMITS_DEFAULT } from "../core/limits.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../transport/limits.ts";
 
 // Applying
@@ -266,6 +266,11 @@ export const AUTO_PROMOTE_VOTERS_MAX = 5;
 
 // Leadership
 
+/**
+ * The election timeout of a member whose identity records none. Part of the on-disk format, so it
+ * does not follow the option's default.
+ */
+export const UNRECORDED_ELECTION_TIMEOUT_MS = 1_000;
 /** Highest leadership priority. Priorities start at 0 and are sent as one byte. */
 export const LEADER_PRIORITY_MAX = 100;
 /** Interval, in election timeouts, at which a follower reports its priority. A report is valid for twice as long. */
@@ -342,9 +347,9 @@ export const MEMBER_FIELD_LENGTH_MAX = 1_024;
 export const PEER_JSON_BYTES_MAX: number = 1 << 20;
 /**
  * The bulk lane must fit the largest entry, a full batch that ends with the largest command.
- * Otherwise that entry would block everything behind it. The limit is the same on all members.
+ * Otherwise that entry would block everything behind it. It may follow a full window of appends.
  */
-export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + (8 << 20);
+export const PEER_BULK_LANE_BYTES_MAX: number = COMMAND_BYTES_MAX + RAFT_LIMITS_DEFAULT.inflightBytesMax;
 
 // Corruption check
 
@@ -427,8 +432,23 @@ export const SNAPSHOT_THROTTLE_BYTES_PER_MS = 32_000;
  * stalled stream accumulates.
  */
 export const SNAPSHOT_BUSY_WINDOW_MS = 100;
-/** Maximum unacknowledged bytes of a snapshot in flight, which bounds the memory of both sender and receiver. */
-export const SNAPSHOT_WINDOW_BYTES: number = 2 << 20;
+/**
+ * Unacknowledged bytes of a snapshot that may always be in flight. Below feature level 2, a receiver
+ * buffers no more than this.
+ */
+export const SNAPSHOT_WINDOW_BYTES_MIN: number = 2 << 20;
+/**
+ * The window grows with the transfer rate up to this size, which bounds the memory of both sender
+ * and receiver. It allows 200 MB/s at a round-trip time of 150 ms.
+ */
+export const SNAPSHOT_WINDOW_BYTES_MAX: number = 32 << 20;
+/**
+ * Each recently acknowledged byte widens the window by this many, so it grows fourfold per round
+ * trip while the link keeps up.
+ */
+export const SNAPSHOT_WINDOW_GAIN = 3;
+/** The snapshot lane must fit the largest window, which the last chunk may overshoot. */
+export const PEER_SNAPSHOT_LANE_BYTES_MAX: number = SNAPSHOT_WINDOW_BYTES_MAX + (2 << 20);
 /**
  * Log size that triggers the next snapshot. Only `store: "memory"` and custom state machines take
  * snapshots; without a directory, the log is compacted sooner.

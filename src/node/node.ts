@@ -229,7 +229,10 @@ export class Node {
       this.#outbox.push({ kind: "log", level: "warn", message, fields });
     }
     // Raft must exist before the first frame can arrive.
-    if (log !== undefined) this.#startRaft(log, await readClockMark(storage, log));
+    if (log !== undefined) {
+      const clockMark = await readClockMark(storage, log);
+      this.#startRaft(log, clockMark, await this.#membership.timeoutRecord.recover());
+    }
     if (options.peer !== undefined) {
       this.#transport = await this.#membership.openTransport({
         onFrame: (from, lane, bytes) => {
@@ -242,6 +245,10 @@ export class Node {
         },
         onDown: (peer) => {
           this.#inbox.disconnected.push(peer);
+          this.#wake();
+        },
+        onRedialFailed: (peer) => {
+          this.#inbox.redialFailed.push(peer);
           this.#wake();
         },
       });
@@ -258,7 +265,7 @@ export class Node {
     this.#wake();
   }
 
-  #startRaft(recovered: RecoveredLog, clockMark?: ClockMark): void {
+  #startRaft(recovered: RecoveredLog, clockMark?: ClockMark, previousTimeoutMs?: number): void {
     assert(this.#applier === undefined, "a node starts Raft once");
     const { clock, random, clockOrigin } = this.#environment;
     const { options, storage, identity } = this.#context;
@@ -268,6 +275,7 @@ export class Node {
       id: identity.memberId,
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
+      previousTimeoutMs,
       limits: { entriesInMemoryBytesMax: logMemoryBytesMax, uncommittedBytesMax: logMemoryBytesMax },
       random: () => random.uint32(),
       now: clock.now(),
@@ -353,7 +361,7 @@ export class Node {
     // 2. Pass the time and the input to Raft and the components.
     raft?.advance(now, this.#environment.clock.wallNow());
     if (raft !== undefined) this.#processEvents(raft, now);
-    else inbox.connected.length = inbox.disconnected.length = 0;
+    else inbox.connected.length = inbox.disconnected.length = inbox.redialFailed.length = 0;
     for (const frame of frames) this.#onFrame(frame, now);
     for (let call = inbox.nextCall(); call !== undefined; call = inbox.nextCall()) calls.route(call, now);
 
@@ -379,9 +387,12 @@ export class Node {
 
   /** Reports to Raft what happened to peer connections and log writes since the last iteration. */
   #processEvents(raft: Raft, now: number): void {
-    const { connected, disconnected } = this.#inbox;
-    if (connected.length + disconnected.length > 0) {
-      for (const peer of disconnected.splice(0)) raft.onConnectionLost(peer);
+    const { connected, disconnected, redialFailed } = this.#inbox;
+    if (connected.length + disconnected.length + redialFailed.length > 0) {
+      const followers = raft.configuration.incoming.filter((id) => id !== raft.leader);
+      const roundTripMs = Math.max(0, ...followers.map((id) => this.#transport?.roundTripMs(id) ?? 0));
+      for (const peer of disconnected.splice(0)) raft.onConnectionLost(peer, roundTripMs);
+      for (const peer of redialFailed.splice(0)) raft.onRedialFailed(peer, roundTripMs);
       for (const peer of connected.splice(0)) {
         raft.onUnreachable(peer); // Messages on the old connection may be lost, so Raft probes the peer.
         this.#components.proposals.onPeerConnected(peer, now);

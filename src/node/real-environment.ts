@@ -13,9 +13,12 @@ import type { Environment } from "./context/environment.ts";
 import { loadStateMachine, openStateMachine } from "./user-machine/load-state-machine.ts";
 import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
-import { PEER_BULK_LANE_BYTES_MAX, OPEN_LOG_TAIL_BYTES_MAX } from "./limits.ts";
+import { PEER_BULK_LANE_BYTES_MAX, PEER_SNAPSHOT_LANE_BYTES_MAX, OPEN_LOG_TAIL_BYTES_MAX } from "./limits.ts";
 
-const PEER_LIMITS: Partial<TransportLimits> = { bulkBytesMax: PEER_BULK_LANE_BYTES_MAX };
+const PEER_LIMITS: Partial<TransportLimits> = {
+  bulkBytesMax: PEER_BULK_LANE_BYTES_MAX,
+  snapshotBytesMax: PEER_SNAPSHOT_LANE_BYTES_MAX,
+};
 
 export function createEnvironment(
   options: NodeOptions,

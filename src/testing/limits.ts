@@ -103,4 +103,4 @@ export const TEST_CLUSTER_WAIT_ELECTIONS = 30;
  * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
  * limits.
  */
-export const SIM_LANE_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };
+export const SIM_LANE_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 40 << 20, snapshot: 34 << 20 };

@@ -41,6 +41,7 @@ const HEADER_BYTES = 16;
 const FLAG_PRE_VOTE = 1;
 const FLAG_TRANSFER = 2;
 const FLAG_YES = 4;
+const FLAG_LEASE = 8;
 
 /**
  * Fields are written here and then copied. V8 keeps a small array on its heap, and creating a view
@@ -78,7 +79,7 @@ export function encodeRaftMessage(message: Message): readonly Uint8Array[] {
     case "HeartbeatReply":
       return [encodeFields(message, 0, 1, message.round)];
     case "ReadIndex":
-      return [encodeFields(message, 0, 1, message.requestId)];
+      return [encodeFields(message, message.allowsLease === true ? FLAG_LEASE : 0, 1, message.requestId)];
     case "ReadIndexReply":
       return [encodeFields(message, 0, 2, message.requestId, message.index)];
     case "TimeoutNow":
@@ -169,9 +170,10 @@ export function decodeRaftMessage(body: Uint8Array, route: MessageRoute): Messag
       return round < 0 ? undefined : { kind: "HeartbeatReply", from, to, term, round };
     }
     case TYPES.ReadIndex: {
-      if (!hasShape(body, 1, 0)) return undefined;
-      const requestId = readCount(view, 16);
-      return requestId < 0 ? undefined : { kind: "ReadIndex", from, to, term, requestId };
+      if (!hasShape(body, 1, FLAG_LEASE)) return undefined;
+      const request = { kind: "ReadIndex", from, to, term, requestId: readCount(view, 16) } as const;
+      if (request.requestId < 0) return undefined;
+      return flags === 0 ? request : { ...request, allowsLease: true };
     }
     case TYPES.ReadIndexReply: {
       if (!hasShape(body, 2, 0)) return undefined;

@@ -58,6 +58,8 @@ export interface OutboundConnectionEvents {
   onUp(hello: Hello): void;
   /** Called once after onUp. */
   onDown(reason: string): void;
+  /** The target of the last established connection could not be reached again. */
+  onRedialFailed(): void;
   onRejected(reason: string): void;
   /** The connection could not be established, or it broke. */
   onProblem(problem: string): void;
@@ -80,6 +82,8 @@ export class OutboundConnection {
   #attempts = 0;
   /** The target of the last dial. */
   #target: DialTarget | undefined;
+  /** The target of the last established connection. */
+  #connectedTarget: DialTarget | undefined;
   /**
    * Whether the last dial went to an address known only from the peer's inbound dial. Another
    * process may respond there, so a rejection says nothing about the peer and the next address is
@@ -100,6 +104,9 @@ export class OutboundConnection {
   #idleIntervals = 0;
   /** When the last ping was sent, if it is still unacknowledged. */
   #pingSentAt: number | undefined;
+  #helloSentAt = 0;
+  /** The last two round-trip times, starting with that of the handshake. */
+  #roundTripsMs: readonly [number, number] = [0, 0];
   #lastFailure: string | undefined;
   /** With optional TLS: whether the next dial uses plaintext. */
   #usesPlaintext = false;
@@ -121,6 +128,11 @@ export class OutboundConnection {
 
   get isUp(): boolean {
     return this.#state === "up";
+  }
+
+  /** The lower of the last two samples, because a pause on either side inflates one. 0 while down. */
+  get roundTripMs(): number {
+    return this.isUp ? Math.min(...this.#roundTripsMs) : 0;
   }
 
   /** Why the last dial failed or the last connection closed. Undefined while a connection is up. */
@@ -271,9 +283,10 @@ export class OutboundConnection {
     const tls = this.#context.tls();
     this.#state = "dialing";
     this.#mayFallBack = false;
-    const socket = dial(target, this.#usesPlaintext ? undefined : tls, () =>
-      connection.sendHello(this.#context.hello(), this.#purpose, this.#peer),
-    );
+    const socket = dial(target, this.#usesPlaintext ? undefined : tls, () => {
+      this.#helloSentAt = clock.now();
+      connection.sendHello(this.#context.hello(), this.#purpose, this.#peer);
+    });
     if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
@@ -312,8 +325,11 @@ export class OutboundConnection {
 
   #onPong(): void {
     const { clock, meter } = this.#context;
-    if (this.#pingSentAt !== undefined && this.#purpose === "consensus")
-      meter(this.#peer)?.roundTrips.add(clock.now() - this.#pingSentAt);
+    if (this.#pingSentAt !== undefined && this.#purpose === "consensus") {
+      const roundTripMs = clock.now() - this.#pingSentAt;
+      meter(this.#peer)?.roundTrips.add(roundTripMs);
+      this.#roundTripsMs = [this.#roundTripsMs[1], roundTripMs];
+    }
     this.#pingSentAt = undefined;
   }
 
@@ -331,6 +347,9 @@ export class OutboundConnection {
     this.#timer?.cancel();
     this.#isGuessedTarget = false;
     this.#state = "up";
+    this.#connectedTarget = this.#target;
+    const handshakeMs = this.#context.clock.now() - this.#helloSentAt;
+    this.#roundTripsMs = [handshakeMs, handshakeMs];
     this.#bootId = hello.bootId;
     this.#lastFailure = undefined;
     this.#idleIntervals = 0;
@@ -363,6 +382,7 @@ export class OutboundConnection {
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
       this.#backOff(explainClosed(reason, wasTlsHandshake));
+      if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget)) this.#events.onRedialFailed();
     }
     if (wasUp) this.#events.onDown(reason);
   }

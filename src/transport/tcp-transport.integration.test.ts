@@ -257,6 +257,22 @@ test("connections recover when the peer restarts on the same port", TEST_TIMEOUT
   }
 });
 
+test("a failed redial is reported if the peer is gone, but not if it only closed the connection", TEST_TIMEOUT, async (t) => {
+  const a = await open(t, 1);
+  const b = await open(t, 2);
+  introduce(a, b);
+  await a.waitForReport(`up ${b.id}`);
+  assert.ok(a.transport.roundTripMs(b.id) > 0, "the handshake measures the round-trip time");
+  a.reports.length = 0;
+  // This closes the connections from a, which b then accepts again.
+  b.transport.setPeers([]);
+  await a.waitForReport(`up ${b.id}`);
+  assert.deepEqual([a.reports, a.redialFailures], [[`down ${b.id}`, `up ${b.id}`], []]);
+  await b.transport.close();
+  await a.waitUntil(() => a.redialFailures.includes(b.id));
+  assert.equal(a.transport.roundTripMs(b.id), 0);
+});
+
 test("a connection to a vanished process is closed when the restarted process dials", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);

@@ -243,6 +243,10 @@ class TcpPeerTransport implements TcpTransport {
     });
   }
 
+  roundTripMs(to: MemberId): number {
+    return this.#peers.get(to)?.consensus?.roundTripMs ?? 0;
+  }
+
   pendingBytes(to: MemberId, lane: Lane): number {
     const peer = this.#peers.get(to);
     return (lane === "snapshot" ? peer?.snapshot : peer?.consensus)?.pendingBytes(lane) ?? 0;
@@ -304,12 +308,14 @@ class TcpPeerTransport implements TcpTransport {
       onDown: (reason) => {
         if (!this.#closed) events.onDown(id, reason);
       },
+      onRedialFailed: () => events.onRedialFailed?.(id),
       onRejected: (reason) => events.onRejected(id, reason),
       onProblem: (problem) => events.onProblem?.(id, problem),
     });
     const snapshot = new OutboundConnection(this.#context, target, "snapshot", {
       onUp: () => {},
       onDown: () => {},
+      onRedialFailed: () => {},
       onRejected: (reason) => events.onRejected(id, reason),
       onProblem: () => {},
     });

@@ -72,6 +72,11 @@ export interface TransportEvents {
   onFrame(from: MemberId, lane: Lane, frame: Uint8Array): void;
   onUp(peer: MemberId, hello: Hello): void;
   onDown(peer: MemberId, reason: string): void;
+  /**
+   * Called when the address at which the peer was last connected no longer accepts a connection.
+   * Unlike onDown, this suggests that the peer's process has exited.
+   */
+  onRedialFailed?(peer: MemberId): void;
   /** Called with the reason whenever a connection to the peer fails or breaks. */
   onProblem?(peer: MemberId, problem: string): void;
   /** Called when the peer rejects this member's handshake. */
@@ -101,6 +106,8 @@ export interface Transport {
    * the response, or rejects with UNAVAILABLE if there is none.
    */
   sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
+  /** Returns the measured round-trip time to a peer, or 0 if the connection is down. */
+  roundTripMs(to: MemberId): number;
   /** Returns the bytes queued on the lane. */
   pendingBytes(to: MemberId, lane: Lane): number;
   /**

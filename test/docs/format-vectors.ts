@@ -421,7 +421,7 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["pong", PONG_BODY],
     ...messages().map((message): [string, Uint8Array] => [message.kind, concatenate(encodeRaftMessage(message))]),
     ["forward", concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true }))],
-    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2 }))],
+    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2, attempt: 0 }))],
     ["announce", concatenate(encodeAnnounce(["http://a:1", "http://b:2"]))],
     ["move leader", concatenate(encodeMoveLeader({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],
     ["full disk", concatenate(encodeFullDisk({ shortage: "disk", usedBytes: 65_536 }))],

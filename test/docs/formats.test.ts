@@ -303,7 +303,13 @@ test("node frames are decoded", () => {
     record: Uint8Array.of(0xaa, 0xbb),
     isUrgent: true,
   });
-  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isUrgent: false, nextOrdinal: 2 });
+  assert.deepEqual(decodeForwardAck(example("forward ack")), {
+    term: 3,
+    bootId: 0x01020304,
+    isUrgent: false,
+    nextOrdinal: 2,
+    attempt: 0,
+  });
   assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
   assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
   const response = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };

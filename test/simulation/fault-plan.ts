@@ -5,6 +5,7 @@
  */
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import type { LeaseGuarantees } from "./checkers/lease-history.ts";
+import type { ProgressGuarantees } from "./checkers/progress-checker.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { PermissionPlan } from "./workloads/permission-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
@@ -16,6 +17,10 @@ export interface NetworkPlan {
   readonly duplicateRate: number;
   readonly reorderRate: number;
   readonly delayMaxMs: number;
+  /** The bandwidth of every link. Default: unlimited. */
+  readonly bytesPerMs?: number;
+  /** Each node's one-way delay to a common hub, in node order. It adds to the delay of its links. */
+  readonly distancesMs?: readonly number[];
 }
 
 /** Transient faults. */
@@ -48,7 +53,13 @@ export const FAULT_KINDS = [
   "fullMajority",
 ] as const;
 
-export type FaultKind = (typeof FAULT_KINDS)[number];
+type DrawnFaultKind = (typeof FAULT_KINDS)[number];
+
+/**
+ * Only profiles enable the additional kinds. Each resets all of the leader's connections, after
+ * killing its process, after isolating it, or with no other damage.
+ */
+export type FaultKind = DrawnFaultKind | "killLeader" | "severLeader" | "resetLeader";
 
 export interface SwarmPlan {
   readonly nodes: number;
@@ -68,6 +79,8 @@ export interface SwarmPlan {
   /** Duration of the fault phase, in virtual time. */
   readonly faultsMs: number;
   readonly electionTimeoutMs: number;
+  /** The members' election timeouts, in node order, if they differ. */
+  readonly electionTimeoutsMs?: readonly number[];
   readonly heartbeatMs: number;
   readonly clockDrift: number;
   readonly network: NetworkPlan;
@@ -107,6 +120,8 @@ export interface SwarmPlan {
   readonly leaseGuarantees: LeaseGuarantees;
   /** Every call must complete in time, unless the member's disk was full. No fault excuses a timeout. */
   readonly requiresResponses: boolean;
+  /** What the cluster must achieve during the fault phase. Default: nothing. */
+  readonly progress?: ProgressGuarantees;
   readonly transactions: TxnPlan;
   /** A small value splits commands and reads into parts, interleaved with other work. */
   readonly iterationRecordsMax: number;
@@ -119,7 +134,7 @@ export interface SwarmPlan {
 /** Pins parts of the plan, for mutation tests and for targeted investigation. */
 export type SwarmProfile = Partial<SwarmPlan>;
 
-const WEIGHTS: Readonly<Record<FaultKind, number>> = {
+const WEIGHTS: Readonly<Record<DrawnFaultKind, number>> = {
   partition: 3,
   oneWay: 2,
   isolateLeader: 2,

@@ -32,10 +32,13 @@ export class Nemesis<E extends SimNodeClient = Engine> {
   readonly corrupted: Set<string> = new Set<string>();
   /** Members that were part of a majority with simultaneously full disks. */
   readonly filled: Set<string> = new Set<string>();
+  /** Called for each fault of the kind "killLeader". */
+  onLeaderKilled: (() => void) | undefined;
   readonly #cluster: ObservedCluster<E>;
   readonly #plan: SwarmPlan;
   readonly #random: SimRandom;
   readonly #failuresSeenAt: number[] = [];
+  #recoveredAt = 0;
   #isStopped = false;
   #hasImpostor = false;
   /** A member is shutting down, and its files will be corrupted next. */
@@ -49,8 +52,15 @@ export class Nemesis<E extends SimNodeClient = Engine> {
 
   /** Starts injecting faults. */
   start(): void {
-    const { lossRate, duplicateRate, reorderRate, delayMaxMs } = this.#plan.network;
-    this.#cluster.network.setFaults({ ...HEALTHY_LINK, lossRate, duplicateRate, reorderRate, reorderMs: 20, delayMaxMs });
+    const { distancesMs, ...faults } = this.#plan.network;
+    const link = { ...HEALTHY_LINK, ...faults, reorderMs: 20 };
+    const { network, nodes } = this.#cluster;
+    const distanceMs = (name: string): number => distancesMs?.[nodes.findIndex((node) => node.name === name)] ?? 0;
+    const distantLink = (from: string, to: string): LinkFaults => {
+      const addedMs = distanceMs(from) + distanceMs(to);
+      return { ...link, delayMinMs: link.delayMinMs + addedMs, delayMaxMs: link.delayMaxMs + addedMs };
+    };
+    network.setFaults(distancesMs === undefined ? link : distantLink);
     for (const node of this.#cluster.nodes) node.disk.speed = this.#diskSpeed;
     if (Object.keys(this.#plan.faults).length > 0) this.#repeat(this.#plan.faultEveryMs, () => this.#injectRandomFault());
     if (this.#plan.membershipEveryMs !== undefined) this.#repeat(this.#plan.membershipEveryMs, () => this.#changeMembers());
@@ -161,6 +171,10 @@ export class Nemesis<E extends SimNodeClient = Engine> {
       case "reset":
         cluster.network.reset(node.name, random.pick(cluster.nodes).name);
         return true;
+      case "killLeader":
+      case "severLeader":
+      case "resetLeader":
+        return this.#resetLeader(kind, node);
       case "crash":
       case "crashLeader":
         cluster.crash(node);
@@ -240,6 +254,23 @@ export class Nemesis<E extends SimNodeClient = Engine> {
         this.#scheduleRecovery(() => cluster.start(node));
         return true;
     }
+  }
+
+  /** Resets the leader's connections, provided that the cluster has had time to recover from the last such fault. */
+  #resetLeader(kind: "killLeader" | "severLeader" | "resetLeader", leader: SimNode<E>): boolean {
+    const cluster = this.#cluster;
+    if (cluster.scheduler.now < this.#recoveredAt || !this.#isAllReady) return false;
+    this.#recoveredAt = cluster.scheduler.now + this.#plan.faultMsMax + 2 * this.#plan.electionTimeoutMs;
+    if (kind === "severLeader") this.#partition("isolateLeader", leader);
+    for (const { name } of cluster.nodes) {
+      cluster.network.reset(name, leader.name);
+      cluster.network.reset(leader.name, name);
+    }
+    if (kind !== "killLeader") return true;
+    cluster.kill(leader);
+    this.onLeaderKilled?.();
+    cluster.scheduler.after(this.#plan.faultMsMax, () => cluster.start(leader));
+    return true;
   }
 
   /** Fills the disks of a majority, but not the leader's. */

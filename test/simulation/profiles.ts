@@ -234,6 +234,79 @@ export const FORGETFUL: SwarmProfile = {
 /** Leadership transfers whose message is delayed. */
 export const LATE_TRANSFERS: SwarmProfile = { ...FORGETFUL, faults: { lateTransfer: 1 } };
 
+/** The product's default timing, and no faults. */
+const DEFAULT_TIMING: SwarmProfile = {
+  ...SHORT,
+  electionTimeoutMs: 1_000,
+  heartbeatMs: 100,
+  faults: {},
+  dataBytesMax: 1 << 30,
+  segmentBytes: 4 << 20,
+  snapshotLogBytesMin: 64 << 20,
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50, timeoutMs: 5_000 },
+};
+
+/** Followers find the leader's address refusing connections, while it is running and holds a lease. */
+export const SEVERED_LEADERS: SwarmProfile = {
+  ...DEFAULT_TIMING,
+  faultsMs: 12_000,
+  clockDrift: 0.02,
+  faults: { severLeader: 3, killLeader: 1 },
+  workload: { ...CROWDED, thinkMs: 30, writeShare: 0.1, leaseReadShare: 0.8 },
+};
+
+/** One member has a much longer election timeout than the others, and is sometimes made leader. */
+export const MIXED_TIMEOUTS: SwarmProfile = {
+  ...SEVERED_LEADERS,
+  electionTimeoutMs: 300,
+  electionTimeoutsMs: [300, 300, 4_000],
+  heartbeatMs: 30,
+  operatorEveryMs: 200,
+  faults: { severLeader: 3, kill: 0.2 },
+};
+
+/** Leaders are killed on a local network, and each must be replaced in well under an election timeout. */
+export const KILLED_LEADERS: SwarmProfile = {
+  ...DEFAULT_TIMING,
+  faultsMs: 15_000,
+  faults: { killLeader: 1 },
+  progress: { failoverMsMax: 400 },
+};
+
+/** The same with round trips of 160 to 220 ms, where no vote may be split. */
+export const DISTANT_FAILOVERS: SwarmProfile = {
+  ...KILLED_LEADERS,
+  faultsMs: 25_000,
+  faultMsMax: 2_000,
+  network: { ...CALM, distancesMs: [30, 50, 60] },
+  progress: { failoverMsMax: 1_800 },
+};
+
+/** All connections of a distant, healthy leader are reset, which must not cause an election. */
+export const RESET_LEADERS: SwarmProfile = {
+  ...DISTANT_FAILOVERS,
+  faultMsMax: 0,
+  faults: { resetLeader: 1 },
+  requiresResponses: true,
+};
+
+/** One member is 150 ms from the others. No call may take more round trips than it needs. */
+export const DISTANT_MEMBER: SwarmProfile = {
+  ...DEFAULT_TIMING,
+  network: { ...CALM, distancesMs: [10, 10, 65] },
+  progress: { latencySlackMs: 20 },
+};
+
+/** Large writes keep links of 4 Mbit/s saturated. Every one must succeed, under one leader. */
+export const THIN_LINKS: SwarmProfile = {
+  ...DEFAULT_TIMING,
+  faultsMs: 12_000,
+  network: { ...CALM, bytesPerMs: 500, distancesMs: [0, 5, 20] },
+  workload: { ...CROWDED, clientsPerNode: 16, thinkMs: 300, writeShare: 1, bigShare: 1, bigBytes: 48_000, timeoutMs: 8_000 },
+  requiresResponses: true,
+  progress: {},
+};
+
 /** Voters are demoted to learners and promoted again. */
 export const MEMBERSHIP: SwarmProfile = {
   ...SHORT,
@@ -448,6 +521,13 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   stranded: STRANDED,
   forgetful: FORGETFUL,
   handovers: LATE_TRANSFERS,
+  severedLeaders: SEVERED_LEADERS,
+  mixedTimeouts: MIXED_TIMEOUTS,
+  killedLeaders: KILLED_LEADERS,
+  distantFailovers: DISTANT_FAILOVERS,
+  resetLeaders: RESET_LEADERS,
+  distantMember: DISTANT_MEMBER,
+  thinLinks: THIN_LINKS,
   membership: MEMBERSHIP,
   operated: OPERATED,
   joins: JOINS,

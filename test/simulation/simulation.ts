@@ -11,6 +11,7 @@ import { LeaseWorkload } from "./workloads/lease-workload.ts";
 import { checkKeys } from "./checkers/key-linearizability.ts";
 import { checkLinearizability } from "./checkers/linearizability.ts";
 import { PERMISSION_KEY_PREFIX } from "./checkers/permission-checker.ts";
+import { ProgressChecker } from "./checkers/progress-checker.ts";
 import { PermissionWorkload } from "./workloads/permission-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
@@ -104,6 +105,7 @@ class Simulation {
       nodes: plan.nodes,
       joiners: plan.joiners,
       clockDrift: plan.clockDrift,
+      electionTimeoutsMs: plan.electionTimeoutsMs,
       segmentBytes: plan.segmentBytes,
       engine: { electionTimeoutMs, heartbeatMs, ifWiped: plan.replacesLostDisks ? "replace" : "fail" },
       node: {
@@ -209,11 +211,14 @@ class Simulation {
       );
     for (const node of nodes.slice(initialMembers.length))
       scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
+    const progress = this.#plan.progress && new ProgressChecker(this.#cluster, this.#plan.progress);
+    this.#nemesis.onLeaderKilled = () => progress?.onLeaderKilled();
     this.#nemesis.start();
     this.#permissions?.start();
     if (this.#plan.operatorEveryMs !== undefined) this.#operator.start(this.#plan.operatorEveryMs);
     if (this.#plan.removesMembers) this.#removals.start();
     await scheduler.advance(this.#plan.faultsMs);
+    progress?.finish(this.#workload.operations);
     this.#removals.stop();
     this.#nemesis.stop();
     await this.#recover();

@@ -18,7 +18,13 @@ import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { CallSender, type InFlightCall, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
-import { CALL_BATCH_BYTES_MAX, CALL_TIMEOUT_GRACE_MS, RESPONSE_ACK_BYTES, CALL_SWEEP_INTERVAL_MS } from "../limits.ts";
+import {
+  BATCHED_COMMAND_BYTES_MAX,
+  CALL_BATCH_BYTES_MAX,
+  CALL_TIMEOUT_GRACE_MS,
+  RESPONSE_ACK_BYTES,
+  CALL_SWEEP_INTERVAL_MS,
+} from "../limits.ts";
 
 interface PendingCall {
   readonly isWrite: boolean;
@@ -126,6 +132,7 @@ export class Calls extends CallSender {
       writes.isAuthChange !== isAuthChange ||
       writes.batch.isWide ||
       writes.batch.bytes > this.#batchBytesMax ||
+      writes.batch.bytes > Math.max(1, writes.waiters.length) * BATCHED_COMMAND_BYTES_MAX ||
       writes.waiters.length >= this.#batchCallsMax
     ) {
       this.#sealWrites();

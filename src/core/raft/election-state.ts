@@ -4,6 +4,16 @@
  */
 import type { MemberId } from "./configuration.ts";
 
+/** How the followers of a lost leader take turns to campaign (election-timer.ts). */
+export interface Stagger {
+  /** The lost leader's term. */
+  readonly term: number;
+  /** The interval between the campaigns of two members. */
+  readonly stepMs: number;
+  /** Until this time, a pre-vote is repeated after every member has had its turn. */
+  readonly retryUntil: number;
+}
+
 export class ElectionState {
   /** The time at which a follower or candidate starts a campaign. */
   deadline = 0;
@@ -13,16 +23,24 @@ export class ElectionState {
    * The time before which this member grants no vote or pre-vote (Raft 6, thesis 4.2.3).
    *
    * It is set whenever the member hears from a leader, and also at startup, because the member may
-   * have heard from a leader just before it stopped. Leader leases depend on this promise, so the
-   * time never moves backward.
+   * have heard from a leader just before it stopped. It is lowered to `promisedUntil` if the leader
+   * appears to be down.
    */
   stickyUntil: number;
+  /**
+   * The time before which this member neither votes nor campaigns, whatever happens to its
+   * connections. Leader leases depend on this promise, so the time never moves backward.
+   */
+  promisedUntil: number;
+  /** Set from a broken connection to the leader until the next contact with a leader. */
+  stagger: Stagger | undefined;
   /** The responses to the current campaign, from voters only. */
   readonly votes: Map<MemberId, boolean> = new Map();
   /** Whether the leader requested the current campaign as a leadership transfer. */
   transfer = false;
 
-  constructor(stickyUntil: number) {
-    this.stickyUntil = stickyUntil;
+  constructor(promisedUntil: number) {
+    this.stickyUntil = promisedUntil;
+    this.promisedUntil = promisedUntil;
   }
 }

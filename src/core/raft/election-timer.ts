@@ -1,3 +1,11 @@
+/**
+ * When a member campaigns: after a random timeout (Raft 5.2) or, if it has evidence that the leader
+ * has died, as soon as it may.
+ *
+ * All followers get that evidence at about the same time. To avoid a split vote, they campaign in
+ * ID order, far enough apart for one member's vote request to arrive before the next one's turn.
+ */
+import { CAMPAIGN_STAGGER_HEARTBEATS, CAMPAIGN_STAGGER_ROUND_TRIPS } from "../limits.ts";
 import type { MemberId } from "./configuration.ts";
 import type { RaftState } from "./state.ts";
 
@@ -6,26 +14,57 @@ import type { RaftState } from "./state.ts";
  * every leader makes split votes rare and unlikely to repeat.
  */
 export function resetElectionTimer(state: RaftState): void {
+  const { election, now } = state;
   const { electionTimeoutMs } = state.timing;
-  state.election.timeoutMs = electionTimeoutMs + electionTimeoutMs * (state.random() / 2 ** 32);
-  state.election.deadline = state.now + state.election.timeoutMs;
+  election.timeoutMs = electionTimeoutMs + electionTimeoutMs * (state.random() / 2 ** 32);
+  election.deadline = now + election.timeoutMs;
+  // An early pre-vote fails if it reaches the others before they have found the leader down.
+  const { stagger } = election;
+  if (stagger?.term === state.term && now < stagger.retryUntil)
+    election.deadline = Math.min(election.deadline, now + Math.max(1, state.configuration.incoming.length) * stagger.stepMs);
 }
 
 /**
- * Shortens the timeout of a follower that lost its connection to the leader, since the leader has
- * probably died. No member votes before T has elapsed, so the timeout stays between T and 2T.
- *
- * All followers notice the failure at the same time. To avoid a split vote, they campaign in ID
- * order, one heartbeat interval apart: by default after 1,025 ms, 1,125 ms, and so on. The first
- * waits an extra quarter of an interval, because others may have heard from the leader slightly
- * later.
+ * Handles a broken connection to the leader. The leader may be healthy and about to reconnect, so
+ * this member still waits for T, but then takes its turn instead of a random time. `roundTripMs` is
+ * the longest round-trip time to another voter.
  */
-export function shortenElectionTimer(state: RaftState, lostPeer: MemberId): void {
+export function shortenElectionTimer(state: RaftState, lostPeer: MemberId, roundTripMs: number): void {
   const { election, timing } = state;
   if (state.role !== "follower" || state.leader !== lostPeer) return;
-  const rank = state.configuration.incoming.filter((id) => id !== lostPeer && id < state.id).length;
-  const delayMs = (rank + 0.25) * timing.heartbeatMs;
+  const delayMs = takeTurn(state, roundTripMs, 0);
   if (delayMs >= timing.electionTimeoutMs) return;
   election.timeoutMs = timing.electionTimeoutMs + delayMs;
   election.deadline = election.stickyUntil + delayMs;
+}
+
+/**
+ * Handles a failed attempt to reconnect to the leader. This member now votes and campaigns as soon
+ * as its promise has expired, unless it hears from the leader first. It cannot win before a quorum
+ * has come to the same conclusion.
+ */
+export function onLeaderDown(state: RaftState, peer: MemberId, roundTripMs: number): void {
+  const { election } = state;
+  if (state.role !== "follower" || state.leader !== peer || election.stickyUntil <= election.promisedUntil) return;
+  const delayMs = takeTurn(state, roundTripMs, election.stickyUntil + state.timing.heartbeatMs);
+  election.stickyUntil = election.promisedUntil;
+  election.deadline = Math.min(election.deadline, Math.max(state.now, election.stickyUntil) + delayMs);
+}
+
+/** After granting a pre-vote, leaves its candidate time to win, even if that takes a slow sync. */
+export function yieldTurn({ election, now, term, timing }: RaftState): void {
+  if (election.stagger?.term === term)
+    election.deadline = Math.max(election.deadline, now + timing.heartbeatMs + election.stagger.stepMs);
+}
+
+/**
+ * Starts staggering, and returns this member's delay. Even the first member waits briefly, because
+ * others may have heard from the leader slightly later.
+ */
+function takeTurn(state: RaftState, roundTripMs: number, retryUntil: number): number {
+  const slackMs = CAMPAIGN_STAGGER_HEARTBEATS * state.timing.heartbeatMs;
+  const stepMs = Math.min(slackMs + CAMPAIGN_STAGGER_ROUND_TRIPS * roundTripMs, state.timing.electionTimeoutMs);
+  state.election.stagger = { term: state.term, stepMs, retryUntil };
+  const rank = state.configuration.incoming.filter((id) => id !== state.leader && id < state.id).length;
+  return slackMs + rank * stepMs;
 }

@@ -3,9 +3,10 @@
  * 4.2.3, 6.2).
  *
  * A follower that hears from a leader rejects all other vote requests for one election timeout T.
- * The leader lease depends on this, and without another rule a restart would break it:
+ * The first part of that time, P, is a promise that holds even if the leader appears to be down.
+ * The leader lease depends on it, and without another rule a restart would break it:
  *
- * 1. A is the leader. B acknowledges A's heartbeat at time t, so A may serve reads until t + T,
+ * 1. A is the leader. B acknowledges A's heartbeat at time t, so A may serve reads until t + P,
  *    minus clock drift.
  * 2. B restarts and forgets that it heard from a leader.
  * 3. C requests B's vote, B grants it, and C becomes leader while A is still serving reads.
@@ -20,7 +21,7 @@ import type { RequestVote, RequestVoteReply } from "./message.ts";
 import { TERM_MAX } from "../limits.ts";
 import { isVoter, tallyVotes, voters } from "./quorum.ts";
 import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } from "./roles.ts";
-import { resetElectionTimer } from "./election-timer.ts";
+import { resetElectionTimer, yieldTurn } from "./election-timer.ts";
 import type { RaftState } from "./state.ts";
 
 /**
@@ -30,7 +31,8 @@ import type { RaftState } from "./state.ts";
 export function onElectionTimeout(state: RaftState): void {
   // If the last campaign's vote has not been persisted yet, a new term would only wait for the same
   // slow disk, so stay in the current term.
-  if (!mayCampaign(state) || (state.role === "candidate" && !state.votePersisted)) {
+  const awaitsDisk = state.role === "candidate" && !state.votePersisted;
+  if (!mayCampaign(state) || awaitsDisk || state.now < state.election.promisedUntil) {
     resetElectionTimer(state);
     return;
   }
@@ -72,9 +74,14 @@ export function isSticky(state: RaftState): boolean {
 
 /** Records that this member has heard from the current term's leader. */
 export function onLeaderContact(state: RaftState, leader: MemberId): void {
+  const { election, now, timing } = state;
+  election.stagger = undefined;
   if (state.role !== "follower" || state.leader !== leader) becomeFollower(state, state.term, leader);
-  else state.election.deadline = state.now + state.election.timeoutMs;
-  state.election.stickyUntil = state.now + state.timing.electionTimeoutMs;
+  else election.deadline = now + election.timeoutMs;
+  // Appends renew the promise too: after a membership change, they are all that links the new
+  // quorum to a lease that the old one confirmed.
+  election.promisedUntil = Math.max(election.promisedUntil, now + state.ownPromiseMs(timing.electionTimeoutMs));
+  election.stickyUntil = Math.max(election.promisedUntil, now + timing.electionTimeoutMs);
 }
 
 /**
@@ -97,7 +104,7 @@ export function onRequestVote(state: RaftState, message: RequestVote): void {
     if (state.role !== "follower") becomeFollower(state, term, undefined);
     state.setVote(term, from);
     resetElectionTimer(state);
-  }
+  } else if (granted) yieldTurn(state);
   state.send({ kind: "RequestVoteReply", from: state.id, to: from, term: granted ? term : state.term, preVote, granted });
 }
 

@@ -49,20 +49,22 @@ function maybeAppend(state: RaftState, message: AppendEntries): void {
   const conflict = findConflict(state, entries);
   if (conflict < entries.length && !truncateAndAppend(state, conflict === 0 ? entries : entries.slice(conflict))) return;
   const lastNew = prevLogIndex + entries.length;
-  state.commitTo(Math.min(message.commitIndex, lastNew));
+  state.commitTo(Math.min(Math.max(message.commitIndex, state.announcedCommitIndex), lastNew));
   acknowledgeAppend(state, to, lastNew);
 }
 
 /**
  * Adopts the leader's commit index and lease clock. A heartbeat with round 0 needs no reply.
  *
- * A heartbeat's commit index never exceeds what this member has acknowledged. But if the disk has
- * since lost the tail of the log, the entries that the tail had overwritten are back. The index is
- * therefore used only if the log ends in the leader's term, which makes it a prefix of the leader's
- * log (Raft 5.3). Until then, the commit index comes from appends.
+ * The commit index may cover entries that have not arrived yet. And if the disk has lost the tail of
+ * the log, the entries that the tail had overwritten are back. The index is therefore used only if
+ * the log ends in the leader's term, which makes it a prefix of the leader's log (Raft 5.3). It is
+ * also remembered for the appends that the heartbeat has overtaken.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
   trackCatchUp(state, message);
+  if (Number.isSafeInteger(message.commitIndex))
+    state.announcedCommitIndex = Math.max(state.announcedCommitIndex, message.commitIndex);
   if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot && state.log.lastTerm === state.term)
     state.commitTo(Math.min(message.commitIndex, state.log.lastIndex));
   if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onLeaderReading(message.clockMs, state.now);

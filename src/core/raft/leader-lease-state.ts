@@ -1,4 +1,11 @@
 /** The state behind the leader lease. The rules that change it are in leader-lease.ts. */
+import { VOTE_PROMISE_FRACTION, VOTE_PROMISE_MS_MIN } from "../limits.ts";
+
+/** Returns how long a member with this election timeout does not vote after hearing from a leader. */
+export function promiseMs(electionTimeoutMs: number, featureLevel: number): number {
+  if (featureLevel < 2) return electionTimeoutMs;
+  return Math.min(electionTimeoutMs, Math.max(VOTE_PROMISE_MS_MIN, VOTE_PROMISE_FRACTION * electionTimeoutMs));
+}
 
 /** A member's leader lease state. */
 export class LeaderLeaseState {
@@ -10,6 +17,6 @@ export class LeaderLeaseState {
   forfeitedTerm = 0;
   /** The wall clock minus the monotonic clock, as of the first comparison or the last suspension. */
   clockOffset: number | undefined;
-  /** The shortest time for which any peer rejects vote requests after hearing from a leader. */
+  /** The shortest election timeout among the peers, which determines the shortest promise. */
   stickinessMsMin: number = Number.POSITIVE_INFINITY;
 }

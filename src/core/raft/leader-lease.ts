@@ -3,8 +3,9 @@
  * While it lasts, the leader serves reads without contacting its peers.
  *
  * The lease is measured from when the latest confirmed heartbeat round was sent. Each member of the
- * confirming quorum rejects vote requests for electionTimeoutMs after receiving the round, even
- * across a restart (election.ts).
+ * confirming quorum promises not to vote for promiseMs() after receiving the round, even across a
+ * restart (election.ts). A round trip that takes longer than the lease confirms none, and reads
+ * fall back to ReadIndex.
  *
  * Two events end the lease early:
  *
@@ -15,6 +16,7 @@
  */
 import { quorumValue, isSoleVoter } from "./quorum.ts";
 import { SUSPENSION_MS } from "../limits.ts";
+import { promiseMs } from "./leader-lease-state.ts";
 import type { RaftState } from "./state.ts";
 
 /** Returns the monotonic time until which lease reads may be served, or 0 if there is no lease. */
@@ -25,7 +27,8 @@ export function leaseUntil(state: RaftState): number {
   // vote under C_new alone have heard from it.
   if (!state.configuration.incoming.includes(state.id)) return 0;
   const sentAt = isSoleVoter(state.configuration, state.id) ? state.now : lease.confirmedSentAt;
-  const until = sentAt + Math.min(timing.electionTimeoutMs, lease.stickinessMsMin) - timing.leaseDriftMs;
+  const shortestTimeoutMs = Math.min(timing.electionTimeoutMs, lease.stickinessMsMin);
+  const until = sentAt + promiseMs(shortestTimeoutMs, state.configuration.featureLevel) - timing.leaseDriftMs;
   return until > Math.max(0, sentAt) ? until : 0;
 }
 

@@ -72,7 +72,8 @@ export interface AppendEntriesReply extends Envelope {
 
 /**
  * Asserts leadership and propagates the commit index. `commitIndex` is capped at the follower's
- * matchIndex, because a heartbeat can overtake appends that are still in flight.
+ * matchIndex or, in round 0 from feature level 2, at the last entry sent to it. A heartbeat can
+ * overtake appends that are still in flight.
  */
 export interface Heartbeat extends Envelope {
   readonly kind: "Heartbeat";
@@ -101,6 +102,8 @@ export interface HeartbeatReply extends Envelope {
 export interface ReadIndex extends Envelope {
   readonly kind: "ReadIndex";
   readonly requestId: number;
+  /** Present if the leader may respond under its lease, without a round. From feature level 2. */
+  readonly allowsLease?: true;
 }
 
 /** The response to the ReadIndex with the same `requestId`. */

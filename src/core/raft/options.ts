@@ -29,6 +29,8 @@ export interface RaftOptions {
   readonly id: MemberId;
   readonly recovered: RecoveredLog;
   readonly timing: RaftTiming;
+  /** The election timeout before this start, if it was longer. Promises made under it are kept. */
+  readonly previousTimeoutMs?: number | undefined;
   readonly limits?: Partial<RaftLimits>;
   /** Returns random integers x with 0 <= x < 2^32. */
   readonly random: () => number;

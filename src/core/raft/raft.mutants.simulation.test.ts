@@ -84,9 +84,37 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a restarted member forgets the promise that leader leases rely on",
     file: "state.js",
-    find: "new ElectionState(now + this.timing.electionTimeoutMs)",
+    find: "new ElectionState(now + promisedMs)",
     replacement: "new ElectionState(0)",
     scenario: stories.restartKeepsPromise,
+  },
+  {
+    bug: "a follower breaks its promise when the leader appears to be down",
+    file: "election-timer.js",
+    find: "election.stickyUntil = election.promisedUntil;",
+    replacement: "election.stickyUntil = election.promisedUntil = state.now;",
+    scenario: stories.resetKeepsPromise,
+  },
+  {
+    bug: "a follower shortens its promise while the leader may run an older version",
+    file: "state.js",
+    find: "this.configurations.at(this.commitIndex).featureLevel",
+    replacement: "2",
+    scenario: stories.olderLeaderKeepsLongLease,
+  },
+  {
+    bug: "a membership change voids a follower's promise",
+    file: "follower.js",
+    find: "configurations.set(entry.index, configuration);",
+    replacement: "configurations.set(entry.index, configuration); state.election.promisedUntil = 0;",
+    scenario: stories.reconfigurationKeepsPromise,
+  },
+  {
+    bug: "a restart with a lower election timeout shortens a follower's promise",
+    file: "state.js",
+    find: "options.previousTimeoutMs ?? 0",
+    replacement: "0",
+    scenario: stories.lowerTimeoutKeepsPromise,
   },
   {
     bug: "the leader lease is reacquired after TimeoutNow",

@@ -825,3 +825,13 @@ test("thesis 9.6: a pre-candidate that sees a later term adopts it", () => {
   member.step({ kind: "RequestVoteReply", from: memberIdOf("B"), to: member.id, term: 5, preVote: true, granted: false });
   assert.deepEqual([member.raft.role, member.raft.term], ["follower", 5]);
 });
+
+test("thesis 6.4.1: followers keep their promise when the leader appears to be down", () => stories.resetKeepsPromise());
+
+test("thesis 6.4.1: followers keep their promise across a membership change", () => stories.reconfigurationKeepsPromise());
+
+test("thesis 6.4.1: followers keep their promise when restarted with a lower election timeout", () =>
+  stories.lowerTimeoutKeepsPromise());
+
+test("thesis 6.4.1: followers promise a whole election timeout to a leader that may run an older version", () =>
+  stories.olderLeaderKeepsLongLease());

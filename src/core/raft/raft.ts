@@ -54,7 +54,7 @@ import {
   sendDeadline,
 } from "./replication.ts";
 import { appendAsLeader, becomeFollower } from "./roles.ts";
-import { shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
+import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
 import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
@@ -340,11 +340,16 @@ export class Raft {
    * as it does. No effect in other roles.
    */
   awaitCommit(peer: MemberId, index: number): void {
+    this.#state.awaitCommit(peer, index);
+  }
+
+  /**
+   * Records that a peer has sent this leader something other than a Raft message in the current
+   * term. On a slow link, its replies may be queued behind that for longer than an election timeout.
+   */
+  onPeerActive(peer: MemberId): void {
     const progress = this.#state.progress.get(peer);
-    if (progress === undefined) return;
-    progress.commitAwaited = Math.max(progress.commitAwaited, index);
-    this.#state.expedite(progress);
-    if (index <= this.#state.commitIndex) this.#state.flushNeeded = true;
+    if (progress !== undefined) progress.heardAt = this.#state.now;
   }
 
   /**
@@ -402,10 +407,11 @@ export class Raft {
   /**
    * Requests a read index. Within electionTimeoutMs, a Ready delivers the result under the same
    * `requestId`, which must not be reused. The index is undefined if there was no leader or the
-   * leader could not confirm its leadership in time.
+   * leader could not confirm its leadership in time. With `allowsLease`, a follower's request is
+   * served under the leader lease, if there is one.
    */
-  requestRead(requestId: number): void {
-    requestRead(this.#state, requestId);
+  requestRead(requestId: number, allowsLease = false): void {
+    requestRead(this.#state, requestId, allowsLease);
   }
 
   /**
@@ -417,8 +423,8 @@ export class Raft {
   }
 
   /**
-   * Sets the shortest `electionTimeoutMs` among the peers. They are guaranteed to stick to their
-   * leader only that long, so it caps the leader lease, including one that is already confirmed.
+   * Sets the shortest `electionTimeoutMs` among the peers. Their promises not to vote depend on
+   * it, so it caps the leader lease, including one that is already confirmed.
    * The caller must set it before any peer can confirm a round.
    */
   limitLease(stickinessMsMin: number): void {
@@ -510,10 +516,21 @@ export class Raft {
     onUnreachable(this.#state, peer);
   }
 
-  /** Like onUnreachable(), for a broken connection. If the peer was the leader, the election starts early. */
-  onConnectionLost(peer: MemberId): void {
+  /**
+   * Like onUnreachable(), for a broken connection. If the peer was the leader, the election starts
+   * right after the election timeout. `roundTripMs` is the longest round-trip time to another voter.
+   */
+  onConnectionLost(peer: MemberId, roundTripMs = 0): void {
     onUnreachable(this.#state, peer);
-    shortenElectionTimer(this.#state, peer);
+    shortenElectionTimer(this.#state, peer, roundTripMs);
+  }
+
+  /**
+   * Reports that a broken connection could not be reestablished. If the peer was the leader, the
+   * election starts as soon as its lease has expired. Safety does not depend on the report being true.
+   */
+  onRedialFailed(peer: MemberId, roundTripMs = 0): void {
+    onLeaderDown(this.#state, peer, roundTripMs);
   }
 
   /**

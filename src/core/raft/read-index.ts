@@ -4,13 +4,15 @@
  * The leader records its commit index and then confirms its leadership with a quorum. Once it is
  * confirmed, a read at that index sees everything that was committed before the read was requested.
  * All reads in an iteration share one heartbeat round, sent after they arrived. Likewise, a
- * follower requests one index per iteration for all of its reads.
+ * follower requests one index per iteration for all of its reads, and one for its lease reads, which
+ * a leader with a valid lease returns without a round.
  *
  * A read waits until there is a leader that has committed an entry in its term. Every request
  * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
  * serves the read once the index has been applied.
  */
-import { onRoundConfirmed } from "./leader-lease.ts";
+import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
+import type { MemberId } from "./configuration.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
 import { RAFT_PENDING_READS_MAX } from "../limits.ts";
 import { quorumValue } from "./quorum.ts";
@@ -20,14 +22,14 @@ import type { ReadIndexBatch, Round } from "./read-queue.ts";
 const NO_BATCHES: readonly ReadIndexBatch[] = [];
 
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */
-export function requestRead(state: RaftState, requestId: number): void {
+export function requestRead(state: RaftState, requestId: number, allowsLease: boolean): void {
   const { reads } = state;
   if (reads.count >= RAFT_PENDING_READS_MAX) {
     state.readStates.push({ requestId, index: undefined });
     return;
   }
   reads.count++;
-  waitingBatch(state).local.push(requestId);
+  waitingBatch(state, allowsLease).local.push(requestId);
   state.flushNeeded = true;
 }
 
@@ -35,10 +37,16 @@ export function requestRead(state: RaftState, requestId: number): void {
 export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { reads } = state;
   if (state.role !== "leader" || reads.count >= RAFT_PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
+  if (message.allowsLease === true && leaseUntil(state) > state.now) {
+    const { id: from, term, commitIndex: index } = state;
+    state.send({ kind: "ReadIndexReply", from, to: message.from, term, requestId: message.requestId, index });
+    state.awaitCommit(message.from, index);
+    return;
+  }
   reads.count++;
   const progress = state.progress.get(message.from);
   if (progress !== undefined) state.expedite(progress);
-  waitingBatch(state).remote.push({ from: message.from, requestId: message.requestId });
+  waitingBatch(state, false).remote.push({ from: message.from, requestId: message.requestId });
   state.flushNeeded = true;
 }
 
@@ -60,12 +68,19 @@ export function flushReads(state: RaftState): void {
     reads.waiting = [];
     startRound(state, batches);
   } else if (state.leader !== undefined) {
-    const requestId = reads.nextForwardId++;
-    const batches = reads.waiting;
-    reads.waiting = [];
-    reads.forwards.set(requestId, { sentAt: (batches[0] as ReadIndexBatch).sentAt, batches });
-    state.send({ kind: "ReadIndex", from: state.id, to: state.leader, term: state.term, requestId });
+    while (reads.waiting.length > 0) forwardReads(state, state.leader);
   }
+}
+
+/** Requests one index for the oldest waiting reads, as far as they agree on whether a lease is enough. */
+function forwardReads(state: RaftState, to: MemberId): void {
+  const { reads, id: from, term } = state;
+  const { sentAt, allowsLease } = reads.waiting[0] as ReadIndexBatch;
+  const end = reads.waiting.findIndex((batch) => batch.allowsLease !== allowsLease);
+  const requestId = reads.nextForwardId++;
+  reads.forwards.set(requestId, { sentAt, batches: reads.waiting.splice(0, end === -1 ? reads.waiting.length : end) });
+  const request = { kind: "ReadIndex", from, to, term, requestId } as const;
+  state.send(allowsLease && state.configuration.featureLevel >= 2 ? { ...request, allowsLease } : request);
 }
 
 /** Broadcasts a heartbeat. The reads in `batches` complete once a quorum has confirmed it. */
@@ -147,11 +162,11 @@ export function failInFlightReads(state: RaftState): void {
   if (reads.waiting.length > 0) state.flushNeeded = true;
 }
 
-function waitingBatch(state: RaftState): ReadIndexBatch {
+function waitingBatch(state: RaftState, allowsLease: boolean): ReadIndexBatch {
   const { waiting } = state.reads;
   let batch = waiting.at(-1);
-  if (batch?.sentAt !== state.now) {
-    batch = { sentAt: state.now, local: [], remote: [] };
+  if (batch?.sentAt !== state.now || batch.allowsLease !== allowsLease) {
+    batch = { sentAt: state.now, allowsLease, local: [], remote: [] };
     waiting.push(batch);
   }
   return batch;

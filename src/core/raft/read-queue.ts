@@ -4,6 +4,8 @@ import type { MemberId } from "./configuration.ts";
 /** Reads that arrived at the same time. */
 export interface ReadIndexBatch {
   readonly sentAt: number;
+  /** Whether the leader lease is enough for these reads. */
+  readonly allowsLease: boolean;
   /** Local reads, by the caller's request IDs. */
   readonly local: number[];
   /** Reads forwarded by peers. */

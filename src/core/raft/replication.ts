@@ -279,9 +279,13 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
  * for one, unless the write followed an idle period or one of the follower's callers is waiting for
  * the commit. The message requests no reply. If it is lost, the next heartbeat carries the same
  * information.
+ *
+ * From feature level 2 it covers entries that are still in flight, so that a distant follower does
+ * not have to wait a round trip for its own acknowledgment.
  */
 function sendCommit(state: RaftState, progress: Progress): void {
-  const commitIndex = Math.min(progress.matchIndex, state.commitIndex);
+  const sentIndex = state.configuration.featureLevel >= 2 ? progress.nextIndex - 1 : progress.matchIndex;
+  const commitIndex = Math.min(sentIndex, state.commitIndex);
   if (progress.commitIndexSent >= commitIndex) return;
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;
   if (!awaited && !progress.isAfterIdle && state.now < progress.commitDue) {

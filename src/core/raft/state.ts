@@ -7,7 +7,7 @@ import { assert } from "../assert.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
 import { ElectionState } from "./election-state.ts";
 import type { Entry } from "./entry.ts";
-import { LeaderLeaseState } from "./leader-lease-state.ts";
+import { LeaderLeaseState, promiseMs } from "./leader-lease-state.ts";
 import { LeaseClock, readingSince, type MachineTime } from "./lease-clock.ts";
 import { RaftLog } from "./log.ts";
 import { configurationOf, ConfigurationHistory } from "./membership.ts";
@@ -42,6 +42,8 @@ export class RaftState {
   /** Volatile state on all servers (figure 2). */
   commitIndex: number;
   appliedIndex: number;
+  /** The highest commit index in any heartbeat. It may be ahead of this member's log. */
+  announcedCommitIndex = 0;
   readonly configurations: ConfigurationHistory;
   readonly election: ElectionState;
   readonly leaseClock: LeaseClock;
@@ -130,7 +132,8 @@ export class RaftState {
     const { clockMark } = options;
     const reading = clockMark === undefined ? undefined : readingSince(clockMark, this.log.lastTerm, this.machineTime);
     if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);
-    this.election = new ElectionState(now + this.timing.electionTimeoutMs);
+    const promisedMs = Math.max(this.timing.electionTimeoutMs, this.ownPromiseMs(options.previousTimeoutMs ?? 0));
+    this.election = new ElectionState(now + promisedMs);
     this.reads = new ReadQueue(options.random);
   }
 
@@ -157,6 +160,14 @@ export class RaftState {
 
   get hasUnsavedVote(): boolean {
     return this.#voteUnsaved;
+  }
+
+  /**
+   * Returns the promise that this member makes as a follower. It goes by the committed feature
+   * level, which its leader has in its log, and thus already uses for its lease.
+   */
+  ownPromiseMs(electionTimeoutMs: number): number {
+    return promiseMs(electionTimeoutMs, this.configurations.at(this.commitIndex).featureLevel);
   }
 
   setVote(term: number, votedFor: MemberId | undefined): void {
@@ -234,6 +245,15 @@ export class RaftState {
   expedite(progress: Progress): void {
     progress.expeditedUntil = this.now + this.timing.heartbeatMs;
     if (progress.entriesDue < Number.POSITIVE_INFINITY) this.flushNeeded = true;
+  }
+
+  /** Records that one of this peer's callers is waiting for it to learn that `index` is committed. */
+  awaitCommit(peer: MemberId, index: number): void {
+    const progress = this.progress.get(peer);
+    if (progress === undefined) return;
+    progress.commitAwaited = Math.max(progress.commitAwaited, index);
+    this.expedite(progress);
+    if (index <= this.commitIndex) this.flushNeeded = true;
   }
 
   settle(): void {

@@ -9,7 +9,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { TwoPriorityQueue } from "./two-priority-queue.ts";
-import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
+import { decodeForward, decodeForwardAck, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../persistence/quota.ts";
 import { FORWARDED_BYTES_MAX, FORWARD_STREAMS_MAX, FORWARDED_RECORD_BYTES_MAX } from "../limits.ts";
 
@@ -72,6 +72,7 @@ export class ForwardedWrites {
     if (record.byteLength < BATCH_PREFIX_BYTES || record.byteLength > FORWARDED_RECORD_BYTES_MAX) return;
     const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES));
     if (header === undefined || header.origin !== from) return;
+    raft.onPeerActive(from);
     if (this.#term !== raft.term) this.#startTerm(raft.term);
     const stream = this.#getStream(from, forward, header.bootId);
     if (forward.ordinal !== stream.nextOrdinal) {
@@ -88,6 +89,16 @@ export class ForwardedWrites {
       this.waiting.add({ from, commands: header.commands, record }, forward.isUrgent);
     }
     stream.nextOrdinal++;
+  }
+
+  /** Responds to a probe. The batches that it lists were sent before it, so any that are missing are lost. */
+  onProbe(from: MemberId, frame: Uint8Array, raft: Raft): void {
+    const probe = decodeForwardAck(frame);
+    if (probe === undefined || raft.role !== "leader" || probe.term !== raft.term) return;
+    if (this.#term !== raft.term) this.#startTerm(raft.term);
+    const { nextOrdinal } = this.#getStream(from, probe, probe.bootId);
+    const attempt = nextOrdinal < probe.nextOrdinal ? probe.attempt : 0;
+    this.#options.send(from, "urgent", encodeForwardAck({ ...probe, nextOrdinal, attempt }));
   }
 
   /** Proposes the first queued batch. Returns false if Raft accepts no more. */
@@ -122,7 +133,7 @@ export class ForwardedWrites {
         if (stream.acked !== -1 && now - stream.ackedAt < this.#options.resendMs / 4) continue;
         stream.acked = stream.nextOrdinal;
         stream.ackedAt = now;
-        this.#options.send(origin, "urgent", encodeForwardAck(stream));
+        this.#options.send(origin, "urgent", encodeForwardAck({ ...stream, attempt: 0 }));
       }
     }
   }
@@ -134,7 +145,7 @@ export class ForwardedWrites {
     this.#streams.clear();
   }
 
-  #getStream(from: MemberId, { term, isUrgent }: ForwardFrame, bootId: number): InboundStream {
+  #getStream(from: MemberId, { term, isUrgent }: Pick<ForwardFrame, "term" | "isUrgent">, bootId: number): InboundStream {
     let streams = this.#streams.get(from);
     if (streams === undefined) {
       streams = [];

@@ -30,8 +30,8 @@ function createLeader(uncommittedBytesMax?: number): Raft {
 }
 
 /** Returns a follower of the other member. */
-function createFollower(): Raft {
-  const raft = createRaft([LEADER, FOLLOWER]);
+function createFollower(featureLevel?: number): Raft {
+  const raft = createRaft([LEADER, FOLLOWER], undefined, featureLevel);
   raft.step({
     kind: "Heartbeat",
     from: FOLLOWER,
@@ -46,8 +46,8 @@ function createFollower(): Raft {
   return raft;
 }
 
-function createRaft(ids: readonly string[], uncommittedBytesMax?: number): Raft {
-  const base = createInitialBase(ids.map(member));
+function createRaft(ids: readonly string[], uncommittedBytesMax?: number, featureLevel?: number): Raft {
+  const base = createInitialBase(ids.map(member), undefined, featureLevel);
   return new Raft({
     id: LEADER,
     recovered: {
@@ -79,11 +79,13 @@ interface Recorded {
   /** The ordinals of the forwarded batches. */
   readonly forwards: number[];
   readonly acks: { readonly bootId: number; readonly next: number }[];
+  /** The acknowledgments and probes. */
+  readonly frames: Uint8Array[];
   readonly failures: EngineError[];
 }
 
 function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; readonly recorded: Recorded } {
-  const recorded: Recorded = { forwards: [], acks: [], failures: [] };
+  const recorded: Recorded = { forwards: [], acks: [], frames: [], failures: [] };
   const proposals = new Proposals({
     memberId: () => LEADER,
     bootId: 1,
@@ -94,6 +96,7 @@ function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; 
     send: (_to, _lane, [frame, record]) => {
       const forwarded = record === undefined ? undefined : decodeForward(Buffer.concat([frame!, record]));
       if (forwarded !== undefined) recorded.forwards.push(forwarded.ordinal);
+      if (record === undefined) recorded.frames.push(frame!);
       const ack = decodeForwardAck(frame!);
       if (ack !== undefined) recorded.acks.push({ bootId: ack.bootId, next: ack.nextOrdinal });
       return true;
@@ -184,7 +187,7 @@ test("the result of a batch forwarded twice does not imply that the leader recei
   assert.deepEqual(recorded.forwards, [1, 2, 3, 4]);
   proposals.onApplied({ sequence: 1 }, new Uint8Array(0));
   recorded.forwards.length = 0;
-  proposals.poll(raft, 1_000);
+  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, nextOrdinal: 2, attempt: 1 })[0]!);
   // The leader accepts batches only in order, so without batch 2 it would accept no later ones in
   // this term.
   assert.ok(recorded.forwards.includes(2), `resent: ${recorded.forwards.join(", ")}`);
@@ -260,7 +263,7 @@ test("a member limits its unapplied forwarded bytes, but always forwards urgent 
   for (let call = 1; call <= 10; call++) proposals.add(localWrite(call, 3 << 20), 0);
   proposals.poll(raft, 0);
   assert.deepEqual(recorded.forwards, [1, 2, 3]);
-  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, nextOrdinal: 4 })[0]!);
+  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, nextOrdinal: 4, attempt: 0 })[0]!);
   proposals.poll(raft, 1);
   assert.equal(recorded.forwards.length, 3, "batches that the leader has received may still be queued there");
   proposals.add(localWrite(11, 100, true), 1);
@@ -288,4 +291,28 @@ test("a leader with no capacity for another member's large writes still accepts 
     [4, 2],
     "the fourth large batch must be resent, and the urgent one was received",
   );
+});
+
+test("batches are resent once the leader reports them lost, and not while they are merely late", () => {
+  const raft = createFollower();
+  const { proposals, recorded } = create();
+  for (const call of [1, 2, 3]) proposals.add(localWrite(call), 0);
+  for (const now of [0, 500, 1_000, 1_500]) proposals.poll(raft, now);
+  assert.deepEqual(recorded.forwards.splice(0), [1, 2, 3]);
+  // The leader has only the first batch, and says so in response to each of the three probes.
+  const leader = createLeader();
+  const other = create();
+  other.proposals.onForward(FOLLOWER, forward(leader.term, 1, 1), leader);
+  for (const probe of recorded.frames) other.proposals.onForwardProbe(FOLLOWER, probe, leader);
+  assert.equal(other.recorded.frames.length, 3);
+  for (const ack of other.recorded.frames) proposals.onForwardAck(ack);
+  assert.deepEqual(recorded.forwards, [2, 3]);
+});
+
+test("below feature level 2, whose leaders ignore probes, unacknowledged batches are resent periodically", () => {
+  const raft = createFollower(1);
+  const { proposals, recorded } = create();
+  proposals.add(localWrite(1), 0);
+  for (const now of [0, 500]) proposals.poll(raft, now);
+  assert.deepEqual([recorded.forwards, recorded.frames], [[1, 1], []]);
 });

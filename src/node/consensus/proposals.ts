@@ -29,7 +29,7 @@ import type { CallId } from "../../protocol/messages.ts";
 import type { PendingCalls, PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
 import type { Quota } from "../persistence/quota.ts";
-import { decodeForwardAck, encodeForward } from "../frames/peer-frames.ts";
+import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
 import {
   FORWARDED_BYTES_MAX,
   PROPOSAL_PENDING_BYTES_DEFAULT,
@@ -68,6 +68,7 @@ export interface ProposalsOptions {
   /** Returns this member's ID, which is assigned late when it replaces a lost member. */
   readonly memberId: () => MemberId;
   readonly bootId: number;
+  /** Interval between checks for forwarded batches that were lost. */
   readonly resendMs: number;
   /**
    * Maximum bytes of queued and in-flight batches. Calls beyond it are rejected immediately.
@@ -103,6 +104,8 @@ interface Lane {
   nextOrdinal: number;
   /** Batches not yet acknowledged by the leader, in ordinal order. */
   sent: { readonly sequence: number; readonly ordinal: number }[];
+  /** The tag of probes sent since the last retransmission (ForwardAckFrame.attempt). */
+  attempt: number;
 }
 
 const EMPTY_QUEUE = new TwoPriorityQueue<never>();
@@ -120,8 +123,8 @@ export class Proposals implements PolledComponent, PendingCalls {
   #isForwardedNext = false;
   /** The batches forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
-    { isUrgent: true, nextOrdinal: 1, sent: [] },
-    { isUrgent: false, nextOrdinal: 1, sent: [] },
+    { isUrgent: true, nextOrdinal: 1, sent: [], attempt: 1 },
+    { isUrgent: false, nextOrdinal: 1, sent: [], attempt: 1 },
   ];
   #forwardTerm = 0;
   #forwardTo: MemberId | undefined;
@@ -169,7 +172,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     return this.#lanes[isUrgent ? 0 : 1];
   }
 
-  /** The next time to resend an unacknowledged batch or release a delayed one. */
+  /** The next time to check for lost batches or release a delayed one. */
   deadline(): number {
     return this.#wideWrites.mayAdmit && this.#wideWrites.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
   }
@@ -351,7 +354,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (!this.#forwarded.isIdle()) this.#forwarded.poll(raft, now);
     if (raft.role === "leader") this.#proposeAll(raft, now, isHeld);
     else if (!isHeld && raft.leader !== undefined) this.#forwardAll(raft, raft.leader, now);
-    if (!isHeld && now >= this.#resendAt) this.#resend(raft, now);
+    if (!isHeld && now >= this.#resendAt) this.#probe(raft, now);
   }
 
   /**
@@ -453,19 +456,32 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (batch.inSessions !== true) batch.sequenceRange ??= session.assign(batch.record, batch.commands, now);
   }
 
-  /** Resends all unacknowledged batches in order. The leader ignores duplicates. */
-  #resend(raft: Raft, now: number): void {
+  /**
+   * Asks the leader whether unacknowledged batches are lost. On a slow link they are more likely
+   * still in transit, and a second copy would only delay them further.
+   */
+  #probe(raft: Raft, now: number): void {
     this.#resendAt = this.#hasUnacked() ? now + this.#options.resendMs : Number.POSITIVE_INFINITY;
     const term = this.#forwardTerm;
     const leader = this.#forwardTo;
     if (term !== raft.term || raft.leader !== leader || leader === undefined) return;
-    for (const { isUrgent, sent } of this.#lanes) {
-      for (const { sequence, ordinal } of sent) {
-        // An abandoned batch keeps its ordinal, because the leader would accept nothing after a
-        // gap.
-        const record = this.#batches.get(sequence)?.record ?? this.#emptyRecord(sequence);
-        if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent }))) return;
-      }
+    const { bootId } = this.#options;
+    for (const lane of this.#lanes) {
+      if (lane.sent.length === 0) continue;
+      if (raft.configuration.featureLevel < 2) this.#resend(lane, leader);
+      else this.#options.send(leader, "bulk", encodeForwardAck({ ...lane, term, bootId }, FRAME_FORWARD_PROBE));
+    }
+  }
+
+  /** Resends a lane's unacknowledged batches in order. The leader ignores duplicates. */
+  #resend(lane: Lane, leader: MemberId): void {
+    const { isUrgent, sent } = lane;
+    // Responses to the probes that are still in flight say nothing about these copies.
+    lane.attempt = (lane.attempt % 255) + 1;
+    for (const { sequence, ordinal } of sent) {
+      // An abandoned batch keeps its ordinal, because the leader would accept nothing after a gap.
+      const record = this.#batches.get(sequence)?.record ?? this.#emptyRecord(sequence);
+      if (!this.#options.send(leader, "bulk", encodeForward({ term: this.#forwardTerm, ordinal, record, isUrgent }))) return;
     }
   }
 
@@ -484,7 +500,14 @@ export class Proposals implements PolledComponent, PendingCalls {
   onForwardAck(frame: Uint8Array): void {
     const ack = decodeForwardAck(frame);
     if (ack === undefined || ack.term !== this.#forwardTerm || ack.bootId !== this.#options.bootId) return;
-    this.#acknowledge(this.#getLane(ack), ack.nextOrdinal - 1);
+    const lane = this.#getLane(ack);
+    this.#acknowledge(lane, ack.nextOrdinal - 1);
+    if (ack.attempt === lane.attempt && this.#forwardTo !== undefined) this.#resend(lane, this.#forwardTo);
+  }
+
+  /** Handles another member's question about the batches that it has forwarded. */
+  onForwardProbe(from: MemberId, frame: Uint8Array, raft: Raft): void {
+    this.#forwarded.onProbe(from, frame, raft);
   }
 
   /** Handles a batch forwarded by another member. */

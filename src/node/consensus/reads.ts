@@ -142,9 +142,18 @@ export class Reads implements PolledComponent, PendingCalls {
       this.#arrived = linearizable;
       return;
     }
+    // On the leader, lease reads get here only without a lease, and share the others' round.
+    const isLease = (read: PendingRead): boolean => read.consistency === "lease";
+    if (raft.role === "leader" || !linearizable.some(isLease)) return this.#requestIndex(raft, linearizable, false, now);
+    this.#requestIndex(raft, linearizable.filter(isLease), true, now);
+    const others = linearizable.filter((read) => !isLease(read));
+    if (others.length > 0) this.#requestIndex(raft, others, false, now);
+  }
+
+  #requestIndex(raft: Raft, reads: readonly PendingRead[], allowsLease: boolean, now: number): void {
     const id = this.#nextRequestId++;
-    this.#awaitingIndex.set(id, { reads: linearizable, at: now, wallAt: this.#options.wallNow() });
-    raft.requestRead(id);
+    this.#awaitingIndex.set(id, { reads, at: now, wallAt: this.#options.wallNow() });
+    raft.requestRead(id, allowsLease);
   }
 
   onReadState(state: { readonly requestId: number; readonly index: number | undefined }, now: number): void {

@@ -14,9 +14,10 @@ export interface PeerFrame {
 }
 
 export class Inbox {
-  /** Peers whose connection has come up, and gone down. The node drains both lists. */
+  /** Peers whose connection has come up, gone down, and failed to come up again. The node drains the lists. */
   readonly connected: MemberId[] = [];
   readonly disconnected: MemberId[] = [];
+  readonly redialFailed: MemberId[] = [];
   #frames: PeerFrame[] = [];
   #calls: ToNode[] = [];
   /**

@@ -88,6 +88,8 @@ export interface Identity {
    * has caught up.
    */
   readonly hasAuth?: true | undefined;
+  /** The election timeout that this member's promises not to vote were made under (timeout-record.ts). */
+  readonly electionTimeoutMs?: number | undefined;
   /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;
 }

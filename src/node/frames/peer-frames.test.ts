@@ -47,7 +47,7 @@ test("every frame round-trips", () => {
       (a, b, bytes, outcome) => {
         const forward = { term: a, ordinal: b, record: bytes, isUrgent: outcome !== "receiving" };
         assert.deepEqual(decodeForward(join(encodeForward(forward))), forward);
-        const ack = { term: a, nextOrdinal: b, bootId: 7, isUrgent: outcome === "rejected" };
+        const ack = { term: a, nextOrdinal: b, bootId: 7, isUrgent: outcome === "rejected", attempt: b % 256 };
         assert.deepEqual(decodeForwardAck(join(encodeForwardAck(ack))), ack);
         assert.deepEqual(decodeSnapshotChunk(join(encodeSnapshotChunk({ transfer: a, offset: b, bytes }))), {
           transfer: a,

@@ -15,6 +15,7 @@ export const FRAME_FORWARD_ACK = 33;
 export const FRAME_SNAPSHOT_BEGIN = 40;
 export const FRAME_SNAPSHOT_CHUNK = 41;
 export const FRAME_SNAPSHOT_ACK = 42;
+export const FRAME_FORWARD_PROBE = 47;
 
 /**
  * A batch forwarded to the leader of `term`. `ordinal` numbers the batches from 1 per origin, boot
@@ -28,12 +29,20 @@ export interface ForwardFrame {
   readonly isUrgent: boolean;
 }
 
-/** The leader has accepted all batches below `nextOrdinal` in one of the two sequences. */
+/**
+ * The position in one of the two sequences. In an acknowledgment, the leader has accepted all batches
+ * below `nextOrdinal`. In a probe, which follows the batches on their lane, the member has sent them.
+ */
 export interface ForwardAckFrame {
   readonly term: number;
   readonly bootId: number;
   readonly isUrgent: boolean;
   readonly nextOrdinal: number;
+  /**
+   * In a probe, a tag from 1 to 255 that changes with every retransmission. The leader echoes it if
+   * batches are missing. Otherwise 0.
+   */
+  readonly attempt: number;
 }
 
 export interface SnapshotBeginFrame {
@@ -82,9 +91,11 @@ export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
   return { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] !== 0 };
 }
 
-export function encodeForwardAck(ack: ForwardAckFrame): readonly Uint8Array[] {
-  const { frame, view } = createFrame(FRAME_FORWARD_ACK, 24);
+/** Encodes an acknowledgment or, given FRAME_FORWARD_PROBE, a probe. */
+export function encodeForwardAck(ack: ForwardAckFrame, type: number = FRAME_FORWARD_ACK): readonly Uint8Array[] {
+  const { frame, view } = createFrame(type, 24);
   frame[1] = ack.isUrgent ? 1 : 0;
+  frame[2] = ack.attempt;
   view.setUint32(4, ack.bootId, true);
   view.setFloat64(8, ack.term, true);
   view.setFloat64(16, ack.nextOrdinal, true);
@@ -97,7 +108,7 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
   const term = view.getFloat64(8, true);
   const nextOrdinal = view.getFloat64(16, true);
   return isCount(term) && isCount(nextOrdinal)
-    ? { term, nextOrdinal, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1 }
+    ? { term, nextOrdinal, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1, attempt: view.getUint8(2) }
     : undefined;
 }
 

@@ -140,12 +140,12 @@ export class Admission implements PolledComponent {
 
   /**
    * Limits the leader lease to the shortest time for which any follower stays with its leader,
-   * which each follower configures separately.
+   * which each follower configures separately. An unknown peer may turn out to be a member.
    */
   limitLeaderLease(): void {
     const { raft } = this.#context;
     let shortestTimeoutMs = Number.POSITIVE_INFINITY;
-    for (const { id } of raft?.configuration.members ?? [])
+    for (const id of [...(raft?.configuration.members ?? []).map((member) => member.id), ...this.#unknownPeers.keys()])
       shortestTimeoutMs = Math.min(shortestTimeoutMs, this.#hellos.get(id)?.electionTimeoutMs ?? Number.POSITIVE_INFINITY);
     raft?.limitLease(shortestTimeoutMs);
   }

@@ -31,7 +31,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
     );
   }
   const { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase, ...rest } = value;
-  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored } = rest;
+  const { state, joinedIndex, advertised, isDiverged, hasAuth, removedFrom, restored, electionTimeoutMs } = rest;
   const level = initialBase?.configuration.featureLevel ?? 1;
   if (level > FEATURE_LEVEL) throw newerFeatureLevelError("the data directory", { found: level });
   const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, initialBase };
@@ -40,6 +40,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
     ...(state === undefined ? {} : { state }),
     ...(joinedIndex === undefined ? {} : { joinedIndex }),
     ...(isDiverged === undefined ? {} : { isDiverged }),
+    ...(electionTimeoutMs === undefined ? {} : { electionTimeoutMs }),
     ...(hasAuth === undefined ? {} : { hasAuth }),
     ...(removedFrom === undefined ? {} : { removedFrom }),
     ...(advertised === undefined ? {} : { advertised }),

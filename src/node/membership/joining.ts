@@ -288,7 +288,7 @@ export class Joiner {
   }
 
   #sendRequest(): void {
-    const { transport, defer } = this.#context;
+    const { transport, defer, environment, options } = this.#context;
     const address = this.#leaderAddress ?? this.#addresses[this.#attempts++ % this.#addresses.length]!;
     this.#leaderAddress = undefined;
     const onResponse = (response: JoinResponse | undefined, problem: string): void =>
@@ -296,6 +296,22 @@ export class Joiner {
     transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
       (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
       (error: Error) => onResponse(undefined, error.message),
+    );
+    this.#timer = environment.clock.setTimer(options.heartbeatMs / 2, () => this.#followUp(address));
+  }
+
+  /**
+   * Asks again without waiting for the first response. A distant leader has often committed the
+   * change by the time this arrives, which saves the round trips of another connection.
+   */
+  #followUp(address: string): void {
+    const { transport, defer } = this.#context;
+    transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
+      (bytes) => {
+        const response = decodeJoinResponse(bytes);
+        if (response?.kind === "joined") defer(() => this.#onResponse(address, response, ""));
+      },
+      () => {}, // The first request reports problems.
     );
   }
 
@@ -330,6 +346,7 @@ export class Joiner {
   }
 
   #retryIn(delayMs: number): void {
+    this.#timer?.cancel();
     this.#timer = this.#context.environment.clock.setTimer(delayMs, () => this.#sendRequest());
   }
 

@@ -30,6 +30,7 @@ import { LostDisks } from "./lost-disks.ts";
 import { MemberChanges } from "./member-changes.ts";
 import { announcePeerAddress } from "./peer-address-announcement.ts";
 import { Autopilot } from "./autopilot.ts";
+import { TimeoutRecord } from "./timeout-record.ts";
 
 export interface MembershipOptions {
   readonly identity: Identity;
@@ -49,6 +50,7 @@ export class Membership {
   readonly parts: readonly NodeComponent[];
   /** Announces this member's client addresses. Runs after applying. */
   readonly addresses: MemberAddresses;
+  readonly timeoutRecord: TimeoutRecord;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
@@ -101,7 +103,9 @@ export class Membership {
     this.#joinRequests = new JoinRequests(context, lostDisks);
     this.#laggingLearners = new LaggingLearners(context);
     this.addresses = new MemberAddresses(context);
+    this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
     this.parts = [
+      this.timeoutRecord,
       this.#formation,
       this.#peerProblems,
       this.#changes,
@@ -154,7 +158,7 @@ export class Membership {
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
-  openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown">): Promise<Transport> {
+  openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown" | "onRedialFailed">): Promise<Transport> {
     return this.#context.environment.createTransport(() => this.#admission.hello(), {
       ...events,
       admit: (hello) => this.#admission.admit(hello),
@@ -244,8 +248,12 @@ export class Membership {
   }
 
   #save(identity: Identity): void {
+    void this.#persist(identity);
+  }
+
+  #persist(identity: Identity): Promise<void> {
     assert(identity.incarnation === this.#identity.incarnation, "a data directory keeps its incarnation");
     this.#identity = identity;
-    this.#context.storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
+    return this.#context.storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
   }
 }

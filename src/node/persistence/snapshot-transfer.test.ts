@@ -76,6 +76,7 @@ test("a sender rewinds to the last acknowledged byte, and aborts if the receiver
         if (chunk?.transfer === 3) chunks.push(`${chunk.offset}+${chunk.bytes.byteLength}`);
         return true;
       },
+      isSending: () => false,
       onDone: (installed) => outcomes.push(installed),
     },
     0,
@@ -128,4 +129,55 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
   });
   await done;
   assert.equal(iterations, 100);
+});
+
+/** Returns the MiB sent in each round trip of an endless snapshot, of which at most `mibMax` are acknowledged. */
+async function measureWindows(link: {
+  readonly featureLevel: number;
+  readonly roundTripMs: number;
+  readonly mibMax: number;
+}): Promise<readonly number[]> {
+  const slice = new Uint8Array(1 << 20);
+  const configuration = { ...meta.configuration, featureLevel: link.featureLevel };
+  const source = { read: () => slice, cancel: () => {} };
+  let [sent, acked] = [0, 0];
+  const sender = new SnapshotSender(
+    {
+      to: "00000000000000bb",
+      term: 1,
+      transfer: 3,
+      stream: new StateStream({ meta: { ...meta, configuration }, source, pause: () => Promise.resolve() }),
+      stallMs: 1_000,
+      abortAfterMs: 10_000,
+      send: (_lane, [, bytes]) => {
+        if (bytes === slice) sent++;
+        return true;
+      },
+      isSending: () => sent > acked,
+      onDone: () => {},
+    },
+    0,
+  );
+  const windows: number[] = [];
+  for (let round = 0; round < 5; round++) {
+    const before = sent;
+    sender.poll(round * link.roundTripMs);
+    const now = round * link.roundTripMs;
+    acked = Math.min(sent, acked + link.mibMax);
+    if (acked > 0) {
+      sender.onAck(Buffer.concat(encodeSnapshotAck({ transfer: 3, received: acked << 20, outcome: "receiving" })), now);
+    }
+    await nextIteration();
+    windows.push(sent - before);
+  }
+  return windows;
+}
+
+test("the window grows to 32 MiB on a long link, but not for a receiver of an older version", async () => {
+  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 150, mibMax: 100 }), [2, 8, 32, 32, 32]);
+  assert.deepEqual(await measureWindows({ featureLevel: 1, roundTripMs: 150, mibMax: 100 }), [2, 2, 2, 2, 2]);
+});
+
+test("a sender repeats nothing while a slow connection is still transmitting", async () => {
+  assert.deepEqual(await measureWindows({ featureLevel: 2, roundTripMs: 2_000, mibMax: 0 }), [2, 0, 0, 0, 0]);
 });

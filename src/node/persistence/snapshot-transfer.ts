@@ -2,7 +2,8 @@
  * Transfers a snapshot to a follower that needs entries no longer in the log (Raft 7).
  *
  * The sender streams the snapshot over a dedicated connection. If the stream stalls, it resumes
- * from the last acknowledged byte, so a dropped connection costs little.
+ * from the last acknowledged byte, so a dropped connection costs little. The window of bytes in
+ * flight follows the rate of acknowledgments, so that it fills a long link without flooding a thin one.
  *
  * The receiver builds the new state from the stream and writes it to a new store on disk. The new
  * state replaces the old one once the log references that store.
@@ -22,7 +23,7 @@ import {
 } from "../frames/peer-frames.ts";
 import { SnapshotThrottle } from "./snapshot-throttle.ts";
 import type { StateStream } from "./state-stream.ts";
-import { SNAPSHOT_WINDOW_BYTES } from "../limits.ts";
+import { SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN, SNAPSHOT_WINDOW_GAIN } from "../limits.ts";
 
 export interface SnapshotSenderOptions {
   readonly to: MemberId;
@@ -33,6 +34,8 @@ export interface SnapshotSenderOptions {
   /** The sender aborts after this long without progress. */
   readonly abortAfterMs: number;
   send(lane: "urgent" | "snapshot", frame: readonly Uint8Array[]): boolean;
+  /** Returns whether the connection still has chunks to transmit. */
+  isSending(): boolean;
   onDone(installed: boolean): void;
 }
 
@@ -41,6 +44,8 @@ export class SnapshotSender {
   readonly #throttle = new SnapshotThrottle();
   #sentBytes = 0;
   #ackedBytes = 0;
+  /** The bytes acknowledged within about the last `stallMs`, as an exponentially decaying sum. */
+  #recentBytes = 0;
   #started = false;
   /** Whether the empty end-of-stream chunk has been sent. */
   #endSent = false;
@@ -75,7 +80,10 @@ export class SnapshotSender {
       this.stop(false);
       return Number.POSITIVE_INFINITY;
     }
+    // A slow connection has lost nothing, and second copies would only queue up behind the first.
+    if (now >= this.#retryAt && this.#started && this.#options.isSending()) this.#retryAt = now + stallMs;
     if (now >= this.#retryAt) {
+      this.#recentBytes = 0;
       this.#retryAt = now + stallMs;
       this.#sentBytes = this.#ackedBytes;
       this.#endSent = false;
@@ -88,9 +96,14 @@ export class SnapshotSender {
     return Math.min(this.#retryAt, throttledUntil);
   }
 
+  get #windowBytes(): number {
+    if (this.#options.stream.meta.configuration.featureLevel < 2) return SNAPSHOT_WINDOW_BYTES_MIN;
+    return Math.min(SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN + SNAPSHOT_WINDOW_GAIN * this.#recentBytes);
+  }
+
   #pump(): void {
     const { stream, transfer } = this.#options;
-    if (this.#reading || this.#endSent || this.#sentBytes - this.#ackedBytes >= SNAPSHOT_WINDOW_BYTES) return;
+    if (this.#reading || this.#endSent || this.#sentBytes - this.#ackedBytes >= this.#windowBytes) return;
     if (this.#sentBytes >= this.#throttle.allowedBytes) return;
     this.#reading = true;
     const offset = this.#sentBytes;
@@ -121,6 +134,8 @@ export class SnapshotSender {
     // The receiver restarted and lost its progress. Raft will request another snapshot.
     if (ack.received === 0 && this.#ackedBytes > 0) return this.stop(false);
     if (ack.received > this.#ackedBytes) {
+      const decay = Math.exp((this.#lastProgressAt - now) / this.#options.stallMs);
+      this.#recentBytes = this.#recentBytes * decay + ack.received - this.#ackedBytes;
       this.#ackedBytes = ack.received;
       this.#sentBytes = Math.max(this.#sentBytes, this.#ackedBytes);
       this.#options.stream.onAcked(this.#ackedBytes);
@@ -214,7 +229,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   onChunk(frame: Uint8Array): void {
     const chunk = decodeSnapshotChunk(frame);
     if (chunk === undefined || chunk.transfer !== this.transfer || this.#done) return;
-    if (chunk.offset !== this.#expectedOffset || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES) return;
+    if (chunk.offset !== this.#expectedOffset || this.#hasEnd || this.#queuedBytes > SNAPSHOT_WINDOW_BYTES_MAX) return;
     if (chunk.bytes.byteLength === 0) this.#hasEnd = true;
     else {
       this.#expectedOffset += chunk.bytes.byteLength;

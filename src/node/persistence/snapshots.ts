@@ -283,6 +283,7 @@ export class Snapshots implements PolledComponent {
         stallMs: electionTimeoutMs,
         abortAfterMs: electionTimeoutMs * 10,
         send: (lane, frame) => send(to, lane, frame),
+        isSending: () => (this.#context.transport?.pendingBytes(to, "snapshot") ?? 0) > 0,
         onDone: (installed) => {
           this.#senders.delete(to);
           this.#recordOutcome(to, installed);

@@ -60,6 +60,8 @@ export interface SimClusterOptions<E extends SimNodeClient = Engine> {
   readonly settings?: Partial<EngineSettings>;
   /** Node priorities, in node order. Default: 0. */
   readonly priorities?: readonly number[];
+  /** Election timeouts, in node order, which are read at each start. Default: that of `engine`. */
+  readonly electionTimeoutsMs?: readonly number[] | undefined;
   /** Maximum drift of the machines' clocks. For example, 0.02 means up to 2% fast or slow. */
   readonly clockDrift?: number;
   readonly segmentBytes?: number;
@@ -304,6 +306,7 @@ export class SimCluster<E extends SimNodeClient = Engine> {
     const isInitialMember = Object.hasOwn(this.#bootstrap, node.name);
     const { node: nodeOptions, settings } = this.#kind.resolve({
       ...this.#options.engine,
+      electionTimeoutMs: this.#options.electionTimeoutsMs?.[this.nodes.indexOf(node)] ?? this.#options.engine?.electionTimeoutMs,
       dataDir: `/simulated/${node.name}`,
       name: node.name,
       thread: "inline",

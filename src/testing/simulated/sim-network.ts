@@ -8,7 +8,8 @@
  *
  * A lane's frames arrive in order unless reordering is enabled. Dropping, duplicating and
  * reordering individual frames is harsher than TCP. Raft tolerates it, and so must everything else
- * that is sent here. Bandwidth is not simulated.
+ * that is sent here. On a link with limited bandwidth, all frames share one queue, so a heartbeat
+ * waits behind earlier entries as it would in a socket buffer.
  */
 import { EngineError } from "../../errors.ts";
 import type { Hello, Lane, PeerAddress, Transport, TransportEvents } from "../../transport/transport.ts";
@@ -35,9 +36,14 @@ export interface LinkFaults {
   /** Fraction of frames that others can overtake, by up to reorderMs. */
   readonly reorderRate: number;
   readonly reorderMs: number;
+  /** The bandwidth. Default: unlimited. */
+  readonly bytesPerMs?: number | undefined;
   /** Nothing arrives. */
   readonly cut: boolean;
 }
+
+/** Returns the default faults in one direction, by machine name. */
+type Topology = (from: string, to: string) => LinkFaults;
 
 /** A healthy local network. */
 export const HEALTHY_LINK: LinkFaults = {
@@ -66,7 +72,7 @@ export class SimNetwork {
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
   readonly #endpoints = new Map<string, SimEndpoint>();
-  #faults: LinkFaults;
+  #faults: LinkFaults | Topology;
   readonly #linkFaults = new Map<string, LinkFaults>();
   readonly #impostors = new Map<string, Impostor>();
 
@@ -89,7 +95,7 @@ export class SimNetwork {
   }
 
   /** Sets the default faults, for connections that have none of their own. */
-  setFaults(faults: LinkFaults): void {
+  setFaults(faults: LinkFaults | Topology): void {
     this.#faults = faults;
   }
 
@@ -101,7 +107,7 @@ export class SimNetwork {
   }
 
   linkFaults(from: string, to: string): LinkFaults {
-    return this.#linkFaults.get(`${from}>${to}`) ?? this.#faults;
+    return this.#linkFaults.get(`${from}>${to}`) ?? (typeof this.#faults === "function" ? this.#faults(from, to) : this.#faults);
   }
 
   /**
@@ -177,6 +183,8 @@ interface SimPeerConnection {
   readonly pendingBytes: Record<Lane, number>;
   /** Arrival time of each lane's last frame, which the next one does not overtake. */
   readonly arrival: Record<Lane, number>;
+  /** When a link with limited bandwidth will have transmitted the queued frames. */
+  busyUntil: number;
 }
 
 /** @internal One process's transport. */
@@ -238,6 +246,7 @@ export class SimEndpoint implements Transport {
         bootId: 0,
         pendingBytes: { urgent: 0, bulk: 0, snapshot: 0 },
         arrival: { urgent: 0, bulk: 0, snapshot: 0 },
+        busyUntil: 0,
       };
       connections.set(peer.id, connection);
       this.#dialAfter(connection, 0);
@@ -320,6 +329,18 @@ export class SimEndpoint implements Transport {
     return this.#random.between(delayMinMs, delayMaxMs) + (isLate ? this.#random.fraction() * reorderMs : 0);
   }
 
+  /** Returns the mean of what pings would measure on an idle link. */
+  roundTripMs(to: string): number {
+    const connection = this.#connections.get(to);
+    if (connection?.state !== "up") return 0;
+    const { machineName } = connection.remote as SimEndpoint;
+    const links = [
+      this.#network.linkFaults(this.machineName, machineName),
+      this.#network.linkFaults(machineName, this.machineName),
+    ];
+    return links.reduce((sum, { delayMinMs, delayMaxMs }) => sum + (delayMinMs + delayMaxMs) / 2, 0);
+  }
+
   pendingBytes(to: string, lane: Lane): number {
     return this.#connections.get(to)?.pendingBytes[lane] ?? 0;
   }
@@ -346,7 +367,9 @@ export class SimEndpoint implements Transport {
     const remote = connection.remote as SimEndpoint;
     const from = this.#hello().memberId;
     const delayMs = this.#random.between(faults.delayMinMs, faults.delayMaxMs);
-    let arrival = Math.max(this.#scheduler.now + delayMs, connection.arrival[lane]);
+    const transmitMs = bytes.byteLength / (faults.bytesPerMs ?? Number.POSITIVE_INFINITY);
+    connection.busyUntil = Math.max(this.#scheduler.now, connection.busyUntil) + transmitMs;
+    let arrival = Math.max(connection.busyUntil + delayMs, connection.arrival[lane]);
     if (faults.reorderRate > 0 && this.#random.chance(faults.reorderRate)) {
       this.#network.counts.reordered++;
       arrival += this.#random.fraction() * faults.reorderMs;
@@ -407,6 +430,11 @@ export class SimEndpoint implements Transport {
     }
     if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
       this.#redial(connection);
+      // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
+      if (remote !== undefined && connection.bootId !== 0)
+        this.#deliverAfter(this.#roundTripMsMin(remote), () => {
+          if (!this.#closed) this.#events.onRedialFailed?.(connection.peer.id);
+        });
       return;
     }
     const hello = this.#hello();
@@ -415,7 +443,8 @@ export class SimEndpoint implements Transport {
       const rejection = remote.#events.admit(hello);
       const remoteHello = remote.#hello();
       if (rejection === undefined) remote.#onAccepted(hello);
-      this.#scheduler.after(this.#delay(), () => {
+      // One round trip for TCP's handshake, and one for ours.
+      this.#scheduler.after(this.#delay() + 2 * this.#roundTripMsMin(remote), () => {
         this.#process.deliver(() => {
           if (connection.generation !== generation || !this.isOpen) return;
           if (!remote.isOpen || !this.#canReach(remote)) this.#redial(connection);
@@ -451,6 +480,7 @@ export class SimEndpoint implements Transport {
     connection.bootId = remoteHello.bootId;
     connection.redialMs = SIM_REDIAL_MS_MIN;
     for (const lane of ["urgent", "bulk", "snapshot"] as const) connection.arrival[lane] = this.#scheduler.now;
+    connection.busyUntil = 0;
     this.#watchRemote(connection);
     this.#events.onUp(connection.peer.id, remoteHello);
   }
@@ -505,6 +535,13 @@ export class SimEndpoint implements Transport {
       !this.#network.linkFaults(this.machineName, remote.machineName).cut &&
       !this.#network.linkFaults(remote.machineName, this.machineName).cut
     );
+  }
+
+  /** Returns the part of a round trip that is due to distance, beyond that of a local network. */
+  #roundTripMsMin({ machineName }: SimEndpoint): number {
+    const { delayMinMs: outMs } = this.#network.linkFaults(this.machineName, machineName);
+    const { delayMinMs: backMs } = this.#network.linkFaults(machineName, this.machineName);
+    return Math.max(0, outMs + backMs - 2 * HEALTHY_LINK.delayMinMs);
   }
 
   #delay(): number {

@@ -47,6 +47,7 @@ export class TestMember {
   readonly received: Received[] = [];
   /** The reports in order: "up ID", "down ID" or "refused ID: REASON". */
   readonly reports: string[] = [];
+  readonly redialFailures: string[] = [];
   readonly rejectedCallers: RejectedConnection[] = [];
   /** Handshakes, by peer. */
   readonly hellos: Map<string, Hello> = new Map();
@@ -91,6 +92,7 @@ export class TestMember {
             this.reports.push(`up ${peer}`);
           }),
         onDown: (peer) => this.#record(() => this.reports.push(`down ${peer}`)),
+        onRedialFailed: (peer) => this.#record(() => this.redialFailures.push(peer)),
         onRejected: (peer, reason) => this.#record(() => this.reports.push(`refused ${peer}: ${reason}`)),
       },
       ...options,

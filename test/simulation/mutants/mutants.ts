@@ -29,6 +29,13 @@ import {
   STRANDED,
   IMPOSTORS,
   WATCHES,
+  DISTANT_FAILOVERS,
+  DISTANT_MEMBER,
+  KILLED_LEADERS,
+  MIXED_TIMEOUTS,
+  RESET_LEADERS,
+  SEVERED_LEADERS,
+  THIN_LINKS,
 } from "../profiles.ts";
 import type { Edit } from "./mutant-bundle.ts";
 import { TXN_MUTANTS } from "./txn-mutants.ts";
@@ -447,7 +454,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "a member votes right after a restart, while the old leader's lease is still valid",
-    edits: [raft("state.ts", "new ElectionState(now + this.timing.electionTimeoutMs)", "new ElectionState(now)")],
+    edits: [raft("state.ts", "new ElectionState(now + promisedMs)", "new ElectionState(now)")],
     profile: FORGETFUL,
     seedsMax: 20,
   },
@@ -458,6 +465,74 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     ],
     profile: FORGETFUL,
     seedsMax: 20,
+  },
+  {
+    name: "a follower votes right after a reset, while the old leader's lease is still valid",
+    edits: [
+      raft(
+        "election-timer.ts",
+        "election.stickyUntil = election.promisedUntil;",
+        "election.stickyUntil = election.promisedUntil = state.now;",
+      ),
+    ],
+    profile: SEVERED_LEADERS,
+    seedsMax: 10,
+  },
+  {
+    name: "a leader's lease ignores the shorter election timeouts of its followers",
+    edits: [raft("leader-lease.ts", "Math.min(timing.electionTimeoutMs, lease.stickinessMsMin)", "timing.electionTimeoutMs")],
+    profile: MIXED_TIMEOUTS,
+    seedsMax: 20,
+  },
+  {
+    name: "followers wait a whole election timeout for a leader that is down",
+    edits: [raft("raft.ts", "onLeaderDown(this.#state, peer, roundTripMs);", "")],
+    profile: KILLED_LEADERS,
+    seedsMax: 3,
+  },
+  {
+    name: "a reset connection is taken for a dead leader",
+    edits: [
+      raft("raft.ts", "shortenElectionTimer(this.#state, peer, roundTripMs);", "onLeaderDown(this.#state, peer, roundTripMs);"),
+    ],
+    profile: RESET_LEADERS,
+    seedsMax: 5,
+  },
+  {
+    name: "candidates are staggered without regard to the round-trip time",
+    edits: [raft("election-timer.ts", "CAMPAIGN_STAGGER_ROUND_TRIPS * roundTripMs", "0 * roundTripMs")],
+    profile: DISTANT_FAILOVERS,
+    seedsMax: 5,
+  },
+  {
+    name: "a follower learns of a commit only after its own acknowledgment has arrived",
+    edits: [
+      raft(
+        "replication.ts",
+        "state.configuration.featureLevel >= 2 ? progress.nextIndex - 1 : progress.matchIndex",
+        "progress.matchIndex",
+      ),
+    ],
+    profile: DISTANT_MEMBER,
+    seedsMax: 10,
+  },
+  {
+    name: "a follower's lease read waits for a heartbeat round",
+    edits: [raft("read-index.ts", "message.allowsLease === true && ", "message.requestId < 0 && ")],
+    profile: DISTANT_MEMBER,
+    seedsMax: 10,
+  },
+  {
+    name: "a member resends every unacknowledged batch on a live connection",
+    edits: [
+      {
+        file: "node/consensus/proposals.ts",
+        find: "if (raft.configuration.featureLevel < 2) this.#resend",
+        replace: "if (raft.configuration.featureLevel > 0) this.#resend",
+      },
+    ],
+    profile: THIN_LINKS,
+    seedsMax: 3,
   },
   {
     name: "a leader reacquires its lease after sending TimeoutNow",

@@ -30,6 +30,7 @@ export function createConfiguration(lists: {
   readonly outgoing?: string;
   readonly learners?: string;
   readonly learnersNext?: string;
+  readonly featureLevel?: number;
 }): Configuration {
   const ids = (letters = ""): MemberId[] => [...letters].map(memberIdOf).sort();
   const all = [...new Set([...lists.voters, ...(lists.outgoing ?? ""), ...(lists.learners ?? "")])].sort();
@@ -39,7 +40,7 @@ export function createConfiguration(lists: {
     learners: ids(lists.learners),
     learnersNext: ids(lists.learnersNext),
     members: all.map((letter) => memberRecord(letter)),
-    featureLevel: 1,
+    featureLevel: lists.featureLevel ?? 1,
   };
 }
 
@@ -215,11 +216,12 @@ export class TestMember {
     }
   }
 
-  restart(): void {
+  /** Starts the member again, optionally with a different election timeout. */
+  restart(electionTimeoutMs?: number): void {
     assert(!this.isUp, "only a stopped member can be restarted");
     this.isUp = true;
     this.appliedIndex = this.disk.base.lastIncludedIndex;
-    this.raft = this.#start();
+    this.raft = this.#start(electionTimeoutMs);
   }
 
   /** Ends an iteration: sends the messages and queues the disk writes. */
@@ -330,12 +332,15 @@ export class TestMember {
     return true;
   }
 
-  #start(): Raft {
-    const { timing = TIMING, limits = {}, random = staggeredRandom } = this.cluster.options;
+  #start(electionTimeoutMs?: number): Raft {
+    const { timing: configured = TIMING, limits = {}, random = staggeredRandom } = this.cluster.options;
     const tail = Math.max(1, Math.floor(this.disk.entries.length / 2));
     const recovered = this.disk.recover(tail);
     const { raft: Implementation = Raft } = this.cluster.options;
-    return new Implementation({ id: this.id, recovered, timing, limits, random: random(this.letter), now: this.now });
+    const timing = { ...configured, electionTimeoutMs: electionTimeoutMs ?? configured.electionTimeoutMs };
+    const { id, now } = this;
+    const previousTimeoutMs = configured.electionTimeoutMs;
+    return new Implementation({ id, recovered, timing, previousTimeoutMs, limits, random: random(this.letter), now });
   }
 }
 

@@ -15,6 +15,8 @@ export interface Schedule {
   readonly voters: string;
   readonly seed: number;
   readonly operations: number;
+  /** Default: 1. From level 2, members also keep concluding, rightly or not, that their leader is down. */
+  readonly featureLevel?: number;
 }
 
 export interface ScheduleOutcome {
@@ -79,12 +81,12 @@ class SeededRandom {
 
 /** Runs a schedule and throws if a property is violated. `raft` replaces the shipped implementation. */
 export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOutcome {
-  const { voters, seed, operations } = schedule;
+  const { voters, seed, operations, featureLevel = 1 } = schedule;
   const random = new SeededRandom(seed);
   const timeoutRandom = new SeededRandom(seed + 1);
   const cluster = new TestCluster({
     letters: LETTERS,
-    configuration: createConfiguration({ voters }),
+    configuration: createConfiguration({ voters, featureLevel }),
     timing: { ...TIMING, batchDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       entriesInMemoryBytesMax: 400,
@@ -124,6 +126,8 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const delay = (ms: number): void => {
     const suspended = random.below(12) === 0 ? random.pick(members) : undefined;
     for (const [i, member] of members.entries()) {
+      const { leader } = member.raft;
+      if (featureLevel >= 2 && leader !== undefined && random.below(3) === 0) member.raft.onRedialFailed(leader);
       // A suspended machine's monotonic clock stops, and its wall clock jumps.
       if (member === suspended) member.wallOffset += ms;
       // Clock rates differ by less than the drift that leases allow for. One time in ten, the
@@ -177,7 +181,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
       if (member === undefined) return;
       pendingReads.set(++reads, { member, committed: invariants.committedIndex });
       member.beginIteration();
-      member.raft.requestRead(reads);
+      member.raft.requestRead(reads, reads % 2 === 0);
       member.endIteration();
     },
     crash: (up) => {

@@ -183,6 +183,57 @@ export const restartKeepsPromise: ScriptedScenario = (raft) => {
   a.endIteration();
 };
 
+/** Returns a cluster in which A has just acquired a lease. */
+function leasedCluster(raft: typeof Raft | undefined, featureLevel: number, electionTimeoutMs = 1_000): TestCluster {
+  const configuration = createConfiguration({ voters: "ABC", featureLevel });
+  const cluster = new TestCluster({ letters: "ABC", raft, configuration, timing: { electionTimeoutMs, heartbeatMs: 100 } });
+  const a = cluster.elect("A");
+  cluster.advance(100);
+  cluster.settle();
+  assert.ok(a.raft.leaseUntil() > a.now);
+  return cluster;
+}
+
+/** Cuts A off, and has the others conclude that it is down. They must replace it, but only after its lease. */
+function assertLeaseOutlasted(cluster: TestCluster): void {
+  const [a, ...others] = [...cluster.members.values()] as [TestMember, ...TestMember[]];
+  for (const { raft } of others) raft.onRedialFailed(a.id);
+  for (let elapsedMs = 0; !others.some(({ raft }) => raft.role === "leader"); elapsedMs += 5) {
+    assert.ok(elapsedMs < 10_000, "a new leader is elected");
+    cluster.advance(5);
+    cluster.settle(involving("A"));
+  }
+  assert.ok(a.raft.leaseUntil() <= a.now, `A's lease lasts another ${a.raft.leaseUntil() - a.now} ms`);
+}
+
+/** Followers keep their promise although the leader appears to be down. */
+export const resetKeepsPromise: ScriptedScenario = (raft) => assertLeaseOutlasted(leasedCluster(raft, 2));
+
+/** Below feature level 2, the leader may run an older version, whose lease lasts almost an election timeout. */
+export const olderLeaderKeepsLongLease: ScriptedScenario = (raft) => assertLeaseOutlasted(leasedCluster(raft, 1));
+
+/** Followers keep their promise when the last thing that they receive is a membership change. */
+export const reconfigurationKeepsPromise: ScriptedScenario = (raft) => {
+  const cluster = leasedCluster(raft, 2);
+  const a = cluster.member("A");
+  const { incoming: voters, members } = a.raft.configuration;
+  const change = { voters, learners: [memberIdOf("D")], members: [...members, memberRecord("D")] };
+  assert.equal(a.raft.proposeConfiguration(change), undefined);
+  a.endIteration();
+  cluster.settle(({ to }) => to === a.id);
+  assertLeaseOutlasted(cluster);
+};
+
+/** Followers keep their promise when they are restarted with a much lower election timeout. */
+export const lowerTimeoutKeepsPromise: ScriptedScenario = (raft) => {
+  const cluster = leasedCluster(raft, 2, 4_000);
+  for (const letter of "BC") {
+    cluster.member(letter).crash();
+    cluster.member(letter).restart(200);
+  }
+  assertLeaseOutlasted(cluster);
+};
+
 /** Advances all clocks until this member's timer expires, but by at most `ms`. */
 function timeOutWithin(cluster: TestCluster, letter: string, ms: number): void {
   const member = cluster.member(letter);

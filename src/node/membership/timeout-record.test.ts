@@ -1,0 +1,30 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { SimCluster } from "../../testing/simulated/sim-cluster.ts";
+
+test("members restarted with a lower election timeout keep their earlier promises, and then record the new timeout", async () => {
+  const electionTimeoutsMs = [4_000, 4_000, 4_000];
+  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { heartbeatMs: 30 }, electionTimeoutsMs });
+  const { nodes, scheduler } = cluster;
+  const hasLeader = (): boolean => nodes.some((node) => cluster.inspect(node)?.raft?.role === "leader");
+  const recorded = (): readonly unknown[] => nodes.map((node) => cluster.identity(node)?.electionTimeoutMs);
+  const restart = (electionTimeoutMs: number): void => {
+    electionTimeoutsMs.fill(electionTimeoutMs);
+    for (const node of nodes) cluster.crash(node);
+    for (const node of nodes) cluster.start(node);
+  };
+  restart(4_000);
+  await scheduler.advance(10_000);
+  assert.deepEqual([hasLeader(), recorded()], [true, [4_000, 4_000, 4_000]]);
+  // A second restart must not shorten the wait either.
+  for (let i = 0; i < 2; i++) {
+    restart(100);
+    await scheduler.advance(950);
+    assert.equal(hasLeader(), false, "a quarter of the earlier timeout was promised");
+  }
+  await scheduler.advance(3_500);
+  assert.deepEqual([hasLeader(), recorded()], [true, [100, 100, 100]]);
+  restart(2_000);
+  await scheduler.advance(100);
+  assert.deepEqual(recorded(), [2_000, 2_000, 2_000]);
+});

@@ -1,0 +1,53 @@
+/**
+ * Keeps the member's election timeout in its identity. A promise not to vote lasts for a time that
+ * depends on the timeout, and must also be kept by a process that is restarted with a lower one.
+ *
+ * A higher timeout is recorded before any promise is made under it. A lower one is recorded once
+ * the earlier promises have expired.
+ */
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import type { PolledComponent } from "../context/node-component.ts";
+import { UNRECORDED_ELECTION_TIMEOUT_MS } from "../limits.ts";
+
+export class TimeoutRecord implements PolledComponent {
+  readonly #context: NodeContext;
+  readonly #save: (identity: Identity) => Promise<void>;
+  /** When the promises of earlier processes have expired. A new member has made none. */
+  #expiresAt = 0;
+
+  constructor(context: NodeContext, save: (identity: Identity) => Promise<void>) {
+    this.#context = context;
+    this.#save = save;
+  }
+
+  get #recordedMs(): number {
+    return this.#context.identity.electionTimeoutMs ?? UNRECORDED_ELECTION_TIMEOUT_MS;
+  }
+
+  /** Returns the election timeout of earlier processes. Called before a restarted member hears from a leader. */
+  async recover(): Promise<number> {
+    const { options, environment } = this.#context;
+    const previousMs = this.#recordedMs;
+    this.#expiresAt = environment.clock.now() + previousMs;
+    if (!this.isIdle() && options.electionTimeoutMs > previousMs) await this.#record();
+    return previousMs;
+  }
+
+  isIdle(): boolean {
+    const { options } = this.#context;
+    return options.peer === undefined || options.electionTimeoutMs === this.#recordedMs;
+  }
+
+  deadline(): number {
+    return this.#expiresAt;
+  }
+
+  poll(_raft: unknown, now: number): void {
+    if (now >= this.#expiresAt) void this.#record();
+  }
+
+  #record(): Promise<void> {
+    const { identity, options } = this.#context;
+    return this.#save({ ...identity, electionTimeoutMs: options.electionTimeoutMs });
+  }
+}
