@@ -48,7 +48,7 @@ export async function measureFailover({ directoryPrefix, quick, print, goals }: 
   await cluster.close();
   print(`\nFailover after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
   print(`  median ${round(median(times))} ms, best ${round(Math.min(...times))} ms, worst ${round(Math.max(...times))} ms`);
-  goals.push(summarize("failover after kill -9", times, { unit: "ms", required: 1_300, comparison: "atMost" }));
+  goals.push(summarize("failover after kill -9", times, { unit: "ms", required: 400, comparison: "atMost" }));
   goals.push(
     summarize("failover after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, comparison: "atMost" }),
   );

@@ -36,6 +36,7 @@ import { measureLocksAgainstRedis } from "./redis-locks.ts";
 import { measureAuthentication } from "./authentication.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
+import { compareDistantJoin, compareDistantMember, compareFailover, compareThinLinks } from "./server/network.ts";
 import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
 
 const { values: flags } = parseArgs({
@@ -512,6 +513,10 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   rolling: () => measureRollingRestart(context),
   join: () => measureJoin(context),
   snapshot: () => measureSnapshotTransfer(context),
+  failover: () => compareFailover(context),
+  thin: () => compareThinLinks(context),
+  distant: () => compareDistantMember(context),
+  fetch: () => compareDistantJoin(context),
 };
 
 async function main(): Promise<number> {

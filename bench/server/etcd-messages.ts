@@ -26,6 +26,8 @@ export const RANGE_STREAM: Method<Uint8Array, Uint8Array, "serverStream"> = {
   kind: "serverStream",
 };
 export const STATUS: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.Maintenance/Status");
+export const MEMBER_ADD: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.Cluster/MemberAdd");
+export const MEMBER_REMOVE: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.Cluster/MemberRemove");
 
 /** Each response is decoded to its event count. */
 export const WATCH: Method<Uint8Array, number, "bidi"> = {

@@ -21,6 +21,7 @@ func main() {
 	known := flag.NewFlagSet("etcd", flag.ExitOnError)
 	isVersionWanted := known.Bool("version", false, "")
 	config.AddFlags(known)
+	known.StringVar(&config.ClusterState, "initial-cluster-state", embed.ClusterStateFlagNew, "")
 	known.Parse(os.Args[1:])
 	if *isVersionWanted {
 		fmt.Println("etcd Version:", version.Version)
